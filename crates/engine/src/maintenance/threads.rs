@@ -23,8 +23,9 @@ use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use super::warm_up::MapProgress;
 use crate::env::lock::{Condvar, Mutex};
-use crate::env::memory_limit;
+use crate::env::{Task, memory_limit};
 use crate::error::{Error, Result};
+use crate::write::queue::Queue;
 use crate::write::settings::RECORDING;
 
 /// How often to check whether a sync marker is due. A marker follows each synced group within this time.
@@ -38,6 +39,7 @@ const PARK: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
     handles: Mutex<Vec<JoinHandle<()>>>,
+    tasks: Mutex<Vec<Task>>,
     stop: Arc<StopSignal>,
 }
 
@@ -109,10 +111,9 @@ impl Threads {
     }
 
     fn start_for_writes(&self, maintenance: &Arc<Maintenance>) -> Result<()> {
-        maintenance.committer.queue.expect_thread();
-        self.spawn(maintenance, "pentad-commit", |maintenance, _| {
-            maintenance.committer.queue.serve(&*maintenance.committer)
-        })?;
+        let task = Queue::start_task(&maintenance.committer, |committer| &committer.queue)
+            .map_err(|e| Error::io("start a thread for", &maintenance.state.dir, &e))?;
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
         self.spawn(maintenance, "pentad-mark", sync_marker_loop)?;
         self.spawn(maintenance, "pentad-index", index_loop)?;
         self.spawn(maintenance, "pentad-compact", compaction_loop)?;
@@ -152,6 +153,8 @@ impl Threads {
     pub(crate) fn join(&self) {
         *self.stop.stopped.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.stop.changed.notify_all();
+        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        tasks.iter().for_each(Task::stop);
         let handles = std::mem::take(&mut *self.handles.lock().unwrap_or_else(PoisonError::into_inner));
         for handle in handles {
             handle.thread().unpark();

@@ -14,13 +14,14 @@
 //! not by a leader: foreign code in them may poll again at once, or drop the last handle of the store and so
 //! close it.
 
-mod commit_thread;
+mod commit_task;
 mod condvar;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 
+use self::commit_task::CommitTask;
 use self::condvar::CountedCondvar;
 use crate::env::sync::{Arc, Mutex, MutexGuard, spin, yield_now};
 use crate::state::lifecycle::panic_message;
@@ -71,8 +72,6 @@ pub(crate) trait Leader<J, R> {
 #[derive(Debug)]
 pub(crate) struct Queue<J, R> {
     state: Mutex<State<J, R>>,
-    /// Wakes the commit thread.
-    thread: CountedCondvar,
     /// Wakes callers that wait for space, and maintenance that waits for the leadership.
     changed: CountedCondvar,
     bytes_max: u64,
@@ -90,9 +89,8 @@ struct State<J, R> {
     /// The number of waiting callers of [`Queue::exclusive`]. They go first.
     exclusive: usize,
     closed: bool,
-    /// Whether a commit thread serves the queue.
-    has_commit_thread: bool,
-    stopping: bool,
+    /// Leads the groups of futures.
+    commit_task: Option<CommitTask>,
     /// Wakers of futures that wait for space, by their ids. All are woken together, so a dropped future
     /// cannot keep the wakeup from another one.
     space_waiters: BTreeMap<u64, Waker>,
@@ -153,17 +151,11 @@ impl<J, R> Queue<J, R> {
             expected_callers: 0,
             exclusive: 0,
             closed: false,
-            has_commit_thread: false,
-            stopping: false,
+            commit_task: None,
             space_waiters: BTreeMap::new(),
             next_waiter_id: 0,
         };
-        Self {
-            state: Mutex::new(state),
-            thread: CountedCondvar::new(),
-            changed: CountedCondvar::new(),
-            bytes_max,
-        }
+        Self { state: Mutex::new(state), changed: CountedCondvar::new(), bytes_max }
     }
 
     /// Runs a quick job on the calling thread if the queue is idle, and returns any other job. Never waits, so
@@ -270,7 +262,7 @@ impl<J, R> Queue<J, R> {
         let waker = context.waker().clone();
         let mut state = lock(&self.state);
         while !state.closed && !state.has_space(self.bytes_max) {
-            if state.has_commit_thread || !state.may_lead() {
+            if state.commit_task.is_some() || !state.may_lead() {
                 let WaiterId(waiter) = waiter.unwrap_or_else(|| state.new_waiter_id());
                 let replaced = state.space_waiters.insert(waiter, waker);
                 drop(state);
@@ -281,10 +273,9 @@ impl<J, R> Queue<J, R> {
         }
         let woken = waiter.and_then(|WaiterId(waiter)| state.space_waiters.remove(&waiter));
         let admitted = state.admit(job, bytes, false, leader).ok_or(Closed);
-        if admitted.is_ok() && state.has_commit_thread && state.may_lead() {
-            self.thread.notify_one();
-        }
+        let task = if admitted.is_ok() && state.may_lead() { state.commit_task_to_wake() } else { None };
         drop(state);
+        wake_all(task);
         drop(woken);
         admitted.map(Offered::Queued)
     }
@@ -295,7 +286,7 @@ impl<J, R> Queue<J, R> {
         drop(waker);
     }
 
-    /// Polls for the result of a future's ticket. If there is no commit thread, the poll leads.
+    /// Polls for the result of a future's ticket. If there is no commit task, the poll leads.
     pub(crate) fn poll(
         &self,
         ticket: &Ticket<J, R>,
@@ -312,7 +303,7 @@ impl<J, R> Queue<J, R> {
             drop(slot);
             drop(replaced);
             let state = lock(&self.state);
-            if state.has_commit_thread || !state.may_lead() || state.waiting.is_empty() {
+            if state.commit_task.is_some() || !state.may_lead() || state.waiting.is_empty() {
                 return Poll::Pending;
             }
             drop(self.lead_group(state, leader));
@@ -417,13 +408,13 @@ impl<J, R> Queue<J, R> {
     /// Gives up the leadership, notifies the next leader, and calls the wakers.
     fn step_down(&self, mut state: MutexGuard<'_, State<J, R>>, mut wakers: Vec<Waker>) {
         state.leading = false;
-        self.notify_next_leader(&state, &mut wakers);
+        self.notify_next_leader(&mut state, &mut wakers);
         drop(state);
         wake_all(wakers);
     }
 
     /// Notifies the next leader, unless the queue has a leader.
-    fn notify_next_leader(&self, state: &State<J, R>, wakers: &mut Vec<Waker>) {
+    fn notify_next_leader(&self, state: &mut State<J, R>, wakers: &mut Vec<Waker>) {
         if state.leading {
             return;
         }
@@ -433,8 +424,8 @@ impl<J, R> Queue<J, R> {
         let Some(next) = state.waiting.front() else { return };
         if next.blocking {
             next.turn.notify_one();
-        } else if state.has_commit_thread {
-            self.thread.notify_one();
+        } else if state.commit_task.is_some() {
+            wakers.splice(..0, state.commit_task_to_wake());
         } else {
             // The first future may have been dropped or may never be polled again, so all are woken, and the
             // first to come leads.

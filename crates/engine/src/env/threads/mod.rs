@@ -1,7 +1,8 @@
-//! Threads: locks and atomics that Loom and ThreadSanitizer can replace, and parallel loops.
+//! Threads: locks and atomics that Loom and ThreadSanitizer can replace, parallel loops, and the pool.
 
 pub(crate) mod lock;
 pub(super) mod parallel;
+pub(super) mod pool;
 pub(crate) mod sync;
 #[cfg(watched)]
 mod watched;

@@ -274,7 +274,7 @@ impl pentad_engine::env::Clock for PanickingClock {
     }
 
     fn monotonic_ns(&self) -> u64 {
-        let on_commit_thread = std::thread::current().name() == Some("pentad-commit");
+        let on_commit_thread = std::thread::current().name() == Some("pentad-urgent");
         let armed = self.armed.load(std::sync::atomic::Ordering::SeqCst);
         assert!(!(armed && on_commit_thread), "the trap snaps");
         self.clock.monotonic_ns()

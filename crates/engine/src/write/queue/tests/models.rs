@@ -7,6 +7,7 @@ use loom::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use loom::sync::{Arc, Condvar, Mutex};
 use loom::thread;
 
+use crate::write::queue::commit_task::Linger;
 use crate::write::queue::{Closed, Leader, Offered, Queue};
 
 type Jobs = Queue<u64, Option<u64>>;
@@ -134,6 +135,25 @@ fn spawn(
     thread::spawn(move || work(&queue, &leader))
 }
 
+/// A model of the commit task, which runs only after a wakeup. Returns a function that stops it.
+fn start_task(queue: &Arc<Jobs>, leader: &Arc<Doubler>) -> impl FnOnce() + use<> {
+    let (task, is_stopped) = (TestWaker::new(), Arc::new(AtomicBool::new(false)));
+    let (waker, stop) = (Waker::from(PlainArc::clone(&task)), Arc::clone(&is_stopped));
+    queue.attach(waker.clone());
+    let worker = spawn(queue, leader, move |queue, leader| {
+        task.wait();
+        while !is_stopped.load(Ordering::Relaxed) {
+            queue.serve(leader, &mut Linger::default());
+            task.wait();
+        }
+    });
+    move || {
+        stop.store(true, Ordering::Relaxed);
+        waker.wake();
+        worker.join().unwrap();
+    }
+}
+
 #[test]
 fn loom_callers_get_their_own_results_under_one_leader() {
     loom::model(|| {
@@ -203,29 +223,29 @@ fn loom_futures_without_a_thread_lead_each_other() {
 }
 
 #[test]
-fn loom_the_commit_thread_serves_futures_and_callers_until_it_is_stopped() {
+fn loom_the_commit_task_serves_futures_and_callers_until_it_is_stopped() {
     loom::model(|| {
         let (queue, leader) = shared(100);
-        queue.expect_thread();
-        let served = spawn(&queue, &leader, |queue, leader| queue.serve(leader));
+        let stop_task = start_task(&queue, &leader);
         let second = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, 1, leader), Ok(Some(4))));
         assert_eq!(submit(&queue, &leader, 1, 1), Ok(Some(2)));
         second.join().unwrap();
         queue.stop();
-        served.join().unwrap();
+        stop_task();
     });
 }
 
 #[test]
-fn loom_a_thread_that_stops_leaves_no_future_behind() {
+fn loom_a_task_that_stops_leaves_no_future_behind() {
     loom::model(|| {
         let (queue, leader) = shared(1);
-        queue.expect_thread();
-        let served = spawn(&queue, &leader, |queue, leader| queue.serve(leader));
-        let stopping = spawn(&queue, &leader, |queue, _| queue.stop());
+        let stop_task = start_task(&queue, &leader);
+        let stopping = spawn(&queue, &leader, |queue, _| {
+            stop_task();
+            queue.stop();
+        });
         assert_eq!(submit(&queue, &leader, 1, 1), Ok(Some(2)));
         stopping.join().unwrap();
-        served.join().unwrap();
     });
 }
 

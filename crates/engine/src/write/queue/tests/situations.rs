@@ -1,8 +1,8 @@
 //! Tests of the queue in single scenarios, with real threads.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -111,7 +111,7 @@ fn lead_meanwhile(queue: &Arc<Jobs>) -> (Sender<()>, std::thread::JoinHandle<()>
 }
 
 #[test]
-fn a_caller_leads_its_own_job_and_a_poll_leads_without_a_commit_thread() {
+fn a_caller_leads_its_own_job_and_a_poll_leads_without_a_commit_task() {
     let queue = Jobs::new(100);
     let leader = Doubler::default();
     assert_eq!(queue.run(4, 1, &leader), Ok(Ok(8)));
@@ -267,24 +267,26 @@ fn f25_a_leader_that_panics_leaves_nobody_waiting() {
 }
 
 #[test]
-fn f25_the_commit_thread_outlives_a_panic_of_its_leader() {
-    let queue = Arc::new(Jobs::new(100));
-    queue.expect_thread();
-    let served = Arc::clone(&queue);
-    let thread = std::thread::Builder::new().spawn(move || served.serve(&Doubler::default())).unwrap();
+fn f25_the_commit_task_outlives_a_panic_of_its_leader() {
+    static QUEUE: LazyLock<Jobs> = LazyLock::new(|| Jobs::new(100));
+    let queue = &*QUEUE;
+    let commit_task = Jobs::start_task(&Arc::new(Doubler::default()), |_| &QUEUE).unwrap();
     for (job, expected) in [(13, Err("job 13".to_owned())), (1, Ok(2))] {
         let (task, waker) = test_waker();
-        let ticket = queued(&queue, job, 1, &waker);
+        let ticket = queued(queue, job, 1, &waker);
         let result = loop {
-            match poll(&queue, &ticket, &waker, &Doubler::default()) {
+            match poll(queue, &ticket, &waker, &Doubler::default()) {
                 Poll::Ready(result) => break result,
-                Poll::Pending => while task.woken() == 0 && queue.state.lock().unwrap().has_commit_thread {},
+                Poll::Pending => {
+                    while task.woken() == 0 && queue.state.lock().unwrap().commit_task.is_some() {}
+                }
             }
         };
         assert_eq!(result, expected);
     }
-    queue.stop();
-    with_timeout("the thread ends", move || thread.join().unwrap());
+    assert!(queue.state.lock().unwrap().commit_task.is_some());
+    with_timeout("the task ends", move || commit_task.stop());
+    assert!(queue.state.lock().unwrap().commit_task.is_none(), "futures lead themselves again");
 }
 
 #[test]
