@@ -46,6 +46,7 @@ mod options;
 pub mod planted;
 #[cfg(not(feature = "sim"))]
 mod planted;
+mod processes;
 mod progress;
 mod read;
 mod record_log;
@@ -55,6 +56,7 @@ mod state;
 mod value;
 mod write;
 
+pub use api::maintenance::verify;
 pub use api::stats::Stats;
 pub use api::store::Store;
 #[cfg(feature = "tables")]
@@ -63,7 +65,6 @@ pub use api::transaction::{Rows, Transaction};
 pub use backup::{BackupInfo, BackupReport, Backups, RestoreReport};
 pub use check::report::{Damage, TornTail, VerifyReport};
 pub use check::scrub::ScrubStats;
-pub use check::verify::verify;
 pub use compression::Compression;
 pub use env::{give_back_freed_memory, report_bus_errors};
 pub use error::{Error, ErrorKind, Result, escape_key};

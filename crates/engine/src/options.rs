@@ -75,6 +75,9 @@ pub struct Options {
     pub(crate) verify_reads: VerifyReads,
     pub(crate) compression: Compression,
     pub(crate) create: bool,
+    pub(crate) shared: bool,
+    pub(crate) join_shared: bool,
+    pub(crate) follow: bool,
     pub(crate) auto_compact: bool,
     pub(crate) auto_sort: bool,
     pub(crate) checkpoint_bytes: u64,
@@ -110,6 +113,9 @@ impl Options {
             verify_reads: VerifyReads::default(),
             compression: Compression::None,
             create: true,
+            shared: false,
+            join_shared: false,
+            follow: false,
             auto_compact: true,
             auto_sort: true,
             checkpoint_bytes: 64 << 20,
@@ -202,6 +208,39 @@ impl Options {
     /// Whether to create a missing store. Default yes.
     pub fn create(mut self, create: bool) -> Self {
         self.create = create;
+        self
+    }
+
+    /// Lets any number of processes write to the store, if all of them set this option. Default no. Needs Linux.
+    ///
+    /// One of them, the *leader*, writes the log for all, so they share their syncs. Another one takes over
+    /// when it ends. The leader's options decide compression, retention and maintenance, so give all processes
+    /// the same options. A shared store refuses [`Batch::put_system_with`](crate::Batch::put_system_with).
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let options = pentad_engine::Options::new().shared(true);
+    /// let (one, other) = (options.open(dir.path())?, options.open(dir.path())?);
+    /// one.increment("visits", 1)?;
+    /// assert_eq!(other.increment("visits", 1)?, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn shared(mut self, shared: bool) -> Self {
+        self.shared = shared;
+        self
+    }
+
+    /// Opens the store as [shared](Options::shared) if another process has done so, and alone otherwise. This
+    /// suits tools that run beside any program. Default no.
+    pub fn join_shared(mut self, join: bool) -> Self {
+        self.join_shared = join;
+        self
+    }
+
+    /// Lets the watches of a read-only store wait for a writer that has not started yet. By default they end
+    /// with the last commit, unless a writer has run since the open.
+    pub fn follow(mut self, follow: bool) -> Self {
+        self.follow = follow;
         self
     }
 

@@ -29,7 +29,7 @@ use crate::log::recovery::policy::Skipped;
 use crate::open::namespaces::load_namespaces;
 use crate::options::{Durability, Options, VerifyReads};
 use crate::progress::{Answer, OnProgress, Progress};
-use crate::read::system_entries::is_setting;
+use crate::read::system_entries::is_unlisted;
 use crate::state::store_state::StoreState;
 use crate::write::batch::{Batch, Expiry, Payload, StoreKeyspace};
 
@@ -124,7 +124,7 @@ fn fill(
     options: &Options,
     progress: &mut OnProgress<'_>,
 ) -> Result<RepairReport> {
-    let (mut options, recorded) = (options.clone(), source.committer().settings());
+    let (mut options, recorded) = (options.clone(), source.handle.current().committer.settings());
     options.retention = options.retention.or(recorded.retention());
     options.history_bytes = options.history_bytes.or(recorded.history_bytes());
     let options = options
@@ -219,18 +219,18 @@ impl<'a> Copier<'a> {
     fn new(source: &'a Store, target: &'a Store, progress: &'a mut OnProgress<'a>) -> Self {
         let segments = source.state().log.segments.all();
         let streams = segments.iter().filter(|segment| segment.kind == SegmentKind::Stream);
-        let total_bytes = source.state().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
+        let total_bytes = &source.state().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
         let report = RepairReport { skipped: source.skipped().to_vec(), ..RepairReport::default() };
         let (batch, batch_bytes, done_bytes) = (Batch::new(), 0, 0);
         Self { source, target, progress, total_bytes, done_bytes, batch, batch_bytes, report }
     }
 
     fn run(&mut self) -> Result<()> {
-        let (state, mut has_namespaces) = (self.source.state(), false);
+        let (state, mut has_namespaces) = (&self.source.state(), false);
         each_entry(state, self.live_locations()?, |entry| {
             if entry.space != Space::System && !std::mem::replace(&mut has_namespaces, true) {
                 self.commit()?;
-                load_namespaces(self.target.state())?;
+                load_namespaces(&self.target.state())?;
             }
             self.entry(&entry)
         })?;
@@ -240,7 +240,7 @@ impl<'a> Copier<'a> {
     /// The locations of all versions: first the moved entries, then the log in its order. The log may be
     /// larger than memory, so it is never read in key order.
     fn all_locations(&self) -> Sorter<Location> {
-        let state = self.source.state();
+        let state = &self.source.state();
         let (table, mut locations) = (state.log.segments.now(), Sorter::new(0, &state.scratch));
         for space in Space::ALL {
             state.index.each_address(space, |address| {
@@ -256,7 +256,7 @@ impl<'a> Copier<'a> {
     /// The locations of the live entries. System entries come first, because they register the namespaces.
     /// The others follow oldest first, because reads by hash depend on which of two entries is newer.
     fn live_locations(&self) -> Result<Sorter<Location>> {
-        let state = self.source.state();
+        let state = &self.source.state();
         let (view, hidden, mut ranker) =
             (state.view(), state.index.range_tombstones(), state.index.entries.ranker());
         let (mut live, mut count, mut before) = (Sorter::new(0, &state.scratch), 0, Rank::default());
@@ -286,11 +286,11 @@ impl<'a> Copier<'a> {
     }
 
     fn entry(&mut self, entry: &Entry) -> Result<()> {
-        if entry.space == Space::System && is_setting(&entry.key) {
-            // The new store records its settings itself.
+        if entry.space == Space::System && is_unlisted(&entry.key) {
+            // The new store records its settings itself, and needs no receipts.
             return Ok(());
         }
-        let state = self.source.state();
+        let state = &self.source.state();
         let subject = entry.space.owned_subject(&entry.key);
         let payload = match state.payload_at(&entry.version, &subject) {
             Ok(payload) => payload,
@@ -345,7 +345,7 @@ impl<'a> Copier<'a> {
         while namespaces.find(&name)?.is_some() {
             name.push('\'');
         }
-        self.target.register_namespace(&name, keyspace)?;
+        self.target.handle.current().committer.register_namespace(&name, keyspace)?;
         let what = format!(
             "namespace {number} has an entry here, but its name is lost; in the new store its entries are in the namespace {}",
             escape_key(name.as_bytes())
@@ -404,7 +404,7 @@ impl<'a> Copier<'a> {
 
     /// The file that contains an entry.
     fn file_of(&self, entry: &Entry) -> PathBuf {
-        let state = self.source.state();
+        let state = &self.source.state();
         state.segment_of(&entry.version).map_or_else(|| state.dir.clone(), |segment| segment.path.clone())
     }
 

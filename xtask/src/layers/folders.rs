@@ -52,6 +52,7 @@ pub(super) const ORDERS: &[Order] = &[
             "check",
             "maintenance",
             "open",
+            "processes",
             "api",
             "backup",
             "repair",

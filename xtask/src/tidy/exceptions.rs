@@ -62,6 +62,16 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         rule: "unsafe",
+        path: "crates/engine/src/env/ipc/directory.rs",
+        reason: "takes and tests locks on byte ranges; one block",
+    },
+    Exception {
+        rule: "unsafe",
+        path: "crates/engine/src/env/ipc/words.rs",
+        reason: "reads and writes atomics in a file that several processes map; one block",
+    },
+    Exception {
+        rule: "unsafe",
         path: "crates/engine/src/env/fs/preallocate.rs",
         reason: "reserves blocks on macOS; one block",
     },

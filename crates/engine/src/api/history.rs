@@ -8,6 +8,7 @@ use super::store::Store;
 use crate::error::Result;
 use crate::numbers::Sequence;
 use crate::options::Retention;
+use crate::processes::request::Command;
 use crate::read::commits::{CommitRecord, Commits};
 use crate::read::snapshot::{PinnedView, Snapshot};
 use crate::read::watch::{Watch, WatchFilter};
@@ -48,7 +49,7 @@ impl Store {
         let state = self.state();
         state.lifecycle.check_open()?;
         state.check_snapshots()?;
-        Ok(Snapshot { pinned: PinnedView::at(state, self.keyspace(), sequence)? })
+        Ok(Snapshot { pinned: PinnedView::at(&state, self.keyspace(), sequence)? })
     }
 
     /// The first commit of the history; `None` if the history is empty. From this commit on, [`Store::at`]
@@ -77,7 +78,13 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn forget_history(&self) {
-        self.state().end_history();
+        let state = self.state();
+        state.end_history();
+        if self.handle.forwards() {
+            state
+                .background_errors
+                .record("forgetting the history", self.handle.command(&Command::ForgetHistory));
+        }
     }
 
     /// A stream of the changes to the keys that match `filter`, beginning with the commit `from`: first the
@@ -89,7 +96,8 @@ impl Store {
     /// A watch has no queue: it reads the log. A slow watch delays nobody. If the log no longer reaches back
     /// to its position, it reports an error, and [`Watch::skip_lost`] continues after the gap. While there
     /// is a watch, at least the last 16 MiB of the log are retained. In a store that is open for reading
-    /// only, a watch ends with the last commit.
+    /// only, a watch ends with the last commit unless a writer has run since the open; see
+    /// [`Options::follow`](crate::Options::follow).
     ///
     /// ```
     /// use pentad_engine::{WatchEvent, WatchFilter};
@@ -115,8 +123,8 @@ impl Store {
     pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<Sequence>>) -> Result<Watch> {
         let state = self.state();
         state.lifecycle.check_open()?;
-        self.handle.serve_watches()?;
-        Watch::start(state, self.keyspace(), filter, from.into())
+        state.0.serve_watches()?;
+        Watch::start(&state, self.keyspace(), filter, from.into()).inspect(|_| self.handle.note_watch())
     }
 
     /// The key-value pairs that the commit `sequence` put into the keyspace of this handle, in the caller's
@@ -139,10 +147,10 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn commits(&self, from: Sequence) -> Result<Commits> {
-        self.state().lifecycle.check_open()?;
-        let last = self.sequence();
-        let next = from.max(self.state().batches.oldest_or_next());
-        Ok(Commits::new(Arc::clone(self.state()), self.keyspace, next, last))
+        let state = self.state();
+        state.lifecycle.check_open()?;
+        let (last, next) = (state.published.sequence(), from.max(state.batches.oldest_or_next()));
+        Ok(Commits::new(Arc::clone(&state), self.keyspace, next, last))
     }
 
     /// The oldest commit in the batch log; `None` if it is empty.
@@ -163,11 +171,9 @@ impl Store {
     /// [`Store::prune`] without blocking. [`Outcome::deleted`](crate::Outcome::deleted) is the number of
     /// dropped commits.
     pub fn submit_prune(&self, before: Sequence) -> CommitFuture {
-        let job = self
-            .writable()
-            .and_then(|committer| committer.state.lifecycle.check_writable())
-            .map(|()| Job::Prune(before));
-        CommitFuture::new(Arc::clone(self.committer()), job)
+        self.writable()
+            .and_then(|handle| handle.submit(Job::Prune(before)))
+            .unwrap_or_else(CommitFuture::refused)
     }
 
     /// The retention of the batch log: that of [`Store::set_retention`], of the options, or of an earlier
@@ -198,14 +204,11 @@ impl Store {
     /// See [`Store::commit`]. After an error the new setting still applies, but dropped commits may return at
     /// the next open.
     pub fn set_retention(&self, retention: Retention) -> Result<u64> {
+        let before = self.state().batches.oldest_or_next();
+        self.writable()?.command(&Command::SetRetention(retention))?;
         let state = self.state();
-        self.writable()?;
-        state.lifecycle.check_writable()?;
-        let before = state.batches.oldest_or_next();
+        // The command may have run in another process.
         *state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
-        state.apply_retention(state.published.tail());
-        let retention_watermark = state.batches.oldest_or_next();
-        self.prune(retention_watermark)?;
-        Ok(retention_watermark.0.saturating_sub(before.0))
+        Ok(state.batches.oldest_or_next().0.saturating_sub(before.0))
     }
 }

@@ -1,11 +1,19 @@
 //! Runs maintenance on request: compaction, checkpoints and verification.
 
+use std::path::Path;
+
 use super::store::Store;
+use crate::check::locked_store::LockedStore;
 use crate::check::report::VerifyReport;
-use crate::check::verify::verify_open;
+use crate::check::verify::{verify_locked, verify_open};
 use crate::error::Result;
-use crate::maintenance::compaction::{CompactReport, GarbageLimit};
+use crate::log::head::Flags;
+use crate::maintenance::compaction::CompactReport;
 use crate::maintenance::rate_limiter::RateLimiter;
+use crate::open::follow::PinnedStore;
+use crate::open::load::find_and_hold;
+use crate::options::Options;
+use crate::processes::request::Command;
 use crate::progress::{Answer, Progress};
 
 /// # Maintenance
@@ -23,17 +31,20 @@ impl Store {
     }
 
     /// [`Store::compact`], with reports to `progress`: the bytes written, and the bytes that it expects to
-    /// write.
+    /// write. In a [shared](crate::Options::shared) store, only the leader gets reports.
     ///
     /// # Errors
     ///
     /// As [`Store::compact`]; [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` returned
     /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then nothing has changed.
     pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
-        let maintenance = self.maintenance();
+        if self.handle.forwards() {
+            return self.handle.command(&Command::Compact);
+        }
+        let store = self.handle.current();
         let mut report = |done| progress(done).flow();
-        let limiter = RateLimiter::with_progress(self.state(), &mut report);
-        self.state().lifecycle.poison_on_panic("compacting", || maintenance.compact(&limiter))
+        let limiter = RateLimiter::with_progress(&store.state, &mut report);
+        store.state.lifecycle.poison_on_panic("compacting", || store.maintenance.compact(&limiter))
     }
 
     /// Writes a checkpoint of the indexes now, so that the next open reads only later frames. The store also
@@ -44,8 +55,7 @@ impl Store {
     ///
     /// When the disk is full or fails. The store and the previous checkpoint are then unchanged.
     pub fn checkpoint(&self) -> Result<()> {
-        let maintenance = self.maintenance();
-        self.state().lifecycle.poison_on_panic("writing a checkpoint", || maintenance.checkpoint())
+        self.handle.command(&Command::Checkpoint).map(drop)
     }
 
     /// Reads the whole store and verifies its checksums. Reads and writes continue meanwhile; compaction
@@ -56,7 +66,7 @@ impl Store {
     /// When a file cannot be read at all; damage that is found is in the report.
     /// [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` stopped the work.
     pub fn verify<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<VerifyReport> {
-        verify_open(self.state(), &mut |done| progress(done).flow())
+        self.handle.with_files(|store| verify_open(&store.state, &mut |done| progress(done).flow()))
     }
 
     /// Does the work of the background threads on the calling thread, for stores that run without threads:
@@ -67,7 +77,7 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn maintain(&self) -> Result<()> {
-        self.maintenance().maintain(GarbageLimit::Idle)
+        self.handle.command(&Command::Maintain).map(drop)
     }
 
     /// Like [`Store::maintain`], but as the threads do it while writes keep arriving. For crash tests.
@@ -78,6 +88,34 @@ impl Store {
     #[cfg(feature = "sim")]
     #[doc(hidden)]
     pub fn maintain_while_busy(&self) -> Result<()> {
-        self.maintenance().maintain(GarbageLimit::Busy)
+        self.handle.current().maintenance.maintain(crate::maintenance::compaction::GarbageLimit::Busy)
     }
+}
+
+/// Verifies the store at `path` without opening it, which also works if the store refuses to open. Changes
+/// nothing. Beside a writer, it opens the store for reading. Otherwise it keeps writers out.
+///
+/// # Errors
+///
+/// - [`ErrorKind::StoreNotFound`](crate::ErrorKind::StoreNotFound), [`ErrorKind::NotAStore`](crate::ErrorKind::NotAStore).
+/// - [`ErrorKind::Locked`](crate::ErrorKind::Locked) while a writer that admits no readers has the store open.
+/// - [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when both copies of the catalog are unreadable, so that nothing else can be
+///   checked.
+/// - [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` returned [`ControlFlow::Break`](std::ops::ControlFlow::Break).
+pub fn verify<A: Answer>(
+    path: &Path,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress) -> A,
+) -> Result<VerifyReport> {
+    let mut flow = |done| progress(done).flow();
+    options.while_locked(|| {
+        // If the store is not found, the second way gives the reason.
+        if let Ok((dir, options)) = find_and_hold(path, options, false)
+            && let Some(flags) = Flags::open(&*options.environment.disk, &dir)?
+            && flags.has_writer()?
+        {
+            return verify_open(&PinnedStore::open(&dir, &options)?.store.state, &mut flow);
+        }
+        verify_locked(LockedStore::new(path, options)?, &mut flow)
+    })
 }

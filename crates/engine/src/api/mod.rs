@@ -16,7 +16,7 @@ mod namespaces;
 pub(crate) mod table;
 mod time;
 
-mod maintenance;
+pub(crate) mod maintenance;
 pub(crate) mod stats;
 pub(crate) mod store;
 

@@ -3,7 +3,7 @@
 use super::store::Store;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::Keyspace;
-use crate::state::namespaces::name_entry;
+use crate::processes::request::Command;
 use crate::write::batch::{Batch, StoreKeyspace};
 
 /// The longest name, in bytes.
@@ -44,31 +44,13 @@ impl Store {
     /// that could be the requested one, and its number must not be assigned again.
     pub fn namespace(&self, name: &str) -> Result<Self> {
         check_name(name)?;
-        if let Some(found) = self.find_namespace(name)? {
-            return Ok(found);
+        // Another caller may drop the namespace right after its creation.
+        loop {
+            if let Some(found) = self.find_namespace(name)? {
+                return Ok(found);
+            }
+            self.writable()?.command(&Command::CreateNamespace(name.to_owned()))?;
         }
-        let state = self.state();
-        let _registering = state.namespaces.lock_registration();
-        if let Some(found) = self.find_namespace(name)? {
-            return Ok(found);
-        }
-        let last = state.namespaces.last();
-        let Some(keyspace) = last.number().checked_add(1).and_then(Keyspace::numbered) else {
-            let text =
-                format!("{} has had 2^32 namespaces, as many as its format can count", state.dir.display());
-            return Err(Error::new(ErrorKind::LimitExceeded, text));
-        };
-        self.register_namespace(name, keyspace)?;
-        Ok(self.in_keyspace(keyspace))
-    }
-
-    /// Registers a name with a number that was never assigned.
-    pub(crate) fn register_namespace(&self, name: &str, keyspace: Keyspace) -> Result<()> {
-        let mut batch = Batch::new();
-        batch.contents.put_system(&name_entry(name), (&keyspace.number().to_le_bytes()[..]).into());
-        self.commit(batch)?;
-        self.state().namespaces.register(name, keyspace);
-        Ok(())
     }
 
     /// A handle of the namespace `name`, if it exists.

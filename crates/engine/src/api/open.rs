@@ -9,6 +9,7 @@ use crate::error::Result;
 use crate::log::recovery::policy::Skipped;
 use crate::open::open_store::OpenStore;
 use crate::options::Options;
+use crate::processes::handle::Handle;
 
 impl Options {
     /// Opens the store in the directory `path` for reading and writing. Creates the store if the directory is
@@ -21,14 +22,14 @@ impl Options {
     /// # Errors
     ///
     /// - [`ErrorKind::NotAStore`](crate::ErrorKind::NotAStore): the directory holds something else.
-    /// - [`ErrorKind::Locked`](crate::ErrorKind::Locked): the store is open elsewhere.
+    /// - [`ErrorKind::Locked`](crate::ErrorKind::Locked): the store has another writer; see [`Options::shared`].
     /// - [`ErrorKind::Damaged`](crate::ErrorKind::Damaged): acknowledged bytes are missing or fail their
     ///   checksum.
     ///
     /// None of these changes anything on disk.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
-        self.while_locked(|| OpenStore::open(path.as_ref(), self, false).map(Store::new))
+        self.while_locked(|| Handle::open(path.as_ref(), self).map(Store::new))
     }
 
     /// Creates a store in memory, for tests and caches. Its contents are gone when it is closed. It can do
@@ -48,21 +49,23 @@ impl Options {
         let mut options = self.clone();
         options.create = true;
         options.environment.disk = Arc::new(MemoryDisk::default());
-        OpenStore::open(Path::new(MEMORY_DIRECTORY), &options, false).map(Store::new)
+        Handle::open(Path::new(MEMORY_DIRECTORY), &options.shared(false)).map(Store::new)
     }
 
-    /// Opens an existing store for reading. Any number of processes can do so at the same time, but none of
-    /// them together with a writer. Creates and changes nothing.
+    /// Opens an existing store for reading. Creates and changes nothing.
+    ///
+    /// Any number of processes can do so, also beside a writer. Each read sees every commit that was
+    /// acknowledged before it began. On other systems than Linux, readers and a writer exclude each other.
     ///
     /// # Errors
     ///
     /// As [`Options::open`], and [`ErrorKind::StoreNotFound`](crate::ErrorKind::StoreNotFound).
     pub fn open_read_only(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
-        self.while_locked(|| OpenStore::open(path.as_ref(), self, true).map(Store::new))
+        self.while_locked(|| Handle::open_read_only(path.as_ref(), self).map(Store::new))
     }
 
-    /// Opens a store that may be damaged, for reading, under the same lock as [`Options::open_read_only`].
+    /// Opens a store that may be damaged, for reading, under a lock that excludes writers.
     /// Entries that verify are served; damaged parts are skipped and listed by [`Store::skipped`]. Creates
     /// and changes nothing. An undamaged store opens as well.
     ///
@@ -79,7 +82,7 @@ impl Options {
     /// it, the bytes of this store cannot be distinguished from foreign ones.
     pub fn open_damaged(&self, path: impl AsRef<Path>) -> Result<Store> {
         self.check()?;
-        self.while_locked(|| OpenStore::open_damaged(path.as_ref(), self).map(Store::new))
+        self.while_locked(|| OpenStore::open_damaged(path.as_ref(), self).map(Handle::Locked).map(Store::new))
     }
 }
 
@@ -142,6 +145,6 @@ impl Store {
 
     /// The parts that [`Options::open_damaged`] has skipped. Empty after any other open.
     pub fn skipped(&self) -> &[Skipped] {
-        &self.state().log.skipped
+        if let Handle::Locked(store) = &*self.handle { &store.state.log.skipped } else { &[] }
     }
 }

@@ -20,11 +20,6 @@ use crate::value::Value;
 
 /// # Reading
 impl Store {
-    #[inline(always)]
-    fn point_reader(&self) -> PointReader<'_> {
-        PointReader::now(self.state(), self.keyspace)
-    }
-
     /// The value of `key`, in place; `None` if the key is absent or expired.
     ///
     /// # Errors
@@ -33,7 +28,7 @@ impl Store {
     /// is never returned.
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.point_reader().get(Target::Key(key.as_ref()))
+        PointReader::now(&self.state(), self.keyspace).get(Target::Key(key.as_ref()))
     }
 
     /// Calls `read` with the value of `key`, in place, and returns its result; `None` if the key is absent or
@@ -55,7 +50,7 @@ impl Store {
     /// As [`Store::get`].
     #[inline]
     pub fn with_value<R>(&self, key: impl AsRef<[u8]>, read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        self.point_reader().with_value(key.as_ref(), read)
+        PointReader::now(&self.state(), self.keyspace).with_value(key.as_ref(), read)
     }
 
     /// The values of `keys`, in their order, all from one consistent view.
@@ -85,7 +80,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.point_reader().contains(Target::Key(key.as_ref()))
+        PointReader::now(&self.state(), self.keyspace).contains(Target::Key(key.as_ref()))
     }
 
     /// A reader of the value of `key` that verifies piece by piece, for values of any length.
@@ -95,7 +90,7 @@ impl Store {
     /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) when the entry cannot be read. Damage in the value
     /// is reported when the reader comes to it.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        self.point_reader().value_reader(key.as_ref())
+        PointReader::now(&self.state(), self.keyspace).value_reader(key.as_ref())
     }
 
     /// The metadata of the entry of `key`. Its value is not read.
@@ -104,7 +99,7 @@ impl Store {
     ///
     /// As [`Store::reader`].
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        self.point_reader().info(Target::Key(key.as_ref()))
+        PointReader::now(&self.state(), self.keyspace).info(Target::Key(key.as_ref()))
     }
 
     /// The value of the newest entry with this XXH3-64 key hash, whether it was stored with its key or under
@@ -115,7 +110,7 @@ impl Store {
     /// As [`Store::get`].
     #[inline]
     pub fn get_hashed(&self, hash: u64) -> Result<Option<Value>> {
-        self.point_reader().get(Target::Hash(hash))
+        PointReader::now(&self.state(), self.keyspace).get(Target::Hash(hash))
     }
 
     /// [`Store::get_hashed`] for each of `hashes`, in their order, all from one consistent view.
@@ -133,7 +128,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_hash(&self, hash: u64) -> Result<bool> {
-        self.point_reader().contains(Target::Hash(hash))
+        PointReader::now(&self.state(), self.keyspace).contains(Target::Hash(hash))
     }
 
     /// The value of `key`; if the key has no entry, the value stored under its hash alone.
@@ -143,7 +138,7 @@ impl Store {
     /// As [`Store::get`].
     #[inline]
     pub fn get_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<Value>> {
-        self.point_reader().get(Target::KeyOrHash(key.as_ref()))
+        PointReader::now(&self.state(), self.keyspace).get(Target::KeyOrHash(key.as_ref()))
     }
 
     /// [`Store::get_with_hashed`] for each of `keys`, in their order, all from one consistent view.
@@ -161,7 +156,7 @@ impl Store {
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn contains_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        self.point_reader().contains(Target::KeyOrHash(key.as_ref()))
+        PointReader::now(&self.state(), self.keyspace).contains(Target::KeyOrHash(key.as_ref()))
     }
 
     /// The metadata of the entry that [`Store::get_with_hashed`] reads.
@@ -170,7 +165,7 @@ impl Store {
     ///
     /// As [`Store::reader`].
     pub fn entry_info_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        self.point_reader().info(Target::KeyOrHash(key.as_ref()))
+        PointReader::now(&self.state(), self.keyspace).info(Target::KeyOrHash(key.as_ref()))
     }
 
     /// The value of the live entry with the highest sequence. If its commit wrote several, the last of them.
@@ -179,19 +174,20 @@ impl Store {
     ///
     /// As [`Store::get`].
     pub fn last_entry(&self) -> Result<Option<Value>> {
-        let state = self.state();
-        state.lifecycle.check_open()?;
         let pinned = self.pinned();
+        let state = &pinned.state;
+        state.lifecycle.check_open()?;
         state.read_with_retry(|| state.newest_hit(pinned.keyspace, pinned.view), |hit| state.value_of(hit))
     }
 
     /// The exact number of live entries, hash-only ones included. Expired entries do not count.
     pub fn len(&self) -> u64 {
         if self.keyspace.is_own() {
-            return self.state().len_at(self.now());
+            let state = self.state();
+            return state.len_at(state.time.now());
         }
         let pinned = self.pinned();
-        self.state().count_live(pinned.keyspace, pinned.view)
+        pinned.state.count_live(pinned.keyspace, pinned.view)
     }
 
     /// Whether there is no live entry.
@@ -267,7 +263,7 @@ impl Store {
         limit: usize,
         token: Option<&PageToken>,
     ) -> Result<Page> {
-        Page::read(self.state(), self.keyspace(), &bounds_of(&bounds), order, limit, token)
+        Page::read(&self.state(), self.keyspace(), &bounds_of(&bounds), order, limit, token)
     }
 
     /// A consistent view of the current state. Taking it costs the same for a store of any size. It keeps the
@@ -280,7 +276,7 @@ impl Store {
     /// [`Options::snapshots_max`](crate::Options::snapshots_max) snapshots are open, and
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn snapshot(&self) -> Result<Snapshot> {
-        Snapshot::now(self.state(), self.keyspace)
+        Snapshot::now(&self.state(), self.keyspace)
     }
 }
 

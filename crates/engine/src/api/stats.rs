@@ -44,6 +44,9 @@ pub struct Stats {
     /// The part of `disk_bytes` in segments that compaction has replaced. The checkpoint still refers to them,
     /// and the next checkpoint frees them.
     pub obsolete_bytes: u64,
+    /// Bytes of replaced files that this writer keeps for the opens, backups and streams of other processes. They
+    /// are not part of `disk_bytes`.
+    pub pinned_bytes: u64,
     /// The part of `disk_bytes` that readers can still reach, through older sequences too.
     pub live_bytes: u64,
     /// The part of `live_bytes` that belongs to replaced, deleted or expired entries.
@@ -119,7 +122,7 @@ impl Store {
     /// Sizes and counts of the store. Does not touch the disk.
     pub fn stats(&self) -> Stats {
         let state = self.state();
-        let maintenance = self.maintenance();
+        let maintenance = &state.0.maintenance;
         let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
         let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
         for segment in state.log.segments.all() {
@@ -158,6 +161,7 @@ impl Store {
             checkpoint_age_bytes: maintenance.uncovered_bytes(self.tail()),
             checkpoint_failure: maintenance.checkpoints.failure(),
             obsolete_bytes: maintenance.obsolete_bytes.load(Ordering::Relaxed),
+            pinned_bytes: state.log.catalog.publisher.get().map_or(0, |publisher| publisher.pinned_bytes()),
             live_bytes,
             held_bytes: state.index.held_bytes(),
             snapshot_bytes: state.snapshot_bytes(),
@@ -197,7 +201,7 @@ impl Store {
     /// allocated but unwritten end of the last segment does not count.
     pub fn disk_bytes(&self) -> u64 {
         let state = self.state();
-        let maintenance = self.maintenance();
+        let maintenance = &state.0.maintenance;
         let segments: u64 = state.log.segments.all().iter().map(|segment| segment.end()).sum();
         let catalogs = names::CATALOGS.len() as u64 * state.log.catalog.current().encoded_length();
         let checkpoint = maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes);

@@ -8,12 +8,9 @@ use std::sync::Arc;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
-use crate::maintenance::tasks::Maintenance;
 use crate::numbers::Sequence;
-use crate::open::open_store::OpenStore;
+use crate::processes::handle::{CurrentState, Handle};
 use crate::read::snapshot::PinnedView;
-use crate::state::store_state::StoreState;
-use crate::write::committer::Committer;
 
 /// An open store, or one of its [namespaces](Store::namespace).
 ///
@@ -22,7 +19,7 @@ use crate::write::committer::Committer;
 /// it.
 #[derive(Clone)]
 pub struct Store {
-    pub(crate) handle: Arc<OpenStore>,
+    pub(crate) handle: Arc<Handle>,
     /// The keyspace that the handle reads and writes.
     pub(crate) keyspace: Keyspace,
     /// Whether the handle refuses to write; see [`Store::read_only_handle`].
@@ -40,7 +37,7 @@ impl fmt::Debug for Store {
 
 /// # The handle
 impl Store {
-    pub(crate) fn new(store: OpenStore) -> Self {
+    pub(crate) fn new(store: Handle) -> Self {
         Self { handle: Arc::new(store), keyspace: Keyspace::OWN, reads_only: false }
     }
 
@@ -56,30 +53,29 @@ impl Store {
 
     /// The current view of the keyspace, pinned.
     pub(crate) fn pinned(&self) -> PinnedView {
-        PinnedView::now(self.state(), self.keyspace)
+        PinnedView::now(&self.state(), self.keyspace)
     }
 
-    #[inline]
-    pub(crate) fn state(&self) -> &Arc<StoreState> {
-        &self.handle.state
+    /// The state with every acknowledged commit. A call must use one such state throughout.
+    #[inline(always)]
+    pub(crate) fn state(&self) -> CurrentState<'_> {
+        CurrentState(self.handle.current())
     }
 
-    pub(crate) fn committer(&self) -> &Arc<Committer> {
-        &self.handle.committer
-    }
-
-    pub(crate) fn maintenance(&self) -> &Maintenance {
-        &self.handle.maintenance
+    #[cfg(test)]
+    pub(crate) fn locked(&self) -> &crate::open::open_store::OpenStore {
+        let Handle::Locked(store) = &*self.handle else { panic!("the store follows another process") };
+        store
     }
 
     /// The path of the store's directory at the time of the open.
     pub fn path(&self) -> &Path {
-        &self.state().dir
+        self.handle.dir()
     }
 
     /// Whether the store is open for reading only, or this [handle](Store::read_only_handle) does not write.
     pub fn is_read_only(&self) -> bool {
-        self.state().lifecycle.read_only || self.reads_only
+        self.handle.is_read_only() || self.reads_only
     }
 
     /// Whether both handles belong to the same open store, whatever their keyspaces.
@@ -93,11 +89,11 @@ impl Store {
     }
 
     /// The write path, if this handle may write.
-    pub(crate) fn writable(&self) -> Result<&Committer> {
+    pub(crate) fn writable(&self) -> Result<&Handle> {
         if self.reads_only {
             let text = format!("this handle of {} is for reading only", self.path().display());
             return Err(Error::new(ErrorKind::ReadOnly, text));
         }
-        Ok(self.committer())
+        Ok(&self.handle)
     }
 }

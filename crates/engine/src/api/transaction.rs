@@ -4,7 +4,7 @@
 //! Invariant: a committed transaction has the same effect as if it had run alone at the moment of its commit.
 //! Validation compares when a key was written, not its value, so a value that changed and changed back is a
 //! conflict. Deadlines are evaluated at the time of the snapshot: a key that has expired since is no
-//! conflict.
+//! conflict. In a shared store it is one, and a key that was added and deleted again is none.
 //!
 //! The algorithm is validation at commit ("On Optimistic Methods for Concurrency Control", Kung and Robinson,
 //! 1981); the group leader is its critical section.
@@ -22,7 +22,7 @@ use crate::numbers::Sequence;
 use crate::options::Durability;
 use crate::read::range::Range;
 use crate::read::snapshot::Snapshot;
-use crate::write::batch::{Batch, Expiry, Outcome, Payload, Reads, is_between};
+use crate::write::batch::{Batch, Expect, Expiry, Outcome, Payload, Reads, is_between};
 
 /// How many times [`Store::transact`] runs a transaction before it fails. The limit ends the starvation of a
 /// transaction that always conflicts.
@@ -258,9 +258,18 @@ impl Transaction {
     /// key was added to a range that was read. Nothing was written then; run the transaction again.
     pub fn commit(self) -> Result<Outcome> {
         // The snapshot stays pinned until the commit is decided.
-        let Self { store, snapshot: _snapshot, reads, writes, durability } = self;
+        let Self { store, snapshot, reads, writes, durability } = self;
         let mut batch = Batch::new();
-        if !writes.is_empty() {
+        if !writes.is_empty() && store.handle.is_shared() {
+            // The leader may be another process, in which the snapshot pins nothing.
+            for key in reads.keys {
+                let info = snapshot.entry_info(&key)?;
+                batch.when(key, info.map_or(Expect::Absent, |info| Expect::Unmodified(info.sequence)));
+            }
+            for bounds in reads.ranges {
+                batch.when_range(bounds.clone(), snapshot.count(bounds)?, snapshot.sequence());
+            }
+        } else if !writes.is_empty() {
             batch.require_unchanged(reads);
         }
         if let Some(durability) = durability {

@@ -3,7 +3,6 @@
 //! Invariant: each shorthand is one commit.
 
 use std::ops::RangeBounds;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -11,7 +10,7 @@ use super::store::Store;
 use crate::error::{Error, Result};
 use crate::write::batch::{Batch, Expiry, Outcome, Payload};
 use crate::write::future::CommitFuture;
-use crate::write::job::{Job, check_limits};
+use crate::write::job::Job;
 use crate::write::stream::StreamWriter;
 
 /// # Writing
@@ -51,11 +50,13 @@ impl Store {
     /// is opened again. With every other kind nothing was written;
     /// [`ErrorKind::ConditionFailed`](crate::ErrorKind::ConditionFailed) is the kind for a condition of
     /// [`Batch::ensure`].
-    pub fn commit(&self, mut batch: Batch) -> Result<Outcome> {
-        let committer = self.writable()?;
+    pub fn commit(&self, batch: Batch) -> Result<Outcome> {
+        self.writable()?.run(self.job(batch))
+    }
+
+    fn job(&self, mut batch: Batch) -> Job {
         batch.keyspace = self.keyspace;
-        check_limits(&batch, &committer.state.options)?;
-        committer.run(Job::Commit(Box::new(batch)))
+        Job::Commit(Box::new(batch))
     }
 
     /// Commits batches in order, as one call of [`Store::commit`] for each would, but with one write and one
@@ -66,20 +67,19 @@ impl Store {
     ///
     /// As [`Store::commit`], for all batches together, when the store accepts no writes.
     pub fn commit_all(&self, batches: Vec<Batch>) -> Result<Vec<Result<Outcome>>> {
-        let committer = self.writable()?;
+        let handle = self.writable()?;
         let (mut refused, mut jobs) = (Vec::with_capacity(batches.len()), Vec::with_capacity(batches.len()));
-        for mut batch in batches {
-            batch.keyspace = self.keyspace;
-            let checked = check_limits(&batch, &committer.state.options);
+        for job in batches.into_iter().map(|batch| self.job(batch)) {
+            let checked = handle.check(&job);
             if checked.is_ok() {
-                jobs.push(Job::Commit(Box::new(batch)));
+                jobs.push(job);
             }
             refused.push(checked.err());
         }
-        let mut done = committer.run_all(jobs)?.into_iter();
+        let mut done = handle.run_all(jobs)?.into_iter();
         let result = |refused: Option<Error>| match refused {
             Some(error) => Err(error),
-            None => done.next().unwrap_or_else(|| Err(committer.state.lifecycle.closed_error())),
+            None => done.next().unwrap_or_else(|| Err(self.state().lifecycle.closed_error())),
         };
         Ok(refused.into_iter().map(result).collect())
     }
@@ -90,19 +90,14 @@ impl Store {
     ///
     /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) when the sync fails.
     pub fn sync(&self) -> Result<()> {
-        self.committer().run(Job::Sync).map(drop)
+        self.handle.run(Job::Sync).map(drop)
     }
 
     /// Commits a batch without blocking. The work begins at the first poll; see [`CommitFuture`].
-    pub fn submit(&self, mut batch: Batch) -> CommitFuture {
-        batch.keyspace = self.keyspace;
-        let state = self.state();
-        let job = self
-            .writable()
-            .and_then(|committer| committer.state.lifecycle.check_writable())
-            .and_then(|()| check_limits(&batch, &state.options))
-            .map(|()| Job::Commit(Box::new(batch)));
-        CommitFuture::new(Arc::clone(self.committer()), job)
+    pub fn submit(&self, batch: Batch) -> CommitFuture {
+        self.writable()
+            .and_then(|handle| handle.submit(self.job(batch)))
+            .unwrap_or_else(CommitFuture::refused)
     }
 
     /// A writer for a value of any length. A batch of this store then puts the finished value.
@@ -111,10 +106,7 @@ impl Store {
     ///
     /// When the file cannot be created.
     pub fn stream(&self) -> Result<StreamWriter> {
-        self.writable()?.state.lifecycle.check_writable()?;
-        let context =
-            self.committer().context.as_ref().ok_or_else(|| self.state().lifecycle.closed_error())?;
-        StreamWriter::create(context)
+        self.writable()?.stream()
     }
 
     /// Stores `value` under `key` until `expiry`, in a commit of its own. `expiry` is a time to live or a

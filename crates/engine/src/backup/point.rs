@@ -26,8 +26,8 @@ impl BackupPoint {
     /// Captures the current state, and calls `note` at the same point. The caller must hold the compaction
     /// lock, so that no file is removed.
     pub(super) fn capture(committer: &Committer, note: impl FnOnce()) -> Result<Self> {
-        let mut point = if committer.state.lifecycle.read_only {
-            // Nothing is written to a store that is open for reading only.
+        let mut point = if committer.state.lifecycle.is_read_only() {
+            // This state does not change: it holds a lock, or it was opened for the backup.
             let point = Self::of_reader(&committer.state)?;
             note();
             point

@@ -17,14 +17,11 @@ use crate::format::catalog::SegmentRecord;
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::write_file;
-use crate::log::writer::WritePurpose;
 use crate::planted::{Bug, planted};
+use crate::processes::request::Command;
 use crate::progress::{Answer, OnProgress, Progress};
 use crate::state::store_state::StoreState;
 use crate::write::committer::Committer;
-
-/// [`Store::seal_segment`] seals only a longer segment.
-const SEALED_ABOVE_BYTES: u64 = 64 << 10;
 
 /// # Backups
 impl Store {
@@ -66,18 +63,13 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn seal_segment(&self) -> Result<()> {
-        self.writable()?.with_log_writer(|writer| {
-            if writer.active.tail > SEALED_ABOVE_BYTES {
-                writer.roll(0, WritePurpose::Maintenance)
-            } else {
-                Ok(())
-            }
-        })
+        self.writable()?.command(&Command::SealSegment).map(drop)
     }
 
     /// [`Store::backup`], but calls `note` at the moment of the backup, between two commits. The system
     /// entries that `note` reads are therefore those in the backup. Commits wait for `note`, so it must be
-    /// short and must not write to the store. It is not called if the backup fails earlier.
+    /// short and must not write to the store. It is not called if the backup fails earlier. The commits of
+    /// another process do not wait.
     ///
     /// # Errors
     ///
@@ -88,13 +80,13 @@ impl Store {
         note: impl FnOnce(),
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
-        let state = self.state();
-        state.lifecycle.check_open()?;
-        // Not the store's own disk, because a failed sync of a directory elsewhere must not poison the store.
-        let backups = open_outside(state, to.as_ref())?;
-        let _lock = backups.lock(LockMode::Exclusive)?;
-        let mut flow = |done| progress(done).flow();
-        take(self.committer(), &backups, note, &mut flow)
+        self.handle.with_files(|store| {
+            // Not the store's own disk, because a failed sync of a directory elsewhere must not poison the store.
+            let backups = open_outside(&store.state, to.as_ref())?;
+            let _lock = backups.lock(LockMode::Exclusive)?;
+            let mut flow = |done| progress(done).flow();
+            take(&store.committer, &backups, note, &mut flow)
+        })
     }
 }
 

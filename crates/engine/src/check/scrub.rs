@@ -247,7 +247,7 @@ impl Scrub {
     pub(crate) fn stats(&self) -> Option<ScrubStats> {
         let state = &self.state;
         let bytes_per_second = state.options.scrub_bytes_per_second;
-        if bytes_per_second == 0 || state.lifecycle.read_only {
+        if bytes_per_second == 0 || state.lifecycle.is_read_only() {
             return None;
         }
         let mut passes = self.passes();

@@ -22,7 +22,7 @@ use crate::log::frame_reader::{FileSource, ReadThrottle, Source};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth, chunk_is_valid};
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::progress::{OnProgress, Progress};
-use crate::read::system_entries::is_setting;
+use crate::read::system_entries::is_unlisted;
 
 mod linked;
 
@@ -440,7 +440,8 @@ impl<'a> Verifier<'a> {
         if header.kind.has_entries() {
             let streams = &self.streams;
             frames.entries(offset, header, &mut |head, layout| {
-                settings += u64::from(matches!(head.subject, entry::Subject::System(key) if is_setting(key)));
+                settings +=
+                    u64::from(matches!(head.subject, entry::Subject::System(key) if is_unlisted(key)));
                 if let Place::External { segment, .. } = head.place
                     && !streams.contains(&segment)
                 {

@@ -1,11 +1,9 @@
 //! Verifies a whole store on request: its identity, catalog, checkpoints and all segments.
 //!
-//! [`verify`] takes a path, and also works on a store that refuses to open. [`verify_open`] takes an open
+//! [`verify_locked`] also works on a store that refuses to open. [`verify_open`] takes an open
 //! store.
 //!
 //! Invariant: a verification changes nothing.
-
-use std::path::Path;
 
 use super::locked_store::LockedStore;
 use super::report::{Damage, VerifyReport};
@@ -15,27 +13,12 @@ use crate::format::identity::Identity;
 use crate::format::{identity, names};
 use crate::log::catalog_file::read_file;
 use crate::log::{catalog_file, checkpoint};
-use crate::options::Options;
-use crate::progress::{Answer, OnProgress, Progress};
+use crate::progress::OnProgress;
 use crate::state::store_state::StoreState;
 
-/// Verifies the store at `path` without opening it, which also works if the store refuses to open. Changes
-/// nothing.
-///
-/// # Errors
-///
-/// - [`ErrorKind::StoreNotFound`], [`ErrorKind::NotAStore`].
-/// - [`ErrorKind::Locked`] while a writer has the store open.
-/// - [`ErrorKind::Damaged`] when both copies of the catalog are unreadable, so that nothing else can be
-///   checked.
-/// - [`ErrorKind::Cancelled`] when `progress` returned [`ControlFlow::Break`](std::ops::ControlFlow::Break).
-pub fn verify<A: Answer>(
-    path: &Path,
-    options: &Options,
-    progress: &mut dyn FnMut(Progress) -> A,
-) -> Result<VerifyReport> {
-    let LockedStore { dir, options, identity, policy, lock: _lock } =
-        options.while_locked(|| LockedStore::new(path, options))?;
+/// Verifies a store that has no writer.
+pub(crate) fn verify_locked(store: LockedStore, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
+    let LockedStore { dir, options, identity, policy, lock: _lock } = store;
     let disk = &*options.environment.disk;
     let loaded = catalog_file::load(disk, &dir)?;
     let faults: Vec<_> = loaded.faults().collect();
@@ -56,8 +39,8 @@ pub fn verify<A: Answer>(
         published: None,
         throttle: None,
     };
-    let mut flow = |done| progress(done).flow();
-    let mut verifier = Verifier::new(input, &mut flow);
+
+    let mut verifier = Verifier::new(input, progress);
     for skipped in policy.into_skipped() {
         verifier.add_damage(&skipped.file, skipped.offset, None, None, skipped.what);
     }

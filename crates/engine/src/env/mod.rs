@@ -7,6 +7,7 @@
 mod clock;
 mod environment;
 mod fs;
+mod ipc;
 mod memory;
 mod random;
 #[cfg(any(test, feature = "sim"))]
@@ -18,10 +19,13 @@ pub use clock::{Clock, StoppedClock, SystemClock};
 pub use environment::Environment;
 pub(crate) use fs::disk::uninterrupted;
 pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
-pub(crate) use fs::file_lock::Process;
+pub(crate) use fs::file_lock::{Process, Uninherited};
 pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
 pub(crate) use fs::poisoning_disk::PoisoningDisk;
 pub use fs::real_disk::RealDisk;
+pub(crate) use ipc::changes::Subscription;
+pub(crate) use ipc::directory::{Listener, SharedDirectory, Slot};
+pub(crate) use ipc::words::SharedWords;
 pub use memory::allocator::give_back_freed_memory;
 pub use memory::bus_error::report_bus_errors;
 pub(crate) use memory::limit::memory_limit;

@@ -11,6 +11,12 @@ use crate::numbers::SegmentId;
 pub(crate) const IDENTITY: &str = "identity";
 pub(crate) const IDENTITY_NEW: &str = "identity.new";
 pub(crate) const LOCK: &str = "lock";
+/// The words that a writer shares with its readers.
+pub(crate) const HEAD: &str = "head";
+/// The socket of the leader of a shared store.
+pub(crate) const SOCKET: &str = "socket";
+/// The name that a spooled stream has for a moment, before a random suffix.
+pub(crate) const SPOOL: &str = "spool-";
 pub(crate) const CREATING: &str = "creating";
 pub(crate) const RESERVE: &str = "reserve";
 pub(crate) const CATALOGS: [&str; 2] = ["catalog.0", "catalog.1"];
@@ -100,7 +106,7 @@ pub(crate) fn is_backed_up(name: &str) -> bool {
 
 /// Whether a store may have created a file with this name.
 pub(crate) fn is_known(name: &str) -> bool {
-    [IDENTITY, IDENTITY_NEW, LOCK, CREATING, RESERVE].contains(&name)
+    [IDENTITY, IDENTITY_NEW, LOCK, HEAD, SOCKET, CREATING, RESERVE].contains(&name)
         || CATALOGS.contains(&name)
         || CATALOGS_NEW.contains(&name)
         || name == CHECKPOINT_NEW

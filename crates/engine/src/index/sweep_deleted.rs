@@ -83,7 +83,7 @@ impl<E: Entries> Index<E> {
         self.ranges.deleted().add(deleted.deltas);
     }
 
-    /// Adds a range tombstone during an open, and subtracts its keys from the live keys. Scans the range.
+    /// Adds a range tombstone from the log, and subtracts its keys from the live keys. Scans the range.
     pub(crate) fn recall_range(&self, tombstone: RangeTombstone) {
         let others = self.range_tombstones();
         let mut deleted = DeletedTotals::default();
@@ -102,6 +102,7 @@ impl<E: Entries> Index<E> {
             ControlFlow::Continue(())
         });
         let DeletedTotals { deltas, bytes } = deleted;
+        let _writer = self.writer();
         self.ranges.change(|list| list.push(RangeTombstone { bytes, ..tombstone }));
         self.apply_deltas(Sequence(0), deltas);
     }

@@ -12,8 +12,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
+use super::create::discard;
+use super::publisher::Publisher;
 use super::writer::WriteFailure;
-use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::catalog::{Catalog, SegmentRecord};
@@ -28,6 +30,8 @@ pub(crate) struct CatalogFile {
     dir: PathBuf,
     current: Mutex<Catalog>,
     pending: Mutex<Pending>,
+    /// Set once a writer admits readers.
+    pub(crate) publisher: OnceLock<Arc<Publisher>>,
 }
 
 /// The difference between the segments in use and the segments that the disk lists.
@@ -142,7 +146,30 @@ pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], sync: bool)
 impl CatalogFile {
     /// The catalog that was loaded from `dir`.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, catalog: Catalog) -> Self {
-        Self { disk, dir, current: Mutex::new(catalog), pending: Mutex::default() }
+        Self {
+            disk,
+            dir,
+            current: Mutex::new(catalog),
+            pending: Mutex::default(),
+            publisher: OnceLock::new(),
+        }
+    }
+
+    /// Whether a reader has pinned a segment that the catalog no longer lists. Its file is then removed later.
+    pub(crate) fn keeps(&self, segment: SegmentId, path: &Path) -> bool {
+        self.publisher.get().is_some_and(|publisher| publisher.keeps(segment, path))
+    }
+
+    /// Removes the file of a segment that the catalog no longer lists, as soon as no reader pins it.
+    pub(crate) fn discard(&self, segment: SegmentId, path: &Path) {
+        if !self.keeps(segment, path) {
+            discard(&self.disk, path);
+        }
+    }
+
+    /// Removes the files whose pins have ended. Returns whether any are left.
+    pub(crate) fn remove_unpinned(&self) -> bool {
+        self.publisher.get().is_some_and(|publisher| publisher.remove_unpinned())
     }
 
     /// The catalog of the segments in use.
@@ -199,6 +226,9 @@ impl CatalogFile {
         change(&mut next);
         next.generation += 1;
         replace(&*self.disk, &self.dir, &on_disk(next.clone()))?;
+        if let Some(publisher) = self.publisher.get() {
+            publisher.publish_catalog(next.generation);
+        }
         *current = next;
         Ok(())
     }

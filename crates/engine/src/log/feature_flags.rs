@@ -33,6 +33,15 @@ pub(crate) enum Feature {
 }
 
 impl Feature {
+    const ALL: [Self; 6] = [
+        Self::NamedEntries,
+        Self::KeyRevisions,
+        Self::RangeTombstones,
+        Self::PackedEntries,
+        Self::CompressedValues,
+        Self::LinkedSegments,
+    ];
+
     fn is_in(self, identity: &Identity) -> bool {
         match self {
             Self::NamedEntries => identity.features.has_named_entries(),
@@ -61,41 +70,30 @@ impl Feature {
 pub(crate) struct FeatureFlags {
     /// The identity with all flags so far.
     identity: Mutex<Identity>,
-    named_entries: AtomicBool,
-    revisions: AtomicBool,
-    range_tombstones: AtomicBool,
-    packed_entries: AtomicBool,
-    compressed_values: AtomicBool,
-    linked_segments: AtomicBool,
+    /// By the position of the feature in [`Feature::ALL`].
+    enabled: [AtomicBool; Feature::ALL.len()],
 }
 
 impl FeatureFlags {
     /// The flags that are set in both the identity and its copy in the catalog.
     pub(crate) fn load(identity: &Identity, catalog: &CatalogFile) -> Self {
+        let flags = Self { identity: Mutex::new(*identity), enabled: Default::default() };
+        flags.reload(identity, catalog);
+        flags
+    }
+
+    /// Takes the flags that another process has enabled.
+    pub(crate) fn reload(&self, identity: &Identity, catalog: &CatalogFile) {
+        *self.identity.lock().unwrap_or_else(PoisonError::into_inner) = *identity;
         let copy = Identity::decode(&catalog.current().identity);
-        let is_in_both = |feature: Feature| {
-            AtomicBool::new(feature.is_in(identity) && copy.is_ok_and(|copy| feature.is_in(&copy)))
-        };
-        Self {
-            identity: Mutex::new(*identity),
-            named_entries: is_in_both(Feature::NamedEntries),
-            revisions: is_in_both(Feature::KeyRevisions),
-            range_tombstones: is_in_both(Feature::RangeTombstones),
-            packed_entries: is_in_both(Feature::PackedEntries),
-            compressed_values: is_in_both(Feature::CompressedValues),
-            linked_segments: is_in_both(Feature::LinkedSegments),
+        for feature in Feature::ALL {
+            let is_in_both = feature.is_in(identity) && copy.is_ok_and(|copy| feature.is_in(&copy));
+            self.flag(feature).store(is_in_both, Ordering::Release);
         }
     }
 
     fn flag(&self, feature: Feature) -> &AtomicBool {
-        match feature {
-            Feature::NamedEntries => &self.named_entries,
-            Feature::KeyRevisions => &self.revisions,
-            Feature::RangeTombstones => &self.range_tombstones,
-            Feature::PackedEntries => &self.packed_entries,
-            Feature::CompressedValues => &self.compressed_values,
-            Feature::LinkedSegments => &self.linked_segments,
-        }
+        &self.enabled[feature as usize]
     }
 
     /// Whether a feature is enabled.

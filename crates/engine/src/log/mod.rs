@@ -9,6 +9,7 @@
 //! | find, lock and create a store | [`directory`], [`create`] |
 //! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
 //! | append | [`writer`], [`frame_writer`], [`aligned_writer`] |
+//! | let other processes read | [`head`], [`publisher`] |
 //! | work on a full disk | [`reserve`] |
 //! | keep the segments of an open store | [`segment`], [`segment_table`] |
 //! | read frames, commits and values | [`frame_reader`], [`frame_lookup`], [`commit_search`], [`payload`] |
@@ -27,7 +28,9 @@ pub(crate) mod feature_flags;
 pub(crate) mod frame_lookup;
 pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;
+pub(crate) mod head;
 pub(crate) mod payload;
+pub(crate) mod publisher;
 pub(crate) mod recovery;
 pub(crate) mod reserve;
 pub(crate) mod segment;

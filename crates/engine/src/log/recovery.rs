@@ -6,7 +6,7 @@
 //!
 //! This file reads the sealed segments, and [`active`] reads the last one. [`policy`] refuses or skips
 //! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`counter_limits`] refuses
-//! numbers that could overflow. [`resume`] then makes the log writable.
+//! numbers that could overflow. [`resume`] then makes the log writable. [`followed`] covers other processes.
 //!
 //! Invariant: only [`resume`] changes the disk.
 
@@ -14,7 +14,6 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use self::policy::{RecoveryPolicy, Skipped};
-use super::catalog_file;
 use super::checkpoint::coverage::Coverage;
 use super::frame_reader::MapSource;
 use super::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
@@ -32,6 +31,7 @@ use crate::numbers::{FrameNumber, Sequence, Timestamp};
 
 mod active;
 pub(crate) mod counter_limits;
+pub(crate) mod followed;
 pub(crate) mod policy;
 pub(crate) mod resume;
 mod without_catalog;
@@ -68,6 +68,8 @@ pub(crate) struct Checkpointed {
     pub(crate) durable_watermark: FrameNumber,
     /// The checkpoint from which the open continues.
     pub(crate) covered: Option<Coverage>,
+    /// The state that a reader without the lock has chosen the checkpoint for.
+    pub(crate) observed: Option<followed::Observed>,
 }
 
 /// The state of a log.
@@ -93,7 +95,9 @@ pub(crate) fn recover(
     checkpoint: &Checkpointed,
     replay: &mut dyn Replay,
 ) -> Result<Recovered> {
-    let loaded = catalog_file::load(&**disk, dir)?;
+    let observed = checkpoint.observed.as_ref();
+    let map_bytes = observed.map_or(0, |observed| observed.map_bytes);
+    let loaded = followed::load_catalog(&**disk, dir, observed)?;
     let faults: Vec<_> = loaded.faults().collect();
     let Some(catalog) = loaded.catalog else {
         let what = if loaded.damaged.is_empty() { "is missing" } else { "is damaged" };
@@ -120,10 +124,13 @@ pub(crate) fn recover(
         segments.push(Arc::new(Segment::stream(dir, record, Arc::clone(disk), Weak::new())));
     }
     for record in catalog.of_kind(SegmentKind::Linked) {
-        segments.extend(open_segment(disk, dir, identity, record, None, policy)?.map(|(segment, _)| segment));
+        segments.extend(
+            open_segment(disk, dir, identity, record, None, map_bytes, policy)?.map(|(segment, _)| segment),
+        );
     }
     for record in catalog.of_kind(SegmentKind::Compacted) {
-        let Some((segment, _)) = open_segment(disk, dir, identity, record, covered, policy)? else {
+        let Some((segment, _)) = open_segment(disk, dir, identity, record, covered, map_bytes, policy)?
+        else {
             continue;
         };
         if covered.is_none() {
@@ -135,7 +142,8 @@ pub(crate) fn recover(
     }
     let mut active = None;
     for record in catalog.of_kind(SegmentKind::Log) {
-        let Some((segment, length)) = open_segment(disk, dir, identity, record, covered, policy)? else {
+        let Some((segment, length)) = open_segment(disk, dir, identity, record, covered, map_bytes, policy)?
+        else {
             // The record of a sealed segment in the catalog is valid even without the file.
             if let Some(sealed) = record.sealed {
                 (state.last_frame, state.last_sequence) = (sealed.last_frame, sealed.last_sequence);
@@ -171,7 +179,10 @@ pub(crate) fn recover(
             state.durable_watermark = highest_watermark;
             let recorded = catalog.last_sequence;
             let scan = ActiveScan { start, epoch, length, recorded, before: FrameNumber(u64::MAX), identity };
-            let tail = read_active(segment, &scan, &mut state, policy, replay)?;
+            let tail = match observed.and_then(|observed| observed.frame) {
+                Some(last) => followed::read_published(segment, &scan, last, &mut state, replay)?,
+                None => read_active(segment, &scan, &mut state, policy, replay)?,
+            };
             segments.push(Arc::clone(&tail.segment));
             active = Some(tail);
             continue;
@@ -303,13 +314,14 @@ fn frames_of<'a>(
 }
 
 /// Opens and maps a segment that is not a stream. Returns it with the length of its file, or `None` if it is
-/// skipped.
+/// skipped. If the file may grow, its map has at least `map_bytes`.
 fn open_segment(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     identity: &Identity,
     record: &SegmentRecord,
     covered: Option<&Coverage>,
+    map_bytes: u64,
     policy: &mut RecoveryPolicy,
 ) -> Result<Option<(Arc<Segment>, u64)>> {
     let path = dir.join(names::segment(record.id, record.kind));
@@ -356,7 +368,13 @@ fn open_segment(
     } else {
         length
     };
-    let map = file.map_for_store(mapped).map_err(|e| Error::io("map", &path, &e))?;
+    let may_grow = record.sealed.is_none() || record.kind == SegmentKind::Linked;
+    let map = if may_grow && map_bytes > mapped {
+        file.map_ahead_for_store(map_bytes)
+    } else {
+        file.map_for_store(mapped)
+    };
+    let map = map.map_err(|e| Error::io("map", &path, &e))?;
     let mut record = record.clone();
     if let Some(sealed) = &mut record.sealed {
         sealed.length = mapped;

@@ -97,6 +97,12 @@ impl Reserve {
         Self { disk, dir, path, segment_bytes, segments, held }
     }
 
+    /// Reads the size again, which another process may have changed.
+    pub(crate) fn reload(&self) {
+        let found = Self::open(&self.disk, &self.dir, self.segment_bytes, &self.segments);
+        std::mem::swap(&mut *self.held(), &mut *found.held());
+    }
+
     /// The size of the reserve in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.held().bytes

@@ -32,6 +32,7 @@ use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogWriter, WriteFailure};
 use crate::numbers::LogOffset;
 use crate::planted::{Bug, planted};
+use crate::write::executor::Executor;
 use crate::write::job::Job;
 
 /// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read

@@ -22,7 +22,6 @@ use super::tasks::Maintenance;
 use crate::error::{ErrorKind, Result};
 use crate::format::catalog::Catalog;
 use crate::format::names;
-use crate::log::create::discard;
 use crate::log::reserve::SEGMENTS_LEFT;
 use crate::log::writer::WriteFailure;
 
@@ -50,7 +49,7 @@ impl Maintenance {
         let state = &self.state;
         let obsolete = state.log.reserve.run_with_reserve(|_| state.log.catalog.commit(&change))?;
         for record in obsolete {
-            discard(&state.environment.disk, &state.dir.join(names::segment(record.id, record.kind)));
+            state.log.catalog.discard(record.id, &state.dir.join(names::segment(record.id, record.kind)));
         }
         self.obsolete_bytes.store(0, Ordering::Relaxed);
         Ok(())

@@ -131,7 +131,7 @@ mod tests {
             pauses.borrow_mut().push(time.as_millis());
             true
         };
-        let limiter = RateLimiter::new(store.state(), Some(&wait));
+        let limiter = RateLimiter::new(&store.locked().state, Some(&wait));
         for millis in [1, 2, 12_000] {
             clock.advance(millis * 1_000_000);
             limiter.step(CLOCK_READ_BYTES).unwrap();

@@ -14,6 +14,7 @@ use crate::index::{Extent, View};
 use crate::numbers::SegmentId;
 use crate::planted::{NewerBug, planted};
 use crate::write::batch::Batch;
+use crate::write::executor::Executor;
 use crate::write::job::Job;
 use crate::write::range_tombstones::{CoveredEntries, LiveRangeTombstone};
 

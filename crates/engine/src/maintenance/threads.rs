@@ -87,7 +87,7 @@ impl Threads {
         if !state.environment.background {
             return Ok(threads);
         }
-        if !state.lifecycle.read_only
+        if !state.lifecycle.is_read_only()
             && let Err(error) = threads.start_for_writes(maintenance)
         {
             // The started threads own the store and the lock on its directory, so they must end first.
@@ -126,7 +126,7 @@ impl Threads {
     /// Starts the thread that wakes watches, unless it runs already or the store should have no threads.
     pub(crate) fn serve_watches(&self, maintenance: &Arc<Maintenance>) -> Result<()> {
         let state = &maintenance.state;
-        if state.lifecycle.read_only || !state.environment.background || !state.wakeups.attach_thread() {
+        if state.lifecycle.is_read_only() || !state.environment.background || !state.wakeups.attach_thread() {
             return Ok(());
         }
         self.spawn(maintenance, "pentad-watch", |maintenance, _| maintenance.state.wakeups.serve())

@@ -16,16 +16,18 @@ use crate::format::checkpoint::SectionKind;
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
 use crate::index::{BucketEntry, Index, IndexParts, SlotGroups, groups_of};
+use crate::log::checkpoint;
 use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
 use crate::log::checkpoint::page_sums::{PAGE, PageSums};
 use crate::log::checkpoint::reader::{CheckpointFile, Chunks};
+use crate::log::recovery::followed::{Observed, load_catalog};
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::{Checkpointed, Recovered, recover};
 use crate::log::segment_table::SegmentTable;
-use crate::log::{catalog_file, checkpoint};
 use crate::maintenance::mapped_runs::runs_of_checkpoint;
 use crate::numbers::Sequence;
 use crate::state::log_entries::LogEntries;
+use crate::state::store_state::StoreState;
 
 /// The result of the search for checkpoints.
 #[derive(Debug, Default)]
@@ -60,14 +62,22 @@ impl FoundCheckpoint {
 }
 
 /// Finds the checkpoints of the store in `dir`. Unreadable ones are ignored.
-pub(super) fn find(environment: &Environment, dir: &Path, store_id: [u8; 16]) -> Result<FoundCheckpoint> {
+pub(super) fn find(
+    environment: &Environment,
+    dir: &Path,
+    store_id: [u8; 16],
+    observed: Option<Observed>,
+) -> Result<FoundCheckpoint> {
     let disk = &*environment.disk;
     let mut found = FoundCheckpoint { helpers: environment.helpers(), ..FoundCheckpoint::default() };
+    found.checkpointed.observed = observed;
     let listed = checkpoint::reader::list(disk, dir)?;
     if listed.is_empty() {
         return Ok(found);
     }
-    let Some(catalog) = catalog_file::load(disk, dir)?.catalog else { return Ok(found) };
+    let Some(catalog) = load_catalog(disk, dir, found.checkpointed.observed.as_ref())?.catalog else {
+        return Ok(found);
+    };
     for (_, path) in listed {
         let file = match CheckpointFile::open(disk, &path, store_id) {
             Ok(Some(file)) => file,
@@ -81,13 +91,26 @@ pub(super) fn find(environment: &Environment, dir: &Path, store_id: [u8; 16]) ->
         found.checkpointed.durable_watermark =
             found.checkpointed.durable_watermark.max(file.head.durable_watermark);
         if found.file.is_none()
-            && let Some(covered) = covered_of(&file, &catalog, found.helpers)
+            && let Some(covered) = covered_of(&file, &catalog)
+            && file.holds(found.helpers)
         {
             found.checkpointed.covered = Some(covered);
             found.file = Some(Arc::new(file));
         }
     }
     Ok(found)
+}
+
+/// The checkpoint that an open would try. Its indexes are not verified.
+pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<CheckpointFile>> {
+    let disk = &*state.environment.disk;
+    for (_, path) in checkpoint::reader::list(disk, &state.dir)? {
+        let file = CheckpointFile::open(disk, &path, state.log.identity.store_id)?;
+        if let Some(file) = file.filter(|file| covered_of(file, catalog).is_some()) {
+            return Ok(Some(file));
+        }
+    }
+    Ok(None)
 }
 
 /// Reads everything that the checkpoint does not cover. Reads the whole log if there is no checkpoint, or no
@@ -143,8 +166,8 @@ pub(super) fn recover_from(
     }
 }
 
-/// The covered part of the log, if the checkpoint is valid and matches the catalog.
-fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Option<Coverage> {
+/// The covered part of the log, if the checkpoint matches the catalog.
+fn covered_of(file: &CheckpointFile, catalog: &Catalog) -> Option<Coverage> {
     let head = &file.head;
     let halves = |kind| file.of_kind(kind).next().map_or(Some(Vec::new()), |section| file.halves(section));
     // Older checkpoints have no checksums of pages.
@@ -171,7 +194,7 @@ fn covered_of(file: &CheckpointFile, catalog: &Catalog, helpers: Helpers) -> Opt
         end: head.end,
         segments,
     };
-    (rest.is_empty() && covered.fits(catalog) && file.holds(helpers)).then_some(covered)
+    (rest.is_empty() && covered.fits(catalog)).then_some(covered)
 }
 
 #[derive(Debug)]

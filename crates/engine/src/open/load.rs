@@ -3,7 +3,7 @@
 //! Invariant: nothing is created or changed, including the lock file, before the identity was checked.
 //! Nothing else is changed before the log was read and found valid.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -20,17 +20,20 @@ use crate::format::identity::{Identity, LogKind};
 use crate::format::{align_up, names};
 use crate::index::View;
 use crate::log::catalog_file::CatalogFile;
+use crate::log::checkpoint::reader::CheckpointFile;
 use crate::log::commit_search::CommitSearch;
 use crate::log::create::{Plan, find_or_create, sync_name};
 use crate::log::directory;
 use crate::log::feature_flags::FeatureFlags;
+use crate::log::publisher::{Publisher, WriterLock};
 use crate::log::recovery::counter_limits::check_numbers;
+use crate::log::recovery::followed::Observed;
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::resume::resume;
-use crate::log::recovery::{Recovered, replay_undecided, state_with_undecided};
+use crate::log::recovery::{LogState, Recovered, Replay, replay_undecided, state_with_undecided};
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
-use crate::log::writer::{LogContext, PAGE_BYTES};
+use crate::log::writer::{LogContext, LogWriter, PAGE_BYTES};
 use crate::maintenance::checkpoint::Checkpoints;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::{SegmentId, Sequence};
@@ -49,35 +52,56 @@ use crate::write::committer::Committer;
 use crate::write::queue::Queue;
 use crate::write::settings::RECORDING;
 
+/// How a store is opened.
+#[derive(Debug)]
+pub(super) enum Role {
+    /// With a publisher, if other processes can read beside it.
+    Writer(Option<Arc<Publisher>>),
+    /// With an observed state, unless a lock excludes writers.
+    Reader(Option<Box<Observed>>),
+}
+
+/// Finds or creates the store at `path`. Returns its directory, and options whose disk stays with it.
+pub(crate) fn find_and_hold(path: &Path, options: &Options, may_create: bool) -> Result<(PathBuf, Options)> {
+    find(path, options, may_create).map_err(with_advice)?;
+    options.hold(path, names::IDENTITY)
+}
+
+/// Reads the identity again, because a writer may have enabled a feature since the store was found.
+pub(super) fn identity_of(dir: &Path, options: &Options, read_only: bool) -> Result<Identity> {
+    let identity = find(dir, options, false).map_err(with_advice)?;
+    if !read_only && identity.features.read_only_compatible != 0 {
+        let text = format!(
+            "{} uses features that this program can read and not write (bits {:#x}); open it for reading only",
+            dir.display(),
+            identity.features.read_only_compatible
+        );
+        return Err(Error::new(ErrorKind::NotAStore, text));
+    }
+    Ok(*identity)
+}
+
 impl OpenStore {
-    /// Opens the store at `path`.
-    pub(crate) fn open(path: &Path, options: &Options, read_only: bool) -> Result<Self> {
-        let may_create = !read_only && options.create;
-        find(path, options, may_create).map_err(with_advice)?;
-        let (dir, options) = options.hold(path, names::IDENTITY)?;
-        let (options, disk) = (&options, &options.environment.disk);
-        let lock = take_lock(options, &dir, read_only)?;
-        // Read the identity again under the lock, because the previous holder may have enabled a feature.
-        let identity = find(&dir, options, false).map_err(with_advice)?;
-        let features = identity.features;
-        if !read_only && features.read_only_compatible != 0 {
-            let text = format!(
-                "{} uses features that this program can read and not write (bits {:#x}); open it for reading only",
-                dir.display(),
-                features.read_only_compatible
-            );
-            return Err(Error::new(ErrorKind::NotAStore, text));
-        }
-        if !read_only {
-            sync_name(&**disk, &dir)?;
-        }
-        Self::start(load(dir, *identity, options, read_only, RecoveryPolicy::Refuse, lock)?)
+    /// Opens the store in a held directory for writing.
+    pub(crate) fn open_writer(dir: &Path, options: &Options, lock: WriterLock) -> Result<Self> {
+        let (identity, role) = (identity_of(dir, options, false)?, Role::Writer(lock.publisher.clone()));
+        sync_name(&*options.environment.disk, dir)?;
+        Self::start(load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, Box::new(lock))?.0)
+    }
+
+    /// Opens the store in a held directory for reading, under a lock that excludes writers.
+    pub(crate) fn open_locked_reader(dir: &Path, options: &Options) -> Result<Self> {
+        let lock = directory::take_lock(&*options.environment.disk, dir, LockMode::Shared)?;
+        let identity = identity_of(dir, options, true)?;
+        Self::start(
+            load(dir.to_owned(), identity, options, Role::Reader(None), RecoveryPolicy::Refuse, lock)?.0,
+        )
     }
 
     /// Opens the store at `path` for reading, and skips its damaged parts.
     pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
         let LockedStore { dir, options, identity, policy, lock } = LockedStore::new(path, options)?;
-        Self::start(load(dir, identity, &options, true, policy, lock)?)
+        Self::start(load(dir, identity, &options, Role::Reader(None), policy, lock)?.0)
     }
 }
 
@@ -95,19 +119,20 @@ fn find(path: &Path, options: &Options, may_create: bool) -> Result<Box<Identity
     find_or_create(&options.environment, path, plan, may_create)
 }
 
-fn take_lock(options: &Options, dir: &Path, read_only: bool) -> Result<Box<dyn Lock>> {
-    let mode = if read_only { LockMode::Shared } else { LockMode::Exclusive };
-    directory::take_lock(&*options.environment.disk, dir, mode)
-}
-
-fn load(
-    dir: std::path::PathBuf,
+/// Reads the store. Also returns the state of its log.
+pub(super) fn load(
+    dir: PathBuf,
     identity: Identity,
     options: &Options,
-    read_only: bool,
+    role: Role,
     mut policy: RecoveryPolicy,
     lock: Box<dyn Lock>,
-) -> Result<Maintenance> {
+) -> Result<(Maintenance, LogState)> {
+    let (read_only, publisher, observed) = match role {
+        Role::Writer(publisher) => (false, publisher, None),
+        Role::Reader(observed) => (true, None, observed.map(|observed| *observed)),
+    };
+    let background_errors = BackgroundErrors::default();
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
     let poisoned = Arc::new(OnceLock::new());
@@ -115,12 +140,12 @@ fn load(
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
         RecoveryPolicy::Refuse => {
-            let found = checkpoint::find(&environment, &dir, identity.store_id)?;
+            let found = checkpoint::find(&environment, &dir, identity.store_id, observed)?;
             if options.whole_history { found.without_index() } else { found }
         }
         RecoveryPolicy::Skip(_) => FoundCheckpoint::default(),
     };
-    let scratch = scratch_of(options, &dir, read_only);
+    let scratch = scratch_of(options, &dir, read_only && !options.shared);
     let read_error = found.read_error.take();
     let read =
         checkpoint::recover_from(found, &environment.disk, &dir, &identity, &mut policy, secret, &scratch)
@@ -162,7 +187,8 @@ fn load(
             next_segment: Arc::new(AtomicU64::new(0)),
             reserve: Arc::clone(&reserve),
         };
-        let writer = resume(context.clone(), recovered, &mut builder)?;
+        let writer =
+            resume_and_publish(&context, recovered, &mut builder, publisher, options, &background_errors)?;
         log_state = writer.state;
         let tail = writer.tail();
         // The open may have survived a failed sync. It is better to report that now than at the first commit.
@@ -237,7 +263,8 @@ fn load(
         expiry_seen: AtomicBool::new(false),
         wakeups: Wakeups::default(),
         counters,
-        background_errors: BackgroundErrors::default(),
+        background_errors,
+        followed: OnceLock::new(),
         compaction_lock: Mutex::default(),
     };
     load_namespaces(&state)?;
@@ -256,10 +283,30 @@ fn load(
         // counted.
         maintenance.state.apply_retention(tail);
     } else {
-        maintenance.remove_checkpoints(checkpoint.as_ref().map(|file| &file.path))?;
-        catch_up(&maintenance.committer)?;
+        begin_writes(&maintenance, checkpoint.as_deref())?;
     }
-    Ok(maintenance)
+    Ok((maintenance, log_state))
+}
+
+/// Makes the log writable, and admits readers.
+pub(super) fn resume_and_publish(
+    context: &LogContext,
+    recovered: Recovered,
+    replay: &mut dyn Replay,
+    publisher: Option<Arc<Publisher>>,
+    options: &Options,
+    errors: &BackgroundErrors,
+) -> Result<LogWriter> {
+    let publisher = publisher.map(|publisher| context.catalog.publisher.get_or_init(|| publisher));
+    let writer = resume(context.clone(), recovered, replay)?;
+    if let Some(publisher) = publisher {
+        match publisher.start(&writer, align_up(options.segment_bytes, PAGE_BYTES)) {
+            Err(error) if options.shared => return Err(error),
+            // A full disk or a file system without shared maps must not prevent an open.
+            started => errors.record("admitting readers", started),
+        }
+    }
+    Ok(writer)
 }
 
 /// Checks that the end of the log is consistent. For a writer, also checks that no counter is exhausted.
@@ -286,7 +333,10 @@ pub(super) fn check_end(
 }
 
 /// Drops the entries that expired or left the retention while the store was closed, and records its settings.
-fn catch_up(committer: &Committer) -> Result<()> {
+/// Removes all checkpoints but `kept`.
+pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFile>) -> Result<()> {
+    maintenance.remove_checkpoints(kept.map(|file| &file.path))?;
+    let committer = &maintenance.committer;
     let state = &committer.state;
     state.note_expiries();
     state.apply_retention(state.published.tail());

@@ -9,11 +9,17 @@
 //!
 //! The result is an [`open_store`]. It owns the state, the committer and the background threads, and closes
 //! them in order.
+//!
+//! A reader beside a writer takes no lock. It must [`observe`] the store first, and a [`replayer`] then keeps it
+//! up to date. [`follow`] has these steps, and the promotion of a reader to the writer.
 
 mod checkpoint;
-mod load;
+pub(crate) mod follow;
+pub(crate) mod load;
 pub(crate) mod namespaces;
+mod observe;
 pub(crate) mod open_store;
 mod ranges;
 mod rebuild;
+pub(crate) mod replayer;
 mod tail;

@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
-use crate::state::namespaces::{DROPPED, NAMES};
+use crate::state::namespaces::{DROPPED, NAMES, registration};
 use crate::state::store_state::StoreState;
 
 /// Reads the registrations of all namespaces.
@@ -43,17 +43,15 @@ pub(crate) fn load_namespaces(state: &StoreState) -> Result<()> {
     Ok(())
 }
 
-fn load_namespace(state: &StoreState, key: &[u8]) -> Result<()> {
+pub(super) fn load_namespace(state: &StoreState, key: &[u8]) -> Result<()> {
     let malformed = || {
         let text = format!("the system entry {} is not what was written", escape_key(key));
         Error::damaged(&state.dir, 0, text)
     };
     let value = state.verified_system_value(key);
-    if let Some(name) = key.strip_prefix(NAMES) {
+    if key.starts_with(NAMES) {
         let Some(value) = value? else { return Ok(()) };
-        let name = std::str::from_utf8(name).ok();
-        let number = value[..].try_into().map(u32::from_le_bytes).ok();
-        let (name, keyspace) = name.zip(number.and_then(Keyspace::numbered)).ok_or_else(malformed)?;
+        let (name, keyspace) = registration(key, &value).ok_or_else(malformed)?;
         state.namespaces.register(name, keyspace);
         return Ok(());
     }

@@ -7,9 +7,10 @@
 //! only these last locks.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::error::{Error, Result};
+use crate::log::head::Flag;
 use crate::log::writer::{LogWriter, WriteFailure};
 use crate::maintenance::tasks::Maintenance;
 use crate::maintenance::threads::Threads;
@@ -27,6 +28,8 @@ pub(crate) struct OpenStore {
     /// Compacts, writes checkpoints and scrubs.
     pub(crate) maintenance: Arc<Maintenance>,
     threads: Threads,
+    /// Whether the state lives on without this owner.
+    is_retired: AtomicBool,
 }
 
 impl Drop for OpenStore {
@@ -34,7 +37,9 @@ impl Drop for OpenStore {
         if self.state.lifecycle.process.is_current() {
             // A caller who needs the error calls `close`. If closing fails here, recovery repairs it at the
             // next open.
-            drop(self.close());
+            if !self.is_retired.load(Ordering::Acquire) {
+                drop(self.close());
+            }
         } else {
             // The files and threads belong to the parent of this process.
             std::mem::forget((Arc::clone(&self.maintenance), std::mem::take(&mut self.threads)));
@@ -48,12 +53,18 @@ impl OpenStore {
         let maintenance = Arc::new(maintenance);
         let threads = Threads::start(&maintenance)?;
         let (state, committer) = (Arc::clone(&maintenance.state), Arc::clone(&maintenance.committer));
-        Ok(Self { state, committer, maintenance, threads })
+        Ok(Self { state, committer, maintenance, threads, is_retired: AtomicBool::new(false) })
     }
 
     /// Starts the thread that wakes waiting watches, unless it runs already or the store has no threads.
     pub(crate) fn serve_watches(&self) -> Result<()> {
         self.threads.serve_watches(&self.maintenance)
+    }
+
+    /// Ends the background work of a reader, and leaves its state open for snapshots or for a promotion.
+    pub(crate) fn retire(&self) {
+        self.is_retired.store(true, Ordering::Release);
+        self.threads.join();
     }
 
     /// Waits for running work, records the end of the log, and releases the lock. Later calls return `Ok`.
@@ -67,10 +78,8 @@ impl OpenStore {
 
     fn close_log(&self) -> Result<()> {
         let state = &self.state;
-        if state.lifecycle.read_only {
-            state.lifecycle.closed.store(true, Ordering::Release);
-            state.wakeups.stop();
-            state.lifecycle.unlock();
+        if self.committer.context.is_none() {
+            state.close_reader();
             return Ok(());
         }
         state.background_errors.record(RECORDING, self.committer.record_settings());
@@ -99,7 +108,12 @@ impl OpenStore {
         writer.state.retention_watermark =
             writer.state.retention_watermark.max(self.state.batches.oldest_or_next());
         writer.finish(|| self.state.time.now())?;
-        self.maintenance.checkpoint_at_close(writer);
+        // The other members of a shared store would wait for the checkpoint, and they have their own indexes.
+        let publisher = self.state.log.catalog.publisher.get().filter(|_| self.state.options.shared);
+        if !publisher.is_some_and(|publisher| matches!(publisher.flags.is_raised(Flag::Member), Ok(true))) {
+            self.maintenance.checkpoint_at_close(writer);
+        }
+        self.state.log.catalog.remove_unpinned();
         Ok(())
     }
 }

@@ -81,16 +81,7 @@ impl RangeLoader {
         for range in keys.iter().filter(|range| !self.covered.contains(&range.id)) {
             index.recall_range(self.locate(range.clone(), segments)?);
         }
-        let live_ranges: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
-        let tombstones = keys.into_iter().map(|range| {
-            let covered = if live_ranges.contains(&range.id) {
-                CoveredEntries::InIndex
-            } else {
-                CoveredEntries::InGarbageQueue(newest)
-            };
-            LiveRangeTombstone { id: range.id, key: range.encode(), covered }
-        });
-        Ok(LiveRangeTombstones::new(tombstones.collect()))
+        Ok(live_tombstones(keys, index, newest))
     }
 
     /// Determines the view right before the commit of a tombstone.
@@ -114,4 +105,22 @@ fn lost_range(dir: &std::path::Path) -> Error {
     let text =
         "an entry that may be a range tombstone cannot be read any more, so deleted keys could come back";
     Error::damaged(dir, 0, text)
+}
+
+/// The range tombstones `keys` of a log whose last commit is `newest`.
+pub(super) fn live_tombstones(
+    keys: Vec<RangeKey>,
+    index: &Index<LogEntries>,
+    newest: Sequence,
+) -> LiveRangeTombstones {
+    let live_ranges: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
+    let tombstones = keys.into_iter().map(|range| {
+        let covered = if live_ranges.contains(&range.id) {
+            CoveredEntries::InIndex
+        } else {
+            CoveredEntries::InGarbageQueue(newest)
+        };
+        LiveRangeTombstone { id: range.id, key: range.encode(), covered }
+    });
+    LiveRangeTombstones::new(tombstones.collect())
 }

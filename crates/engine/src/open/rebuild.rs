@@ -82,6 +82,11 @@ impl IndexBuilder {
         })
     }
 
+    /// Takes the entries since the last call, for a reader that follows the log.
+    pub(super) fn take_tail(&mut self) -> Tail {
+        self.tail.replace(Tail::new(&self.scratch)).expect("the builder continues an index")
+    }
+
     /// The position of a segment in `segments`. The replay visits one segment after the other.
     fn position_of(&mut self, segment: SegmentId) -> u32 {
         if self.segments.last() != Some(&segment) {

@@ -104,6 +104,16 @@ impl Tail {
         }
     }
 
+    /// Applies all entries as one change, to an index whose views are no older than `oldest_snapshot`.
+    pub(super) fn apply_whole(
+        &self,
+        index: &Index<LogEntries>,
+        segments: &SegmentTable,
+        oldest_snapshot: View,
+    ) {
+        Self::apply_slice(&self.entries, &mut &self.keys[..], index, segments, oldest_snapshot);
+    }
+
     /// Applies entries as one change, and takes their keys from the beginning of `keys`.
     fn apply_slice(
         entries: &[TailEntry],

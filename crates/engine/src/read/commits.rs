@@ -201,7 +201,7 @@ mod tests {
         stream.write_all(b"streamed").unwrap();
         store.put("key", stream.finish().unwrap()).unwrap();
         store.delete("key").unwrap();
-        let state = store.state();
+        let state = &store.locked().state;
         let place = state.find_commit(Sequence(1), None).unwrap().unwrap();
         let segment = state.log.segments.get(place.segment).unwrap();
         assert!(

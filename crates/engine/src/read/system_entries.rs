@@ -20,6 +20,8 @@ use crate::value::Value;
 
 /// The keys of all settings begin with this.
 pub(crate) const SETTINGS: &[u8] = b"pentad/settings/";
+/// The keys of all receipts begin with this.
+pub(crate) const RECEIPTS: &[u8] = b"pentad/receipts/";
 
 /// The system entries with a prefix.
 #[derive(Debug, Default)]
@@ -42,7 +44,7 @@ impl StoreState {
             let value = self.system_value(&key).transpose()?;
             Some(value.map(|value| (key, Bytes::copy_from_slice(&value))))
         };
-        keys.known.into_iter().filter(|key| !is_setting(key)).filter_map(pair).collect()
+        keys.known.into_iter().filter(|key| !is_unlisted(key)).filter_map(pair).collect()
     }
 
     pub(crate) fn system_keys(&self, prefix: &[u8]) -> SystemKeys {
@@ -86,7 +88,7 @@ impl StoreState {
     }
 }
 
-/// Whether a system entry holds a setting. Listings and reports leave these entries out.
-pub(crate) fn is_setting(key: &[u8]) -> bool {
-    key.starts_with(SETTINGS)
+/// Whether a system entry holds a setting or a receipt. Listings and reports leave these entries out.
+pub(crate) fn is_unlisted(key: &[u8]) -> bool {
+    key.starts_with(SETTINGS) || key.starts_with(RECEIPTS)
 }

@@ -17,12 +17,17 @@ use crate::error::{Error, ErrorKind, Result};
 pub(crate) struct Lifecycle {
     /// The directory of the store, for messages.
     dir: PathBuf,
-    pub(crate) read_only: bool,
+    read_only: AtomicBool,
+    /// Whether a newer generation of a follower has taken the place of this one.
+    pub(crate) is_replaced: AtomicBool,
     /// Why the store accepts no more writes. The disk shares it, and sets it when the sync of a directory fails.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
     /// Set when a close begins, to stop long work.
     pub(crate) closing: AtomicBool,
+    /// Whether reads fail, after a close or during a suspension.
     pub(crate) closed: AtomicBool,
+    /// Why a follower cannot read the newest commits.
+    suspension: Mutex<Option<Error>>,
     /// Whether the store is closed and still has its files mapped.
     pub(super) release_is_due: AtomicBool,
     /// The lock on the directory, until the close.
@@ -43,7 +48,9 @@ impl Lifecycle {
         let [closing, closed, release_is_due] = [false; 3].map(AtomicBool::new);
         Self {
             dir,
-            read_only,
+            read_only: read_only.into(),
+            is_replaced: AtomicBool::new(false),
+            suspension: Mutex::new(None),
             poisoned,
             closing,
             closed,
@@ -53,6 +60,32 @@ impl Lifecycle {
         }
     }
 
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.read_only.load(Ordering::Acquire)
+    }
+
+    /// Accepts writes from now on, under this lock.
+    pub(crate) fn begin_writing(&self, lock: Box<dyn Lock>) {
+        *self.lock.lock().unwrap_or_else(PoisonError::into_inner) = Some(lock);
+        self.read_only.store(false, Ordering::Release);
+    }
+
+    /// Makes all reads fail with `cause`, or work again. Does nothing once a close has begun.
+    pub(crate) fn suspend(&self, cause: Option<Error>) {
+        let mut suspension = self.suspension.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.closing.load(Ordering::Acquire) {
+            self.closed.store(cause.is_some(), Ordering::Release);
+            *suspension = cause;
+        }
+    }
+
+    /// Makes all reads fail for good.
+    pub(super) fn end_reads(&self) {
+        self.closing.store(true, Ordering::Release);
+        *self.suspension.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.closed.store(true, Ordering::Release);
+    }
+
     /// Releases the lock on the directory.
     pub(crate) fn unlock(&self) {
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
@@ -60,7 +93,7 @@ impl Lifecycle {
 
     /// Fails if the store accepts no writes.
     pub(crate) fn check_writable(&self) -> Result<()> {
-        if self.read_only {
+        if self.is_read_only() {
             let text = format!("{} is open for reading only", self.dir.display());
             return Err(Error::new(ErrorKind::ReadOnly, text));
         }
@@ -92,8 +125,11 @@ impl Lifecycle {
         Err(Error::new(ErrorKind::Closed, text))
     }
 
+    #[cold]
     pub(crate) fn closed_error(&self) -> Error {
-        Error::new(ErrorKind::Closed, format!("{} was closed", self.dir.display()))
+        let suspension = self.suspension.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        suspension
+            .unwrap_or_else(|| Error::new(ErrorKind::Closed, format!("{} was closed", self.dir.display())))
     }
 
     /// Stops all writes, because the state of the disk is unknown.

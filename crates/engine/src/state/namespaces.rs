@@ -82,6 +82,12 @@ pub(crate) fn name_entry(name: &str) -> Vec<u8> {
     [NAMES, name.as_bytes()].concat()
 }
 
+/// The name and the keyspace that a system entry registers.
+pub(crate) fn registration<'k>(key: &'k [u8], value: &[u8]) -> Option<(&'k str, Keyspace)> {
+    let name = std::str::from_utf8(key.strip_prefix(NAMES)?).ok()?;
+    Some((name, Keyspace::numbered(u32::from_le_bytes(value.try_into().ok()?))?))
+}
+
 /// The system entry that records that a commit dropped a namespace.
 pub(crate) fn dropped_entry(keyspace: Keyspace, by: Sequence) -> (Vec<u8>, Vec<u8>) {
     ([DROPPED, &keyspace.number().to_be_bytes()].concat(), by.0.to_le_bytes().to_vec())

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, Weak};
 
 use super::background_errors::BackgroundErrors;
 use super::batch_log::BatchLog;
@@ -17,7 +17,7 @@ use super::published::Published;
 use super::time::ClockOffset;
 use super::time::StoreTime;
 use super::wakeups::Wakeups;
-use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Environment, Scratch};
 use crate::format::identity::Identity;
 use crate::index::{Extent, Index, View};
@@ -58,6 +58,25 @@ pub(crate) struct StoreState {
     pub(crate) background_errors: BackgroundErrors,
     /// Held by a compaction or a checkpoint, and by work during which no entry may move.
     pub(crate) compaction_lock: Mutex<()>,
+    /// Set if other processes may write to the store.
+    pub(crate) followed: OnceLock<Followed>,
+}
+
+/// The place of a state among the generations of a follower; see `processes/follower.rs`.
+#[derive(Debug)]
+pub(crate) struct Followed {
+    pub(crate) generations: Weak<dyn Generations>,
+    /// The number of expiries that the earlier generations have logged.
+    pub(crate) expiries_before: u64,
+}
+
+/// A follower, as its watches use it.
+pub(crate) trait Generations: Send + Sync {
+    /// The state with all acknowledged commits.
+    fn newest(&self) -> Arc<StoreState>;
+
+    /// Whether a watch should wait after the last commit.
+    fn expects_commits(&self) -> bool;
 }
 
 /// The files of an open store.
@@ -130,6 +149,18 @@ impl StoreState {
     /// Bytes of entries that a reader can still reach.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.log.segments.now().all().map(|segment| segment.live_bytes()).sum()
+    }
+
+    /// See [`Followed::expiries_before`].
+    pub(crate) fn expiries_before(&self) -> u64 {
+        self.followed.get().map_or(0, |followed| followed.expiries_before)
+    }
+
+    /// Closes a store that has written nothing.
+    pub(crate) fn close_reader(&self) {
+        self.lifecycle.end_reads();
+        self.wakeups.stop();
+        self.lifecycle.unlock();
     }
 
     /// Unmaps the files of a closed store whose threads have ended, so that their removal frees their space.

@@ -3,6 +3,7 @@
 //! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
 //! values, and [`reads`] holds the read set of a transaction.
 
+mod encoding;
 mod operation;
 mod payload;
 mod reads;
@@ -87,6 +88,8 @@ pub struct Batch {
     pub(crate) previous: bool,
     /// The reads of a transaction, which must still hold at the commit.
     pub(crate) reads: Option<Box<Reads>>,
+    /// Set by the leader of a shared store for the batch of a member.
+    pub(crate) receipt: Option<Box<super::receipt::Receipt>>,
 }
 
 impl Batch {

@@ -4,14 +4,18 @@
 
 use std::sync::{Arc, PoisonError};
 
-use super::batch::Outcome;
+use super::batch::Batch;
+use super::executor::Executor;
 use super::job::{Job, JobResult};
 use super::queue::Queue;
 use super::range_tombstones::LiveRangeTombstones;
 use super::settings::Settings;
+use super::stream::StreamWriter;
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::error::{Error, Result};
-use crate::log::writer::{LogContext, LogWriter, WriteFailure};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::keyspace::Keyspace;
+use crate::log::writer::{LogContext, LogWriter, WriteFailure, WritePurpose};
+use crate::state::namespaces::name_entry;
 use crate::state::store_state::StoreState;
 
 /// The write path of a store. A read-only store has one too, which refuses every job.
@@ -29,20 +33,63 @@ pub(crate) struct Committer {
     pub(crate) settings: Mutex<Settings>,
 }
 
-impl Committer {
-    /// Runs a job and waits for its result.
-    pub(crate) fn run(&self, job: Job) -> Result<Outcome> {
-        self.state.lifecycle.check_writable()?;
-        self.queue.try_run(job, self).unwrap_or_else(|job| {
-            let bytes = job.bytes();
-            self.queue.run(job, bytes, self).unwrap_or_else(|_| Err(self.state.lifecycle.closed_error()))
-        })
+impl Executor for Committer {
+    fn queue(&self) -> &Queue<Job, JobResult> {
+        &self.queue
     }
 
-    /// Runs jobs in order and waits for all results.
-    pub(crate) fn run_all(&self, jobs: Vec<Job>) -> Result<Vec<Result<Outcome>>> {
-        self.state.lifecycle.check_writable()?;
-        self.queue.run_all(jobs, Job::bytes, self).map_err(|_| self.state.lifecycle.closed_error())
+    fn check_writable(&self) -> Result<()> {
+        self.state.lifecycle.check_writable()
+    }
+
+    fn closed_error(&self) -> Error {
+        self.state.lifecycle.closed_error()
+    }
+
+    fn has_threads(&self) -> bool {
+        self.state.environment.background
+    }
+}
+
+impl Committer {
+    pub(crate) fn stream(&self) -> Result<StreamWriter> {
+        self.check_writable()?;
+        StreamWriter::create(self.context.as_ref().ok_or_else(|| self.closed_error())?)
+    }
+
+    /// Registers a namespace, unless it exists.
+    pub(crate) fn create_namespace(&self, name: &str) -> Result<()> {
+        let state = &self.state;
+        let _registering = state.namespaces.lock_registration();
+        if state.namespaces.find(name)?.is_some() {
+            return Ok(());
+        }
+        let Some(keyspace) = state.namespaces.last().number().checked_add(1).and_then(Keyspace::numbered)
+        else {
+            let text =
+                format!("{} has had 2^32 namespaces, as many as its format can count", state.dir.display());
+            return Err(Error::new(ErrorKind::LimitExceeded, text));
+        };
+        self.register_namespace(name, keyspace)
+    }
+
+    /// Registers a name with a number that was never assigned.
+    pub(crate) fn register_namespace(&self, name: &str, keyspace: Keyspace) -> Result<()> {
+        let mut batch = Batch::new();
+        batch.contents.put_system(&name_entry(name), (&keyspace.number().to_le_bytes()[..]).into());
+        self.run(Job::Commit(Box::new(batch))).map(drop)
+    }
+
+    /// See [`Store::seal_segment`](crate::Store::seal_segment).
+    pub(crate) fn seal_segment(&self) -> Result<()> {
+        const SEALED_ABOVE_BYTES: u64 = 64 << 10;
+        self.with_log_writer(|writer| {
+            if writer.active.tail > SEALED_ABOVE_BYTES {
+                writer.roll(0, WritePurpose::Maintenance)
+            } else {
+                Ok(())
+            }
+        })
     }
 
     pub(crate) fn writer(&self) -> MutexGuard<'_, Option<LogWriter>> {

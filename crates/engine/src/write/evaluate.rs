@@ -135,7 +135,10 @@ impl<'g> Evaluation<'g> {
                 self.ranges.clear();
             }
         }
-        planned
+        match &batch.receipt {
+            Some(receipt) => self.with_receipt(receipt, planned),
+            None => planned,
+        }
     }
 
     /// Evaluates a batch. The caller rolls back the overlay if nothing is written.
@@ -431,8 +434,12 @@ mod tests {
             for (key, is_long) in [("long", true), ("short", false)] {
                 let mut batch = crate::Batch::new();
                 operation(&mut batch, key);
-                let mut evaluation =
-                    Evaluation::new(store.state(), store.now(), store.sequence(), [&batch].into_iter());
+                let mut evaluation = Evaluation::new(
+                    &store.locked().state,
+                    store.now(),
+                    store.sequence(),
+                    [&batch].into_iter(),
+                );
                 evaluation.limit_reads(1_000);
                 let has_failed = evaluation.plan(&batch).is_err();
                 assert_eq!([has_failed, evaluation.exceeds_read_limit()], [is_long; 2], "{number}, {key}");
@@ -448,7 +455,7 @@ mod tests {
         let options = Options::new().retention(Retention::Commits(0)).auto_compact(false);
         let store = options.open(dir.path().join("store")).unwrap();
         store.put("key", "41").unwrap();
-        let state = store.state();
+        let state = &store.locked().state;
         let evaluation =
             Evaluation::new(state, store.now(), store.sequence(), std::iter::empty::<&crate::Batch>());
         let found = evaluation.find(Subject::Key(b"key"), key_hash(b"key")).unwrap();

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::batch::Outcome;
-use super::committer::Committer;
+use super::executor::Executor;
 use super::job::{Job, JobResult};
 use super::queue::{Closed, Offered, Ticket, WaiterId};
 use crate::env::sync;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// A future yields once after its thread has committed this many bytes of jobs in first polls. That is about a
 /// hundred short puts.
@@ -40,16 +40,20 @@ enum State {
     /// The next poll returns this result.
     Ready(JobResult),
     /// Not polled yet.
-    New(Arc<Committer>, Job),
+    New(Arc<dyn Executor>, Job),
     /// Not queued yet. It has an id if it waits for space in the queue.
-    Offering(Arc<Committer>, Job, Option<WaiterId>),
-    Queued(Arc<Committer>, sync::Arc<Ticket<Job, JobResult>>),
+    Offering(Arc<dyn Executor>, Job, Option<WaiterId>),
+    Queued(Arc<dyn Executor>, sync::Arc<Ticket<Job, JobResult>>),
     Done,
 }
 
 impl CommitFuture {
-    pub(crate) fn new(committer: Arc<Committer>, job: Result<Job>) -> Self {
-        Self { state: job.map_or_else(|error| State::Ready(Err(error)), |job| State::New(committer, job)) }
+    pub(crate) fn new(executor: Arc<dyn Executor>, job: Job) -> Self {
+        Self { state: State::New(executor, job) }
+    }
+
+    pub(crate) fn refused(error: Error) -> Self {
+        Self { state: State::Ready(Err(error)) }
     }
 }
 
@@ -63,34 +67,34 @@ impl Future for CommitFuture {
         loop {
             match std::mem::replace(&mut self.state, State::Done) {
                 State::Ready(result) => return Poll::Ready(result),
-                State::New(committer, job) if committer.state.environment.background => {
+                State::New(executor, job) if executor.has_threads() => {
                     let bytes = job.bytes();
-                    match committer.queue.try_run(job, &*committer) {
+                    match executor.queue().try_run(job, &*executor) {
                         Ok(result) if is_yield_due(bytes) => {
                             self.state = State::Ready(result);
                             context.waker().wake_by_ref();
                             return Poll::Pending;
                         }
                         Ok(result) => return Poll::Ready(result),
-                        Err(job) => self.state = State::Offering(committer, job, None),
+                        Err(job) => self.state = State::Offering(executor, job, None),
                     }
                 }
-                State::New(committer, job) => self.state = State::Offering(committer, job, None),
-                State::Offering(committer, job, waiter) => {
+                State::New(executor, job) => self.state = State::Offering(executor, job, None),
+                State::Offering(executor, job, waiter) => {
                     let bytes = job.bytes();
-                    match committer.queue.offer(job, bytes, waiter, context, &*committer) {
-                        Ok(Offered::Queued(ticket)) => self.state = State::Queued(committer, ticket),
+                    match executor.queue().offer(job, bytes, waiter, context, &*executor) {
+                        Ok(Offered::Queued(ticket)) => self.state = State::Queued(executor, ticket),
                         Ok(Offered::Full(job, waiter)) => {
-                            self.state = State::Offering(committer, job, Some(waiter));
+                            self.state = State::Offering(executor, job, Some(waiter));
                             return Poll::Pending;
                         }
-                        Err(Closed) => return Poll::Ready(Err(committer.state.lifecycle.closed_error())),
+                        Err(Closed) => return Poll::Ready(Err(executor.closed_error())),
                     }
                 }
-                State::Queued(committer, ticket) => {
-                    let result = committer.queue.poll(&ticket, context, &*committer);
+                State::Queued(executor, ticket) => {
+                    let result = executor.queue().poll(&ticket, context, &*executor);
                     if result.is_pending() {
-                        self.state = State::Queued(committer, ticket);
+                        self.state = State::Queued(executor, ticket);
                     }
                     return result;
                 }
@@ -109,10 +113,10 @@ fn is_yield_due(bytes: u64) -> bool {
 
 impl Drop for CommitFuture {
     fn drop(&mut self) {
-        if let State::Offering(committer, _, waiter) = &mut self.state
+        if let State::Offering(executor, _, waiter) = &mut self.state
             && let Some(waiter) = waiter.take()
         {
-            committer.queue.cancel_wait(waiter);
+            executor.queue().cancel_wait(waiter);
         }
     }
 }

@@ -22,6 +22,10 @@ pub(crate) enum Job {
 pub(crate) type JobResult = Result<Outcome>;
 
 impl Job {
+    pub(crate) fn batch(&self) -> Option<&Batch> {
+        if let Self::Commit(batch) = self { Some(batch) } else { None }
+    }
+
     /// The purpose of the job, which decides how much of the disk reserve it may use.
     pub(crate) fn purpose(&self) -> WritePurpose {
         match self {

@@ -7,7 +7,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::batch::{Batch, Operation, Span, SystemValue};
+use super::batch::{Batch, Operation, Span};
 use super::committer::Committer;
 use super::evaluate::{Evaluation, Plan};
 use super::item::Item;
@@ -83,9 +83,11 @@ impl Leader<Job, JobResult> for Committer {
             || (batch.keys_max.is_some() && !batch.keyspace.is_own());
         let adds_files = summary.has_stream || summary.has_shared;
         // A declined job is evaluated again, and the caller's function must not run twice for that.
-        let calls_back =
-            batch.contents.system.iter().any(|entry| matches!(entry.value, SystemValue::Computed(_)));
-        !self.waits_for_disk(job) && !scans && !adds_files && !calls_back && job.bytes() <= QUICK_BYTES_MAX
+        !self.waits_for_disk(job)
+            && !scans
+            && !adds_files
+            && !batch.calls_back()
+            && job.bytes() <= QUICK_BYTES_MAX
     }
 
     fn group_finished(&self) {
@@ -305,6 +307,9 @@ impl Committer {
                     time,
                     needs_sync,
                 );
+            }
+            if let Some(publisher) = state.log.catalog.publisher.get() {
+                publisher.begin_group();
             }
             writer.write(frames)?;
         }

@@ -12,11 +12,13 @@
 //!
 //! [`stream`] writes a long value to its own file before the commit, and [`linking`] refers to values that a
 //! record log has written. [`range_tombstones`] and [`settings`] track the store's own system entries.
+//! [`wire`] and [`receipt`] serve the commits of other processes.
 //! [`planted`] holds the bugs that the crash tests must catch.
 
 pub(crate) mod batch;
 pub(crate) mod committer;
 mod evaluate;
+pub(crate) mod executor;
 pub(crate) mod future;
 mod item;
 pub(crate) mod job;
@@ -27,7 +29,9 @@ mod planted;
 mod publish;
 pub(crate) mod queue;
 pub(crate) mod range_tombstones;
+pub(crate) mod receipt;
 mod revision;
 pub(crate) mod settings;
 mod step;
 pub(crate) mod stream;
+pub(crate) mod wire;

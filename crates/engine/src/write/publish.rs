@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::committer::Committer;
 use super::evaluate::RangeDelete;
-use super::item::ItemValue;
+use super::item::{Item, ItemKey, ItemValue};
 use super::planted;
 use super::step::Step;
 use crate::format::entry::KeyRevision;
@@ -17,6 +17,7 @@ use crate::index::{
 use crate::log::frame_writer::EntryPosition;
 use crate::log::writer::LogWriter;
 use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
+use crate::state::namespaces::registration;
 
 /// The position of a written commit.
 #[derive(Debug)]
@@ -50,6 +51,10 @@ impl Committer {
         began: Timestamp,
     ) {
         let state = &*self.state;
+        // Other processes come first. No catalog may then depend on a commit that they cannot see.
+        if let Some(publisher) = state.log.catalog.publisher.get() {
+            publisher.publish(writer);
+        }
         let segment = Arc::clone(&writer.active.segment);
         segment.set_end(writer.active.tail);
         let mut changes = Vec::with_capacity(entries.positions.len());
@@ -100,6 +105,12 @@ impl Committer {
         for plan in steps.iter().filter_map(Step::plan) {
             if let Some(by) = plan.sequence {
                 plan.dropped.iter().for_each(|(keyspace, _)| state.namespaces.mark_dropped(*keyspace, by));
+            } else if let [Item { key: ItemKey::System(key), value: ItemValue::Borrowed(value), .. }] =
+                plan.items[..]
+                && let Some((name, keyspace)) = registration(key, value)
+            {
+                // Before the next group, which may have a commit of another process in this namespace.
+                state.namespaces.register(name, keyspace);
             }
         }
         // Also on a stopped clock: a visible commit took place no later than now.

@@ -14,6 +14,7 @@ use crate::options::{Durability, Retention};
 use crate::read::system_entries::SETTINGS;
 use crate::state::store_state::StoreState;
 use crate::state::time::ClockOffset;
+use crate::write::executor::Executor;
 
 /// The name of this work in [`Stats::upkeep_failures`](crate::Stats::upkeep_failures).
 pub(crate) const RECORDING: &str = "recording the settings";
@@ -45,15 +46,7 @@ impl Settings {
 
     /// The remembered retention, if it is readable.
     pub(crate) fn retention(&self) -> Option<Retention> {
-        match self.retention {
-            Recorded::Value([0, _]) => Some(Retention::Automatic),
-            Recorded::Value([2, count]) => Some(Retention::Commits(count)),
-            Recorded::Value([3, ns]) => Some(Retention::Age(Duration::from_nanos(ns))),
-            Recorded::Value([4, bytes]) => Some(Retention::Bytes(bytes)),
-            // 1, and the kinds of later versions.
-            Recorded::Value(_) => Some(Retention::All),
-            Recorded::Absent | Recorded::Unreadable => None,
-        }
+        if let Recorded::Value(words) = self.retention { Some(decode_retention(words)) } else { None }
     }
 
     /// The remembered limit on the history, if it is readable.
@@ -62,7 +55,18 @@ impl Settings {
     }
 }
 
-fn encode(retention: Retention) -> [u64; 2] {
+pub(crate) fn decode_retention(words: [u64; 2]) -> Retention {
+    match words {
+        [0, _] => Retention::Automatic,
+        [2, count] => Retention::Commits(count),
+        [3, ns] => Retention::Age(Duration::from_nanos(ns)),
+        [4, bytes] => Retention::Bytes(bytes),
+        // 1, and the kinds of later versions.
+        _ => Retention::All,
+    }
+}
+
+pub(crate) fn encode_retention(retention: Retention) -> [u64; 2] {
     match retention {
         Retention::Automatic => [0, 0],
         Retention::All => [1, 0],
@@ -122,6 +126,15 @@ impl Committer {
         *self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Changes the retention until the close, and durably drops the commits outside it.
+    pub(crate) fn set_retention(&self, retention: Retention) -> Result<()> {
+        let state = &self.state;
+        state.lifecycle.check_writable()?;
+        *state.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
+        state.apply_retention(state.published.tail());
+        self.run(Job::Prune(state.batches.oldest_or_next())).map(drop)
+    }
+
     /// Durably records the settings that differ from the log. Usually there is none.
     pub(crate) fn record_settings(&self) -> Result<()> {
         let state = &*self.state;
@@ -131,12 +144,12 @@ impl Committer {
         let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
         let offset = state.follow_wall_clock();
         let wanted = [
-            state.options.retention.map(encode),
+            state.options.retention.map(encode_retention),
             state.options.history_bytes.map(|bytes| [bytes, 0]),
             state.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
         ];
         // A store with the default retention and a right clock needs no entry.
-        let implied = [Some(encode(Retention::Automatic)), None, Some([0, 0])];
+        let implied = [Some(encode_retention(Retention::Automatic)), None, Some([0, 0])];
         let (mut next, mut batch) = (*settings, Batch::new());
         for (((key, recorded), wanted), implied) in next.entries().zip(wanted).zip(implied) {
             let Some(words) = wanted.filter(|_| *recorded != Recorded::Absent || wanted != implied) else {

@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -23,6 +23,7 @@ use crate::log::create::{discard, new_nonce};
 use crate::log::writer::LogContext;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, planted};
+use crate::state::store_state::StoreState;
 
 /// Writes a value of any length. Holds 64 KiB of it in memory, 2 MiB more if it is longer than 4 MiB, and
 /// 4 bytes for each 64 KiB written.
@@ -36,7 +37,8 @@ pub struct StreamWriter {
     nonce: Nonce,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    catalog: Arc<CatalogFile>,
+    /// `None` for a spool.
+    catalog: Option<Arc<CatalogFile>>,
     /// The piece that is not written yet.
     chunk: Vec<u8>,
     written: u64,
@@ -86,17 +88,38 @@ impl StreamWriter {
             base: LogOffset(0),
             first_frame: FrameNumber(0),
         };
-        let file = disk.open(&path, Access::CreateNew).map_err(|e| Error::io("create", &path, &e))?;
-        let guard = Unlisted { disk: Arc::clone(disk), path, listed: AtomicBool::new(false) };
-        file.write_all_at(&header.encode(), 0).map_err(|e| Error::io("write to", &guard.path, &e))?;
+        let writer = Self::new(disk, &context.dir, path, (id, nonce), Some(Arc::clone(&context.catalog)))?;
+        writer
+            .file
+            .write_all_at(&header.encode(), 0)
+            .map_err(|e| Error::io("write to", &writer.guard.path, &e))?;
+        Ok(writer)
+    }
+
+    /// A *spool*: an unnamed file for a process without the lock. The leader copies it at the commit.
+    pub(crate) fn spool(state: &StoreState) -> Result<Self> {
+        let (disk, nonce) = (&state.environment.disk, new_nonce(&state.environment, &state.dir)?);
+        let path = state.dir.join(format!("{}{:032x}", names::SPOOL, u128::from_le_bytes(nonce)));
+        let writer = Self::new(disk, &state.dir, path, (SegmentId(0), nonce), None)?;
+        discard(disk, &writer.guard.path);
+        Ok(writer)
+    }
+
+    fn new(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        path: PathBuf,
+        (id, nonce): (SegmentId, Nonce),
+        catalog: Option<Arc<CatalogFile>>,
+    ) -> Result<Self> {
         Ok(Self {
-            file,
-            guard,
+            file: disk.open(&path, Access::CreateNew).map_err(|e| Error::io("create", &path, &e))?,
+            guard: Unlisted { disk: Arc::clone(disk), path, listed: AtomicBool::new(false) },
             id,
             nonce,
             disk: Arc::clone(disk),
-            dir: context.dir.clone(),
-            catalog: Arc::clone(&context.catalog),
+            dir: dir.to_owned(),
+            catalog,
             chunk: Vec::with_capacity(CHUNK_SIZE),
             written: 0,
             steps: AlignedWriter::new(segment_header::LENGTH),
@@ -139,10 +162,10 @@ impl StreamWriter {
         let mut rest = vec![0; usize::try_from(table_at - end).expect("padding is short")];
         rest.extend_from_slice(&self.table);
         self.file.write_all_at(&rest, end).map_err(io(&self.guard.path))?;
-        if !planted(Bug::StreamNotSynced) {
+        if self.catalog.is_some() && !planted(Bug::StreamNotSynced) {
             self.file.sync_whole().map_err(|e| Error::io("sync", &self.guard.path, &e))?;
         }
-        if !planted(Bug::NoDirectorySync) {
+        if self.catalog.is_some() && !planted(Bug::NoDirectorySync) {
             uninterrupted(|| self.disk.sync_dir(&self.dir))
                 .map_err(|e| Error::io("sync the directory", &self.dir, &e))?;
         }
@@ -159,6 +182,7 @@ impl StreamWriter {
         Ok(StagedStream {
             staged: Arc::new(Staged {
                 record,
+                spool: self.catalog.is_none().then_some(self.file),
                 catalog: self.catalog,
                 guard: self.guard,
                 lease: Arc::new(()),
@@ -211,7 +235,9 @@ struct Staged {
     record: SegmentRecord,
     /// Identifies the open store that the value was written to. A later open of that store has removed the
     /// file.
-    catalog: Arc<CatalogFile>,
+    catalog: Option<Arc<CatalogFile>>,
+    /// The file of a spool, which has no catalog.
+    spool: Option<Box<dyn File>>,
     guard: Unlisted,
     /// Keeps compaction from removing the segment while another commit may still put it.
     lease: Arc<()>,
@@ -229,7 +255,32 @@ impl StagedStream {
 
     /// Whether the value was staged in the open store with this catalog.
     pub(crate) fn belongs_to(&self, catalog: &Arc<CatalogFile>) -> bool {
-        Arc::ptr_eq(&self.staged.catalog, catalog)
+        self.staged.catalog.as_ref().is_some_and(|own| Arc::ptr_eq(own, catalog))
+    }
+
+    pub(crate) fn is_spooled(&self) -> bool {
+        self.staged.spool.is_some()
+    }
+
+    /// Passes the value to `visit` in pieces. Fails at the end if they have the wrong checksum.
+    pub(crate) fn read_back(&self, mut visit: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let Staged { record, spool, guard, .. } = &*self.staged;
+        let file = match spool {
+            Some(file) => file,
+            None => &guard.disk.open(&guard.path, Access::Read)?,
+        };
+        let (mut buffer, mut whole) = (vec![0; CHUNK_SIZE], crc32fast::Hasher::new());
+        for at in (0..self.length()).step_by(CHUNK_SIZE) {
+            let piece = &mut buffer[..usize::try_from(CHUNK_BYTES.min(self.length() - at)).expect("a chunk")];
+            file.read_full_at(piece, segment_header::LENGTH + at)?;
+            whole.update(piece);
+            visit(piece)?;
+        }
+        if whole.finalize() == record.payload_checksum {
+            Ok(())
+        } else {
+            Err(io::Error::other("a staged stream fails its checksum"))
+        }
     }
 
     /// Upgrades as long as a commit may still refer to the value.

@@ -17,6 +17,7 @@ mod linked_segments;
 mod over_time;
 mod page_cache;
 mod planted;
+mod processes;
 mod record_log;
 mod regressions;
 mod scrub;

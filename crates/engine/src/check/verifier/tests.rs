@@ -30,7 +30,7 @@ fn store() -> Store {
 }
 
 fn damage(store: &Store, catalog: Catalog) -> Vec<Damage> {
-    let state = store.state();
+    let state = &store.locked().state;
     let input = VerifyInput {
         disk: &*state.environment.disk,
         dir: Path::new("/store"),
@@ -46,7 +46,7 @@ fn damage(store: &Store, catalog: Catalog) -> Vec<Damage> {
 #[test]
 fn f03_a_segment_that_is_missing_from_the_middle_of_the_log_is_reported() {
     let store = store();
-    let whole = store.state().log.catalog.current().clone();
+    let whole = store.locked().state.log.catalog.current().clone();
     assert_eq!(damage(&store, whole.clone()), []);
     assert!(whole.segments.len() > 4 && whole.segments.iter().all(|s| s.kind == SegmentKind::Log));
     for gone in 1..whole.segments.len() - 1 {
@@ -67,7 +67,7 @@ fn f03_a_segment_that_is_missing_from_the_middle_of_the_log_is_reported() {
 #[test]
 fn f03_a_hole_in_the_sequences_is_reported_though_no_frame_is_missing() {
     let store = store();
-    let mut catalog = store.state().log.catalog.current().clone();
+    let mut catalog = store.locked().state.log.catalog.current().clone();
     catalog.segments[1].sealed.as_mut().unwrap().last_sequence.0 += 1;
     let found = damage(&store, catalog);
     let [hole] = &found[..] else { panic!("one hole: {found:?}") };

@@ -7,6 +7,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fmt::Debug;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -78,6 +79,13 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn hold(&self, _dir: &Path, _marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
         Ok(None)
     }
+    /// The descriptor of a directory that this disk [holds](Disk::hold). Processes coordinate through it.
+    ///
+    /// The default returns `None`. A store then has one writer or any number of readers, and cannot be shared.
+    fn descriptor(&self, _dir: &Path) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
     /// The kind of `path`, following links; `None` if nothing is there.
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>>;
     /// The names in a directory, in any order.

@@ -1,45 +1,37 @@
-//! Advisory locks (`flock`) that belong to one process.
+//! Descriptors that belong to one process, and advisory locks (`flock`) on them.
 //!
-//! The system gives a forked child a share in every lock of its parent. So the lock would outlive a killed
-//! parent, and the child could release it for a living one.
+//! The system gives a forked child a share in every lock and socket of its parent. So they would outlive a
+//! killed parent, and the child could release them for a living one.
 //!
-//! Invariant: `LOCKED_FILES` owns the descriptors of all locks, and a forked child closes its copies before `fork`
-//! returns. No fork happens between the open of a descriptor and its entry in `LOCKED_FILES`.
+//! Invariant: `DESCRIPTORS` lists every open [`Uninherited`], and a forked child closes its copies before `fork`
+//! returns. No fork happens between the open or close of a descriptor and the change of that list.
 #![expect(unsafe_code, reason = "the standard library cannot register handlers for `fork`")]
 
 use std::cell::Cell;
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::env::{Lock, LockMode};
 
-/// The locked files of this process.
-#[derive(Debug)]
-struct LockedFiles {
-    files: Vec<(u64, fs::File)>,
-    /// A child continues these numbers, so an inherited [`FileLock`] never names a lock of the child.
-    last_id: u64,
-}
-
-static LOCKED_FILES: Mutex<LockedFiles> = Mutex::new(LockedFiles { files: Vec::new(), last_id: 0 });
+static DESCRIPTORS: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
 /// The number of forks between the first process and this one.
 static FORKS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    /// `LOCKED_FILES`, while this thread forks.
-    static FORKING: Cell<Option<MutexGuard<'static, LockedFiles>>> = const { Cell::new(None) };
+    /// `DESCRIPTORS`, while this thread forks.
+    static FORKING: Cell<Option<MutexGuard<'static, Vec<RawFd>>>> = const { Cell::new(None) };
 }
 
-fn locked_files() -> MutexGuard<'static, LockedFiles> {
-    LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner)
+fn descriptors() -> MutexGuard<'static, Vec<RawFd>> {
+    DESCRIPTORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 extern "C" fn before_fork() {
     // A thread that forks while it ends has no local variables. Its child keeps the descriptors.
-    FORKING.try_with(|forking| forking.set(Some(locked_files()))).ok();
+    FORKING.try_with(|forking| forking.set(Some(descriptors()))).ok();
 }
 
 extern "C" fn after_fork_in_parent() {
@@ -50,7 +42,11 @@ extern "C" fn after_fork_in_child() {
     FORKS.fetch_add(1, Ordering::Relaxed);
     if let Ok(Some(mut open)) = FORKING.try_with(Cell::take) {
         // This only calls `close`. The list keeps its memory, because the allocator may be locked in a child.
-        open.files.clear();
+        for descriptor in open.drain(..) {
+            // SAFETY: `close` requires that nobody uses the descriptor afterwards. Its `Uninherited` neither lends
+            // nor closes it in a child, and the threads that had borrowed it do not exist here.
+            unsafe { libc::close(descriptor) };
+        }
     }
 }
 
@@ -87,11 +83,47 @@ impl Process {
     }
 }
 
+/// A descriptor that a forked child does not get.
+#[derive(Debug)]
+pub(crate) struct Uninherited<T: AsRawFd> {
+    /// `None` only during the drop.
+    owner: Option<T>,
+    process: Process,
+}
+
+impl<T: AsRawFd> Uninherited<T> {
+    /// Forks wait for `open`, so it must not block.
+    pub(crate) fn open(open: impl FnOnce() -> io::Result<T>) -> io::Result<Self> {
+        let process = Process::current()?;
+        let mut all = descriptors();
+        let owner = open()?;
+        all.push(owner.as_raw_fd());
+        Ok(Self { owner: Some(owner), process })
+    }
+
+    /// Fails in a forked child.
+    pub(crate) fn get(&self) -> io::Result<&T> {
+        let owner = self.owner.as_ref().filter(|_| self.process.is_current());
+        owner.ok_or_else(|| io::Error::other("it was opened before this process was forked"))
+    }
+}
+
+impl<T: AsRawFd> Drop for Uninherited<T> {
+    fn drop(&mut self) {
+        match self.owner.take() {
+            Some(owner) if self.process.is_current() => {
+                let mut all = descriptors();
+                all.retain(|descriptor| *descriptor != owner.as_raw_fd());
+                drop(owner);
+            }
+            closed => std::mem::forget(closed),
+        }
+    }
+}
+
 /// A held lock.
 #[derive(Debug)]
-pub(super) struct FileLock {
-    id: u64,
-}
+pub(super) struct FileLock(Uninherited<fs::File>);
 
 impl FileLock {
     /// Locks the file that `open` opens, without waiting. Returns `None` if another holder prevents it.
@@ -99,20 +131,13 @@ impl FileLock {
         open: impl FnOnce() -> io::Result<OwnedFd>,
         mode: LockMode,
     ) -> io::Result<Option<Self>> {
-        register_fork_handlers()?;
-        let mut all = locked_files();
-        let file = fs::File::from(open()?);
+        let file = Uninherited::open(|| open().map(fs::File::from))?;
         let taken = match mode {
-            LockMode::Shared => file.try_lock_shared(),
-            LockMode::Exclusive => file.try_lock(),
+            LockMode::Shared => file.get()?.try_lock_shared(),
+            LockMode::Exclusive => file.get()?.try_lock(),
         };
         match taken {
-            Ok(()) => {
-                let id = all.last_id + 1;
-                all.last_id = id;
-                all.files.push((id, file));
-                Ok(Some(Self { id }))
-            }
+            Ok(()) => Ok(Some(Self(file))),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
             Err(fs::TryLockError::Error(e)) => Err(e),
         }
@@ -121,11 +146,9 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        let mut all = locked_files();
-        let Some(index) = all.files.iter().position(|(id, _)| *id == self.id) else { return };
         // `posix_spawn` runs no handlers, so a process that another thread starts has a copy of the descriptor
         // until it executes its program. If the unlock fails, the last close releases the lock.
-        drop(all.files.swap_remove(index).1.unlock());
+        drop(self.0.get().and_then(fs::File::unlock));
     }
 }
 

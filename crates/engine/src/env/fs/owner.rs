@@ -1,4 +1,5 @@
-//! Gives new files to the owner of a store when another user writes to it, as with `sudo`.
+//! Gives new files to the owner of a store when another user writes to it, as with `sudo`. They also get the
+//! permissions of the store, so that a reader of another user can go on.
 //!
 //! Invariant: the owner can open every file that the other user leaves. If the process cannot ensure that, it
 //! creates no file.
@@ -21,7 +22,7 @@ pub(super) struct Owner {
 
 impl Owner {
     /// The owner of the file `marker` in `dir`, or of the directory while that file is missing. `None` if the
-    /// owner is this process or root, who can open all its files anyway.
+    /// owner is this process or root, who can open all its files anyway, and no other user may read the marker.
     pub(super) fn of(dir: BorrowedFd<'_>, marker: &str) -> io::Result<Option<Self>> {
         let (found, mode, needs_chown) = match rustix::fs::statat(dir, marker, AtFlags::empty()) {
             Ok(found) => {
@@ -32,20 +33,29 @@ impl Owner {
             Err(e) => return Err(e.into()),
         };
         let (user, group) = (Uid::from_raw(found.st_uid), Gid::from_raw(found.st_gid));
+        let is_foreign = !user.is_root() && user != rustix::process::geteuid();
+        let needs_chown = needs_chown && is_foreign;
         let owner = Self { user, group, mode: mode | Mode::RUSR | Mode::WUSR, needs_chown };
-        Ok((!user.is_root() && user != rustix::process::geteuid()).then_some(owner))
+        Ok((is_foreign || mode.intersects(Mode::RGRP | Mode::ROTH)).then_some(owner))
     }
 
     /// Gives a file or directory that this process has just created to the owner.
     pub(super) fn assign(&self, new: BorrowedFd<'_>) -> io::Result<()> {
         let found = rustix::fs::fstat(new)?;
-        // Some file systems show all files as those of one user.
-        if found.st_uid == self.user.as_raw() {
-            return Ok(());
-        }
         let is_directory = FileType::from_raw_mode(found.st_mode) == FileType::Directory;
         let searchable = if is_directory { (self.mode.as_raw_mode() & 0o444) >> 2 } else { 0 };
-        rustix::fs::fchmod(new, self.mode | Mode::from_raw_mode(searchable))?;
+        let permitted = rustix::fs::fchmod(new, self.mode | Mode::from_raw_mode(searchable));
+        if found.st_uid == self.user.as_raw() {
+            // The owner can use the file already. Some file systems show all files as those of one user, and
+            // refuse every change. Another user then gets the error at the open of the file.
+            if found.st_gid != self.group.as_raw() && rustix::fs::fchown(new, None, Some(self.group)).is_err()
+            {
+                // The permissions were meant for another group.
+                rustix::fs::fchmod(new, (self.mode | Mode::from_raw_mode(searchable)) - Mode::RWXG).ok();
+            }
+            return Ok(());
+        }
+        permitted?;
         // `INVAL` means that a container has no name for the user.
         match rustix::fs::fchown(new, Some(self.user), Some(self.group)) {
             Err(Errno::PERM | Errno::INVAL) if self.needs_chown => Err(io::Error::new(

@@ -152,6 +152,10 @@ impl Disk for HeldDisk {
         Ok(Some(Arc::new(Self { held })))
     }
 
+    fn descriptor(&self, dir: &Path) -> Option<BorrowedFd<'_>> {
+        self.held.iter().rev().find(|held| held.path == dir).map(|held| held.descriptor.as_fd())
+    }
+
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
         let at = self.at(path);
         match rustix::fs::statat(at.dir, at.path, AtFlags::empty()) {

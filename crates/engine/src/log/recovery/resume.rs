@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::followed::settle_in_place;
 use super::{ActiveTail, LogState, Recovered, Replay};
 use crate::env::{Access, StoreMap};
 use crate::error::{Error, ErrorKind, Result};
@@ -22,21 +23,50 @@ use crate::log::checkpoint;
 use crate::log::create::{NewSegment, discard};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::log::frame_writer::{Buffers, FrameWriter, OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
+use crate::log::head::Flag;
 use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
 use crate::log::writer::{ActiveSegment, LogContext, LogWriter, PAGE_BYTES, activate, new_log_segment};
-use crate::numbers::{FrameNumber, LogOffset};
+use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, NewerBug, planted};
 use crate::value::Value;
+
+/// The other processes that may use the active segment. Each variant adds a duty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Readers {
+    /// The lock excludes them.
+    Excluded,
+    /// Values outlive the close of their reader, so every valid frame must stay in its file.
+    Closed,
+    /// Their indexes refer to the undecided frames, so these must keep their addresses.
+    Following,
+    /// They read the bytes after the last frame too.
+    Scanning,
+}
+
+impl Readers {
+    /// Raises the writer's flag first. So a reader that this call misses waits for the recovery.
+    fn of(context: &LogContext) -> Result<Self> {
+        let Some(publisher) = context.catalog.publisher.get() else { return Ok(Self::Excluded) };
+        publisher.flags.raise(Flag::Changing)?;
+        Ok(if publisher.flags.is_raised(Flag::Scanning)? {
+            Self::Scanning
+        } else if publisher.flags.is_raised(Flag::Reader)? {
+            Self::Following
+        } else {
+            Self::Closed
+        })
+    }
+}
 
 /// Makes the recovered log writable.
 pub(crate) fn resume(
     context: LogContext,
-    recovered: Recovered,
+    mut recovered: Recovered,
     replay: &mut dyn Replay,
 ) -> Result<LogWriter> {
-    let closed = recovered.catalog.closed;
+    let readers = Readers::of(&context)?;
     let epoch = recovered.catalog.epoch.checked_add(1).ok_or_else(|| {
         let text = format!(
             "{} was opened for writing 2^32 times, the limit of its format; `pentad repair` copies it into a new store",
@@ -56,6 +86,10 @@ pub(crate) fn resume(
         .run_with_reserve(|_| context.catalog.update(new_epoch))
         .map_err(WriteFailure::into_error)?;
 
+    if readers >= Readers::Following {
+        settle_in_place(&*context.environment.disk, &context.identity, &mut recovered, replay)?;
+    }
+    let closed = recovered.catalog.closed && readers < Readers::Scanning;
     let state = recovered.state;
     let writer = match recovered.active {
         Some(tail) if closed && tail.undecided.is_empty() && tail.torn_bytes == 0 => {
@@ -71,7 +105,7 @@ pub(crate) fn resume(
                 link_attempts: BTreeSet::new(),
             }
         }
-        Some(tail) => replace_segment(context, &tail, epoch, replay)?,
+        Some(tail) => replace_segment(context, &tail, epoch, readers, replay)?,
         None => {
             let base = log_end(&context);
             let new = new_segment(&context, base, state.last_frame.next(), 0)?;
@@ -138,6 +172,7 @@ fn replace_segment(
     context: LogContext,
     tail: &ActiveTail,
     epoch: u32,
+    readers: Readers,
     replay: &mut dyn Replay,
 ) -> Result<LogWriter> {
     let old = &tail.segment;
@@ -159,10 +194,13 @@ fn replace_segment(
     // A store may have values in frames that were synced after the last recorded durable watermark.
     let identity = &writer.context.identity;
     let may_be_linked = identity.log_kind() == LogKind::Records && identity.features.has_linked_segments();
-    if tail.durable_end > segment_header::LENGTH && (!may_be_linked || planted(NewerBug::LinkedSegmentCut)) {
+    if readers < Readers::Scanning
+        && tail.durable_end > segment_header::LENGTH
+        && (!may_be_linked || planted(NewerBug::LinkedSegmentCut))
+    {
         let truncate = || {
             let file = writer.context.environment.disk.open(&old.path, Access::Write)?;
-            file.set_length(tail.durable_end)
+            file.set_length(if readers == Readers::Excluded { tail.durable_end } else { tail.end })
         };
         truncate().map_err(|e| Error::io("truncate", &old.path, &e))?;
     }
@@ -346,8 +384,11 @@ fn replay_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
 fn remove_orphans(context: &LogContext) -> Result<()> {
     let disk = &context.environment.disk;
     let known: Vec<u64> = context.catalog.current().segments.iter().map(|segment| segment.id.0).collect();
-    let orphans =
-        segment_files(context)?.into_iter().filter(|(id, _)| !known.contains(id)).map(|(_, name)| name);
+    let orphans = segment_files(context)?
+        .into_iter()
+        .filter(|(id, _)| !known.contains(id))
+        .filter(|(id, name)| !context.catalog.keeps(SegmentId(*id), &context.dir.join(name)))
+        .map(|(_, name)| name);
     let temporary = names::CATALOGS_NEW
         .iter()
         .chain([&names::IDENTITY_NEW, &names::CREATING, &names::CHECKPOINT_NEW])

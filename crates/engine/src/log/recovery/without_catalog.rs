@@ -42,11 +42,11 @@ pub(super) fn recover(
 
     for record in of_kind(&records, SegmentKind::Linked) {
         segments
-            .extend(open_segment(disk, dir, identity, &record, None, policy)?.map(|(segment, _)| segment));
+            .extend(open_segment(disk, dir, identity, &record, None, 0, policy)?.map(|(segment, _)| segment));
         catalog.add(record);
     }
     for mut record in of_kind(&records, SegmentKind::Compacted) {
-        let Some((segment, length)) = open_segment(disk, dir, identity, &record, None, policy)? else {
+        let Some((segment, length)) = open_segment(disk, dir, identity, &record, None, 0, policy)? else {
             continue;
         };
         let Some((end, last_frame)) = last_frame(&segment, length, identity)? else { continue };
@@ -59,7 +59,7 @@ pub(super) fn recover(
     }
     let mut logs = Vec::new();
     for record in of_kind(&records, SegmentKind::Log) {
-        let Some((segment, length)) = open_segment(disk, dir, identity, &record, None, policy)? else {
+        let Some((segment, length)) = open_segment(disk, dir, identity, &record, None, 0, policy)? else {
             continue;
         };
         // A segment without frames was never used, and does not limit the segment before it.

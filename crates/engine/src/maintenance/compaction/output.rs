@@ -24,7 +24,7 @@ use crate::log::writer::{LogContext, WriteFailure};
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
 use crate::planted::{NewerBug, planted};
-use crate::read::system_entries::is_setting;
+use crate::read::system_entries::is_unlisted;
 use crate::write::committer::Committer;
 
 /// A frame is written once its entries have this many bytes.
@@ -258,8 +258,8 @@ impl<'a> Output<'a> {
             if let Origin::Indexed(from) | Origin::Tombstone(from) = *from {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
                 self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | flag });
-                let is_setting = matches!(&owned.subject, OwnedSubject::System(key) if is_setting(key));
-                self.reported_entries += u64::from(!is_setting);
+                let is_unlisted = matches!(&owned.subject, OwnedSubject::System(key) if is_unlisted(key));
+                self.reported_entries += u64::from(!is_unlisted);
             }
         }
         self.committer.state.counters.compaction_wrote(frames.position() - current.end);

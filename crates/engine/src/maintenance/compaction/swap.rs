@@ -15,13 +15,13 @@ use super::output::Output;
 use super::rewrite::CompactReport;
 use crate::error::Result;
 use crate::format::catalog::Catalog;
-use crate::log::create::discard;
 use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{NewerBug, planted};
+use crate::write::executor::Executor;
 use crate::write::job::Job;
 
 /// The rate limiter's cost for updating one address in the index. Reading this many bytes takes about as
@@ -115,7 +115,7 @@ impl Maintenance {
             if obsolete.contains(&segment.id) && !planted(NewerBug::ObsoleteRemovedEarly) {
                 self.obsolete_bytes.fetch_add(segment.end(), Ordering::Relaxed);
             } else {
-                discard(&state.environment.disk, &segment.path);
+                state.log.catalog.discard(segment.id, &segment.path);
             }
         }
         state.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));

@@ -5,6 +5,7 @@
 //! that could have written its key again.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -173,6 +174,7 @@ impl Watch {
         self.state.published.sequence() >= self.next
             || self.state.index.expiry_log_end() != self.expiries
             || self.state.lifecycle.check_open().is_err()
+            || self.state.lifecycle.is_replaced.load(Ordering::Acquire)
     }
 
     fn take(&mut self) -> Result<Option<WatchEvent>> {
@@ -183,7 +185,9 @@ impl Watch {
             }
             let newest = self.state.published.sequence();
             if self.next > newest {
-                self.is_over = self.state.lifecycle.read_only;
+                if self.follow()? {
+                    continue;
+                }
                 return Ok(None);
             }
             if planted(Bug::WatchGap) && self.hint.is_none() && self.next < newest {
@@ -220,9 +224,7 @@ impl Watch {
     fn take_expired(&mut self) -> Result<Option<WatchEvent>> {
         while self.state.index.expiry_log_end() != self.expiries {
             let Ok(expiry) = self.state.index.logged_expiry(self.expiries) else {
-                let text =
-                    format!("this watch was too slow for the keys that expire; resume at {}", self.next);
-                return Err(Error::new(ErrorKind::NotRetained, text));
+                return Err(self.expiries_lost());
             };
             let Some(expiry) = expiry.filter(|expiry| expiry.after < self.next) else { break };
             self.expiries += 1;
@@ -235,6 +237,37 @@ impl Watch {
             }
         }
         Ok(None)
+    }
+
+    /// Looks for the commits of other processes, once this state has no more. Returns whether to try again.
+    fn follow(&mut self) -> Result<bool> {
+        let Some(generations) = self.state.followed.get().and_then(|followed| followed.generations.upgrade())
+        else {
+            self.is_over = self.state.lifecycle.is_read_only();
+            return Ok(false);
+        };
+        let newest = generations.newest();
+        newest.lifecycle.check_open()?;
+        if self.state.published.sequence() >= self.next {
+            return Ok(true);
+        }
+        if Arc::ptr_eq(&newest, &self.state) {
+            self.is_over = !generations.expects_commits();
+            return Ok(false);
+        }
+        if self.state.index.expiry_log_end() != self.expiries {
+            return Ok(true);
+        }
+        let has_missed = self.state.expiries_before() + self.expiries < newest.expiries_before();
+        let mut moved = Self::new(newest, (self.keyspace, self.filter.clone()), Some(self.next));
+        (moved.expiries, moved.with_previous) = (0, self.with_previous);
+        *self = moved;
+        if has_missed { Err(self.expiries_lost()) } else { Ok(true) }
+    }
+
+    fn expiries_lost(&self) -> Error {
+        let text = format!("this watch was too slow for the keys that expire; resume at {}", self.next);
+        Error::new(ErrorKind::NotRetained, text)
     }
 
     fn lost(&self) -> Error {

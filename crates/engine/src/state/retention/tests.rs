@@ -55,7 +55,7 @@ fn a_window_of_bytes_is_kept_whole_and_little_more() {
         put(&store, number);
         if number % 100 == 0 {
             store.compact().unwrap();
-            let state = store.state();
+            let state = &store.locked().state;
             let retention_watermark = store.oldest_batch().unwrap();
             let place = state.find_commit(retention_watermark, None).unwrap().unwrap();
             let kept = store.tail().0 - place.log_offset.0;
@@ -121,7 +121,7 @@ fn a_retained_commit_takes_no_memory() {
     let world = world(Retention::All);
     let store = world.options.segment_bytes(1 << 20).history_bytes(0).open(STORE).unwrap();
     let memory = |store: &Store| {
-        while store.maintenance().maintain_index(Duration::MAX) {}
+        while store.locked().maintenance.maintain_index(Duration::MAX) {}
         store.stats().index_bytes
     };
     (1..=100).for_each(|number| put(&store, number));

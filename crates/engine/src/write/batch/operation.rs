@@ -161,7 +161,7 @@ pub(crate) struct Contents {
     pub(crate) range_conditions: Vec<RangeCondition>,
     pub(crate) system: Vec<SystemOperation>,
     /// The keyspace of the next operation, if one was named.
-    place: Option<StoreKeyspace>,
+    pub(super) place: Option<StoreKeyspace>,
     pub(crate) summary: Summary,
 }
 
@@ -186,6 +186,8 @@ pub(crate) struct Summary {
     pub(crate) is_reserved: bool,
     /// Whether a value is a stream.
     pub(crate) has_stream: bool,
+    /// Whether a stream is spooled.
+    pub(super) has_spool: bool,
     /// Whether an operation or a condition covers a range of keys or a whole namespace.
     pub(crate) has_ranges: bool,
     /// Whether a value is part of a shared record.
@@ -405,6 +407,7 @@ impl Contents {
             }
             PayloadSource::Stream(stream) => {
                 self.summary.has_stream = true;
+                self.summary.has_spool |= stream.is_spooled();
                 (0, Content::Held(Box::new(Held::Stream(stream))))
             }
         };

@@ -42,6 +42,8 @@ pub(crate) struct Plan<'g> {
     pub(crate) ranges: Vec<RangeDelete>,
     pub(crate) range_keys: u64,
     pub(crate) range_bytes: u64,
+    /// The error of a batch of which only the receipt is written.
+    pub(crate) refusal: Option<Error>,
 }
 
 impl<'g> Plan<'g> {

@@ -5,12 +5,14 @@
 
 use super::{Evaluation, Plan, check_entries};
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::limits::VALUE_BYTES_MAX;
 use crate::format::range::DELETED_KEYS;
 use crate::format::space::Space;
 use crate::log::frame_writer::PayloadBytes;
 use crate::state::namespaces::dropped_entry;
 use crate::write::batch::{Batch, Outcome, SystemValue};
 use crate::write::item::{Item, ItemKey, ItemValue};
+use crate::write::receipt::Receipt;
 
 impl<'g> Evaluation<'g> {
     /// Adds the system entries of a batch to its plan.
@@ -25,19 +27,14 @@ impl<'g> Evaluation<'g> {
             }
         }
         self.plan_ranges(plan);
+        if batch.receipt.is_some() {
+            check_receipt(plan)?;
+        }
         let operations = &batch.contents.system;
         if operations.is_empty() {
             return Ok(());
         }
-        let outcome = Outcome {
-            applied: plan.applied,
-            sequence: plan.sequence,
-            tail: self.state.published.tail(),
-            deleted: plan.deleted,
-            counter: plan.counter,
-            renewed: plan.renewed,
-            previous: std::mem::take(&mut plan.previous),
-        };
+        let outcome = self.outcome_of(plan);
         for operation in operations {
             let value = match &operation.value {
                 SystemValue::Delete => ItemValue::Tombstone,
@@ -54,8 +51,31 @@ impl<'g> Evaluation<'g> {
             plan.take(item, self.state.log.identity.alignment.bytes());
             check_entries(plan, batch)?;
         }
-        plan.previous = outcome.previous;
         Ok(())
+    }
+
+    /// The outcome of a plan, with the end of the log before it.
+    fn outcome_of(&self, plan: &Plan<'g>) -> Outcome {
+        let Plan { applied, sequence, deleted, counter, renewed, .. } = *plan;
+        let (tail, previous) = (self.state.published.tail(), plan.previous.clone());
+        Outcome { applied, sequence, tail, deleted, counter, renewed, previous }
+    }
+
+    /// Adds the receipt to the result of an evaluation.
+    #[cold]
+    pub(super) fn with_receipt(&self, receipt: &Receipt, planned: Result<Plan<'g>>) -> Result<Plan<'g>> {
+        if receipt.is_last && !planned.as_ref().is_ok_and(Plan::is_written) {
+            return planned;
+        }
+        let mut plan = planned.unwrap_or_else(|error| Plan { refusal: Some(error), ..Plan::default() });
+        plan.time = self.time;
+        let result = plan.refusal.clone().map_or_else(|| Ok(self.outcome_of(&plan)), Err);
+        let (key, value) =
+            (receipt.key(), ItemValue::Owned(PayloadBytes::Owned(receipt.value(&result).into())));
+        let item =
+            Item { hash: Space::System.hash(&key), key: ItemKey::OwnSystem(key), value, deadline: None };
+        plan.take(item, self.state.log.identity.alignment.bytes());
+        Ok(plan)
     }
 
     /// Adds the range tombstones and the lists of the deleted keys.
@@ -89,4 +109,17 @@ impl<'g> Evaluation<'g> {
         );
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
+}
+
+/// Refuses a commit whose previous values would not fit into its receipt.
+fn check_receipt(plan: &Plan<'_>) -> Result<()> {
+    let bytes = plan.previous.iter().map(|value| 8 + value.as_ref().map_or(0, |value| value.len() as u64));
+    let bytes = 128 + bytes.sum::<u64>();
+    if bytes <= VALUE_BYTES_MAX {
+        return Ok(());
+    }
+    let text = format!(
+        "the previous values take {bytes} bytes, and the limit in a shared store is {VALUE_BYTES_MAX}; nothing was written"
+    );
+    Err(Error::new(ErrorKind::LimitExceeded, text))
 }

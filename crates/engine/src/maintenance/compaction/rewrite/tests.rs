@@ -73,7 +73,7 @@ fn check(store: &Store, expected: &dyn Fn(u32) -> Option<u8>, numbers: u32) {
 }
 
 fn compacted_ids(store: &Store) -> Vec<u64> {
-    let all = store.state().log.segments.all();
+    let all = store.locked().state.log.segments.all();
     all.iter().filter(|segment| segment.kind == SegmentKind::Compacted).map(|segment| segment.id.0).collect()
 }
 
@@ -83,7 +83,7 @@ fn written_bytes(store: &Store) -> u64 {
 }
 
 fn compact_parts(store: &Store) -> crate::CompactReport {
-    store.maintenance().compact_garbage(GarbageLimit::Idle, None).unwrap()
+    store.locked().maintenance.compact_garbage(GarbageLimit::Idle, None).unwrap()
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn cold_segments_are_not_rewritten() {
     for round in 0..40 {
         fill(&store, 3000..3300, round);
         written += 300 * 400;
-        if store.maintenance().compaction_is_due(GarbageLimit::Idle) {
+        if store.locked().maintenance.compaction_is_due(GarbageLimit::Idle) {
             moved += compact_parts(&store).bytes_after;
         }
     }
@@ -125,14 +125,15 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
         fill(&store, 3000..3200, value);
     }
     assert!(matches!(
-        store.maintenance().choose(GarbageLimit::Idle, &Default::default()),
+        store.locked().maintenance.choose(GarbageLimit::Idle, &Default::default()),
         Choice::Roll | Choice::Part(_)
     ));
     compact_parts(&store);
     let now = compacted_ids(&store);
     assert!(cold.iter().all(|id| now.contains(id)), "of {cold:?} only {now:?} is left");
-    assert!(store.state().log.segments.now().logs().len() <= 2, "the log was compacted");
-    let hiding: u64 = store.state().log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum();
+    assert!(store.locked().state.log.segments.now().logs().len() <= 2, "the log was compacted");
+    let hiding: u64 =
+        store.locked().state.log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum();
     assert!(hiding >= 60 * 24, "{hiding} bytes of tombstones are kept");
     let expected = |number: u32| match number {
         3000.. => Some(19),
@@ -140,13 +141,13 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
         _ => Some(1),
     };
     check(&store, &expected, 3200);
-    while store.maintenance().maintain_index(Duration::MAX) {}
+    while store.locked().maintenance.maintain_index(Duration::MAX) {}
     check(&store, &expected, 3200);
     store.close().unwrap();
     let store = options.open(STORE).unwrap();
     check(&store, &expected, 3200);
     assert_eq!(
-        store.state().log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(),
+        store.locked().state.log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(),
         hiding
     );
     // They can be put again, and deleted once more.
@@ -162,7 +163,10 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     check(&store, &expected, 3200);
     // A full compaction leaves nothing to hide.
     store.compact().unwrap();
-    assert_eq!(store.state().log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(), 0);
+    assert_eq!(
+        store.locked().state.log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(),
+        0
+    );
     check(&store, &expected, 3200);
     store.close().unwrap();
     check(&options.open(STORE).unwrap(), &expected, 3200);
@@ -180,9 +184,9 @@ fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
         store.commit(batch).unwrap();
     }
     let before = store.disk_bytes();
-    assert!(!store.maintenance().compaction_is_due(GarbageLimit::Idle));
+    assert!(!store.locked().maintenance.compaction_is_due(GarbageLimit::Idle));
     clock.advance(11_000_000_000);
-    assert!(store.maintenance().compaction_is_due(GarbageLimit::Idle));
+    assert!(store.locked().maintenance.compaction_is_due(GarbageLimit::Idle));
     compact_parts(&store);
     assert!(store.disk_bytes() < before - 350 * 400, "{} bytes instead of {before}", store.disk_bytes());
     let expected = |number: u32| (number < 2000 && !number.is_multiple_of(40)).then_some(1);
@@ -275,7 +279,7 @@ fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction()
         fill(&store, 0..200, 1);
         let mut snapshot = Some(store.snapshot().unwrap());
         delete(&store, 0..1);
-        let maintenance = store.maintenance();
+        let maintenance = &store.locked().maintenance;
         maintenance.roll_if_compactable().unwrap();
         let mut leave = |_| {
             drop(snapshot.take());

@@ -31,7 +31,7 @@ fn load(store: &Store, numbers: Range<u64>, order: fn(u64) -> u64, value_bytes: 
 /// The mean number of pages that a range of 256 keys reads.
 fn pages(store: &Store) -> usize {
     let (mut ranges, mut pages) = (0, 0);
-    store.state().index.sample_ranges(64, 256, &mut |addresses| {
+    store.locked().state.index.sample_ranges(64, 256, &mut |addresses| {
         ranges += 1;
         pages +=
             addresses.iter().map(|at| (at.segment_slot(), at.offset() / 4096)).collect::<BTreeSet<_>>().len();
@@ -55,7 +55,7 @@ fn a_load_in_random_order_is_sorted_once() {
     assert!(stats.compaction_written_bytes <= 2 * stats.written_bytes, "{stats:?}");
     assert!(pages(&store) <= 14 && unsorted > 20, "from {unsorted} pages to {}", pages(&store));
     assert!(before == rows());
-    let files = store.state().environment.disk.list(&store.state().dir).unwrap();
+    let files = store.locked().state.environment.disk.list(&store.locked().state.dir).unwrap();
     let segments = files.iter().filter_map(|name| crate::format::names::parse_segment(name.to_str()?));
     assert_eq!(segments.count() as u64, stats.segments, "the runs are gone");
 }
@@ -153,15 +153,17 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
         let (before, unsorted) = (Vec::from_iter(rows()), pages(&store));
         disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
         for _ in 0..10 {
-            let (free, written) =
-                (store.state().log.reserve.free_bytes().unwrap(), store.stats().compaction_written_bytes);
+            let (free, written) = (
+                store.locked().state.log.reserve.free_bytes().unwrap(),
+                store.stats().compaction_written_bytes,
+            );
             store.maintain().unwrap();
             // Frame headers come on top of the entries.
             assert!(store.stats().compaction_written_bytes - written <= free * 52 / 100, "{tenths}");
         }
         let (sorts, pages) = (store.stats().compactions, pages(&store));
         assert!(parts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
-        let logs = store.state().log.segments.now().logs().len();
+        let logs = store.locked().state.log.segments.now().logs().len();
         assert!(
             sorts == 0 || logs == 1 && pages < unsorted,
             "{tenths}: {logs} logs, {pages} of {unsorted} pages"

@@ -1,0 +1,135 @@
+//! The signals between the processes of a store: the words of the file `head`, and the flags on the directory.
+//!
+//! Neither is durable, and recovery uses neither. `docs/internals/processes.md` has the protocol.
+//!
+//! Invariant: each word is valid alone, so a writer may die between any two stores. A reader loads the words
+//! in the reverse order of the writer's stores.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::env::{Disk, SharedDirectory, SharedWords};
+use crate::error::{Error, Result};
+use crate::format::names;
+use crate::numbers::SegmentId;
+
+/// A reader of a store without a head looks for one again after this time.
+pub(crate) const LEASE: Duration = Duration::from_millis(10);
+
+/// A word of the head, by its index.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Word {
+    /// Changes after each store to `Frame`. A read compares only this word.
+    Version = 0,
+    /// The last visible frame.
+    Frame = 1,
+    /// The active segment. Stored before its first frame.
+    Segment = 2,
+    /// The generation of the catalog. Stored before a frame that needs it.
+    Catalog = 3,
+    /// The epoch of the writer.
+    Epoch = 4,
+    /// The length up to which the writer lets a segment grow.
+    SegmentBytes = 5,
+    /// 1 from before the write of a group until it is visible. It has a cache line of its own.
+    Writing = 8,
+}
+
+/// The map of the file `head`.
+#[derive(Debug)]
+pub(crate) struct Head(SharedWords);
+
+impl Head {
+    #[inline]
+    pub(crate) fn load(&self, word: Word) -> u64 {
+        self.0.load(word as usize)
+    }
+
+    #[inline]
+    pub(super) fn store(&self, word: Word, value: u64) {
+        self.0.store(word as usize, value);
+    }
+}
+
+/// A fact about a living process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Flag {
+    /// It holds the lock of the store, and admits no other writer.
+    Exclusive,
+    /// It holds the lock of the store, and takes the commits of the other members.
+    Leader,
+    /// It holds the lock, and has begun to change files.
+    Changing,
+    /// It holds the lock, and the head is valid.
+    Publishing,
+    /// It has opened the store with `Options::shared`.
+    Member,
+    /// It follows the log, so recovery must not move a frame.
+    Reader,
+    /// It reads the active segment to the end of its file, so no byte of that file may change.
+    Scanning,
+    /// It has found no head, and relies on that for one [`LEASE`].
+    Polling,
+    /// It may open this segment by its name.
+    Pin(SegmentId),
+}
+
+impl From<Flag> for u64 {
+    fn from(flag: Flag) -> Self {
+        match flag {
+            Flag::Exclusive => 0,
+            Flag::Leader => 1,
+            Flag::Changing => 2,
+            Flag::Publishing => 3,
+            Flag::Member => 4,
+            Flag::Reader => 5,
+            Flag::Scanning => 6,
+            Flag::Polling => 7,
+            Flag::Pin(segment) => 64 + segment.0 % (1 << 62),
+        }
+    }
+}
+
+/// One holder's flags on the directory of a store. They end when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Flags {
+    pub(crate) directory: SharedDirectory,
+    pub(crate) path: PathBuf,
+}
+
+impl Flags {
+    /// `None` if processes cannot share a store on this disk.
+    pub(crate) fn open(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>> {
+        let directory = SharedDirectory::open(disk, dir).map_err(|e| Error::io("open", dir, &e))?;
+        Ok(directory.map(|directory| Self { directory, path: dir.to_owned() }))
+    }
+
+    fn checked<T>(&self, result: io::Result<T>) -> Result<T> {
+        result.map_err(|e| Error::io("lock", &self.path, &e))
+    }
+
+    pub(crate) fn raise(&self, flag: Flag) -> Result<()> {
+        self.checked(self.directory.raise(flag))
+    }
+
+    pub(crate) fn lower(&self, flag: Flag) -> Result<()> {
+        self.checked(self.directory.lower(flag))
+    }
+
+    /// Whether another holder has raised the flag.
+    pub(crate) fn is_raised(&self, flag: Flag) -> Result<bool> {
+        self.checked(self.directory.is_raised(flag))
+    }
+
+    /// Whether another holder has the store open for writing, and admits readers.
+    pub(crate) fn has_writer(&self) -> Result<bool> {
+        Ok(self.is_raised(Flag::Exclusive)? || self.is_raised(Flag::Member)?)
+    }
+
+    /// Maps the head; `None` if the store has none.
+    pub(crate) fn map_head(&self, is_writable: bool) -> Result<Option<Head>> {
+        let words = SharedWords::map(&self.directory, names::HEAD, is_writable);
+        Ok(words.map_err(|e| Error::io("map", &self.path.join(names::HEAD), &e))?.map(Head))
+    }
+}

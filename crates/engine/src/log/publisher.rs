@@ -1,0 +1,181 @@
+//! The writer's duties to other processes: it takes the lock, publishes the end of the log, and keeps the
+//! files that they have pinned.
+//!
+//! Invariants: the writer never waits for a reader. A frame is in the head before its commit is acknowledged.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use super::create::discard;
+use super::directory::take_lock;
+use super::head::{Flag, Flags, Head, LEASE, Word};
+use super::writer::LogWriter;
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
+use crate::env::{Access, Disk, Lock, LockMode, SharedWords};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::names;
+use crate::numbers::SegmentId;
+
+/// A reader that opens a store may test the lock for a moment. A writer then tries this often, once in a
+/// millisecond.
+const LOCK_ATTEMPTS_MAX: u32 = 200;
+
+/// The lock of a writer, and its flags.
+#[derive(Debug)]
+pub(crate) struct WriterLock {
+    /// `None` if processes cannot share a store on this disk.
+    pub(crate) publisher: Option<Arc<Publisher>>,
+    _lock: Box<dyn Lock>,
+}
+
+impl Lock for WriterLock {}
+
+impl Drop for WriterLock {
+    fn drop(&mut self) {
+        // The flags end before the lock, so that nobody takes them for those of the next writer.
+        self.publisher.iter().for_each(|publisher| publisher.flags.directory.lower_all());
+    }
+}
+
+impl WriterLock {
+    /// Takes the lock, as the only writer or as the leader of a shared store.
+    pub(crate) fn take(disk: &Arc<dyn Disk>, dir: &Path, is_shared: bool) -> Result<Self> {
+        let take = || take_lock(&**disk, dir, LockMode::Exclusive);
+        let Some(flags) = Flags::open(&**disk, dir)? else {
+            return Ok(Self { publisher: None, _lock: take()? });
+        };
+        let mut attempts = 0;
+        let lock = loop {
+            if flags.is_raised(Flag::Exclusive)? || (!is_shared && flags.is_raised(Flag::Member)?) {
+                return Err(refusal(dir));
+            }
+            match take() {
+                Err(error) if error.kind() == ErrorKind::Locked => {
+                    attempts += 1;
+                    let may_be_reader = attempts == 1 || flags.is_raised(Flag::Scanning)?;
+                    if !may_be_reader || attempts == LOCK_ATTEMPTS_MAX || flags.is_raised(Flag::Leader)? {
+                        return Err(error);
+                    }
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                lock => break lock?,
+            }
+        };
+        flags.raise(if is_shared { Flag::Leader } else { Flag::Exclusive })?;
+        let (disk, head, pinned) = (Arc::clone(disk), OnceLock::new(), Mutex::default());
+        Ok(Self { publisher: Some(Arc::new(Publisher { flags, disk, head, pinned })), _lock: lock })
+    }
+}
+
+fn refusal(dir: &Path) -> Error {
+    let text = format!(
+        "{} is open in another process or by another handle; close it there, or let every writer open it with the \
+         option `shared`",
+        dir.display()
+    );
+    Error::new(ErrorKind::Locked, text)
+}
+
+/// The writer's side of the head and the flags.
+#[derive(Debug)]
+pub(crate) struct Publisher {
+    pub(crate) flags: Flags,
+    disk: Arc<dyn Disk>,
+    head: OnceLock<Head>,
+    /// The files that only a pin keeps, with their lengths.
+    pinned: Mutex<Vec<(SegmentId, PathBuf, u64)>>,
+}
+
+impl Publisher {
+    /// Publishes a recovered log. After a failure, readers treat the writer like one of an older version.
+    pub(crate) fn start(&self, writer: &LogWriter, segment_bytes: u64) -> Result<()> {
+        let start = || {
+            let head = self.create_head()?;
+            head.store(Word::SegmentBytes, segment_bytes);
+            head.store(Word::Catalog, writer.context.catalog.current().generation);
+            head.store(Word::Epoch, writer.epoch.into());
+            self.head.get_or_init(|| head);
+            self.publish(writer);
+            self.flags.raise(Flag::Publishing)?;
+            if self.flags.is_raised(Flag::Polling)? {
+                std::thread::sleep(2 * LEASE);
+            }
+            Ok(())
+        };
+        start().inspect_err(|_| self.flags.directory.lower_all())
+    }
+
+    fn create_head(&self) -> Result<Head> {
+        let path = self.flags.path.join(names::HEAD);
+        let allocate = || {
+            let file = match self.disk.open(&path, Access::Write) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => self.disk.open(&path, Access::CreateNew)?,
+                file => file?,
+            };
+            // A store to a map cannot report a full disk, so the block must exist. The last byte is unused.
+            file.write_all_at(&[0], SharedWords::BYTES as u64 - 1)
+        };
+        allocate().map_err(|e| Error::io("write", &path, &e))?;
+        self.flags.map_head(true)?.ok_or_else(|| Error::io("map", &path, &io::ErrorKind::NotFound.into()))
+    }
+
+    #[inline]
+    fn store(&self, word: Word, value: u64) {
+        self.head.get().into_iter().for_each(|head| head.store(word, value));
+    }
+
+    /// Keeps readers awake from the write of a group, which wakes them, until [`Self::publish`].
+    #[inline]
+    pub(crate) fn begin_group(&self) {
+        self.store(Word::Writing, 1);
+    }
+
+    /// Makes all frames of the log visible to other processes.
+    #[inline]
+    pub(crate) fn publish(&self, writer: &LogWriter) {
+        let Some(head) = self.head.get() else { return };
+        head.store(Word::Segment, writer.active.segment.id.0);
+        head.store(Word::Frame, writer.state.last_frame.0);
+        head.store(Word::Version, head.load(Word::Version).wrapping_add(1));
+        head.store(Word::Writing, 0);
+    }
+
+    pub(super) fn publish_catalog(&self, generation: u64) {
+        self.store(Word::Catalog, generation);
+    }
+
+    fn pinned(&self) -> MutexGuard<'_, Vec<(SegmentId, PathBuf, u64)>> {
+        self.pinned.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// If the test fails, the file stays until a later one succeeds.
+    fn is_pinned(&self, segment: SegmentId) -> bool {
+        self.flags.is_raised(Flag::Pin(segment)).unwrap_or(true)
+    }
+
+    /// Whether a reader needs the file of a segment that has left the catalog. If so, it stays until
+    /// [`Self::remove_unpinned`].
+    pub(super) fn keeps(&self, segment: SegmentId, path: &Path) -> bool {
+        let is_pinned = self.is_pinned(segment);
+        if is_pinned {
+            // The length serves only the statistics.
+            let bytes = self.disk.open(path, Access::Read).and_then(|file| file.length()).unwrap_or(0);
+            self.pinned().push((segment, path.to_owned(), bytes));
+        }
+        is_pinned
+    }
+
+    /// Removes the files whose readers have moved on or ended. Returns whether any are left.
+    pub(crate) fn remove_unpinned(&self) -> bool {
+        let mut pinned = self.pinned();
+        let unpinned = pinned.extract_if(.., |(segment, ..)| !self.is_pinned(*segment));
+        unpinned.for_each(|(_, path, _)| discard(&self.disk, &path));
+        !pinned.is_empty()
+    }
+
+    pub(crate) fn pinned_bytes(&self) -> u64 {
+        self.pinned().iter().map(|(.., bytes)| bytes).sum()
+    }
+}

@@ -1,0 +1,161 @@
+//! Reads a log that another process writes, and recovers a log that other processes read.
+//!
+//! Invariants: a reader touches no byte after the published frame. While a store has readers, no valid frame
+//! moves or changes.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::active::{ActiveScan, read_active};
+use super::policy::RecoveryPolicy;
+use super::{
+    ActiveTail, LogState, Recovered, Replay, advance, bad_body, bad_header, frames_of, open_segment,
+    replay_frame, replay_undecided,
+};
+use crate::env::{Access, Disk};
+use crate::error::{Error, Result};
+use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::entry::{EntryHead, Layout};
+use crate::format::frame::FrameHeader;
+use crate::format::identity::Identity;
+use crate::format::{UNIT, segment_header};
+use crate::log::catalog_file::{self, Loaded};
+use crate::log::frame_reader::{FrameStatus, VerifyDepth};
+use crate::log::segment::Segment;
+use crate::numbers::FrameNumber;
+
+/// The state of a store that a reader without the lock has observed.
+#[derive(Clone, Debug)]
+pub(crate) struct Observed {
+    /// All its segments are pinned.
+    pub(crate) catalog: Catalog,
+    /// The last visible frame, which lies in these segments. `None` if no writer was running.
+    pub(crate) frame: Option<FrameNumber>,
+    /// The least length of the map of a file that may grow.
+    pub(crate) map_bytes: u64,
+}
+
+/// Opens a log segment or a linked one that has entered the catalog.
+pub(crate) fn open_new_segment(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    identity: &Identity,
+    record: &SegmentRecord,
+    map_bytes: u64,
+) -> Result<Arc<Segment>> {
+    let opened = open_segment(disk, dir, identity, record, None, map_bytes, &mut RecoveryPolicy::Refuse)?;
+    Ok(opened.expect("this policy skips nothing").0)
+}
+
+/// Replays the published frame at `offset`, which must follow `state` and end by `end`. Returns its header.
+pub(crate) fn replay_next(
+    segment: &Arc<Segment>,
+    (offset, end): (u64, u64),
+    identity: &Identity,
+    state: &mut LogState,
+    replay: &mut dyn Replay,
+) -> Result<FrameHeader> {
+    let map = segment.map()?;
+    let mut frames = frames_of(segment, &map, end.min(map.length()), identity);
+    let (io, policy) = (|e| Error::io("read", &segment.path, &e), &mut RecoveryPolicy::Refuse);
+    let fault = match frames.verify(offset, VerifyDepth::Keys).map_err(io)? {
+        FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _) => {
+            advance(segment, offset, &header, identity, state, policy)?;
+            return replay_frame(segment, &mut frames, offset, &header, state, replay).map(|()| header);
+        }
+        FrameStatus::BadBody(header) => {
+            bad_body(segment, offset, &header, frames.body_fault(offset, &header).map_err(io)?)
+        }
+        FrameStatus::NoFrame => bad_header(segment, offset, state, state.last_frame.next()),
+    };
+    Err(policy.report(fault).expect_err("this policy skips nothing"))
+}
+
+/// Replays the active segment up to the frame `last`.
+pub(super) fn read_published(
+    segment: Arc<Segment>,
+    scan: &ActiveScan<'_>,
+    last: FrameNumber,
+    state: &mut LogState,
+    replay: &mut dyn Replay,
+) -> Result<ActiveTail> {
+    let mut end = scan.start;
+    while state.last_frame < last {
+        end += replay_next(&segment, (end, scan.length), scan.identity, state, replay)?.frame_length();
+    }
+    Ok(ActiveTail { segment, durable_end: end, durable: *state, undecided: Vec::new(), end, torn_bytes: 0 })
+}
+
+/// Replays nothing.
+pub(crate) struct Ignore;
+
+impl Replay for Ignore {
+    fn frame(&mut self, _: &Arc<Segment>, _: u64, _: &FrameHeader) {}
+
+    fn entry(&mut self, _: &Arc<Segment>, _: &EntryHead<'_>, _: &Layout) {}
+}
+
+/// The last valid frame of an active segment whose writer has ended. `state` is that of the log at `start`, and
+/// `length` that of the file.
+pub(crate) fn find_last_frame(
+    segment: &Arc<Segment>,
+    (start, length): (u64, u64),
+    identity: &Identity,
+    mut state: LogState,
+) -> Result<FrameNumber> {
+    let (recorded, before) = (state.last_sequence, FrameNumber(u64::MAX));
+    let scan = ActiveScan { start, epoch: 0, length, recorded, before, identity };
+    let tail = read_active(Arc::clone(segment), &scan, &mut state, &mut RecoveryPolicy::Refuse, &mut Ignore)?;
+    Ok(tail.undecided.last().map_or(state.last_frame, |(_, header)| header.number))
+}
+
+/// An offset in a replayed segment before which all frames are durable.
+pub(crate) fn durable_prefix(segment: &Segment, identity: &Identity, state: &LogState) -> Result<u64> {
+    let map = segment.map()?;
+    let mut frames = frames_of(segment, &map, segment.end(), identity);
+    let mut starts = segment.frame_starts().all().into_iter().rev().map(|start| u64::from(start) * UNIT);
+    let is_durable = |start: &u64| matches!(frames.header(*start), Ok(Some((header, _))) if header.number <= state.durable_watermark);
+    Ok(starts.find(is_durable).unwrap_or(segment_header::LENGTH))
+}
+
+/// Makes the undecided frames durable in their place, and replays them. A sync alone would skip pages whose
+/// writeback has failed, so the same bytes are written again first.
+pub(super) fn settle_in_place(
+    disk: &dyn Disk,
+    identity: &Identity,
+    recovered: &mut Recovered,
+    replay: &mut dyn Replay,
+) -> Result<()> {
+    const PIECE_BYTES: usize = 1 << 20;
+    let Some(tail) = recovered.active.as_mut().filter(|tail| tail.durable_end < tail.end) else {
+        return Ok(());
+    };
+    let (path, map) = (&tail.segment.path, tail.segment.map()?);
+    let write = || {
+        let file = disk.open(path, Access::Write)?;
+        for at in (tail.durable_end..tail.end).step_by(PIECE_BYTES) {
+            let piece = map.slice(at, (tail.end - at).min(PIECE_BYTES as u64));
+            // The source of a write must not be its target.
+            let copy = piece.ok_or(std::io::ErrorKind::UnexpectedEof)?.to_vec();
+            file.write_all_at(&copy, at)?;
+        }
+        file.sync_whole()
+    };
+    write().map_err(|e| Error::io("write to", path, &e))?;
+    let state = &mut recovered.state;
+    replay_undecided(tail, identity, state, &mut RecoveryPolicy::Refuse, replay)?;
+    state.durable_watermark = state.last_frame;
+    (tail.durable_end, tail.durable, tail.undecided) = (tail.end, *state, Vec::new());
+    recovered.catalog.closed = false;
+    Ok(())
+}
+
+/// The observed catalog, or else the one on the disk.
+pub(crate) fn load_catalog(disk: &dyn Disk, dir: &Path, observed: Option<&Observed>) -> Result<Loaded> {
+    match observed {
+        Some(observed) => {
+            Ok(Loaded { catalog: Some(observed.catalog.clone()), damaged: Vec::new(), missing: Vec::new() })
+        }
+        None => catalog_file::load(disk, dir),
+    }
+}

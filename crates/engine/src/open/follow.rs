@@ -1,0 +1,126 @@
+//! Opens a store for reading beside its writer, and makes such a store the writer.
+//!
+//! Invariant: a promoted store has the state that an open for writing would have built.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::load::{Role, begin_writes, check_end, identity_of, load, resume_and_publish};
+use super::observe::{Observation, ReaderLock, map_bytes, observe};
+use super::open_store::OpenStore;
+use super::ranges::live_tombstones;
+use super::replayer::Replayer;
+use crate::env::lock::Mutex;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::catalog_file;
+use crate::log::head::{Flag, Flags, Head};
+use crate::log::publisher::WriterLock;
+use crate::log::recovery::followed::Ignore;
+use crate::log::recovery::policy::RecoveryPolicy;
+use crate::log::recovery::{LogState, Recovered};
+use crate::log::writer::LogContext;
+use crate::maintenance::checkpoint::Checkpoints;
+use crate::maintenance::tasks::Maintenance;
+use crate::options::Options;
+use crate::write::committer::Committer;
+use crate::write::queue::Queue;
+use crate::write::range_tombstones::read_range_tombstones;
+
+/// A store as it was at one moment, with all its files pinned.
+#[derive(Debug)]
+pub(crate) struct PinnedStore {
+    pub(crate) store: OpenStore,
+    pub(crate) head: Option<Head>,
+    /// The version of the head from before that moment.
+    pub(crate) version: u64,
+    flags: Arc<Flags>,
+    log: LogState,
+}
+
+/// The flags of a store that must be shared.
+pub(crate) fn required_flags(dir: &Path, options: &Options) -> Result<Flags> {
+    Flags::open(&*options.environment.disk, dir)?.ok_or_else(|| {
+        let text = format!("{} cannot be shared; that needs Linux and a local file system", dir.display());
+        Error::new(ErrorKind::InvalidInput, text)
+    })
+}
+
+impl PinnedStore {
+    /// Opens the store in a held directory.
+    pub(crate) fn open(dir: &Path, options: &Options) -> Result<Self> {
+        loop {
+            let flags = Arc::new(required_flags(dir, options)?);
+            let Observation { log, head, version } = observe(&flags, options)?;
+            let scanned_epoch = log.as_ref().filter(|log| log.frame.is_none()).map(|log| log.catalog.epoch);
+            let (identity, lock) =
+                (identity_of(dir, options, true)?, Box::new(ReaderLock(Arc::clone(&flags))));
+            match load(
+                dir.to_owned(),
+                identity,
+                options,
+                Role::Reader(log.map(Box::new)),
+                RecoveryPolicy::Refuse,
+                lock,
+            ) {
+                Ok((maintenance, log)) => {
+                    flags.lower(Flag::Scanning)?;
+                    return Ok(Self { store: OpenStore::start(maintenance)?, head, version, flags, log });
+                }
+                Err(error) => {
+                    // A writer may have started meanwhile. Its checkpoint names frames that the scan lacks.
+                    let now = catalog_file::load(&*options.environment.disk, dir)?.catalog;
+                    if scanned_epoch.zip(now).is_none_or(|(epoch, now)| epoch == now.epoch) {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Begins to follow the log. From then on, only the streams are pinned.
+    pub(crate) fn replayer(&self) -> Result<Replayer> {
+        let state = Arc::clone(&self.store.state);
+        let map_bytes = map_bytes(self.head.as_ref(), &state.options);
+        Replayer::new(state, Arc::clone(&self.flags), self.log, map_bytes)
+    }
+}
+
+impl OpenStore {
+    /// Retires this reader, and returns a writer with the same indexes. The cost does not depend on their
+    /// size. `recovered` comes from [`Replayer::finish`].
+    pub(crate) fn promote(&self, recovered: Recovered, lock: WriterLock) -> Result<Self> {
+        let state = &self.state;
+        let identity = identity_of(&state.dir, &state.options, false)?;
+        check_end(&state.dir, &identity, &recovered, false)?;
+        let checkpoint = super::checkpoint::newest_fitting(state, &recovered.catalog)?;
+        state.log.feature_flags.reload(&identity, &state.log.catalog);
+        state.log.reserve.reload();
+        let context = LogContext {
+            environment: state.environment.clone(),
+            dir: state.dir.clone(),
+            identity,
+            catalog: Arc::clone(&state.log.catalog),
+            segments: Arc::clone(&state.log.segments),
+            next_segment: Arc::default(),
+            reserve: Arc::clone(&state.log.reserve),
+        };
+        let (publisher, errors) = (lock.publisher.clone(), &state.background_errors);
+        let writer = resume_and_publish(&context, recovered, &mut Ignore, publisher, &state.options, errors)?;
+        let ranges = read_range_tombstones(&state.index).0;
+        let committer = Committer {
+            state: Arc::clone(state),
+            queue: Queue::new(state.options.queue_bytes_max),
+            writer: Mutex::new(Some(writer)),
+            context: Some(context),
+            range_tombstones: live_tombstones(ranges, &state.index, state.published.sequence()),
+            settings: Mutex::new(self.committer.settings()),
+        };
+        let checkpoints = Checkpoints::new(checkpoint.as_ref(), None, &state.log.segments);
+        let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
+        self.retire();
+        state.lifecycle.begin_writing(Box::new(lock));
+        begin_writes(&maintenance, checkpoint.as_ref())
+            .and_then(|()| Self::start(maintenance))
+            .inspect_err(|_| state.lifecycle.unlock())
+    }
+}

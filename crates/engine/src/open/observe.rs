@@ -1,0 +1,153 @@
+//! Finds a consistent state of a store without its lock, while writers may run, start and die.
+//!
+//! Invariants: every segment of an observed catalog is pinned, so its file exists. A reader raises its flags
+//! before it tests those of the writer, and the writer does the same. So at least one sees the other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::env::{Clock, Disk, Lock, LockMode, SystemClock};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::log::catalog_file;
+use crate::log::directory::take_lock;
+use crate::log::head::{Flag, Flags, Head, Word};
+use crate::log::recovery::followed::Observed;
+use crate::numbers::FrameNumber;
+use crate::options::Options;
+
+/// The longest wait for a writer that recovers the end of the log. That usually takes a few syncs.
+const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(30);
+/// A writer takes the lock a moment before it raises its flag, so a reader tests the lock for this long.
+const FLAG_WAIT_MAX: Duration = Duration::from_millis(20);
+
+/// The flags of a reader, which take the place of the lock.
+#[derive(Debug)]
+pub(super) struct ReaderLock(pub(super) Arc<Flags>);
+
+impl Lock for ReaderLock {}
+
+impl Drop for ReaderLock {
+    fn drop(&mut self) {
+        self.0.directory.lower_all();
+    }
+}
+
+/// A state of the log, and the head from before it.
+#[derive(Debug)]
+pub(super) struct Observation {
+    /// `None` if both copies of the catalog are lost.
+    pub(super) log: Option<Observed>,
+    pub(super) head: Option<Head>,
+    pub(super) version: u64,
+}
+
+/// Observes the store. If no writer runs, [`Flag::Scanning`] stays raised.
+pub(super) fn observe(flags: &Flags, options: &Options) -> Result<Observation> {
+    let clock = SystemClock::new();
+    let begun = clock.monotonic_ns();
+    loop {
+        let waited = Duration::from_nanos(clock.monotonic_ns() - begun);
+        match try_observe(flags, options) {
+            Ok(Some(observation)) => return Ok(observation),
+            Err(error) if error.kind() != ErrorKind::Locked || waited > FLAG_WAIT_MAX => return Err(error),
+            Ok(None) if waited > RECOVERY_WAIT_MAX => {
+                let text = format!(
+                    "another process has begun to recover {}, and does not finish",
+                    flags.path.display()
+                );
+                return Err(Error::new(ErrorKind::Locked, text));
+            }
+            _ => flags.directory.lower_all(),
+        }
+        clock.sleep(Duration::from_millis(1));
+    }
+}
+
+fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> {
+    let disk = &*options.environment.disk;
+    [Flag::Reader, Flag::Scanning, Flag::Polling].into_iter().try_for_each(|flag| flags.raise(flag))?;
+    let is_published = flags.is_raised(Flag::Publishing)?;
+    let head = flags.map_head(false)?;
+    let word = |word| head.as_ref().map_or(0, |head| head.load(word));
+    let version = word(Word::Version);
+    if is_published && head.is_none() {
+        let text = format!("the file `head` was removed from {}; restart its writer", flags.path.display());
+        return Err(Error::new(ErrorKind::Locked, text));
+    }
+    if !is_published && flags.is_raised(Flag::Changing)? {
+        return Ok(None);
+    }
+    let Some(catalog) = pinned_catalog(disk, flags, |_| true)? else {
+        return Ok(Some(Observation { log: None, head, version }));
+    };
+    let is_own_epoch = word(Word::Epoch) == u64::from(catalog.epoch);
+    let frame = if is_published {
+        let frame = FrameNumber(word(Word::Frame));
+        let active = catalog.segments.iter().find(|record| record.sealed.is_none());
+        if !is_own_epoch || active.is_none_or(|active| active.id.0 < word(Word::Segment)) {
+            return Ok(None);
+        }
+        flags.lower(Flag::Scanning)?;
+        Some(frame.max(catalog.last_frame))
+    } else {
+        // A writer that has started meanwhile may have put its own segment into this catalog.
+        if flags.is_raised(Flag::Changing)? {
+            return Ok(None);
+        }
+        if !catalog.closed && !is_own_epoch {
+            check_no_older_writer(disk, flags)?;
+        }
+        None
+    };
+    if head.is_some() {
+        flags.lower(Flag::Polling)?;
+    }
+    let map_bytes = map_bytes(head.as_ref(), options);
+    Ok(Some(Observation { log: Some(Observed { catalog, frame, map_bytes }), head, version }))
+}
+
+/// The least length of the map of a file that may grow.
+pub(super) fn map_bytes(head: Option<&Head>, options: &Options) -> u64 {
+    head.map_or(0, |head| head.load(Word::SegmentBytes)).clamp(options.segment_bytes, 1 << 30)
+}
+
+/// Fails if a writer that publishes nothing holds the lock.
+fn check_no_older_writer(disk: &dyn Disk, flags: &Flags) -> Result<()> {
+    if flags.is_raised(Flag::Exclusive)? || flags.is_raised(Flag::Leader)? {
+        return Ok(());
+    }
+    take_lock(disk, &flags.path, LockMode::Shared).map(drop).map_err(|error| match error.kind() {
+        ErrorKind::Locked => {
+            let cause = "that writer admits no readers, as with an older Pentad or another machine";
+            Error::new(ErrorKind::Locked, format!("{error} ({cause})"))
+        }
+        _ => error,
+    })
+}
+
+/// The newest catalog, with a pin on each segment that `is_wanted` accepts.
+///
+/// The writer replaces the catalog before it tests a pin. So a pin counts only if a later read of the catalog
+/// still finds its segment.
+pub(super) fn pinned_catalog(
+    disk: &dyn Disk,
+    flags: &Flags,
+    is_wanted: impl Fn(&SegmentRecord) -> bool,
+) -> Result<Option<Catalog>> {
+    let wanted = |catalog: &Option<Catalog>| -> std::collections::BTreeSet<_> {
+        let records = catalog.iter().flat_map(|catalog| &catalog.segments);
+        records.filter(|record| is_wanted(record)).map(|record| record.id).collect()
+    };
+    let mut pinned = std::collections::BTreeSet::new();
+    loop {
+        let catalog = catalog_file::load(disk, &flags.path)?.catalog;
+        let listed = wanted(&catalog);
+        pinned.difference(&listed).try_for_each(|id| flags.lower(Flag::Pin(*id)))?;
+        if listed.is_subset(&pinned) {
+            return Ok(catalog);
+        }
+        listed.difference(&pinned).try_for_each(|id| flags.raise(Flag::Pin(*id)))?;
+        pinned = listed;
+    }
+}

@@ -1,0 +1,145 @@
+//! The tasks of a follower. They wake its watches, free the space of compacted segments, and replace a leader.
+//!
+//! While the writer is busy, a task polls the head. Then it subscribes to the directory and sleeps, so the
+//! writer makes no system call for its readers.
+//!
+//! Invariant: the task subscribes before its last check, and does not sleep while a group is being written.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use super::follower::{Follower, Generation};
+use super::member::Member;
+use crate::env::{Clock, Lane, Subscription, Task};
+use crate::error::Result;
+use crate::log::head::{Flag, Word};
+
+/// The pause between two polls of a busy store, with and without watches.
+const WATCHED_PAUSE: Duration = Duration::from_millis(1);
+const BUSY_PAUSE: Duration = Duration::from_millis(16);
+/// Each poll without a change doubles the pause. After this one, the task sleeps.
+const PAUSE_MAX: Duration = Duration::from_millis(256);
+/// Opens of new generations take at most one part in this many of the time.
+const RELOAD_PAUSE_FACTOR: u64 = 4;
+const RETRY_NS: u64 = 1_000_000_000;
+
+#[derive(Debug)]
+pub(super) struct Tasks {
+    poll: Task,
+    maintain: Task,
+}
+
+impl Tasks {
+    /// Starts the tasks, unless the store should have no threads.
+    pub(super) fn start(follower: &Arc<Follower>, member: Weak<Member>) {
+        if !follower.options.environment.background {
+            return;
+        }
+        let (polled, maintained) = (Arc::downgrade(follower), Arc::downgrade(follower));
+        let mut poller = Poller { member, version: 0, pause: Duration::ZERO, subscription: None };
+        let mut reload_at_ns = 0;
+        let poll = Task::new(Lane::Urgent, move || poller.run(&*polled.upgrade()?));
+        let maintain = Task::new(Lane::Bulk, move || maintain(&*maintained.upgrade()?, &mut reload_at_ns));
+        follower.tasks.get_or_init(|| Self { poll, maintain }).wake();
+    }
+
+    pub(super) fn wake(&self) {
+        self.poll.wake();
+    }
+
+    pub(super) fn stop(&self) {
+        self.poll.stop();
+        self.maintain.stop();
+    }
+}
+
+struct Poller {
+    member: Weak<Member>,
+    /// The version of the head at the last poll.
+    version: u64,
+    pause: Duration,
+    subscription: Option<Subscription>,
+}
+
+impl Poller {
+    fn run(&mut self, follower: &Follower) -> Option<Duration> {
+        let (tasks, generation) = (follower.tasks.get()?, follower.generation());
+        let state = &generation.store.state;
+        let was_subscribed = self.subscription.take().is_some();
+        if generation.is_writer() {
+            return None;
+        }
+        let least = if state.wakeups.has_watches() { WATCHED_PAUSE } else { BUSY_PAUSE };
+        let mut must_poll = true;
+        if generation.word(Word::Version) == self.version {
+            self.pause = (2 * self.pause).max(least);
+            // Other changes, such as a compaction, must not wake the task for each of their writes.
+            if !was_subscribed && (self.pause >= PAUSE_MAX || state.wakeups.has_watches()) {
+                // Without a subscription the task goes on polling.
+                self.subscription = Subscription::new(&follower.flags.directory, tasks.poll.clone()).ok();
+            }
+            let checked = self.check(follower, &generation);
+            must_poll = !matches!(checked, Ok(false)) || self.subscription.is_none();
+            state.background_errors.record("following the log", checked);
+        }
+        let version = generation.word(Word::Version);
+        let current = Arc::clone(&follower.current());
+        let has_changed = std::mem::replace(&mut self.version, version) != version;
+        if has_changed || was_subscribed {
+            (self.pause, must_poll) = (least, true);
+        }
+        if has_changed || current.is_outdated() {
+            tasks.maintain.wake();
+        }
+        self.pause = self.pause.min(PAUSE_MAX);
+        let state = &current.store.state;
+        // A suspended store needs polls, because the release of a lock causes no notification.
+        let must_poll = must_poll || state.lifecycle.check_open().is_err();
+        if must_poll {
+            self.subscription = None;
+        }
+        let mut deadline = None;
+        if state.wakeups.has_watches() {
+            let now = state.time.now();
+            deadline =
+                state.index.next_deadline(now).map(|at| Duration::from_nanos(at.0.saturating_sub(now.0)));
+            state.wakeups.notify();
+        }
+        must_poll.then_some(self.pause).into_iter().chain(deadline).min()
+    }
+
+    /// Examines a store without new commits. Returns whether it may change without a notification.
+    fn check(&mut self, follower: &Follower, generation: &Generation) -> Result<bool> {
+        if follower.is_writer_starting()?
+            || (generation.word(Word::Writing) != 0 && follower.flags.is_raised(Flag::Publishing)?)
+        {
+            return Ok(true);
+        }
+        follower.check_catalog(generation)?;
+        if let Some(member) = self.member.upgrade() {
+            // A failed takeover changes files, and would wake this task again and again. So only writes repeat it.
+            member.take_over().inspect_err(|_| self.member = Weak::new())?;
+        }
+        Ok(false)
+    }
+}
+
+/// Opens the next generation if one is due, and merges the runs of the index.
+fn maintain(follower: &Follower, reload_at_ns: &mut u64) -> Option<Duration> {
+    let generation = follower.generation();
+    if generation.is_writer() {
+        return None;
+    }
+    let (begun_ns, is_outdated) = (follower.clock.monotonic_ns(), generation.is_outdated());
+    if is_outdated && begun_ns >= *reload_at_ns {
+        let retry_ns = if follower.reload_outdated() { 0 } else { RETRY_NS };
+        *reload_at_ns =
+            begun_ns + RELOAD_PAUSE_FACTOR * (follower.clock.monotonic_ns() - begun_ns) + retry_ns;
+        return Some(Duration::ZERO);
+    }
+    let state = &generation.store.state;
+    if state.index.maintain(state.view(), Duration::ZERO) {
+        return Some(Duration::ZERO);
+    }
+    is_outdated.then(|| Duration::from_nanos(*reload_at_ns - begun_ns))
+}

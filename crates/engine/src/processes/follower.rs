@@ -1,0 +1,342 @@
+//! A store that follows the log of another process.
+//!
+//! A *generation* is one open of the store. When a compaction has replaced segments, the follower opens the
+//! next generation, so that their space returns. Snapshots and ranges keep the generation in which they began.
+//!
+//! Invariant: a read sees every commit that was acknowledged before it began, or fails.
+//!
+//! Lock order: `earlier`, the replayer of an older generation, the replayer of a newer one.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, Weak};
+
+use arc_swap::{ArcSwap, Guard};
+
+use super::background::Tasks;
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
+use crate::env::{Clock, SystemClock};
+use crate::error::Result;
+use crate::log::catalog_file;
+use crate::log::head::{Flag, Flags, Head, LEASE, Word};
+use crate::log::publisher::WriterLock;
+use crate::open::follow::PinnedStore;
+use crate::open::open_store::OpenStore;
+use crate::open::replayer::Replayer;
+use crate::options::Options;
+use crate::state::store_state::{Followed, Generations, StoreState};
+
+/// The generations of a store.
+#[derive(Debug)]
+pub(crate) struct Follower {
+    pub(super) dir: PathBuf,
+    pub(super) options: Options,
+    pub(super) flags: Flags,
+    pub(super) tasks: OnceLock<Tasks>,
+    pub(super) clock: SystemClock,
+    current: ArcSwap<Generation>,
+    /// The earlier generations; `None` after the close. Held while the next generation is opened.
+    earlier: Mutex<Option<Vec<Weak<StoreState>>>>,
+    has_seen_writer: AtomicBool,
+    this: Weak<Self>,
+}
+
+/// One open of the store.
+#[derive(Debug)]
+pub(crate) struct Generation {
+    pub(super) store: OpenStore,
+    source: Source,
+    /// The epoch of the last writer whose commits this generation has.
+    epoch: AtomicU64,
+    /// `None` in a writer, and once the generation has stopped following.
+    replayer: Mutex<Option<Replayer>>,
+}
+
+/// How a generation learns of commits.
+#[derive(Debug)]
+enum Source {
+    /// It is the writer.
+    Own,
+    /// From the head. It has applied this version.
+    Head(Head, AtomicU64),
+    /// The store has no head. No writer acknowledges a commit before this monotonic time.
+    Lease(AtomicU64),
+}
+
+impl Generation {
+    pub(super) fn of_writer(store: OpenStore) -> Self {
+        Self { store, source: Source::Own, epoch: AtomicU64::new(0), replayer: Mutex::new(None) }
+    }
+
+    pub(super) fn of_reader(pinned: PinnedStore) -> Result<Self> {
+        let replayer = Mutex::new(Some(pinned.replayer()?));
+        let epoch = u64::from(pinned.store.state.log.catalog.current().epoch).into();
+        let source = match pinned.head {
+            Some(head) => Source::Head(head, pinned.version.into()),
+            None => Source::Lease(0.into()),
+        };
+        Ok(Self { store: pinned.store, source, epoch, replayer })
+    }
+
+    pub(super) fn is_writer(&self) -> bool {
+        matches!(self.source, Source::Own)
+    }
+
+    /// A word of the head; 0 without one.
+    pub(super) fn word(&self, word: Word) -> u64 {
+        if let Source::Head(head, _) = &self.source { head.load(word) } else { 0 }
+    }
+
+    fn replayer(&self) -> MutexGuard<'_, Option<Replayer>> {
+        self.replayer.lock().unwrap_or_else(|poisoned| {
+            let mut replayer = poisoned.into_inner();
+            self.stop(&mut replayer);
+            replayer
+        })
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.replayer().as_ref().is_some_and(Replayer::is_outdated)
+    }
+
+    /// Stops following, and sends all later reads to the slow path.
+    fn stop(&self, replayer: &mut Option<Replayer>) {
+        *replayer = None;
+        match &self.source {
+            Source::Own => {}
+            Source::Head(_, applied) => drop(applied.fetch_sub(1, Ordering::Release)),
+            Source::Lease(until_ns) => until_ns.store(0, Ordering::Release),
+        }
+    }
+}
+
+impl Follower {
+    pub(super) fn new(dir: PathBuf, options: Options, flags: Flags, first: Generation) -> Result<Arc<Self>> {
+        let has_seen_writer = (options.follow || options.shared || flags.has_writer()?).into();
+        Ok(Arc::new_cyclic(|this: &Weak<Self>| {
+            first
+                .store
+                .state
+                .followed
+                .get_or_init(|| Followed { generations: this.clone(), expiries_before: 0 });
+            Self {
+                dir,
+                options,
+                flags,
+                tasks: OnceLock::new(),
+                clock: SystemClock::new(),
+                current: ArcSwap::from_pointee(first),
+                earlier: Mutex::new(Some(Vec::new())),
+                has_seen_writer,
+                this: this.clone(),
+            }
+        }))
+    }
+
+    /// The newest generation, which may lag.
+    pub(super) fn generation(&self) -> Arc<Generation> {
+        self.current.load_full()
+    }
+
+    /// A generation with all acknowledged commits. If there is none, the reads of the result fail.
+    #[inline(always)]
+    pub(super) fn current(&self) -> Guard<Arc<Generation>> {
+        let generation = self.current.load();
+        let is_current = match &generation.source {
+            Source::Head(head, applied) => head.load(Word::Version) == applied.load(Ordering::Acquire),
+            Source::Own => true,
+            Source::Lease(until_ns) => self.clock.monotonic_ns() < until_ns.load(Ordering::Acquire),
+        };
+        if is_current { generation } else { self.refresh(generation) }
+    }
+
+    #[cold]
+    fn refresh(&self, mut generation: Guard<Arc<Generation>>) -> Guard<Arc<Generation>> {
+        loop {
+            let state = &generation.store.state;
+            let reloaded = if let Err(forked) = state.lifecycle.check_process() {
+                // Other threads may have held locks at the fork, so a child reads only an unchanged store.
+                let head = self.options.environment.disk.kind(&self.dir.join(crate::format::names::HEAD));
+                if matches!((&generation.source, head), (Source::Lease(_), Ok(None))) {
+                    return generation;
+                }
+                Err(forked)
+            } else if generation.is_writer() || self.catch_up(&generation, &mut generation.replayer()) {
+                break;
+            } else {
+                self.reload(&generation)
+            };
+            if let Err(error) = reloaded {
+                state.lifecycle.suspend(Some(error));
+                return generation;
+            }
+            generation = self.current.load();
+        }
+        generation.store.state.wakeups.notify();
+        if self.tasks.get().is_none() && !self.options.environment.background && generation.is_outdated() {
+            self.reload_outdated();
+        }
+        generation
+    }
+
+    /// Applies the published frames. Returns `false` if only a new generation can go on. Its open then finds
+    /// and reports any lasting error.
+    fn catch_up(&self, generation: &Generation, replayer: &mut Option<Replayer>) -> bool {
+        let Some(following) = replayer else { return false };
+        match &generation.source {
+            Source::Own => return true,
+            Source::Head(head, applied) => {
+                let (epoch, version) = (head.load(Word::Epoch), head.load(Word::Version));
+                if version == applied.load(Ordering::Acquire) {
+                    return true;
+                }
+                self.has_seen_writer.store(true, Ordering::Relaxed);
+                if following.catch_up(head).is_ok() {
+                    generation.epoch.store(epoch, Ordering::Relaxed);
+                    applied.store(version, Ordering::Release);
+                    return true;
+                }
+            }
+            Source::Lease(until_ns) => {
+                let now_ns = self.clock.monotonic_ns();
+                if matches!(self.flags.map_head(false), Ok(None)) {
+                    until_ns.store(now_ns + u64::from(LEASE.subsec_nanos()), Ordering::Release);
+                    return true;
+                }
+                self.has_seen_writer.store(true, Ordering::Relaxed);
+            }
+        }
+        generation.stop(replayer);
+        false
+    }
+
+    /// Finds the changes that the head does not show: compactions, and writers that do not use this head.
+    pub(super) fn check_catalog(&self, generation: &Generation) -> Result<()> {
+        let Some(catalog) = catalog_file::load(&*self.options.environment.disk, &self.dir)?.catalog else {
+            return Ok(());
+        };
+        if self.is_writer_starting()? {
+            return Ok(());
+        }
+        let mut replayer = generation.replayer();
+        let is_known = catalog.generation <= generation.store.state.log.catalog.current().generation;
+        let epoch = generation.epoch.load(Ordering::Relaxed).max(generation.word(Word::Epoch));
+        let Some(following) = replayer.as_mut() else { return Ok(()) };
+        if u64::from(catalog.epoch) > epoch || (!is_known && following.read_catalog().is_err()) {
+            generation.stop(&mut replayer);
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_writer_starting(&self) -> Result<bool> {
+        Ok(self.flags.is_raised(Flag::Changing)? && !self.flags.is_raised(Flag::Publishing)?)
+    }
+
+    fn earlier(&self) -> MutexGuard<'_, Option<Vec<Weak<StoreState>>>> {
+        self.earlier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens the next generation, while reads go on in the outdated one. Returns whether that worked.
+    pub(super) fn reload_outdated(&self) -> bool {
+        let generation = self.generation();
+        let reloaded = self.reload(&generation);
+        let has_worked = reloaded.is_ok();
+        generation.store.state.background_errors.record("releasing compacted segments", reloaded);
+        has_worked
+    }
+
+    /// Replaces the generation `old`, unless another thread has done that.
+    fn reload(&self, old: &Arc<Generation>) -> Result<()> {
+        let mut guard = self.earlier();
+        let earlier = guard.as_mut().ok_or_else(|| old.store.state.lifecycle.closed_error())?;
+        if Arc::ptr_eq(old, &self.generation()) && !old.is_writer() {
+            self.replace(earlier, old, Generation::of_reader(PinnedStore::open(&self.dir, &self.options)?)?);
+        }
+        drop(guard);
+        old.store.state.wakeups.wake_all();
+        Ok(())
+    }
+
+    /// Makes `new` the current generation. Watches finish the old one, and go on in the new one without a gap.
+    fn replace(&self, earlier: &mut Vec<Weak<StoreState>>, old: &Generation, new: Generation) {
+        let (before, after) = (&old.store.state, &new.store.state);
+        let is_watched = before.wakeups.has_watches();
+        if is_watched {
+            // This registration stands for the watches that will come.
+            after.wakeups.add_watch(|| ());
+        }
+        self.catch_up(&new, &mut new.replayer());
+        let mut replayer = old.replayer();
+        self.catch_up(old, &mut replayer);
+        self.catch_up(&new, &mut new.replayer());
+        let now = before.time.now();
+        after.time.raise(now);
+        if is_watched {
+            before.index.reap(now);
+            after.index.reap(now);
+            after.index.log_expiries(true);
+        }
+        let expiries_before = before.expiries_before() + before.index.expiry_log_end();
+        after.followed.get_or_init(|| Followed { generations: self.this.clone(), expiries_before });
+        self.current.store(Arc::new(new));
+        old.stop(&mut replayer);
+        drop(replayer);
+        old.store.retire();
+        before.lifecycle.suspend(None);
+        before.lifecycle.is_replaced.store(true, Ordering::Release);
+        earlier.retain(|state| state.strong_count() > 0);
+        earlier.push(Arc::downgrade(before));
+    }
+
+    /// Makes this process the writer. Keeps the indexes, unless a compaction has just outdated them.
+    pub(super) fn promote(&self, lock: WriterLock) -> Result<()> {
+        let mut guard = self.earlier();
+        let old = self.generation();
+        let earlier = guard.as_mut().ok_or_else(|| old.store.state.lifecycle.closed_error())?;
+        let mut replayer = old.replayer();
+        self.catch_up(&old, &mut replayer);
+        match replayer.as_mut().map(Replayer::finish) {
+            Some(Ok(Some(recovered))) => {
+                old.stop(&mut replayer);
+                self.current.store(Arc::new(Generation::of_writer(old.store.promote(recovered, lock)?)));
+                drop(replayer);
+            }
+            finished => {
+                if matches!(finished, Some(Err(_))) {
+                    // The open finds and reports any lasting error.
+                    old.stop(&mut replayer);
+                }
+                drop(replayer);
+                let store = OpenStore::open_writer(&self.dir, &self.options, lock)?;
+                self.replace(earlier, &old, Generation::of_writer(store));
+            }
+        }
+        drop(guard);
+        old.store.state.wakeups.wake_all();
+        Ok(())
+    }
+
+    /// Closes all generations.
+    pub(super) fn close(&self) -> Result<()> {
+        self.tasks.get().into_iter().for_each(Tasks::stop);
+        let earlier = self.earlier().take();
+        for state in earlier.iter().flatten().filter_map(Weak::upgrade) {
+            state.close_reader();
+            state.release_files();
+        }
+        let generation = self.generation();
+        generation.stop(&mut generation.replayer());
+        self.flags.directory.lower_all();
+        generation.store.close()
+    }
+}
+
+impl Generations for Follower {
+    fn newest(&self) -> Arc<StoreState> {
+        Arc::clone(&self.current().store.state)
+    }
+
+    fn expects_commits(&self) -> bool {
+        self.has_seen_writer.load(Ordering::Relaxed)
+    }
+}

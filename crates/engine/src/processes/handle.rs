@@ -1,0 +1,244 @@
+//! The part of a store that its clones share. It opens the store in the right role, and routes its writes.
+//!
+//! Invariant: the drop of a handle closes the store, except in a forked child.
+
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use arc_swap::Guard;
+
+use super::background::Tasks;
+use super::follower::{Follower, Generation};
+use super::member::Member;
+use super::request::Command;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::head::{Flag, Flags};
+use crate::log::publisher::WriterLock;
+use crate::maintenance::compaction::CompactReport;
+use crate::open::follow::{PinnedStore, required_flags};
+use crate::open::load::find_and_hold;
+use crate::open::open_store::OpenStore;
+use crate::options::Options;
+use crate::state::store_state::StoreState;
+use crate::write::executor::Executor;
+use crate::write::future::CommitFuture;
+use crate::write::job::{Job, JobResult, check_limits};
+use crate::write::stream::StreamWriter;
+
+#[derive(Debug)]
+pub(crate) enum Handle {
+    /// The store holds a lock, so only this process changes it.
+    Locked(OpenStore),
+    /// Other processes may write. With a member, this one may too.
+    Following(Arc<Follower>, Option<Arc<Member>>),
+}
+
+/// The open store that serves one call.
+pub(crate) enum Current<'a> {
+    Locked(&'a OpenStore),
+    Following(Guard<Arc<Generation>>),
+}
+
+impl Deref for Current<'_> {
+    type Target = OpenStore;
+
+    #[inline(always)]
+    fn deref(&self) -> &OpenStore {
+        match self {
+            Self::Locked(store) => store,
+            Self::Following(generation) => &generation.store,
+        }
+    }
+}
+
+/// The state of a [`Current`].
+pub(crate) struct CurrentState<'a>(pub(crate) Current<'a>);
+
+impl Deref for CurrentState<'_> {
+    type Target = Arc<StoreState>;
+
+    #[inline(always)]
+    fn deref(&self) -> &Arc<StoreState> {
+        &self.0.state
+    }
+}
+
+impl Handle {
+    pub(crate) fn open(path: &Path, options: &Options) -> Result<Self> {
+        let (dir, mut options) = find_and_hold(path, options, options.create)?;
+        if options.join_shared
+            && let Some(flags) = Flags::open(&*options.environment.disk, &dir)?
+        {
+            options.shared |= flags.is_raised(Flag::Member)?;
+        }
+        if options.shared {
+            let member = Member::open(required_flags(&dir, &options)?, options)?;
+            Tasks::start(&member.follower, Arc::downgrade(&member));
+            return Ok(Self::Following(Arc::clone(&member.follower), Some(member)));
+        }
+        let lock = WriterLock::take(&options.environment.disk, &dir, false)?;
+        OpenStore::open_writer(&dir, &options, lock).map(Self::Locked)
+    }
+
+    pub(crate) fn open_read_only(path: &Path, options: &Options) -> Result<Self> {
+        let (dir, mut options) = find_and_hold(path, options, false)?;
+        options.shared = false;
+        let Some(flags) = Flags::open(&*options.environment.disk, &dir)? else {
+            return OpenStore::open_locked_reader(&dir, &options).map(Self::Locked);
+        };
+        let first = Generation::of_reader(PinnedStore::open(&dir, &options)?)?;
+        let follower = Follower::new(dir, options, flags, first)?;
+        Tasks::start(&follower, Weak::new());
+        Ok(Self::Following(follower, None))
+    }
+
+    /// The store with every acknowledged commit.
+    #[inline(always)]
+    pub(crate) fn current(&self) -> Current<'_> {
+        match self {
+            Self::Locked(store) => Current::Locked(store),
+            Self::Following(follower, _) => Current::Following(follower.current()),
+        }
+    }
+
+    /// Like the previous method, but the store may lag.
+    fn any(&self) -> Current<'_> {
+        match self {
+            Self::Locked(store) => Current::Locked(store),
+            Self::Following(follower, _) => Current::Following(Guard::from_inner(follower.generation())),
+        }
+    }
+
+    /// Runs `work`, which opens the files of the store by their names. The caller must exclude the
+    /// compactions of this process.
+    pub(crate) fn with_files<T>(&self, work: impl FnOnce(&OpenStore) -> Result<T>) -> Result<T> {
+        let current = self.current();
+        current.state.lifecycle.check_open()?;
+        match (self, &current) {
+            (Self::Following(follower, _), Current::Following(generation)) if !generation.is_writer() => {
+                drop(current);
+                work(&PinnedStore::open(&follower.dir, &follower.options)?.store)
+            }
+            _ => work(&current),
+        }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        match self {
+            Self::Locked(store) => &store.state.dir,
+            Self::Following(follower, _) => &follower.dir,
+        }
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        matches!(self, Self::Following(_, Some(_)))
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        !self.is_shared() && self.any().state.lifecycle.is_read_only()
+    }
+
+    /// The member, if another process may be the leader.
+    fn forwarding(&self) -> Option<&Arc<Member>> {
+        match self {
+            Self::Following(_, Some(member)) if !member.is_leader() => Some(member),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn forwards(&self) -> bool {
+        self.forwarding().is_some()
+    }
+
+    /// The member, if these jobs must go through the leader's server.
+    fn route(&self, jobs: &[Job]) -> Option<&Arc<Member>> {
+        let Self::Following(_, Some(member)) = self else { return None };
+        let needs_server =
+            |job: &Job| job.batch().is_some_and(|batch| batch.is_optimistic() || batch.has_spool());
+        (!member.is_leader() || jobs.iter().any(needs_server)).then_some(member)
+    }
+
+    /// Refuses a job that exceeds the limits of this handle.
+    pub(crate) fn check(&self, job: &Job) -> Result<()> {
+        let Some(batch) = job.batch() else { return Ok(()) };
+        match self {
+            Self::Locked(store) => check_limits(batch, &store.state.options),
+            Self::Following(_, Some(_)) if batch.calls_back() => {
+                let text = "a shared store cannot run the function of `put_system_with`; nothing was written";
+                Err(Error::new(ErrorKind::InvalidInput, text))
+            }
+            Self::Following(follower, _) => check_limits(batch, &follower.options),
+        }
+    }
+
+    pub(crate) fn run(&self, job: Job) -> JobResult {
+        self.check(&job)?;
+        match self.route(std::slice::from_ref(&job)) {
+            Some(member) => member.run(job),
+            None => self.any().committer.run(job),
+        }
+    }
+
+    /// Runs jobs that have passed [`Self::check`], in order.
+    pub(crate) fn run_all(&self, jobs: Vec<Job>) -> Result<Vec<JobResult>> {
+        match self.route(&jobs) {
+            Some(member) => member.run_all(jobs),
+            None => self.any().committer.run_all(jobs),
+        }
+    }
+
+    pub(crate) fn submit(&self, job: Job) -> Result<CommitFuture> {
+        let executor: Arc<dyn Executor> = match self.route(std::slice::from_ref(&job)) {
+            Some(member) => member.clone(),
+            None => self.any().committer.clone(),
+        };
+        executor.check_writable()?;
+        self.check(&job)?;
+        Ok(CommitFuture::new(executor, job))
+    }
+
+    /// Runs a command in the process that writes.
+    pub(crate) fn command(&self, command: &Command) -> Result<CompactReport> {
+        match self.forwarding() {
+            Some(member) => member.command(command),
+            None => command.run(&self.any()),
+        }
+    }
+
+    pub(crate) fn stream(&self) -> Result<StreamWriter> {
+        match self.forwarding() {
+            Some(member) => member.check_writable().and_then(|()| StreamWriter::spool(&self.any().state)),
+            None => self.any().committer.stream(),
+        }
+    }
+
+    /// Lets the background work know of a new watch.
+    pub(crate) fn note_watch(&self) {
+        if let Self::Following(follower, _) = self {
+            follower.tasks.get().into_iter().for_each(Tasks::wake);
+        }
+    }
+
+    pub(crate) fn close(&self) -> Result<()> {
+        self.any().state.lifecycle.check_process()?;
+        match self {
+            Self::Locked(store) => store.close(),
+            Self::Following(_, Some(member)) => member.close(),
+            Self::Following(follower, None) => follower.close(),
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let Self::Following(follower, member) = &*self else { return };
+        if self.any().state.lifecycle.process.is_current() {
+            // A caller who needs the error calls `close`.
+            drop(self.close());
+        } else {
+            // The threads belong to the parent of this process.
+            std::mem::forget((Arc::clone(follower), member.clone()));
+        }
+    }
+}

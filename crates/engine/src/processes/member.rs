@@ -1,0 +1,268 @@
+//! A writer of a shared store. It sends its commits to the leader, and takes over when there is none.
+//!
+//! The threads and futures of a process share one commit queue, and each group becomes one request.
+//!
+//! Invariant: a request whose connection breaks is repeated with the same id. Its receipts then keep the
+//! leader from executing a commit twice.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use super::follower::{Follower, Generation};
+use super::request::{self, Command, Connection, JOBS_MAX};
+use super::server::Server;
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
+use crate::env::{Process, Slot, Task};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::names;
+use crate::log::create::new_nonce;
+use crate::log::head::{Flag, Flags};
+use crate::log::publisher::WriterLock;
+use crate::maintenance::compaction::CompactReport;
+use crate::open::follow::PinnedStore;
+use crate::open::open_store::OpenStore;
+use crate::options::Options;
+use crate::write::executor::Executor;
+use crate::write::job::{Job, JobResult};
+use crate::write::queue::{Leader, Queue};
+
+/// The pause between two attempts to find a leader.
+const PAUSE: Duration = Duration::from_millis(2);
+/// A leader holds the lock for a moment without its flag. After this many pauses, an open concludes that the
+/// holder is no leader.
+const OPEN_PAUSES_MAX: u32 = 250;
+/// A write fails after this many pauses without a leader that answers or is on its way.
+const WRITE_PAUSES_MAX: u32 = 2_500;
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(super) follower: Arc<Follower>,
+    queue: Queue<Job, JobResult>,
+    task: OnceLock<Task>,
+    /// Only the group leader of the queue takes it.
+    session: Mutex<Session>,
+    /// Held during a takeover.
+    server: Mutex<Option<Server>>,
+    is_leader: AtomicBool,
+    is_closed: AtomicBool,
+    process: Process,
+}
+
+#[derive(Debug)]
+struct Session {
+    /// Names the receipts of this member.
+    slot: Option<Slot>,
+    connection: Option<Connection>,
+    /// The id of the last request. It begins at a random number, so earlier holders of the slot had other ids.
+    request: u128,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Member {
+    /// Opens the store as its leader, or beside the leader.
+    pub(super) fn open(flags: Flags, options: Options) -> Result<Arc<Self>> {
+        let dir = flags.path.clone();
+        let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
+        let request = u128::from_le_bytes(new_nonce(&options.environment, &dir)?);
+        flags.raise(Flag::Member)?;
+        let mut pauses = 0;
+        let (first, server) = loop {
+            if flags.is_raised(Flag::Leader)? {
+                // Fails here, and not at the first write, if this user may only read.
+                flags.map_head(true)?;
+                break (Generation::of_reader(PinnedStore::open(&dir, &options)?)?, None);
+            }
+            match WriterLock::take(&options.environment.disk, &dir, true) {
+                Ok(lock) => {
+                    let server = Server::start(&flags)?;
+                    break (
+                        Generation::of_writer(OpenStore::open_writer(&dir, &options, lock)?),
+                        Some(server),
+                    );
+                }
+                Err(error) if error.kind() != ErrorKind::Locked => return Err(error),
+                Err(error) if pauses == OPEN_PAUSES_MAX || flags.is_raised(Flag::Exclusive)? => {
+                    return Err(error);
+                }
+                Err(_) => pauses += 1,
+            }
+            std::thread::sleep(PAUSE);
+        };
+        let follower = Follower::new(dir, options, flags, first)?;
+        server.iter().for_each(|server| server.serve(follower.generation()));
+        let member = Arc::new(Self {
+            queue: Queue::new(follower.options.queue_bytes_max),
+            follower,
+            task: OnceLock::new(),
+            session: Mutex::new(Session { slot: None, connection: None, request }),
+            is_leader: server.is_some().into(),
+            server: Mutex::new(server),
+            is_closed: AtomicBool::new(false),
+            process,
+        });
+        if member.follower.options.environment.background {
+            let task = Queue::start_task(&member, |member| &member.queue);
+            let task = task.map_err(|e| Error::io("start a thread for", &member.follower.dir, &e))?;
+            member.task.get_or_init(|| task);
+        }
+        Ok(member)
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.is_leader.load(Ordering::Acquire)
+    }
+
+    /// Becomes the leader, unless another process holds the lock.
+    pub(super) fn take_over(&self) -> Result<()> {
+        let Follower { dir, options, flags, .. } = &*self.follower;
+        let mut running = lock(&self.server);
+        self.check_writable()?;
+        if running.is_some() || flags.is_raised(Flag::Leader)? {
+            return Ok(());
+        }
+        let lock = match WriterLock::take(&options.environment.disk, dir, true) {
+            Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
+            lock => lock?,
+        };
+        let server = Server::start(flags)?;
+        self.follower.promote(lock)?;
+        running.insert(server).serve(self.follower.generation());
+        self.is_leader.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Runs a command in the leader. It has its own connection, so that commits do not wait for it.
+    pub(super) fn command(&self, command: &Command) -> Result<CompactReport> {
+        self.check_writable()?;
+        self.call(&mut None, None, |connection, _| request::send_command(connection, command))?
+    }
+
+    fn forward(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
+        let Follower { dir, options, flags, .. } = &*self.follower;
+        let Session { slot, connection, request } = &mut *lock(&self.session);
+        if slot.is_none() {
+            // A leader has created the head once it answers.
+            self.call(&mut None, None, |_, _| Ok(()))?;
+            let taken = flags.directory.take_slot(names::HEAD);
+            *slot = Some(taken.map_err(|e| Error::io("lock", &dir.join(names::HEAD), &e))?);
+        }
+        *request = request.wrapping_add(1);
+        self.call(connection, slot.as_ref(), |connection, is_repeated| {
+            request::send_jobs(connection, (*request, is_repeated), jobs, options.durability)
+        })
+    }
+
+    /// Repeats `send` until a leader answers. Its second argument says whether it has run before.
+    fn call<T>(
+        &self,
+        connection: &mut Option<Connection>,
+        slot: Option<&Slot>,
+        mut send: impl FnMut(&mut Connection, bool) -> io::Result<T>,
+    ) -> Result<T> {
+        let (mut pauses, mut broken) = (0, None);
+        loop {
+            let connected = match connection {
+                Some(connected) => connected,
+                None => {
+                    connection.insert(self.connect(slot, &mut pauses).map_err(|error| match &broken {
+                        None => error,
+                        Some(cause) => {
+                            let text = format!(
+                                "the outcome is unknown: the leader did not answer ({cause}), and {error}"
+                            );
+                            Error::new(ErrorKind::Poisoned, text)
+                        }
+                    })?)
+                }
+            };
+            match send(connected, broken.is_some()) {
+                Ok(answer) => return Ok(answer),
+                // A request that breaks every connection must not be sent thousands of times.
+                Err(e) => (*connection, broken, pauses) = (None, Some(e), pauses + WRITE_PAUSES_MAX / 50),
+            }
+        }
+    }
+
+    fn connect(&self, slot: Option<&Slot>, pauses: &mut u32) -> Result<Connection> {
+        let Follower { dir, flags, .. } = &*self.follower;
+        let path = dir.join(names::SOCKET);
+        while *pauses < WRITE_PAUSES_MAX {
+            let stream =
+                flags.directory.connect(names::SOCKET).map_err(|e| Error::io("connect to", &path, &e))?;
+            // The leader accepts connections while it opens the store, and answers afterwards.
+            match stream.map(|stream| Connection::greet(stream, slot.map(|slot| slot.number))) {
+                Some(Ok(greeted)) => return greeted,
+                Some(Err(_)) | None => self.take_over()?,
+            }
+            *pauses += 1;
+            std::thread::sleep(PAUSE);
+        }
+        let text = format!(
+            "no process answers on {}: a program without the option `shared` has the store open, or the socket was removed",
+            path.display()
+        );
+        Err(Error::new(ErrorKind::Locked, text))
+    }
+
+    pub(super) fn close(&self) -> Result<()> {
+        self.queue.close(self);
+        // A close makes the commits of its handle durable.
+        let has_sent = lock(&self.session).slot.is_some() && !self.is_leader();
+        let synced = if has_sent { self.lead(&[Job::Sync]).pop() } else { None };
+        self.is_closed.store(true, Ordering::Release);
+
+        self.task.get().into_iter().for_each(Task::stop);
+        let mut server = lock(&self.server).take();
+        if let Some(server) = &mut server {
+            server.drain();
+            Server::remove_socket(&self.follower.flags, &self.follower.generation().store);
+        }
+        let mut session = lock(&self.session);
+        (session.connection, session.slot) = (None, None);
+        drop(session);
+        // Until `server` is dropped, the other members wait in its backlog.
+        self.follower.close().and(synced.transpose().map(drop))
+    }
+}
+
+impl Leader<Job, JobResult> for Member {
+    fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
+        let forward = |jobs: &[Job]| self.forward(jobs).unwrap_or_else(|error| vec![Err(error); jobs.len()]);
+        jobs.chunks(JOBS_MAX).flat_map(forward).collect()
+    }
+
+    fn waits_for_disk(&self, _: &Job) -> bool {
+        true
+    }
+
+    fn panicked(&self, message: &str) -> JobResult {
+        lock(&self.session).connection = None;
+        Err(Error::new(ErrorKind::Poisoned, format!("a thread panicked while it sent a commit: {message}")))
+    }
+}
+
+impl Executor for Member {
+    fn queue(&self) -> &Queue<Job, JobResult> {
+        &self.queue
+    }
+
+    fn check_writable(&self) -> Result<()> {
+        if !self.process.is_current() {
+            return self.follower.generation().store.state.lifecycle.check_process();
+        }
+        if self.is_closed.load(Ordering::Acquire) { Err(self.closed_error()) } else { Ok(()) }
+    }
+
+    fn closed_error(&self) -> Error {
+        Error::new(ErrorKind::Closed, format!("{} was closed", self.follower.dir.display()))
+    }
+
+    fn has_threads(&self) -> bool {
+        self.follower.options.environment.background
+    }
+}

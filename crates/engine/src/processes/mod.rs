@@ -1,0 +1,18 @@
+//! Many processes on one store: readers beside a writer, and several writers.
+//!
+//! Begin with [`handle`], which decides how a store is opened and where its commits go.
+//!
+//! - Reads: a [`follower`] keeps its own indexes, and applies the log before each read. Its [`background`]
+//!   tasks do that between reads.
+//! - Writes: one [`member`] of a shared store is the *leader*. It holds the lock and runs a [`server`]. The
+//!   others send it [`request`]s, and one of them takes over when it ends. [`turns`] keeps transactions fair.
+//!
+//! `docs/internals/processes.md` has the protocol and its reasons.
+
+mod background;
+mod follower;
+pub(crate) mod handle;
+mod member;
+pub(crate) mod request;
+mod server;
+mod turns;

@@ -1,0 +1,233 @@
+//! The messages between a member and its leader. `write/wire.rs` encodes the batches and results in them.
+//!
+//! A connection begins with a greeting. Then the member sends one request at a time, and waits for its answer.
+//!
+//! Invariant: the leader executes a request only after it has received all of it.
+
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use crate::env::Uninherited;
+use crate::error::{Error, ErrorKind, Result};
+use crate::maintenance::compaction::{CompactReport, GarbageLimit};
+use crate::maintenance::rate_limiter::RateLimiter;
+use crate::numbers::Sequence;
+use crate::open::open_store::OpenStore;
+use crate::options::{Durability, Retention};
+use crate::write::batch::Batch;
+use crate::write::committer::Committer;
+use crate::write::job::{Job, JobResult};
+use crate::write::settings::{decode_retention, encode_retention};
+use crate::write::wire::{Decode, Encode, malformed};
+
+/// The version of the protocol.
+const VERSION: u64 = 1;
+/// The most jobs in a request, and so the most receipts of a slot.
+pub(super) const JOBS_MAX: usize = 1024;
+
+/// Work other than commits that only the process with the lock can do. A repeat of it is harmless.
+#[derive(Debug)]
+pub(crate) enum Command {
+    CreateNamespace(String),
+    SetRetention(Retention),
+    ForgetHistory,
+    Compact,
+    Checkpoint,
+    Maintain,
+    SealSegment,
+}
+
+impl Command {
+    /// Only a compaction fills the report.
+    pub(super) fn run(&self, store: &OpenStore) -> Result<CompactReport> {
+        let OpenStore { state, committer, maintenance, .. } = store;
+        match self {
+            Self::CreateNamespace(name) => committer.create_namespace(name)?,
+            Self::SetRetention(retention) => committer.set_retention(*retention)?,
+            Self::ForgetHistory => state.end_history(),
+            Self::Compact => {
+                let mut go_on = |_| std::ops::ControlFlow::Continue(());
+                let limiter = RateLimiter::with_progress(state, &mut go_on);
+                return state.lifecycle.poison_on_panic("compacting", || maintenance.compact(&limiter));
+            }
+            Self::Checkpoint => {
+                state.lifecycle.poison_on_panic("writing a checkpoint", || maintenance.checkpoint())?
+            }
+            Self::Maintain => maintenance.maintain(GarbageLimit::Idle)?,
+            Self::SealSegment => committer.seal_segment()?,
+        }
+        Ok(CompactReport::default())
+    }
+}
+
+/// A received request.
+#[derive(Debug)]
+pub(super) enum Request {
+    /// A job is an error if the leader could not stage one of its streams.
+    Jobs {
+        id: u128,
+        is_repeated: bool,
+        jobs: Vec<Result<Job>>,
+    },
+    Command(Command),
+}
+
+impl Request {
+    pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
+        let input = &mut connection.input;
+        Ok(Self::Command(match input.number()? {
+            0 => {
+                let (id, is_repeated) = (u128::from_le_bytes(input.array()?), input.flag()?);
+                let jobs = input.list(|input| match input.number()? {
+                    0 => Ok(Batch::decode(input, committer)?.map(|batch| Job::Commit(Box::new(batch)))),
+                    1 => Ok(Ok(Job::Sync)),
+                    2 => Ok(Ok(Job::Prune(Sequence(input.number()?)))),
+                    _ => Err(malformed()),
+                })?;
+                return Ok(Self::Jobs { id, is_repeated, jobs });
+            }
+            1 => Command::CreateNamespace(input.text()?),
+            2 => Command::SetRetention(decode_retention([input.number()?, input.number()?])),
+            3 => Command::ForgetHistory,
+            4 => Command::Compact,
+            5 => Command::Checkpoint,
+            6 => Command::Maintain,
+            7 => Command::SealSegment,
+            _ => return Err(malformed()),
+        }))
+    }
+}
+
+/// Sends jobs and waits for their results. `durability` applies to batches without their own.
+pub(super) fn send_jobs(
+    connection: &mut Connection,
+    (id, is_repeated): (u128, bool),
+    jobs: &[Job],
+    durability: Durability,
+) -> io::Result<Vec<JobResult>> {
+    let Connection { input, output } = connection;
+    output.number(0)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
+    output.list(jobs, |output, job| match job {
+        Job::Commit(batch) => batch.encode(output.number(0)?, durability),
+        Job::Sync => output.number(1),
+        Job::Prune(before) => output.number(2)?.number(before.0),
+    })?;
+    output.flush()?;
+    jobs.iter().map(|_| input.result(Decode::outcome)).collect()
+}
+
+pub(super) fn send_command(
+    connection: &mut Connection,
+    command: &Command,
+) -> io::Result<Result<CompactReport>> {
+    let Connection { input, output } = connection;
+    match command {
+        Command::CreateNamespace(name) => output.number(1)?.blob(name.as_bytes()),
+        Command::SetRetention(retention) => output.number(2)?.numbers(&encode_retention(*retention)),
+        Command::ForgetHistory => output.number(3),
+        Command::Compact => output.number(4),
+        Command::Checkpoint => output.number(5),
+        Command::Maintain => output.number(6),
+        Command::SealSegment => output.number(7),
+    }?
+    .flush()?;
+    input.result(|input| {
+        let mut report = CompactReport::default();
+        for field in fields_of(&mut report) {
+            *field = input.number()?;
+        }
+        Ok(report)
+    })
+}
+
+fn fields_of(report: &mut CompactReport) -> [&mut u64; 7] {
+    let CompactReport {
+        segments_before,
+        segments_after,
+        bytes_before,
+        bytes_after,
+        entries,
+        damaged_segments,
+        held_back_segments,
+    } = report;
+    [
+        segments_before,
+        segments_after,
+        bytes_before,
+        bytes_after,
+        entries,
+        damaged_segments,
+        held_back_segments,
+    ]
+}
+
+#[derive(Debug)]
+struct Socket(Arc<Uninherited<UnixStream>>);
+
+impl Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.get()?.read(buffer)
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.0.get()?.write(buffer)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// One end of a connection.
+#[derive(Debug)]
+pub(super) struct Connection {
+    input: BufReader<Socket>,
+    output: BufWriter<Socket>,
+}
+
+impl Connection {
+    pub(super) fn new(stream: Arc<Uninherited<UnixStream>>) -> Self {
+        Self { input: BufReader::new(Socket(Arc::clone(&stream))), output: BufWriter::new(Socket(stream)) }
+    }
+
+    /// Names the member's slot, and waits until the leader is ready. The inner error is a refusal.
+    pub(super) fn greet(stream: Uninherited<UnixStream>, slot: Option<u64>) -> io::Result<Result<Self>> {
+        let mut connection = Self::new(Arc::new(stream));
+        connection.output.number(VERSION)?.option(slot, Encode::number)?.flush()?;
+        Ok(match connection.input.number()? {
+            VERSION => Ok(connection),
+            other => {
+                let text = format!(
+                    "the leader of the store uses protocol {other}, and this program protocol {VERSION}"
+                );
+                Err(Error::new(ErrorKind::Locked, text))
+            }
+        })
+    }
+
+    /// Returns the slot. The member decides whether the versions match.
+    pub(super) fn receive_greeting(&mut self) -> io::Result<Option<u64>> {
+        self.input.number()?;
+        self.input.option(Decode::number)
+    }
+
+    pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
+        self.output.number(VERSION)?.flush()
+    }
+
+    pub(super) fn answer_jobs(&mut self, results: &[JobResult]) -> io::Result<()> {
+        results.iter().try_for_each(|result| self.output.result(result, Encode::outcome).map(drop))?;
+        self.output.flush()
+    }
+
+    pub(super) fn answer_command(&mut self, result: &Result<CompactReport>) -> io::Result<()> {
+        self.output
+            .result(result, |output, &(mut report)| {
+                output.numbers(&fields_of(&mut report).map(|field| *field))
+            })?
+            .flush()
+    }
+}

@@ -1,0 +1,196 @@
+//! The leader's side of the socket: one thread for each connection, which joins the commit queue like any
+//! other thread. So the commits of all processes share their syncs, and a stalled member delays nobody.
+//!
+//! Invariant: at most one connection uses a slot at a time. So the late request of a dead member cannot
+//! replace the receipts of the next one, and a repeated request finds the receipts of the first attempt.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError, Weak};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+use super::follower::Generation;
+use super::request::{Connection, Request};
+use super::turns::{Contender, Turns};
+use crate::env::lock::{Condvar, Mutex, MutexGuard};
+use crate::env::{Listener, Uninherited};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::names;
+use crate::log::create::discard;
+use crate::log::head::{Flag, Flags};
+use crate::open::open_store::OpenStore;
+use crate::write::executor::Executor;
+use crate::write::job::{Job, JobResult};
+use crate::write::receipt::Receipt;
+
+/// The pause after a failure to accept, such as a lack of descriptors.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// A listening socket. Connections wait until [`Server::serve`], and again after [`Server::drain`].
+#[derive(Debug)]
+pub(super) struct Server {
+    shared: Arc<Shared>,
+    acceptor: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    listener: Listener,
+    state: Mutex<State>,
+    changed: Condvar,
+    turns: Turns,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    generation: Option<Arc<Generation>>,
+    is_stopped: bool,
+    connections: Vec<(Weak<Uninherited<UnixStream>>, JoinHandle<()>)>,
+    slots: HashMap<u64, Arc<Mutex<()>>>,
+}
+
+impl Server {
+    /// The caller must hold the lock of the store.
+    pub(super) fn start(flags: &Flags) -> Result<Self> {
+        let io = |e| Error::io("listen on", &flags.path.join(names::SOCKET), &e);
+        let listener = flags.directory.listen(names::SOCKET, names::IDENTITY).map_err(io)?;
+        let shared = Arc::new(Shared {
+            listener,
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            turns: Turns::default(),
+        });
+        let accepting = Arc::clone(&shared);
+        let acceptor = Builder::new().name("pentad-accept".to_owned()).spawn(move || accepting.accept_all());
+        Ok(Self { shared, acceptor: Some(acceptor.map_err(io)?) })
+    }
+
+    pub(super) fn serve(&self, generation: Arc<Generation>) {
+        self.shared.state().generation = Some(generation);
+        self.shared.changed.notify_all();
+    }
+
+    /// Ends all connections and waits for their requests. The members repeat them with the next leader.
+    pub(super) fn drain(&mut self) {
+        let mut state = self.shared.state();
+        let (generation, connections) = (state.generation.take(), std::mem::take(&mut state.connections));
+        drop(state);
+        let Some(generation) = generation else { return };
+        for stream in connections.iter().filter_map(|(stream, _)| stream.upgrade()) {
+            // This fails only if the connection has ended already.
+            drop(stream.get().and_then(|stream| stream.shutdown(Shutdown::Both)));
+        }
+        // Stops a compaction that a member has requested.
+        generation.store.state.lifecycle.closing.store(true, Ordering::Release);
+        // The panic hook has reported a panic.
+        connections.into_iter().for_each(|(_, thread)| drop(thread.join()));
+    }
+
+    /// Removes the socket if no other member needs it, because some programs cannot copy a directory with one.
+    /// The caller must still hold the lock.
+    pub(super) fn remove_socket(flags: &Flags, store: &OpenStore) {
+        if matches!(flags.is_raised(Flag::Member), Ok(false)) {
+            discard(&store.state.environment.disk, &flags.path.join(names::SOCKET));
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.drain();
+        self.shared.state().is_stopped = true;
+        self.shared.changed.notify_all();
+        if self.shared.listener.stop().is_ok() {
+            drop(self.acceptor.take().map(JoinHandle::join));
+        }
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn accept_all(self: Arc<Self>) {
+        while let Some(accepted) = self.listener.accept().transpose() {
+            let mut state = self.state();
+            while state.generation.is_none() && !state.is_stopped {
+                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            }
+            let Some(generation) = state.generation.clone() else { return };
+            state.connections.retain(|(_, thread)| !thread.is_finished());
+            let started = accepted.map(Arc::new).and_then(|stream| {
+                let (shared, generation, weak) =
+                    (Arc::clone(&self), Arc::clone(&generation), Arc::downgrade(&stream));
+                // Every connection ends with an error. Its member repeats the request, or reports the failure.
+                let serve = move || drop(shared.serve(Connection::new(stream), &generation.store));
+                state.connections.push((weak, Builder::new().name("pentad-serve".to_owned()).spawn(serve)?));
+                Ok(())
+            });
+            drop(state);
+            let (state, has_failed) = (&generation.store.state, started.is_err());
+            let started = started.map_err(|e| Error::io("accept a writer of", &state.dir, &e));
+            state.background_errors.record("serving the other writers", started);
+            if has_failed {
+                std::thread::sleep(RETRY_PAUSE);
+            }
+        }
+    }
+
+    fn serve(&self, mut connection: Connection, store: &OpenStore) -> io::Result<()> {
+        let slot = connection.receive_greeting()?;
+        let slot_lock = slot.map(|slot| Arc::clone(self.state().slots.entry(slot).or_default()));
+        let _alone = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
+        connection.answer_greeting()?;
+        let mut contender = Contender::new(&self.turns);
+        loop {
+            match Request::receive(&mut connection, &store.committer)? {
+                Request::Command(command) => connection.answer_command(&command.run(store))?,
+                Request::Jobs { id, is_repeated, jobs } => {
+                    let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
+                    let results = contender.run(jobs, |jobs| run_once(store, (slot, id), is_repeated, jobs));
+                    connection.answer_jobs(&results)?;
+                }
+            }
+        }
+    }
+}
+
+/// Runs the jobs that have no receipt yet. Returns the results of all.
+fn run_once(
+    store: &OpenStore,
+    (slot, request): (u64, u128),
+    is_repeated: bool,
+    jobs: Vec<Result<Job>>,
+) -> Vec<JobResult> {
+    let count = jobs.len();
+    let (mut known, mut new) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    for (position, job) in jobs.into_iter().enumerate() {
+        let receipt = Receipt { slot, position: position as u64, request, is_last: position + 1 == count };
+        known.push(is_repeated.then(|| receipt.find(&store.state)).flatten().or_else(|| {
+            let queue = |mut job| {
+                if let Job::Commit(batch) = &mut job {
+                    batch.receipt = Some(Box::new(receipt));
+                }
+                new.push(job);
+            };
+            job.map(queue).err().map(Err)
+        }));
+    }
+    let results = match new.len() {
+        1 => new.drain(..).map(|job| store.committer.run(job)).collect(),
+        count => store.committer.run_all(new).unwrap_or_else(|error| vec![Err(error); count]),
+    };
+    let name_leader = |error: Error| match error.kind() {
+        ErrorKind::Poisoned => {
+            Error::new(error.kind(), format!("in the leader, process {}: {error}", std::process::id()))
+        }
+        _ => error,
+    };
+    let mut results = results.into_iter().map(|result| result.map_err(name_leader));
+    known.into_iter().filter_map(|known| known.or_else(|| results.next())).collect()
+}

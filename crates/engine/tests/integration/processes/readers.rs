@@ -1,0 +1,155 @@
+//! Read-only handles beside a writer.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use pentad_engine::env::sim::HookedDisk;
+use pentad_engine::env::{Environment, RealDisk};
+use pentad_engine::{ErrorKind, Options, Store, WatchEvent, WatchFilter};
+
+use super::fixture::{Dice, PATIENCE, contents, eventually, random_batch, rows, small, stream};
+
+fn compact_all(store: &Store) {
+    store.prune(store.sequence().next()).unwrap();
+    store.compact().unwrap();
+}
+
+#[test]
+fn f29_readers_agree_with_the_writer_through_compactions_and_restarts() {
+    for seed in 0..3 {
+        let (dir, mut dice) = (tempfile::tempdir().unwrap(), Dice(seed));
+        let mut writer = small().open(dir.path()).unwrap();
+        let reader = small().open_read_only(dir.path()).unwrap();
+        let environment = Environment { background: false, ..Environment::real() };
+        let stalling = small().environment(environment).open_read_only(dir.path()).unwrap();
+        let mut held = (reader.snapshot().unwrap(), Vec::new());
+        for step in 0..500 {
+            match dice.below(60) {
+                0 => compact_all(&writer),
+                1 => {
+                    writer.close().unwrap();
+                    writer = small().open(dir.path()).unwrap();
+                }
+                2 => held = (reader.snapshot().unwrap(), rows(writer.iter())),
+                3 => assert_eq!(contents(&stalling), contents(&writer), "seed {seed}, step {step}"),
+                4 => assert_eq!(contents(&Store::open_read_only(dir.path()).unwrap()), contents(&writer)),
+                _ => drop(writer.commit(random_batch(&writer, &mut dice))),
+            }
+            assert_eq!(contents(&reader), contents(&writer), "seed {seed}, step {step}");
+            assert_eq!(rows(held.0.iter()), held.1, "seed {seed}, step {step}");
+        }
+        assert!(writer.sequence().0 > 200);
+    }
+}
+
+#[test]
+fn f29_a_sleeping_watch_gets_commits_and_expiries_of_later_writers() {
+    let dir = tempfile::tempdir().unwrap();
+    Store::open(dir.path()).unwrap().put("key", "0").unwrap();
+    assert!(
+        Store::open_read_only(dir.path()).unwrap().watch(WatchFilter::All, None).unwrap().next().is_none()
+    );
+    let reader = Options::new().follow(true).open_read_only(dir.path()).unwrap();
+    let (watch, (sender, events)) =
+        (reader.watch(WatchFilter::All, None).unwrap(), std::sync::mpsc::channel());
+    std::thread::spawn(move || watch.with_previous().try_for_each(|event| sender.send(event)));
+    let next = || events.recv_timeout(PATIENCE).unwrap();
+    for round in 1..6 {
+        let writer = Store::open(dir.path()).unwrap();
+        std::thread::sleep(Duration::from_millis(50));
+        writer.put("key", round.to_string()).unwrap();
+        let WatchEvent::Commit(commit) = next().unwrap() else { panic!("a put is a commit") };
+        assert_eq!(commit.changes[0].previous.as_deref(), Some((round - 1).to_string().as_bytes()));
+        writer.put_expiring("session", "", Duration::from_millis(30)).unwrap();
+        assert!(matches!([next(), next()], [Ok(WatchEvent::Commit(_)), Ok(WatchEvent::Expired { .. })]));
+        compact_all(&writer);
+    }
+    reader.close().unwrap();
+    assert_eq!(next().unwrap_err().kind(), ErrorKind::Closed);
+}
+
+/// The number of removed files of the store that this process still maps.
+fn removed_maps(dir: &Path) -> usize {
+    let maps = fs::read_to_string("/proc/self/maps").unwrap();
+    maps.lines().filter(|map| map.contains(dir.to_str().unwrap()) && map.ends_with("(deleted)")).count()
+}
+
+#[test]
+fn f29_a_reader_holds_only_the_files_of_its_snapshots() {
+    let dir = tempfile::tempdir().unwrap();
+    let writer = small().checkpoint_bytes(u64::MAX).open(dir.path()).unwrap();
+    let reader = Store::open_read_only(dir.path()).unwrap();
+    writer.put("film", stream(&writer, &[7; 100_000])).unwrap();
+    let snapshot = reader.snapshot().unwrap();
+    writer.delete("film").unwrap();
+    compact_all(&writer);
+    assert!(writer.stats().pinned_bytes > 100_000);
+    assert_eq!(snapshot.get("film").unwrap().unwrap()[..], [7; 100_000]);
+    drop(snapshot);
+    eventually("the space returns", || writer.stats().pinned_bytes == 0 && removed_maps(dir.path()) == 0);
+}
+
+#[test]
+fn f29_a_backup_of_a_reader_survives_a_compaction_in_its_middle() {
+    let dir = tempfile::tempdir().unwrap();
+    let [path, backups, restored] = ["store", "backups", "restored"].map(|name| dir.path().join(name));
+    let writer = small().open(&path).unwrap();
+    let reader = Store::open_read_only(&path).unwrap();
+    (0..200).for_each(|key| drop(writer.put(key.to_string(), &[1; 1_000]).unwrap()));
+    let before = contents(&writer);
+    let mut disturb = |_| {
+        writer.delete_prefix("").unwrap();
+        compact_all(&writer);
+    };
+    reader.backup(&backups, &mut disturb).unwrap();
+    pentad_engine::Backups::open(&backups).unwrap().restore(None, &restored, &mut |_| ()).unwrap();
+    assert_eq!(contents(&Store::open(&restored).unwrap()), before);
+    assert!(reader.is_empty());
+    assert_eq!(pentad_engine::verify(&path, &Options::new(), &mut disturb).unwrap().damage, []);
+}
+
+#[test]
+fn f29_a_reader_of_a_store_without_a_head_sees_the_first_commit_of_a_writer() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(Store::open(dir.path()).unwrap());
+    fs::remove_file(dir.path().join("head")).unwrap();
+    let reader = Store::open_read_only(dir.path()).unwrap();
+    assert!(reader.is_empty() && !dir.path().join("head").exists());
+    let writer = small().open(dir.path()).unwrap();
+    writer.put("key", "").unwrap();
+    assert_eq!(reader.len(), 1);
+}
+
+#[test]
+fn f29_a_writer_that_publishes_nothing_suspends_readers_until_it_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(Store::open(dir.path()).unwrap());
+    let reader = Store::open_read_only(dir.path()).unwrap();
+    // This disk has no descriptors, so the writer locks the store as older versions do.
+    let disk = std::sync::Arc::new(HookedDisk::new(RealDisk, |_, _| ()));
+    let older =
+        Options::new().environment(Environment { disk, ..Environment::real() }).open(dir.path()).unwrap();
+    older.put("key", "").unwrap();
+    assert_eq!(Store::open_read_only(dir.path()).unwrap_err().kind(), ErrorKind::Locked);
+    assert_eq!(Options::new().shared(true).open(dir.path()).unwrap_err().kind(), ErrorKind::Locked);
+    eventually("the reader notices", || {
+        reader.get("key").is_err_and(|error| error.kind() == ErrorKind::Locked)
+    });
+    assert_eq!(reader.iter().next().unwrap().unwrap_err().kind(), ErrorKind::Locked);
+    drop(older);
+    assert!(reader.contains_key("key").unwrap());
+}
+
+#[test]
+fn new_files_have_the_permissions_of_the_identity() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(Store::open(dir.path()).unwrap());
+    let files = || fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+    files().for_each(|file| fs::set_permissions(file, fs::Permissions::from_mode(0o640)).unwrap());
+    small().open(dir.path()).unwrap().put("key", &[0; 100_000]).unwrap();
+    files().for_each(|file| {
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o640, "{file:?}")
+    });
+}
