@@ -5,8 +5,10 @@
 #![expect(unsafe_code, reason = "only the C library can fork")]
 
 use std::io::{Read as _, Write as _, pipe};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
-use pentad_engine::{ErrorKind, Options, Store, verify};
+use pentad_engine::{Batch, ErrorKind, Options, Store, verify};
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
 /// Runs `work` in a child process, which ends with 0 if `work` returns true.
@@ -24,6 +26,17 @@ fn fork(work: impl FnOnce() -> bool) -> Pid {
 
 fn exit_code(child: Pid) -> Option<i32> {
     waitpid(Some(child), WaitOptions::empty()).unwrap().unwrap().1.exit_status()
+}
+
+/// Whether a thread of the pool completes a durable commit.
+fn serves_a_future(store: &Store) -> bool {
+    let mut batch = Batch::new();
+    batch.put("future", "1");
+    let mut future = std::pin::pin!(store.submit(batch));
+    (0..6_000).any(|_| {
+        std::thread::sleep(Duration::from_millis(5));
+        matches!(future.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_)))
+    })
 }
 
 /// An idle worker once kept the store of its killed parent locked. A child that dropped its copy of the handle
@@ -55,6 +68,9 @@ fn f27_a_forked_child_neither_keeps_nor_releases_the_lock_of_its_parent() {
     assert_eq!(exit_code(child), Some(0));
     assert_eq!(Store::open(&path).unwrap_err().kind(), ErrorKind::Locked);
     let store = store.unwrap();
+    store.put("first", "2").unwrap();
+    let child = fork(|| serves_a_future(&Store::open(root.path().join("own")).unwrap()));
+    assert_eq!(exit_code(child), Some(0), "a child has its own thread pool");
     store.put("second", vec![3; 20_000]).unwrap();
     store.close().unwrap();
     assert_eq!(verify(&path, &Options::new(), &mut |_| ()).unwrap().damage, []);

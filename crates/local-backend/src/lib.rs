@@ -25,7 +25,7 @@
 //! # Threads
 //!
 //! The asynchronous methods need no runtime. A thread that polls them neither syncs a file nor waits for a
-//! sync: the store's commit thread leads the commits, and a temporary thread does other work that waits for
+//! sync: the store's commit task leads the commits, and a temporary thread does other work that waits for
 //! the disk. Reads touch the store's memory map, so they may wait until the disk has delivered a page. The
 //! methods of [`StoreEngine`] are synchronous and wait for their commits. [`LocalBackend::close`], and
 //! dropping the last clone, wait for a sync as well.

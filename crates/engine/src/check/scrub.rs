@@ -196,6 +196,12 @@ impl Scrub {
         }
     }
 
+    /// The time until the next pass is due.
+    pub(crate) fn until_next_pass(&self) -> Duration {
+        let now = self.state.environment.clock.monotonic_ns();
+        Duration::from_nanos(self.passes().next_pass_ns.saturating_sub(now))
+    }
+
     /// Begins a pass with the identity, the catalog and the checkpoints. Returns `false` if no pass is due.
     fn begin_pass(&self) -> bool {
         let state = &self.state;

@@ -13,7 +13,7 @@ pub struct Environment {
     pub clock: Arc<dyn Clock>,
     /// The source of nonces.
     pub random: Arc<dyn Random>,
-    /// Whether the store runs background threads (sync markers, automatic compaction, the commit thread of
+    /// Whether the store runs background threads (sync markers, automatic compaction, the commit task of
     /// `submit`). Without them, every operation runs on the caller's thread, and polls execute submitted
     /// commits, so a run can be repeated from its seed.
     pub background: bool,

@@ -47,5 +47,6 @@ pub(crate) use memory::spill_vec::SpillVec;
 pub use random::{OsRandom, Random};
 pub(crate) use threads::parallel::Helpers;
 pub(crate) use threads::pool::{Lane, Task};
+pub(crate) use threads::trigger::Trigger;
 pub(crate) use threads::{lock, sync};
 pub use uptime::Uptime;

@@ -14,13 +14,13 @@ use super::hash::{Bucket, BucketEntry, Groups, SlotTable, TableHeader};
 use super::ordered::{List, OrderedIndex, Run};
 use super::state::Index;
 use super::version::Extent;
-use crate::env::{Helpers, Slab};
+use crate::env::{Helpers, Slab, Trigger};
 use crate::format::address::Address;
 use crate::format::range::RangeId;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 
-/// A smaller hash index needs no preload thread: lookups load it within milliseconds.
+/// A smaller hash index needs no preload task: lookups load it within milliseconds.
 const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 
 /// The state of an index at one moment, without the pages of its hash index. The table preserves those pages
@@ -150,16 +150,21 @@ impl<E: Entries> Index<E> {
         self.slots.expect_changes(count);
     }
 
-    /// Whether the hash index of the checkpoint is worth a preload thread, and takes at most four fifths of
+    /// Whether the hash index of the checkpoint is worth a preload task, and takes at most four fifths of
     /// `memory_bytes`.
     pub(crate) fn has_slots_to_preload(&self, memory_bytes: u64) -> bool {
         (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.source_bytes())
     }
 
-    /// Reads the rest of the hash index once lookups have needed a part of it. They unpark the calling
-    /// thread. Returns early when `park` or `continues` returns `false`.
-    pub(crate) fn preload_slots(&self, park: &dyn Fn() -> bool, continues: &dyn Fn() -> bool) {
-        self.slots.preload(park, continues);
+    /// Fires when [`Index::preload_slots`] has work.
+    pub(crate) fn slots_in_demand(&self) -> &Trigger {
+        self.slots.in_demand()
+    }
+
+    /// Reads the rest of the hash index, if lookups have needed a part of it. Returns early when `continues`
+    /// returns `false`.
+    pub(crate) fn preload_slots(&self, continues: &dyn Fn() -> bool) {
+        self.slots.preload(continues);
     }
 
     /// Whether a space has runs that should be replaced by maps of a checkpoint.

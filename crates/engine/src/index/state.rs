@@ -4,7 +4,6 @@
 //! snapshot never moves back. The parent module gives the order of the locks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::thread::Thread;
 use std::time::Duration;
 
 use super::entries::Entries;
@@ -13,8 +12,8 @@ use super::gc::{GarbageQueue, RangeTombstoneSet, RangeTombstones};
 use super::hash::{CollisionBuckets, SlotTable};
 use super::ordered::{DeadShare, OrderedIndex, SpaceKeys, VisibilityFilter};
 use super::version::{Version, View, Watermark};
-use crate::env::Slab;
-use crate::env::lock::{Mutex, MutexGuard, OnceLock};
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::{Slab, Trigger};
 use crate::format::address::Address;
 use crate::format::bytes::length_u64;
 use crate::format::space::Space;
@@ -22,6 +21,9 @@ use crate::numbers::Sequence;
 
 /// Garbage and expiries are processed in slices of this many items, to bound the time under the lock.
 pub(super) const SLICE: usize = 1024;
+
+/// After this time without a write, merges try again to remove the dead versions that they had to keep.
+const STUCK_RETRY: Duration = Duration::from_secs(1);
 
 /// The spaces whose live keys are counted together: the default keyspace, and all namespaces.
 const GROUPS: [[Space; 2]; 2] = [[Space::Keys, Space::Hashes], [Space::Named, Space::NamedHashes]];
@@ -64,9 +66,11 @@ pub(crate) struct Index<E> {
     stuck: [AtomicUsize; GROUPS.len()],
     /// The commit at which an idle store last reset `stuck`.
     retried_at: AtomicU64,
-    /// The thread that merges runs.
-    merger: OnceLock<Thread>,
-    /// Ends the merges of that thread.
+    /// Fires when a scan requests a merge at once.
+    pub(crate) merge_requested: Trigger,
+    /// Fires after a change, and after a scan of several runs.
+    pub(crate) merge_may_be_due: Trigger,
+    /// Ends the merges of [`Index::maintain_until_close`].
     is_closing: AtomicBool,
 }
 
@@ -104,7 +108,8 @@ impl<E: Entries> Index<E> {
             stuck: Default::default(),
             retried_at: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
-            merger: OnceLock::new(),
+            merge_requested: Trigger::default(),
+            merge_may_be_due: Trigger::default(),
         }
     }
 
@@ -128,13 +133,26 @@ impl<E: Entries> Index<E> {
     /// since the last write; a longer time justifies larger merges. `current` is a view of the newest commit.
     /// Versions that only older views can see move to history runs.
     pub(crate) fn maintain(&self, current: View, idle: Duration) -> bool {
+        self.merge_round(current, idle, false)
+    }
+
+    /// Like [`Index::maintain`], for the merger task. [`Index::stop_merger`] aborts its merges.
+    pub(crate) fn maintain_until_close(&self, current: View, idle: Duration) -> bool {
+        self.merge_round(current, idle, true)
+    }
+
+    /// The idle time that justifies every merge.
+    pub(crate) fn idle_time_max(&self) -> Duration {
+        OrderedIndex::idle_time_for(self.current_records()).max(STUCK_RETRY)
+    }
+
+    fn merge_round(&self, current: View, idle: Duration, is_merger: bool) -> bool {
         self.current.raise(current);
         // Versions also stay if their commit was not yet published when the merge took its view.
         let sequence = current.sequence.0;
-        if idle >= Duration::from_secs(1) && self.retried_at.swap(sequence, Ordering::Relaxed) != sequence {
+        if idle >= STUCK_RETRY && self.retried_at.swap(sequence, Ordering::Relaxed) != sequence {
             self.stuck.iter().for_each(|stuck| stuck.store(0, Ordering::Relaxed));
         }
-        let is_merger = self.merger.get().is_some_and(|merger| merger.id() == std::thread::current().id());
         let maintain = |space, dead_share| {
             let merge_filter = VisibilityFilter {
                 stop: is_merger.then_some(&self.is_closing),
@@ -171,24 +189,19 @@ impl<E: Entries> Index<E> {
         length_u64(Space::ALL.iter().map(|space| self.ordered(*space).current_records()).sum::<usize>())
     }
 
-    /// Registers the calling thread as the caller of [`Index::maintain`]. A scan that requests a merge
-    /// unparks it.
-    pub(crate) fn expect_merger(&self) {
-        self.merger.get_or_init(std::thread::current);
-    }
-
-    /// Aborts the merges of that thread, so that closing the store need not wait for them.
+    /// Aborts the merges of the merger task, so that closing the store need not wait for them.
     pub(crate) fn stop_merger(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    /// Wakes that thread if a scan has requested a merge.
+    /// Wakes the merger task if a scan has requested a merge, or has read several runs.
     #[inline]
     pub(super) fn wake_merger_if_requested(&self, space: Space) {
-        if self.ordered(space).is_merge_requested()
-            && let Some(merger) = self.merger.get()
-        {
-            merger.unpark();
+        let ordered = self.ordered(space);
+        if ordered.is_merge_requested() {
+            self.merge_requested.fire();
+        } else if ordered.has_new_scan_overhead() {
+            self.merge_may_be_due.fire();
         }
     }
 

@@ -200,7 +200,7 @@ impl Maintenance {
     pub(super) fn checkpoint_locked(&self, limit: GarbageLimit) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
-        // A busy store leaves this merge to the thread of the index, because compactions would wait for it.
+        // A busy store leaves this merge to the merger task, because compactions would wait for it.
         if limit == GarbageLimit::Idle {
             state.index.move_history(state.view());
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::checkpoint::Checkpoints;
 use super::compaction::{CompactionState, GarbageLimit};
 use crate::check::scrub::Scrub;
+use crate::env::Trigger;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::Result;
 use crate::log::frame_writer::Buffers;
@@ -27,6 +28,8 @@ pub(crate) struct Maintenance {
     /// The size of the segments that pending compactions have replaced.
     pub(crate) obsolete_bytes: AtomicU64,
     pub(crate) scrub: Scrub,
+    /// Wakes the compactor task.
+    pub(crate) compaction_may_be_due: Trigger,
     /// Taken only under the compaction lock.
     compaction_state: Mutex<CompactionState>,
 }
@@ -40,6 +43,7 @@ impl Maintenance {
             committer,
             checkpoints,
             obsolete_bytes: AtomicU64::new(0),
+            compaction_may_be_due: Trigger::default(),
             compaction_state: Mutex::default(),
         }
     }

@@ -1,48 +1,45 @@
-//! The background threads of a store, and the loop of each.
+//! Starts and stops the background tasks of a store. They run on the thread pool of the process.
 //!
-//! | thread | work |
-//! | --- | --- |
-//! | `pentad-commit` | leads the commits of futures |
-//! | `pentad-mark` | records the durable watermark, expiries and settings |
-//! | `pentad-index` | merges the runs of the index |
-//! | `pentad-compact` | sweeps, compacts, sorts, writes checkpoints, and maps written pages |
-//! | `pentad-scrub` | scrubs, if the option is set |
-//! | `pentad-watch` | wakes watches; starts on demand |
-//! | `pentad-preload`, `pentad-slots` | preload segments and the hash index after an open |
+//! | task | lane | work |
+//! | --- | --- | --- |
+//! | commit | urgent | leads the commits of futures |
+//! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the next two tasks |
+//! | [`merger`] | index | merges the runs of the index |
+//! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and maps written pages |
+//! | scrub | urgent | scrubs, if the option is set |
+//! | watch | urgent | wakes watches; starts on demand |
+//! | two preloads | bulk, index | preload segments and the hash index after an open |
 //!
-//! A read-only store has at most the two threads that preload.
+//! A read-only store has at most the two tasks that preload.
 //!
-//! Invariants: a thread that panics poisons its store, so that no caller waits for its work. If a necessary
-//! thread cannot be started, none keeps running.
+//! Invariants: a task that panics poisons its store, so that no caller waits for its work. If a necessary
+//! thread cannot be started, no task keeps running.
+
+mod compactor;
+mod delay;
+mod marker;
+mod merger;
 
 use std::sync::{Arc, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::compaction::GarbageLimit;
+use self::compactor::Compactor;
+use self::marker::Marker;
+use self::merger::Merger;
 use super::tasks::Maintenance;
-use super::warm_up::MapProgress;
-use crate::env::lock::{Condvar, Mutex};
-use crate::env::{Task, memory_limit};
+use crate::env::lock::{Condvar, Mutex, MutexGuard};
+use crate::env::{Lane, Task, memory_limit};
 use crate::error::{Error, Result};
 use crate::write::queue::Queue;
-use crate::write::settings::RECORDING;
 
-/// How often to check whether a sync marker is due. A marker follows each synced group within this time.
-const TICK: Duration = Duration::from_millis(100);
-/// Expiries are recorded once in this many ticks, which is one second.
-const EXPIRY_TICKS: u32 = 10;
-/// The longest sleep of a thread that others unpark when there is work.
-const PARK: Duration = Duration::from_secs(5);
-
-/// The running threads, which are joined when the store is closed.
+/// The background tasks of a store, which end when the store is closed.
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
-    handles: Mutex<Vec<JoinHandle<()>>>,
     tasks: Mutex<Vec<Task>>,
     stop: Arc<StopSignal>,
 }
 
+/// Ends the pauses of long work.
 #[derive(Debug, Default)]
 struct StopSignal {
     stopped: Mutex<bool>,
@@ -54,13 +51,7 @@ impl StopSignal {
         *self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for this many ticks. Returns `true` when it is time to stop. Spurious wakeups only shorten the
-    /// wait.
-    fn wait(&self, ticks: u32) -> bool {
-        self.wait_for(TICK * ticks)
-    }
-
-    /// Waits for this long. Returns `true` when it is time to stop.
+    /// Waits for this long. Returns `true` when it is time to stop. Spurious wakeups only shorten the wait.
     fn wait_for(&self, time: Duration) -> bool {
         let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
         if !*stopped {
@@ -69,217 +60,181 @@ impl StopSignal {
         }
         *stopped
     }
-
-    /// Like [`Self::wait_for`], but [`std::thread::Thread::unpark`] also ends the wait.
-    fn park_for(&self, time: Duration) -> bool {
-        if !self.is_set() {
-            std::thread::park_timeout(time);
-        }
-        self.is_set()
-    }
 }
 
 impl Threads {
-    /// Starts the threads of a store, if it should have any.
+    /// Starts the tasks of a store, if it should have any. They replace earlier tasks of the same state.
     pub(crate) fn start(maintenance: &Arc<Maintenance>) -> Result<Self> {
         let state = &maintenance.state;
         let threads = Self::default();
         if !state.environment.background {
             return Ok(threads);
         }
-        if !state.lifecycle.is_read_only()
-            && let Err(error) = threads.start_for_writes(maintenance)
-        {
-            // The started threads own the store and the lock on its directory, so they must end first.
-            maintenance.committer.queue.stop();
-            threads.join();
-            return Err(error);
+        if !state.lifecycle.is_read_only() {
+            threads.start_for_writes(maintenance)?;
         }
-        // Without these threads the readers do the work themselves, so the open does not fail for them.
-        if !maintenance.preloadable().is_empty() {
-            state
-                .background_errors
-                .record("preloading", threads.spawn(maintenance, "pentad-preload", preload_loop));
-        }
-        if state.index.has_slots_to_preload(memory_limit()) {
-            state.background_errors.record(
-                "preloading the hash index",
-                threads.spawn(maintenance, "pentad-slots", preload_slots_loop),
-            );
-        }
+        threads.start_preloads(maintenance);
         Ok(threads)
     }
 
     fn start_for_writes(&self, maintenance: &Arc<Maintenance>) -> Result<()> {
-        let task = Queue::start_task(&maintenance.committer, |committer| &committer.queue)
-            .map_err(|e| Error::io("start a thread for", &maintenance.state.dir, &e))?;
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
-        self.spawn(maintenance, "pentad-mark", sync_marker_loop)?;
-        self.spawn(maintenance, "pentad-index", index_loop)?;
-        self.spawn(maintenance, "pentad-compact", compaction_loop)?;
-        if maintenance.state.options.scrub_bytes_per_second > 0 {
-            self.spawn(maintenance, "pentad-scrub", scrub_loop)?;
+        let state = &maintenance.state;
+        let commit = Queue::start_task(&maintenance.committer, |committer| &committer.queue)
+            .map_err(|e| Error::io("start a thread for", &state.dir, &e))?;
+        self.tasks().push(commit);
+
+        let mut merger = Merger::new(state);
+        let task = self.add(maintenance, Lane::Index, "merging the index", move |of, _| merger.run(of));
+        state.index.merge_requested.connect(&task);
+        state.index.merge_may_be_due.connect(&task);
+
+        let mut compactor = Compactor::new(state);
+        let task = self.add(maintenance, Lane::Bulk, "compacting", move |of, stop| compactor.run(of, stop));
+        maintenance.compaction_may_be_due.connect(&task);
+        state.pins.oldest_released.connect(&task);
+
+        let mut marker = Marker::new(state);
+        let task = self.add(maintenance, Lane::Urgent, "writing a sync marker", move |of, _| marker.run(of));
+        Marker::triggers(state).into_iter().for_each(|trigger| trigger.connect(&task));
+        // The last process may have left work.
+        state.changed.fire();
+
+        if state.options.scrub_bytes_per_second > 0 {
+            self.start_scrub(maintenance);
         }
         Ok(())
     }
 
-    /// Starts the thread that wakes watches, unless it runs already or the store should have no threads.
+    /// A pass sleeps between its reads and can take hours, so it must not occupy a bounded lane.
+    fn start_scrub(&self, maintenance: &Arc<Maintenance>) {
+        let mut first_delay = Some(delay::SECOND);
+        let task = self.add(maintenance, Lane::Urgent, "scrubbing", move |maintenance, stop| {
+            first_delay.take().or_else(|| {
+                maintenance.scrub.run(Some(&|time| !stop.wait_for(time)));
+                Some(maintenance.scrub.until_next_pass().max(delay::SECOND))
+            })
+        });
+        task.wake();
+    }
+
+    /// Readers wake these tasks. If the system refuses a thread, the readers do the work themselves.
+    fn start_preloads(&self, maintenance: &Arc<Maintenance>) {
+        let state = &maintenance.state;
+        if let Some(mut progress) = maintenance.plan_preload() {
+            let task = self.add(maintenance, Lane::Bulk, "preloading", move |maintenance, stop| {
+                maintenance.preload(&mut progress, &|| !stop.is_set(), &|time| !stop.wait_for(time));
+                None
+            });
+            let table = state.log.segments.held();
+            let preloads = table.all().filter_map(|segment| segment.preload());
+            preloads.for_each(|preload| preload.helper.connect(&task));
+            task.wake();
+        }
+        // A separate task, because gets need both the hash index and the segments.
+        if state.index.has_slots_to_preload(memory_limit()) {
+            let task =
+                self.add(maintenance, Lane::Index, "preloading the hash index", |maintenance, stop| {
+                    maintenance.state.index.preload_slots(&|| !stop.is_set());
+                    None
+                });
+            state.index.slots_in_demand().connect(&task);
+            task.wake();
+        }
+    }
+
+    /// Starts the task that wakes watches, unless it exists or the store should have no tasks.
     pub(crate) fn serve_watches(&self, maintenance: &Arc<Maintenance>) -> Result<()> {
         let state = &maintenance.state;
-        if state.lifecycle.is_read_only() || !state.environment.background || !state.wakeups.attach_thread() {
+        if state.lifecycle.is_read_only() || !state.environment.background {
             return Ok(());
         }
-        self.spawn(maintenance, "pentad-watch", |maintenance, _| maintenance.state.wakeups.serve())
-            .inspect_err(|_| state.wakeups.detach_thread())
-    }
-
-    fn spawn(
-        &self,
-        maintenance: &Arc<Maintenance>,
-        name: &'static str,
-        work: fn(&Maintenance, &StopSignal),
-    ) -> Result<()> {
-        let (served, stop) = (Arc::clone(maintenance), Arc::clone(&self.stop));
-        let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            served.state.lifecycle.poison_on_panic(&format!("working as {name}"), || work(&served, &stop));
+        // The lock keeps `join` from missing the new task.
+        let mut tasks = self.tasks();
+        if self.stop.is_set() || state.wakeups.has_task() {
+            return Ok(());
+        }
+        let server = WatchServer(Arc::clone(maintenance));
+        let task = Task::new(Lane::Urgent, move || {
+            server.serve();
+            None
         });
-        let handle = spawned.map_err(|e| Error::io("start a thread for", &maintenance.state.dir, &e))?;
-        self.handles.lock().unwrap_or_else(PoisonError::into_inner).push(handle);
+        task.reserve_threads().map_err(|e| Error::io("start a thread for", &state.dir, &e))?;
+        state.wakeups.attach(task.waker());
+        tasks.push(task);
         Ok(())
     }
 
-    /// Ends the threads of a closed store and waits for them. If one of these threads drops the last handle,
-    /// it does not wait for itself.
+    /// Adds a sleeping task.
+    fn add(
+        &self,
+        maintenance: &Arc<Maintenance>,
+        lane: Lane,
+        doing: &'static str,
+        mut work: impl FnMut(&Maintenance, &StopSignal) -> Option<Duration> + Send + 'static,
+    ) -> Task {
+        let (served, stop) = (Arc::clone(maintenance), Arc::clone(&self.stop));
+        let task =
+            Task::new(lane, move || served.state.lifecycle.poison_on_panic(doing, || work(&served, &stop)));
+        self.tasks().push(task.clone());
+        task
+    }
+
+    fn tasks(&self) -> MutexGuard<'_, Vec<Task>> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the tasks and waits for the running ones. The state stays usable. If a task drops the last handle
+    /// of its store, it does not wait for itself.
     pub(crate) fn join(&self) {
         *self.stop.stopped.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.stop.changed.notify_all();
-        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.tasks());
         tasks.iter().for_each(Task::stop);
-        let handles = std::mem::take(&mut *self.handles.lock().unwrap_or_else(PoisonError::into_inner));
-        for handle in handles {
-            handle.thread().unpark();
-            if handle.thread().id() != std::thread::current().id() {
-                // The panic of the thread has been reported, and the store is poisoned.
-                drop(handle.join());
-            }
-        }
     }
 }
 
-fn sync_marker_loop(maintenance: &Maintenance, stop: &StopSignal) {
-    let state = &maintenance.state;
-    let (mut tick, mut checked) = (0u32, state.published.tail());
-    while !stop.wait(1) {
-        tick = tick.wrapping_add(1);
-        let is_second = tick.is_multiple_of(EXPIRY_TICKS);
-        state
-            .background_errors
-            .record("writing a sync marker", maintenance.write_sync_marker_if_due(is_second));
-        if is_second {
-            state.background_errors.record(RECORDING, maintenance.committer.record_settings());
-        }
-        // Commits without a sync do not notice that the directory was removed.
-        if is_second && std::mem::replace(&mut checked, state.published.tail()) != checked {
-            state.background_errors.record("checking that the log exists", maintenance.check_not_removed());
-        }
+/// The state of the watch task. After its drop, commits wake the watches directly.
+struct WatchServer(Arc<Maintenance>);
+
+impl WatchServer {
+    fn serve(&self) {
+        self.0.state.wakeups.wake_all();
     }
 }
 
-/// Merges the runs of the index: often while there are writes, down to one run when there are none, and at
-/// once when a range asks for it.
-fn index_loop(maintenance: &Maintenance, stop: &StopSignal) {
-    const BUSY: Duration = Duration::from_millis(5);
-    /// If the store exceeds memory, a merge reads the keys of replaced versions from the disk and evicts hot
-    /// pages. So the writers must be idle this many times longer before a merge starts.
-    const DISK_FACTOR: u32 = 32;
-    let state = &maintenance.state;
-    let mut seen = state.published.tail();
-    let mut idle = Duration::ZERO;
-    let mut pause = TICK;
-    state.index.expect_merger();
-    while !stop.park_for(pause) {
-        let now = state.published.tail();
-        idle = if now == seen { idle + pause } else { Duration::ZERO };
-        seen = now;
-        let counted = if idle.is_zero() || state.log.segments.now().fits_in_memory() {
-            idle
-        } else {
-            idle / DISK_FACTOR
-        };
-        let merged = maintenance.maintain_index(counted);
-        pause = if merged || idle.is_zero() { BUSY } else { TICK };
+impl Drop for WatchServer {
+    fn drop(&mut self) {
+        self.0.state.wakeups.stop();
     }
 }
 
-/// Compacts and writes checkpoints when they are due. On a separate thread, because sync markers must not
-/// wait for this work.
-fn compaction_loop(maintenance: &Maintenance, stop: &StopSignal) {
-    /// How often to check, in ticks.
-    const TICKS: u32 = 2;
-    /// After this many checks without a write, the store counts as idle.
-    const IDLE_CHECKS: u32 = 2;
-    /// After this many checks with few writes, about two seconds, cold segments are sorted and written pages
-    /// are mapped.
-    const QUIET_CHECKS: u32 = 10;
-    let state = &maintenance.state;
-    let (mut seen, mut idle_checks, mut quiet_checks) = (state.published.tail(), 0, 0_u32);
-    let mut mapped = MapProgress::default();
-    while !stop.wait(TICKS) {
-        let now = state.published.tail();
-        idle_checks = if now == seen { idle_checks + 1 } else { 0 };
-        quiet_checks = if maintenance.is_quiet_since(seen) { quiet_checks.saturating_add(1) } else { 0 };
-        seen = now;
-        let limit = if idle_checks >= IDLE_CHECKS { GarbageLimit::Idle } else { GarbageLimit::Busy };
-        // Closing the store waits for this lock, so no other process has opened the directory yet.
-        if let Ok(_still_open) = state.compaction_lock.try_lock()
-            && state.lifecycle.check_writable().is_ok()
-            && let Some(context) = &maintenance.committer.context
-        {
-            // Other processes may be filling the disk, and a reserve cannot be taken once it is full.
-            context.reserve.replenish();
-        }
-        // The dropped entries count as garbage from then on.
-        maintenance.sweep_namespaces();
-        maintenance.try_sweep_ranges();
-        if state.options.auto_compact && maintenance.compaction_is_due(limit) {
-            // A failure leaves the store unchanged or poisons it. The work is retried.
-            state
-                .background_errors
-                .record("compacting", maintenance.compact_garbage(limit, Some(&|time| !stop.wait_for(time))));
-        }
-        // Compactions and checkpoints wait for a sort, so it stops pausing once the log has grown by a
-        // segment.
-        let is_late = || state.published.tail().0.saturating_sub(now.0) > state.options.segment_bytes;
-        let is_quiet = quiet_checks >= QUIET_CHECKS;
-        if is_quiet
-            && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || !stop.wait_for(time)))
-        {
-            state.background_errors.record("sorting", sorted);
-            quiet_checks = 0;
-        }
-        if let Some(written) = maintenance.checkpoint_if_due(limit) {
-            state.background_errors.record("writing a checkpoint", written);
-        }
-        if is_quiet {
-            maintenance.map_runs();
-            maintenance.map_written(&mut mapped, &|time| !stop.wait_for(time));
-        }
-    }
-}
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
 
-/// Preloads segments. Readers unpark the thread; the timeout only finds segments that compaction has removed.
-fn preload_loop(maintenance: &Maintenance, stop: &StopSignal) {
-    maintenance.preload(&|| !stop.park_for(PARK), &|time| !stop.wait_for(time));
-}
+    use super::{Maintenance, Threads};
+    use crate::Options;
 
-/// Preloads the hash index. On a separate thread, because gets need both it and the segments.
-fn preload_slots_loop(maintenance: &Maintenance, stop: &StopSignal) {
-    maintenance.state.index.preload_slots(&|| !stop.park_for(PARK), &|| !stop.is_set());
-}
-
-/// Scrubs at the configured speed. On a separate thread, because it waits between reads.
-fn scrub_loop(maintenance: &Maintenance, stop: &StopSignal) {
-    while !stop.wait(EXPIRY_TICKS) {
-        maintenance.scrub.run(Some(&|time| !stop.wait_for(time)));
+    #[test]
+    fn tasks_start_again_on_the_same_state_after_a_join() {
+        let store = Options::new().open_in_memory().unwrap();
+        let state = store.state();
+        // Each start takes the triggers from the earlier tasks.
+        for _ in 0..2 {
+            let committer = Arc::clone(&store.maintenance().committer);
+            let maintenance = Arc::new(Maintenance::new(committer, Default::default()));
+            let threads = Threads::start(&maintenance).unwrap();
+            threads.serve_watches(&maintenance).unwrap();
+            assert!(state.wakeups.has_task());
+            (0..10).for_each(|_| drop(store.put("key", "value").unwrap()));
+            let is_merged = (0..3_000).any(|_| {
+                std::thread::sleep(Duration::from_millis(10));
+                state.index.current_records() == 1
+            });
+            assert!(is_merged);
+            threads.join();
+            assert!(!state.wakeups.has_task() && Arc::strong_count(&maintenance) == 1);
+        }
     }
 }

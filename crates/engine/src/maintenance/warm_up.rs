@@ -34,31 +34,32 @@ enum Step {
     Wait,
 }
 
+/// The next step of each segment's preload. Only ids are kept, so that compaction can free the segments.
+#[derive(Debug)]
+pub(super) struct PreloadProgress(Vec<(Step, SegmentId)>);
+
 /// How far [`Maintenance::map_written`] has come in each segment.
 #[derive(Debug, Default)]
 pub(super) struct MapProgress(BTreeMap<(SegmentId, Pages), u64>);
 
 impl Maintenance {
-    /// The segments whose preload is worth a thread. Readers load a single extent themselves.
-    pub(super) fn preloadable(&self) -> Vec<SegmentId> {
+    /// The segments whose preload is worth a task, if any. Readers load a single extent themselves.
+    pub(super) fn plan_preload(&self) -> Option<PreloadProgress> {
         let table = self.state.log.segments.now();
         let long = table.all().filter(|segment| segment.preload().is_some() && segment.end() > EXTENT_BYTES);
-        long.map(|segment| segment.id).collect()
+        let steps: Vec<_> = long.map(|segment| (Step::Wait, segment.id)).collect();
+        (!steps.is_empty()).then_some(PreloadProgress(steps))
     }
 
-    /// Preloads each segment when it is in demand. Returns when none is left, or when `park` returns `false`.
-    pub(super) fn preload(&self, park: &dyn Fn() -> bool, wait: &Wait<'_>) {
-        let state = &self.state;
-        // Only ids are kept, so that compaction can free the segments.
-        let mut steps: Vec<_> = self.preloadable().into_iter().map(|id| (Step::Wait, id)).collect();
-        state
-            .log
-            .segments
-            .now()
-            .all()
-            .filter_map(|segment| segment.preload())
-            .for_each(Preload::expect_helper);
-        loop {
+    /// Preloads the segments that are in demand. Returns early when `continues` returns `false`.
+    pub(super) fn preload(
+        &self,
+        progress: &mut PreloadProgress,
+        continues: &dyn Fn() -> bool,
+        wait: &Wait<'_>,
+    ) {
+        let (state, steps) = (&self.state, &mut progress.0);
+        while continues() {
             for (step, id) in steps.iter_mut().filter(|(step, _)| *step == Step::Wait) {
                 let segment = state.log.segments.get(*id);
                 if segment.as_deref().and_then(Segment::preload).is_none_or(Preload::is_in_demand) {
@@ -67,17 +68,16 @@ impl Maintenance {
             }
             let Some(next) = steps.iter_mut().min() else { return };
             match *next {
-                (Step::Wait, _) if park() => {}
                 (Step::Wait, _) => return,
                 (Step::Load, id) => {
-                    self.each_extent(id, |segment, map, extent| {
+                    self.each_extent(id, continues, |segment, map, extent| {
                         let untaken = segment.preload().and_then(|preload| preload.take(extent.start));
                         untaken.into_iter().for_each(|extent| map.load(extent));
                     });
                     next.0 = Step::Verify;
                 }
                 (Step::Verify, id) => {
-                    self.each_extent(id, |segment, map, extent| {
+                    self.each_extent(id, continues, |segment, map, extent| {
                         if map.map_cached(extent.clone(), Pages::AsCached) {
                             segment.verify_pages(extent);
                         }
@@ -87,7 +87,7 @@ impl Maintenance {
                 (Step::UseHugePages, id) => {
                     let limiter = RateLimiter::new(state, Some(wait));
                     if self.is_sealed(id) {
-                        self.each_extent(id, |_, map, extent| {
+                        self.each_extent(id, continues, |_, map, extent| {
                             map.map_cached(extent, Pages::Huge);
                             limiter.step_uncancellable(EXTENT_BYTES);
                         });
@@ -99,12 +99,17 @@ impl Maintenance {
     }
 
     /// Calls `work` for each extent of a segment. Stops when the store is closed or the segment is removed.
-    fn each_extent(&self, id: SegmentId, work: impl Fn(&Segment, &StoreMap, Range<u64>)) {
+    fn each_extent(
+        &self,
+        id: SegmentId,
+        continues: &dyn Fn() -> bool,
+        work: impl Fn(&Segment, &StoreMap, Range<u64>),
+    ) {
         let segment = || {
             self.state.log.segments.get(id).filter(|_| !self.state.lifecycle.closing.load(Ordering::Acquire))
         };
         for extent in extents(segment().map_or(0, |segment| segment.end())) {
-            let Some(segment) = segment() else { return };
+            let Some(segment) = segment().filter(|_| continues()) else { return };
             segment.kept_map().into_iter().for_each(|map| work(&segment, map, extent.clone()));
         }
     }
@@ -127,13 +132,13 @@ impl Maintenance {
     }
 
     /// Maps the cached pages of the segments that no checkpoint covered at the open, because a write does not
-    /// map its page. Stops when the store gets busy.
-    pub(super) fn map_written(&self, mapped: &mut MapProgress, wait: &Wait<'_>) {
+    /// map its page. Stops when the store gets busy. Returns whether it has finished.
+    pub(super) fn map_written(&self, mapped: &mut MapProgress, wait: &Wait<'_>) -> bool {
         let state = &self.state;
         let table = state.log.segments.held();
         mapped.0.retain(|(id, _), _| state.log.segments.get(*id).is_some());
         if !table.fits_in_memory() {
-            return;
+            return true;
         }
         let (limiter, tail) = (RateLimiter::new(state, Some(wait)), state.published.tail());
         let mut budget = 0..EXTENTS_MAX;
@@ -148,13 +153,14 @@ impl Maintenance {
                         || !self.is_quiet_since(tail)
                         || limiter.step(EXTENT_BYTES).is_err()
                     {
-                        return;
+                        return false;
                     }
                     map.map_cached(*start..*start + EXTENT_BYTES, pages);
                     *start += EXTENT_BYTES;
                 }
             }
         }
+        true
     }
 
     /// Whether the log has grown by at most 1/64 of a segment since it ended at `tail`.

@@ -261,6 +261,7 @@ pub(super) fn load(
         history_bytes: None,
         clock_offset: Mutex::default(),
         expiry_seen: AtomicBool::new(false),
+        changed: Default::default(),
         wakeups: Wakeups::default(),
         counters,
         background_errors,

@@ -24,6 +24,13 @@ impl BackgroundErrors {
         };
     }
 
+    /// Like [`Self::record`], and returns whether the work succeeded.
+    pub(crate) fn succeeded<T>(&self, work: &'static str, result: Result<T>) -> bool {
+        let is_ok = result.is_ok();
+        self.record(work, result);
+        is_ok
+    }
+
     /// The current errors, each with its work.
     pub(crate) fn failures(&self) -> Vec<String> {
         let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);

@@ -82,6 +82,7 @@ impl StoreState {
     /// Ends the history. Only the newest commit stays readable.
     pub(crate) fn end_history(&self) {
         self.pins.end_history(self.batches.oldest_or_next(), || Some(self.view()));
+        self.changed.fire();
     }
 
     /// The same, unless a commit after `newest` is visible by now. The leader of that commit then decides

@@ -8,6 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
+use crate::env::Trigger;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::index::View;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
@@ -20,6 +21,8 @@ type Pinned = (Sequence, LogOffset, Timestamp);
 #[derive(Debug)]
 pub(crate) struct Pins {
     held: Mutex<PinState>,
+    /// Fires when the oldest pinned view is released, because that may free garbage.
+    pub(crate) oldest_released: Trigger,
 }
 
 #[derive(Debug)]
@@ -71,7 +74,8 @@ impl Pins {
     /// Begins without pins, and without a history before the commit `begin`.
     pub(crate) fn new(begin: Sequence) -> Self {
         let (views, by_time) = Default::default();
-        Self { held: Mutex::new(PinState { views, by_time, count: 0, begin, before: None, base: None }) }
+        let held = Mutex::new(PinState { views, by_time, count: 0, begin, before: None, base: None });
+        Self { held, oldest_released: Trigger::default() }
     }
 
     fn held(&self) -> MutexGuard<'_, PinState> {
@@ -166,6 +170,11 @@ impl Pins {
             if pinned.get().0 == 0 {
                 pinned.remove();
                 held.by_time.remove(&(view.time, view.sequence, view.tail));
+                if held.by_time.first().is_none_or(|(time, ..)| *time > view.time)
+                    || held.views.keys().next().is_none_or(|(_, tail, _)| *tail > view.tail)
+                {
+                    self.oldest_released.fire();
+                }
             }
         }
     }

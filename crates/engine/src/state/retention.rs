@@ -46,6 +46,18 @@ impl StoreState {
         self.background_errors.record("moving the beginning of the history", self.trim_history());
     }
 
+    /// When the oldest commit leaves [`Retention::Age`]; `None` if time alone drops no commit.
+    pub(crate) fn retention_deadline(&self) -> Option<Timestamp> {
+        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let Retention::Age(age) = retention else { return None };
+        // `apply_retention` reports an unreadable frame.
+        let oldest = self.oldest_place(&mut self.batches.oldest_place()).ok()??;
+        let is_watched = self.wakeups.has_watches()
+            && oldest.log_offset >= self.window_start(self.published.tail(), WATCHED_BYTES);
+        let deadline = oldest.header.time.0.checked_add(u64::try_from(age.as_nanos()).ok()?)?;
+        (!is_watched).then_some(Timestamp(deadline))
+    }
+
     fn drop_outside_window(&self, retention: Retention, tail: LogOffset) -> Result<()> {
         let is_watched = self.wakeups.has_watches();
         let watched_bytes = if is_watched { WATCHED_BYTES } else { 0 };

@@ -18,7 +18,7 @@ use super::time::ClockOffset;
 use super::time::StoreTime;
 use super::wakeups::Wakeups;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Environment, Scratch};
+use crate::env::{Environment, Scratch, Trigger};
 use crate::format::identity::Identity;
 use crate::index::{Extent, Index, View};
 use crate::log::catalog_file::CatalogFile;
@@ -52,6 +52,8 @@ pub(crate) struct StoreState {
     pub(crate) clock_offset: Mutex<ClockOffset>,
     /// Whether an entry has expired since the log last recorded the time.
     pub(crate) expiry_seen: AtomicBool,
+    /// Fires after each change that may give the background tasks work.
+    pub(crate) changed: Trigger,
     /// The watches that wait for the next commit.
     pub(crate) wakeups: Wakeups,
     pub(crate) counters: Counters,
@@ -129,6 +131,7 @@ impl StoreState {
     pub(crate) fn note_expiries_at(&self, now: Timestamp) {
         if self.index.reap(now) > 0 {
             self.expiry_seen.store(true, Ordering::Release);
+            self.changed.fire();
             self.wakeups.notify();
         }
     }

@@ -18,9 +18,12 @@
 use std::sync::{Arc, PoisonError};
 
 use super::store_state::StoreState;
-use crate::env::Clock;
 use crate::env::sync::atomic::{AtomicU64, Ordering};
+use crate::env::{Clock, Trigger};
 use crate::numbers::Timestamp;
+
+/// A smaller step of the wall clock hardly delays a timer, and may be noise between two readings.
+const JUMP_NS_MIN: u64 = 10_000_000;
 
 /// The clock of a store.
 #[derive(Debug)]
@@ -28,12 +31,14 @@ pub(crate) struct StoreTime {
     clock: Arc<dyn Clock>,
     /// Store time minus monotonic time. It only grows.
     offset: AtomicU64,
+    /// Fires when a reading notices a jump of the wall clock, because timers do not follow it.
+    pub(crate) jumped: Trigger,
 }
 
 impl StoreTime {
     /// Begins at `recorded`, or at the wall clock if that is later.
     pub(crate) fn new(clock: Arc<dyn Clock>, recorded: Timestamp) -> Self {
-        let time = Self { clock, offset: AtomicU64::new(0) };
+        let time = Self { clock, offset: AtomicU64::new(0), jumped: Trigger::default() };
         time.raise(recorded);
         time
     }
@@ -59,7 +64,11 @@ impl StoreTime {
         let wall_offset = self.clock.wall_ns().saturating_sub(monotonic);
         let offset = self.offset.load(Ordering::Relaxed);
         let offset = if wall_offset > offset {
-            self.offset.fetch_max(wall_offset, Ordering::Relaxed).max(wall_offset)
+            let before = self.offset.fetch_max(wall_offset, Ordering::Relaxed);
+            if wall_offset - offset >= JUMP_NS_MIN {
+                self.jumped.fire();
+            }
+            before.max(wall_offset)
         } else {
             offset
         };

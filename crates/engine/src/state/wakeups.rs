@@ -1,6 +1,6 @@
 //! Wakes the threads and tasks that wait for the next commit.
 //!
-//! The group leader only sets a signal, and only if a watch waits. A separate thread wakes the watches, so
+//! The group leader only wakes the watch task, and only if a watch waits. That task wakes the watches, so
 //! the cost of a commit does not depend on their number.
 //!
 //! Invariant: a watch that registers before a commit is published is woken after it, or sees the commit when
@@ -12,10 +12,11 @@ use std::sync::PoisonError;
 use std::task::Waker;
 use std::time::Duration;
 
-use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::env::Trigger;
+use crate::env::sync::atomic::{AtomicU64, Ordering};
 use crate::env::sync::{Condvar, Mutex, MutexGuard};
 
-/// The waiting watches, and the signal that wakes them.
+/// The waiting watches, and the task that wakes them.
 #[derive(Debug)]
 pub(crate) struct Wakeups {
     /// How many watches are open.
@@ -25,10 +26,10 @@ pub(crate) struct Wakeups {
     waiters: Mutex<Waiters>,
     /// Wakes the waiting threads.
     changed: Condvar,
-    /// Whether a thread serves the signal. Without one, [`Wakeups::notify`] wakes the watches itself.
-    has_thread: AtomicBool,
-    signal: Mutex<Signal>,
-    signalled: Condvar,
+    /// Wakes the watch task. Without one, [`Wakeups::notify`] wakes the watches itself.
+    task: Mutex<Option<Waker>>,
+    /// Fires when the first watch begins or the last one ends, because watches extend the retention.
+    pub(crate) watched_changed: Trigger,
 }
 
 #[derive(Debug, Default)]
@@ -36,12 +37,6 @@ struct Waiters {
     /// Wakers by the number of their watch.
     wakers: HashMap<u64, Waker>,
     next: u64,
-}
-
-#[derive(Debug, Default)]
-struct Signal {
-    is_pending: bool,
-    is_stopped: bool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -55,9 +50,8 @@ impl Default for Wakeups {
             waiting: AtomicU64::new(0),
             waiters: Mutex::new(Waiters::default()),
             changed: Condvar::new(),
-            has_thread: AtomicBool::new(false),
-            signal: Mutex::new(Signal::default()),
-            signalled: Condvar::new(),
+            task: Mutex::new(None),
+            watched_changed: Trigger::default(),
         }
     }
 }
@@ -74,6 +68,7 @@ impl Wakeups {
         waiters.next += 1;
         if self.watches.fetch_add(1, Ordering::AcqRel) == 0 {
             first();
+            self.watched_changed.fire();
         }
         waiters.next
     }
@@ -86,6 +81,7 @@ impl Wakeups {
         }
         if self.watches.fetch_sub(1, Ordering::AcqRel) == 1 {
             last();
+            self.watched_changed.fire();
         }
     }
 
@@ -128,14 +124,10 @@ impl Wakeups {
         if self.waiting.fetch_add(0, Ordering::AcqRel) == 0 {
             return;
         }
-        if !self.has_thread.load(Ordering::Acquire) {
-            self.wake_all();
-            return;
-        }
-        let mut signal = lock(&self.signal);
-        if !signal.is_pending {
-            signal.is_pending = true;
-            self.signalled.notify_one();
+        let task = lock(&self.task).clone();
+        match task {
+            Some(task) => task.wake(),
+            None => self.wake_all(),
         }
     }
 
@@ -150,37 +142,20 @@ impl Wakeups {
         wake_all(wakers.into_values());
     }
 
-    /// Makes the calling thread the one that serves the signal; `false` if another thread does.
-    pub(crate) fn attach_thread(&self) -> bool {
-        !self.has_thread.swap(true, Ordering::AcqRel)
+    pub(crate) fn has_task(&self) -> bool {
+        lock(&self.task).is_some()
     }
 
-    /// Undoes [`Wakeups::attach_thread`], because the thread could not be started.
-    pub(crate) fn detach_thread(&self) {
-        self.has_thread.store(false, Ordering::Release);
+    /// Registers the watch task, which must call [`Wakeups::wake_all`] after each call of `task`.
+    pub(crate) fn attach(&self, task: Waker) {
+        let replaced = lock(&self.task).replace(task);
+        drop(replaced);
     }
 
-    /// Wakes the waiters whenever the signal is set, until [`Wakeups::stop`].
-    pub(crate) fn serve(&self) {
-        loop {
-            let mut signal = lock(&self.signal);
-            while !signal.is_pending && !signal.is_stopped {
-                signal = self.signalled.wait(signal).unwrap_or_else(PoisonError::into_inner);
-            }
-            let is_stopped = signal.is_stopped;
-            signal.is_pending = false;
-            drop(signal);
-            self.wake_all();
-            if is_stopped {
-                return;
-            }
-        }
-    }
-
-    /// Ends [`Wakeups::serve`] and wakes all waiters for the last time.
+    /// Detaches the watch task, and wakes all waiters in its place.
     pub(crate) fn stop(&self) {
-        lock(&self.signal).is_stopped = true;
-        self.signalled.notify_one();
+        let task = lock(&self.task).take();
+        drop(task);
         self.wake_all();
     }
 }

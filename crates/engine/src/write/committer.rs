@@ -104,7 +104,7 @@ impl Committer {
     ) -> Result<T> {
         let state = &*self.state;
         state.lifecycle.check_process()?;
-        self.queue.exclusive(|| {
+        let result = self.queue.exclusive(|| {
             state.lifecycle.poison_on_panic("writing to the log", || {
                 let mut guard = self.writer();
                 // Only the leader knows that no write or sync has failed since. After a failed sync, a
@@ -113,7 +113,10 @@ impl Committer {
                 let writer = guard.as_mut().ok_or_else(|| state.lifecycle.closed_error())?;
                 work(writer).map_err(|failure| self.note_failure(failure))
             })
-        })
+        });
+        // A sync needs a marker, and the marker task skips a writer that is in use.
+        state.changed.fire();
+        result
     }
 
     /// Poisons the store if a failure was fatal. Returns the error.

@@ -91,6 +91,7 @@ impl Leader<Job, JobResult> for Committer {
     }
 
     fn group_finished(&self) {
+        self.state.changed.fire();
         self.state.wakeups.notify();
     }
 

@@ -5,6 +5,7 @@
 //! own.
 
 mod api;
+mod background;
 mod backup;
 mod busy_recovery;
 mod cluster_backup;

@@ -123,7 +123,7 @@ impl Gate {
 
     fn pass(&self, op: Op, path: &Path) {
         let reads_log = op == Op::Read && path.extension().is_some_and(|extension| extension == "log");
-        if !reads_log || std::thread::current().name() != Some("pentad-scrub") {
+        if !reads_log || std::thread::current().name() != Some("pentad-urgent") {
             return;
         }
         let mut state = self.shared.0.lock().unwrap();

@@ -4,5 +4,6 @@ pub(crate) mod lock;
 pub(super) mod parallel;
 pub(super) mod pool;
 pub(crate) mod sync;
+pub(super) mod trigger;
 #[cfg(watched)]
 mod watched;

@@ -29,6 +29,13 @@ pub(crate) enum Lane {
     Index,
 }
 
+impl Lane {
+    /// Whether a task waits because the lane is full. Work without an end should then return its thread.
+    pub(crate) fn has_backlog(self) -> bool {
+        Pool::of_this_process().has_backlog(self)
+    }
+}
+
 /// A handle of background work. Without handles, the task ends as soon as it has no further run.
 #[derive(Clone)]
 pub(crate) struct Task(Arc<Handle>);
@@ -90,3 +97,6 @@ impl Drop for Handle {
         self.pool.detach(self.id);
     }
 }
+
+#[cfg(all(test, not(loom)))]
+mod tests;

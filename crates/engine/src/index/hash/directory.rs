@@ -5,15 +5,13 @@
 //!
 //! Invariant: a page never moves. So the directory grows without a copy, and readers need no lock.
 
-use std::thread::Thread;
-
 use super::chunks::{Block, Chunks};
 use super::encoding::{PageSource, pages_of};
 use super::filter::Filter;
 use super::page::Page;
 use crate::env::lock::OnceLock;
 use crate::env::sync::atomic::{AtomicU64, Ordering};
-use crate::env::{Slab, will_read_now};
+use crate::env::{Slab, Trigger, will_read_now};
 use crate::format::bytes::length_u64;
 
 #[cfg(not(loom))]
@@ -57,8 +55,8 @@ pub(super) struct Directory {
     source: Option<PageSource>,
     /// The number of loaded groups. Relaxed, because it only decides when the preload begins.
     read_groups: AtomicU64,
-    /// The thread that waits in [`Directory::preload`].
-    preloader: OnceLock<Thread>,
+    /// Wakes the task that calls [`Directory::preload`].
+    pub(super) in_demand: Trigger,
 }
 
 impl Directory {
@@ -71,7 +69,7 @@ impl Directory {
             memory_bytes,
             source: None,
             read_groups: AtomicU64::new(0),
-            preloader: OnceLock::new(),
+            in_demand: Trigger::default(),
         }
     }
 
@@ -137,15 +135,12 @@ impl Directory {
         self.source.as_ref().map_or(0, |source| source.groups() * length_u64(size_of::<Block>()))
     }
 
-    /// Waits until lookups have needed enough of the checkpoint, and loads the rest. Returns early when
-    /// `park` or `continues` returns `false`.
-    pub(super) fn preload(&self, park: &dyn Fn() -> bool, continues: &dyn Fn() -> bool) {
+    /// Loads the rest of the checkpoint, if lookups have needed enough of it. Returns early when `continues`
+    /// returns `false`.
+    pub(super) fn preload(&self, continues: &dyn Fn() -> bool) {
         let Some(source) = &self.source else { return };
-        self.preloader.get_or_init(std::thread::current);
-        while self.read_groups.load(Ordering::Relaxed) < source.groups().div_ceil(DEMAND_SHARE) {
-            if !park() {
-                return;
-            }
+        if self.read_groups.load(Ordering::Relaxed) < source.groups().div_ceil(DEMAND_SHARE) {
+            return;
         }
         for group in (0..source.groups()).take_while(|_| continues()) {
             if group + GROUPS_AHEAD < source.groups() {
@@ -162,7 +157,7 @@ impl Directory {
         if let Some(source) = &self.source {
             if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == source.groups().div_ceil(DEMAND_SHARE)
             {
-                self.preloader.get().into_iter().for_each(Thread::unpark);
+                self.in_demand.fire();
             }
             source.read(number / BLOCK_PAGES as u64, |page, words| {
                 block[0].pages[page].fill(words);

@@ -166,6 +166,17 @@ impl OrderedIndex {
         MergeOutcome { is_more: self.runs.maintain(keys, filter, effort), removed: None }
     }
 
+    /// The idle time that justifies a merge of this many records.
+    pub(crate) fn idle_time_for(records: u64) -> Duration {
+        Duration::from_nanos_u128(IDLE_NS * u128::from(records))
+    }
+
+    /// Whether scans have earned a budget for a merge.
+    #[inline]
+    pub(crate) fn has_new_scan_overhead(&self) -> bool {
+        self.scan_overhead.load(Ordering::Relaxed) != self.scan_overhead_before.load(Ordering::Relaxed)
+    }
+
     pub(super) fn add_scan_overhead(&self, records: usize) {
         self.scan_overhead.fetch_add(records, Ordering::Relaxed);
     }

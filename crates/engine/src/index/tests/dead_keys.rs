@@ -233,12 +233,7 @@ fn closing_ends_the_merges_of_the_merger_and_no_others() {
     let (store, commits) = store_of_paths();
     let (records, rows) = (store.index.current_records(), store.rows(commits, 0, Direction::Forward));
     store.index.stop_merger();
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            store.index.expect_merger();
-            assert!(!store.index.maintain(store.newest(0), Duration::MAX));
-        });
-    });
+    assert!(!store.index.maintain_until_close(store.newest(0), Duration::MAX));
     assert_eq!(store.index.current_records(), records);
     store.index.move_history(store.newest(0));
     assert_eq!(store.index.current_records(), rows.len() as u64);

@@ -6,10 +6,8 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::Thread;
 
-use crate::env::lock::OnceLock;
-use crate::env::{EXTENT_BYTES, extents};
+use crate::env::{EXTENT_BYTES, Trigger, extents};
 
 /// A segment is read page by page as often as it has extents, and at least this often.
 const PAGES_MIN: u64 = 8;
@@ -22,8 +20,8 @@ pub(crate) struct Preload {
     pages_left: AtomicU64,
     /// Whether a thread has begun to load each extent.
     taken: Box<[AtomicBool]>,
-    /// The thread that loads the extents at which no reader has arrived yet.
-    helper: OnceLock<Thread>,
+    /// Wakes the task that loads the extents at which no reader has arrived yet.
+    pub(crate) helper: Trigger,
 }
 
 impl Preload {
@@ -32,13 +30,8 @@ impl Preload {
             length,
             pages_left: AtomicU64::new((length / EXTENT_BYTES).max(PAGES_MIN)),
             taken: extents(length).map(|_| AtomicBool::new(false)).collect(),
-            helper: OnceLock::new(),
+            helper: Trigger::default(),
         }
-    }
-
-    /// Registers the calling thread, which is unparked when the segment is in demand.
-    pub(crate) fn expect_helper(&self) {
-        self.helper.get_or_init(std::thread::current);
     }
 
     pub(crate) fn is_in_demand(&self) -> bool {
@@ -49,7 +42,7 @@ impl Preload {
     pub(in crate::log) fn note(&self, offset: u64) -> Option<Range<u64>> {
         match self.pages_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
             Err(_) => return self.take(offset),
-            Ok(1) => self.helper.get().into_iter().for_each(Thread::unpark),
+            Ok(1) => self.helper.fire(),
             Ok(_) => {}
         }
         None

@@ -89,7 +89,20 @@ impl Maintenance {
         limit: GarbageLimit,
         wait: Option<&Wait<'_>>,
     ) -> Result<CompactReport> {
-        self.run_exclusively(Some(limit), || self.compact_parts(limit, &RateLimiter::new(&self.state, wait)))
+        self.compact_garbage_until(limit, wait, &|| false)
+    }
+
+    /// The same, but asks `must_yield` after each part. If it agrees, the finished parts stay, and the
+    /// result is [`ErrorKind::Cancelled`].
+    pub(crate) fn compact_garbage_until(
+        &self,
+        limit: GarbageLimit,
+        wait: Option<&Wait<'_>>,
+        must_yield: &dyn Fn() -> bool,
+    ) -> Result<CompactReport> {
+        self.run_exclusively(Some(limit), || {
+            self.compact_parts(limit, &RateLimiter::new(&self.state, wait), must_yield)
+        })
     }
 
     /// Runs `work` under the compaction lock, with the steps that precede and follow every compaction.
@@ -187,7 +200,12 @@ impl Maintenance {
         Ok(report)
     }
 
-    fn compact_parts(&self, limit: GarbageLimit, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
+    fn compact_parts(
+        &self,
+        limit: GarbageLimit,
+        limiter: &RateLimiter<'_>,
+        must_yield: &dyn Fn() -> bool,
+    ) -> Result<CompactReport> {
         let mut damaged = BTreeSet::new();
         let mut report = CompactReport::default();
         let mut has_rolled = false;
@@ -231,6 +249,9 @@ impl Maintenance {
             }
             // Under constant writes this loop may never end. The statistics report a failed checkpoint.
             drop(self.checkpoint_if_due_locked(GarbageLimit::Busy)?);
+            if must_yield() {
+                return Err(Error::new(ErrorKind::Cancelled, "the compaction has yielded to other stores"));
+            }
             self.release_old_versions();
         }
         Ok(CompactReport { damaged_segments: damaged.len() as u64, ..report })

@@ -1,5 +1,7 @@
 //! Loom models of wakeups: no waiting watch misses a commit.
 
+use std::task::Waker;
+
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicU64, Ordering};
 use loom::thread;
@@ -42,14 +44,15 @@ fn loom_a_commit_wakes_every_waiting_watch() {
     });
 }
 
+/// The task is stopped before it has run, so it drops its wakeup.
 #[test]
-fn loom_the_wakeup_thread_serves_the_signal_until_it_is_stopped() {
+fn loom_a_watch_task_that_stops_leaves_no_watch_behind() {
     loom::model(|| {
         let world = Arc::new(World::default());
-        assert!(world.wakeups.attach_thread() && !world.wakeups.attach_thread());
-        let server = {
+        world.wakeups.attach(Waker::noop().clone());
+        let stopper = {
             let world = Arc::clone(&world);
-            thread::spawn(move || world.wakeups.serve())
+            thread::spawn(move || world.wakeups.stop())
         };
         let writer = {
             let world = Arc::clone(&world);
@@ -57,7 +60,6 @@ fn loom_the_wakeup_thread_serves_the_signal_until_it_is_stopped() {
         };
         world.wait_for(1);
         writer.join().unwrap();
-        world.wakeups.stop();
-        server.join().unwrap();
+        stopper.join().unwrap();
     });
 }

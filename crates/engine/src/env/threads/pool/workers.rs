@@ -20,7 +20,7 @@ use arc_swap::ArcSwapOption;
 
 use super::Lane;
 use super::schedule::{LANES, Schedule, TaskId, Work};
-use crate::env::lock::{Condvar, Mutex, MutexGuard};
+use crate::env::lock::{Condvar, Mutex, MutexGuard, OnceLock};
 use crate::env::{Clock, Process, SystemClock};
 
 /// A worker ends after this time without work. It exceeds the periods of the tasks of a busy store.
@@ -38,8 +38,8 @@ pub(super) struct Pool {
     /// `None` if the system could not register fork handlers. No store opens then.
     process: Option<Process>,
     clock: SystemClock,
-    /// The most workers of a bounded lane.
-    pub(super) workers_max: usize,
+    /// Counted on demand, because that reads several files.
+    processors: OnceLock<usize>,
     state: Mutex<State>,
     /// Wakes the callers of [`Pool::stop`].
     removed: Condvar,
@@ -72,7 +72,7 @@ impl Pool {
         Arc::new(Self {
             process: Process::current().ok(),
             clock: SystemClock::new(),
-            workers_max: thread::available_parallelism().map_or(0, usize::from).max(LIMIT_MIN),
+            processors: OnceLock::new(),
             state: Mutex::default(),
             removed: Condvar::new(),
         })
@@ -158,11 +158,21 @@ impl Pool {
         state
     }
 
+    fn is_full(&self, state: &State, lane: Lane) -> bool {
+        let workers = &state.lanes[lane as usize];
+        let busy = workers.count - workers.idle.len();
+        let processors = || thread::available_parallelism().map_or(0, usize::from);
+        lane != Lane::Urgent && busy >= LIMIT_MIN && busy >= *self.processors.get_or_init(processors)
+    }
+
+    pub(super) fn has_backlog(&self, lane: Lane) -> bool {
+        let state = self.lock();
+        state.schedule.has_ready(lane) && self.is_full(&state, lane)
+    }
+
     /// Whether a lane needs another worker, and may have it.
     fn needs_worker(&self, state: &State, lane: Lane) -> bool {
-        let workers = &state.lanes[lane as usize];
-        let is_full = lane != Lane::Urgent && workers.count - workers.idle.len() >= self.workers_max;
-        state.schedule.has_ready(lane) && !workers.is_called && !is_full
+        state.schedule.has_ready(lane) && !state.lanes[lane as usize].is_called && !self.is_full(state, lane)
     }
 
     /// Releases the lock. If the lane needs a worker, unparks an idle one, or else the timer thread.

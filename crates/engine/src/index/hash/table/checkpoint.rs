@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Len, SlotTable};
 use crate::env::sync::atomic::AtomicU64;
-use crate::env::{Helpers, Scratch};
+use crate::env::{Helpers, Scratch, Trigger};
 use crate::index::hash::directory::{BLOCK_PAGES, Directory};
 use crate::index::hash::encoding;
 use crate::index::hash::encoding::{Groups, PageSource, TableHeader};
@@ -46,9 +46,14 @@ impl SlotTable {
         self.directory.release();
     }
 
+    /// Fires when the preload is due.
+    pub(crate) fn in_demand(&self) -> &Trigger {
+        &self.directory.in_demand
+    }
+
     /// See [`Directory::preload`].
-    pub(crate) fn preload(&self, park: &dyn Fn() -> bool, continues: &dyn Fn() -> bool) {
-        self.directory.preload(park, continues);
+    pub(crate) fn preload(&self, continues: &dyn Fn() -> bool) {
+        self.directory.preload(continues);
     }
 
     /// Preserves the current contents until [`SlotTable::thaw`].

@@ -1,0 +1,64 @@
+//! The merger task: it merges the runs of the index.
+//!
+//! It merges often while there are writes, down to one run when there are none, and at once when a range asks.
+//!
+//! Invariant: the task sleeps without a timer only when a longer idle time would justify no further merge.
+
+use std::time::Duration;
+
+use crate::env::Uptime;
+use crate::maintenance::tasks::Maintenance;
+use crate::numbers::LogOffset;
+use crate::state::store_state::StoreState;
+
+/// The pause during writes, and between merges.
+const BUSY: Duration = Duration::from_millis(5);
+/// The least pause without writes.
+const TICK: Duration = Duration::from_millis(100);
+/// If the store exceeds memory, a merge reads the keys of replaced versions from the disk and evicts hot
+/// pages. So the writers must be idle this many times longer before a merge starts.
+const DISK_FACTOR: u32 = 32;
+
+/// The state of the merger task.
+#[derive(Debug)]
+pub(super) struct Merger {
+    /// The end of the log, and the uptime at which the task first saw it.
+    seen: LogOffset,
+    seen_at: Duration,
+}
+
+impl Merger {
+    pub(super) fn new(state: &StoreState) -> Self {
+        Self { seen: state.published.tail(), seen_at: Uptime::now().awake }
+    }
+
+    pub(super) fn run(&mut self, maintenance: &Maintenance) -> Option<Duration> {
+        let state = &maintenance.state;
+        let index = &state.index;
+        let has_changed = index.merge_may_be_due.take() | index.merge_requested.take();
+        let now = Uptime::now().awake;
+        if std::mem::replace(&mut self.seen, state.published.tail()) != self.seen {
+            self.seen_at = now;
+        }
+        let idle = now.saturating_sub(self.seen_at);
+        let is_cheap = idle.is_zero() || state.log.segments.now().fits_in_memory();
+        let counted = if is_cheap { idle } else { idle / DISK_FACTOR };
+        let records = index.current_records();
+        // So that the merge does not treat expired entries as live.
+        state.note_expiries();
+        let is_more = index.maintain_until_close(state.view(), counted);
+        if index.current_records() < records {
+            // A much smaller index is worth a new checkpoint.
+            maintenance.compaction_may_be_due.fire();
+        }
+        if !index.merge_requested.arm() {
+            Some(Duration::ZERO)
+        } else if is_more || idle.is_zero() {
+            Some(BUSY)
+        } else if has_changed || !index.merge_may_be_due.arm() {
+            Some(TICK)
+        } else {
+            (counted < index.idle_time_max()).then(|| TICK.max(idle / 4))
+        }
+    }
+}

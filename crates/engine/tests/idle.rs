@@ -1,0 +1,52 @@
+//! Idle stores share a few threads, and do not wake them.
+//!
+//! The test counts the threads of the whole process, so it is the only test in its binary.
+#![cfg(target_os = "linux")]
+#![expect(clippy::disallowed_methods, reason = "the test reads `/proc`")]
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use pentad_engine::{Options, Retention, WatchFilter};
+
+/// The context switches of each background thread.
+fn switches() -> BTreeMap<PathBuf, u64> {
+    let of_thread = |thread: PathBuf| {
+        let status = std::fs::read_to_string(thread.join("status")).ok()?;
+        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let count = field("voluntary_ctxt_switches:")?.parse().ok()?;
+        field("Name:")?.starts_with("pentad-").then_some((thread, count))
+    };
+    std::fs::read_dir("/proc/self/task").unwrap().filter_map(|entry| of_thread(entry.ok()?.path())).collect()
+}
+
+/// Each store once had four threads, and woke them 25 times per second.
+#[test]
+fn three_hundred_idle_stores_have_two_threads_that_sleep() {
+    let hour = Duration::from_hours(1);
+    let options = Options::new().segment_bytes(64 << 10).retention(Retention::Age(hour)).scrub(1 << 30);
+    let stores: Vec<_> = (0..300).map(|_| options.clone().open_in_memory().unwrap()).collect();
+    let (expiring, watched) = stores.split_at(150);
+    let mut readers = Vec::new();
+    for (expiring, watched) in expiring.iter().zip(watched) {
+        expiring.put_expiring("key", "value", hour).unwrap();
+        watched.put("key", "old").unwrap();
+        readers.push((watched.watch(WatchFilter::All, None).unwrap(), watched.snapshot().unwrap()));
+        watched.put("key", "new").unwrap();
+    }
+    // A slow machine only needs more attempts.
+    let is_quiet = (0..30).any(|_| {
+        let before = switches();
+        std::thread::sleep(Duration::from_millis(1500));
+        before.len() == 2 && switches() == before
+    });
+    assert!(is_quiet, "{:?}", switches());
+
+    drop((readers, stores));
+    let have_ended = (0..3_000).any(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        switches().is_empty()
+    });
+    assert!(have_ended, "{:?}", switches());
+}
