@@ -219,7 +219,7 @@ impl<'a> Copier<'a> {
     fn new(source: &'a Store, target: &'a Store, progress: &'a mut OnProgress<'a>) -> Self {
         let segments = source.state().log.segments.all();
         let streams = segments.iter().filter(|segment| segment.kind == SegmentKind::Stream);
-        let total_bytes = &source.state().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
+        let total_bytes = source.state().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
         let report = RepairReport { skipped: source.skipped().to_vec(), ..RepairReport::default() };
         let (batch, batch_bytes, done_bytes) = (Batch::new(), 0, 0);
         Self { source, target, progress, total_bytes, done_bytes, batch, batch_bytes, report }

@@ -24,7 +24,7 @@ pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
 pub(crate) use fs::poisoning_disk::PoisoningDisk;
 pub use fs::real_disk::RealDisk;
 pub(crate) use ipc::changes::Subscription;
-pub(crate) use ipc::directory::{Listener, SharedDirectory, Slot};
+pub(crate) use ipc::directory::{Listener, SharedDirectory};
 pub(crate) use ipc::words::SharedWords;
 pub use memory::allocator::give_back_freed_memory;
 pub use memory::bus_error::report_bus_errors;

@@ -73,6 +73,8 @@ pub(crate) enum Flag {
     Polling,
     /// It may open this segment by its name.
     Pin(SegmentId),
+    /// It is a member whose receipts have this number.
+    Slot(u64),
 }
 
 impl From<Flag> for u64 {
@@ -86,7 +88,8 @@ impl From<Flag> for u64 {
             Flag::Reader => 5,
             Flag::Scanning => 6,
             Flag::Polling => 7,
-            Flag::Pin(segment) => 64 + segment.0 % (1 << 62),
+            Flag::Pin(segment) => 64 + segment.0 % (1 << 61),
+            Flag::Slot(number) => (1 << 62) + number,
         }
     }
 }
@@ -125,6 +128,19 @@ impl Flags {
     /// Whether another holder has the store open for writing, and admits readers.
     pub(crate) fn has_writer(&self) -> Result<bool> {
         Ok(self.is_raised(Flag::Exclusive)? || self.is_raised(Flag::Member)?)
+    }
+
+    /// Takes a low slot that no other holder has. Two holders that race for a slot may both pass it over.
+    pub(crate) fn take_slot(&self) -> Result<u64> {
+        let mut number = 0;
+        loop {
+            self.raise(Flag::Slot(number))?;
+            if !self.is_raised(Flag::Slot(number))? {
+                return Ok(number);
+            }
+            self.lower(Flag::Slot(number))?;
+            number += 1;
+        }
     }
 
     /// Maps the head; `None` if the store has none.

@@ -92,6 +92,7 @@ impl Maintenance {
             .poison_on_panic("writing a checkpoint", || self.checkpoint_if_due(limit))
             .transpose()?;
         self.map_runs();
+        state.log.catalog.remove_unpinned();
         self.scrub.run(None);
         Ok(())
     }

@@ -222,7 +222,7 @@ mod tests {
         let state = store.state();
         // Each start takes the triggers from the earlier tasks.
         for _ in 0..2 {
-            let committer = Arc::clone(&store.maintenance().committer);
+            let committer = Arc::clone(&store.locked().maintenance.committer);
             let maintenance = Arc::new(Maintenance::new(committer, Default::default()));
             let threads = Threads::start(&maintenance).unwrap();
             threads.serve_watches(&maintenance).unwrap();

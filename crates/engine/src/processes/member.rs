@@ -14,7 +14,7 @@ use super::follower::{Follower, Generation};
 use super::request::{self, Command, Connection, JOBS_MAX};
 use super::server::Server;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Process, Slot, Task};
+use crate::env::{Process, Task};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::log::create::new_nonce;
@@ -53,7 +53,7 @@ pub(crate) struct Member {
 #[derive(Debug)]
 struct Session {
     /// Names the receipts of this member.
-    slot: Option<Slot>,
+    slot: Option<u64>,
     connection: Option<Connection>,
     /// The id of the last request. It begins at a random number, so earlier holders of the slot had other ids.
     request: u128,
@@ -143,16 +143,13 @@ impl Member {
     }
 
     fn forward(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
-        let Follower { dir, options, flags, .. } = &*self.follower;
+        let Follower { options, flags, .. } = &*self.follower;
         let Session { slot, connection, request } = &mut *lock(&self.session);
         if slot.is_none() {
-            // A leader has created the head once it answers.
-            self.call(&mut None, None, |_, _| Ok(()))?;
-            let taken = flags.directory.take_slot(names::HEAD);
-            *slot = Some(taken.map_err(|e| Error::io("lock", &dir.join(names::HEAD), &e))?);
+            *slot = Some(flags.take_slot()?);
         }
         *request = request.wrapping_add(1);
-        self.call(connection, slot.as_ref(), |connection, is_repeated| {
+        self.call(connection, *slot, |connection, is_repeated| {
             request::send_jobs(connection, (*request, is_repeated), jobs, options.durability)
         })
     }
@@ -161,7 +158,7 @@ impl Member {
     fn call<T>(
         &self,
         connection: &mut Option<Connection>,
-        slot: Option<&Slot>,
+        slot: Option<u64>,
         mut send: impl FnMut(&mut Connection, bool) -> io::Result<T>,
     ) -> Result<T> {
         let (mut pauses, mut broken) = (0, None);
@@ -188,14 +185,14 @@ impl Member {
         }
     }
 
-    fn connect(&self, slot: Option<&Slot>, pauses: &mut u32) -> Result<Connection> {
+    fn connect(&self, slot: Option<u64>, pauses: &mut u32) -> Result<Connection> {
         let Follower { dir, flags, .. } = &*self.follower;
         let path = dir.join(names::SOCKET);
         while *pauses < WRITE_PAUSES_MAX {
             let stream =
                 flags.directory.connect(names::SOCKET).map_err(|e| Error::io("connect to", &path, &e))?;
             // The leader accepts connections while it opens the store, and answers afterwards.
-            match stream.map(|stream| Connection::greet(stream, slot.map(|slot| slot.number))) {
+            match stream.map(|stream| Connection::greet(stream, slot)) {
                 Some(Ok(greeted)) => return greeted,
                 Some(Err(_)) | None => self.take_over()?,
             }

@@ -17,6 +17,8 @@ use crate::write::job::{Job, JobResult};
 
 /// A member gets a turn after this many conflicts, and again after each further such number.
 const CONFLICTS: u32 = 3;
+/// A transaction gives up by then. A condition that can never hold must not delay the others for ever.
+const CONFLICTS_MAX: u32 = 100;
 /// The length of a member's first turn. Each further one in a row is twice as long, up to the greatest.
 const TURN_MIN: Duration = Duration::from_millis(4);
 const TURN_MAX: Duration = Duration::from_millis(256);
@@ -80,7 +82,10 @@ impl<'a> Contender<'a> {
         jobs: Vec<Result<Job>>,
         run: impl FnOnce(Vec<Result<Job>>) -> Vec<JobResult>,
     ) -> Vec<JobResult> {
-        if !jobs.iter().flatten().filter_map(Job::batch).any(Batch::is_optimistic) {
+        let is_optimistic =
+            |job: &Result<Job>| job.as_ref().ok().and_then(Job::batch).is_some_and(Batch::is_optimistic);
+        let optimistic: Vec<usize> = (0..jobs.len()).filter(|at| is_optimistic(&jobs[*at])).collect();
+        if optimistic.is_empty() {
             return run(jobs);
         }
         let (turns, turn) = (self.turns, self.turn.take());
@@ -93,9 +98,10 @@ impl<'a> Contender<'a> {
         if turn == Some(state.current) {
             turns.end_current(&mut state);
         }
-        let has_lost = results.iter().flatten().any(|outcome| !outcome.applied);
-        self.conflicts = if has_lost { self.conflicts.wrapping_add(1) } else { 0 };
-        if has_lost && self.conflicts.is_multiple_of(CONFLICTS) {
+        let has_lost =
+            optimistic.iter().all(|at| results[*at].as_ref().is_ok_and(|outcome| !outcome.applied));
+        self.conflicts = if has_lost { self.conflicts.saturating_add(1) } else { 0 };
+        if (1..CONFLICTS_MAX).contains(&self.conflicts) && self.conflicts.is_multiple_of(CONFLICTS) {
             if state.lengths.is_empty() {
                 state.begun_ns = turns.clock.monotonic_ns();
             }

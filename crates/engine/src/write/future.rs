@@ -28,7 +28,7 @@ thread_local! {
 ///
 /// Nothing happens before the first poll, and polling never waits for a sync. If the store is not busy with
 /// another commit, the first poll writes a short commit that needs no sync and no new disk space. Like a get,
-/// it may then read a few pages from the disk. The store's commit thread does all other commits. In a store
+/// it may then read a few pages from the disk. A background thread does all other commits. In a store
 /// without threads of its own ([`Environment::background`](crate::env::Environment)), the poll does all the
 /// work. After a dropped future the outcome is unknown, but the commit takes place completely or not at all.
 #[must_use = "a commit starts when its future is polled"]

@@ -2,8 +2,8 @@
 //! require.
 //!
 //! **Nobody but the store changes its files.** Neither the language nor the system can enforce this, so
-//! `docs/reference/guarantees.md` demands it from the other programs on the machine. The store's lock excludes every
-//! program that respects it. A program that writes anyway, with `std::fs` or its own
+//! `docs/reference/guarantees.md` demands it from the other programs on the machine. Only the holder of the
+//! store's lock writes. A program that writes anyway, with `std::fs` or its own
 //! [`RealDisk`](crate::env::RealDisk), changes bytes that the compiler considers constant. Opening a store is
 //! still a safe function: if it were unsafe, every caller would have to promise what no caller can ensure.
 //!
@@ -13,6 +13,9 @@
 //! are truncated only beyond the published end. Mapped files may be removed, which does not affect a map.
 //! A new map borrows all its bytes for a moment. No thread writes the file then: it is new, complete, or being
 //! opened.
+//!
+//! **The writer may be another process.** The head then gives the published end, and recovery keeps every valid
+//! frame in its file. `docs/internals/unsafe.md` has these rules and their two limits.
 #![expect(unsafe_code, reason = "the promises of `mapping.rs` and `private_map.rs` are given here")]
 
 use std::fs;

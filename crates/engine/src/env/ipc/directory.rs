@@ -19,13 +19,6 @@ use crate::env::{Disk, Uninherited, uninterrupted};
 #[derive(Debug)]
 pub(crate) struct SharedDirectory(Uninherited<OwnedFd>);
 
-/// A number that no other holder has at the same time.
-#[derive(Debug)]
-pub(crate) struct Slot {
-    pub(crate) number: u64,
-    _file: Uninherited<OwnedFd>,
-}
-
 /// Calls `fcntl` with a lock of `kind` on `bytes`, and returns the kind that the call leaves. An empty range
 /// reaches to infinity.
 fn range_lock(
@@ -82,18 +75,6 @@ impl SharedDirectory {
         let flag = flag.into();
         let kind = range_lock(self.0.get()?.as_fd(), libc::F_OFD_GETLK, libc::F_WRLCK, flag..flag + 1)?;
         Ok(i64::from(kind) != i64::from(libc::F_UNLCK))
-    }
-
-    /// Takes the lowest free slot, as an exclusive lock on one byte of the file `name`.
-    pub(crate) fn take_slot(&self, name: &str) -> io::Result<Slot> {
-        let file = Uninherited::open(|| self.open_file(name, OFlags::RDWR))?;
-        let mut number = 0;
-        loop {
-            match range_lock(file.get()?.as_fd(), libc::F_OFD_SETLK, libc::F_WRLCK, number..number + 1) {
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => number += 1,
-                taken => return taken.map(|_| Slot { number, _file: file }),
-            }
-        }
     }
 
     pub(super) fn open_file(&self, name: &str, flags: OFlags) -> io::Result<OwnedFd> {

@@ -115,6 +115,10 @@ impl Compactor {
         if let Some(written) = maintenance.checkpoint_if_due(limit) {
             record(state, "writing a checkpoint", written, next);
         }
+        // The end of another process's pin causes no event.
+        if state.log.catalog.remove_unpinned() {
+            next.within(SECOND);
+        }
         if is_quiet {
             maintenance.map_runs();
             if maintenance.checkpoints.unmapped().is_some() {
@@ -165,7 +169,7 @@ mod tests {
         for key in 0..100_u8 {
             (0..3).for_each(|_| drop(store.put([key], vec![7; 4_000]).unwrap()));
         }
-        let (maintenance, limit) = (store.maintenance(), GarbageLimit::Busy);
+        let (maintenance, limit) = (&store.locked().maintenance, GarbageLimit::Busy);
         let yielded = maintenance.compact_garbage_until(limit, None, &|| true);
         assert_eq!(yielded.unwrap_err().kind(), ErrorKind::Cancelled);
         assert!(store.stats().compaction_reclaimed_bytes > 0 && maintenance.compaction_is_due(limit));
