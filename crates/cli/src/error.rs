@@ -156,7 +156,7 @@ fn hint(error: &Error) -> &'static str {
     use pentad_engine::ErrorKind;
     match engine_kind(error) {
         Some(ErrorKind::Locked) => {
-            "; one process can write to a store at a time; --wait TIME waits longer for the other one"
+            "; otherwise one process can write to a store at a time; --wait TIME waits longer for the other one"
         }
         Some(ErrorKind::Damaged) if !error.to_string().contains("`pentad repair`") => {
             "; `pentad verify` lists what is damaged, `pentad repair` copies the rest into a new store"

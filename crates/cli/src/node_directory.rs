@@ -1,6 +1,6 @@
 //! Handles the directory of a cluster's node where a store is expected.
 //!
-//! Invariant: reading verbs find the store of a stopped node. Writing verbs refuse it, whatever path leads to
+//! Invariant: reading verbs find the store of a node. Writing verbs refuse it, whatever path leads to
 //! it: all replicas of a cluster must be equal, and nobody would notice a change to only one of them.
 
 use std::borrow::Cow;
@@ -40,8 +40,7 @@ pub(crate) fn check_writable(path: &Path) -> Result<()> {
     let Some(node) = node else { return Ok(()) };
     Err(Failure::Refused(format!(
         "{} belongs to the node in {}: changing only this replica would make it differ from the others; \
-         start the node and write to the cluster with --endpoints HOST:PORT (reading works here while the \
-         node is stopped)",
+         start the node and write to the cluster with --endpoints HOST:PORT (reading works here)",
         path.display(),
         node.display()
     )))

@@ -28,8 +28,8 @@ Shows each commit that changes a watched key, once and in order. A put shows its
 shown.
 
 With --endpoints the command follows new commits until --limit or Ctrl-C, also when nodes fail. To continue later, pass the next
-sequence with --from. In a directory or a bucket it ends with the last commit. A program
-follows its own store with `Store::watch`.
+sequence with --from. In a directory it follows a running writer in the same way. Without a writer, and in a bucket, it ends with
+the last commit.
 
 With --json, one object for each commit: {\"sequence\", \"time\" (RFC 3339), \"time_ns\" (since 1970), \"changes\": [{\"op\": \"put\",
 \"key\", \"value\", \"expires_ns\" if it expires} or {\"op\": \"delete\", \"key\"}]}. With --previous each change has \"previous\", null if the
@@ -164,8 +164,8 @@ With --json, one object: {\"namespaces\": [NAME, …]}, and with --drop {\"dropp
 
 pub(super) const BACKUP: &str = "\
 Backs up the whole store with all its namespaces, whichever --namespace is given. TO is the directory with the backups
-of this store; it is created if necessary. Each run copies only the data that earlier backups do not have. No other
-process may write to the store meanwhile. A program that has it open calls `Store::backup`, which works during writes.
+of this store; it is created if necessary. Each run copies only the data that earlier backups do not have. Other
+processes can write to the store meanwhile.
 
 With --endpoints it backs up the cluster at one point in time, with every write that was acknowledged before. Writes
 continue. A directory holds the backups of one store or of one cluster. The command asks the node of the last backup

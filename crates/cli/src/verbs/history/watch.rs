@@ -1,9 +1,9 @@
 //! `watch`: prints changes, commit by commit.
 //!
-//! Invariant: a commit is printed once, and only with changes to watched keys. A store in a directory is open
-//! for reading only, so its stream ends with the last commit. The stream of a cluster continues until the
-//! limit, or forever.
+//! Invariant: a commit is printed once, and only with changes to watched keys. The stream continues until the
+//! limit, or forever. Only in a directory without a writer does it end with the last commit.
 
+use futures_util::{FutureExt, StreamExt};
 use pentad_engine::Timestamp;
 use pentad_keyspace::{Blocking, Change, Commit, Event, WatchFilter, WatchRequest, wait};
 use serde_json::{Map, Value, json};
@@ -28,9 +28,13 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
             Blocking(wait(place.watch(WatchRequest { filter, from, previous, skip_lost: false }))?);
         let mut left = arguments.limit.unwrap_or(u64::MAX);
         let mut output = Output::new();
-        while left > 0
-            && let Some(event) = events.next()
-        {
+        while left > 0 {
+            let event = match events.0.next().now_or_never() {
+                Some(event) => event,
+                // The next commit may take long to arrive.
+                None => output.flush().map(|()| events.next())?,
+            };
+            let Some(event) = event else { break };
             let commit = match event? {
                 Event::Commit(commit) => commit,
                 // An expiry is not a commit, and lost commits are an error.
@@ -42,10 +46,6 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
                 for change in &commit.changes {
                     output.line(&line(commit.sequence, change, previous))?;
                 }
-            }
-            if place.directory().is_none() {
-                // The next commit may take long to arrive.
-                output.flush()?;
             }
             left -= 1;
         }

@@ -1,6 +1,7 @@
 //! Tests the command as a process: signals, file descriptors, memory and locks.
 
 #[cfg(unix)]
+mod beside;
 mod bus_error;
 #[cfg(unix)]
 mod descriptors;

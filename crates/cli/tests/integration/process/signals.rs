@@ -50,7 +50,7 @@ fn f06_an_import_that_waits_for_input_holds_the_lock() {
     let child = sandbox.pentad(&["import", "pipe.tsv"]).spawn().unwrap();
     // Opening this end returns once the import has opened its own, which it does while it holds the lock.
     let pipe = File::options().write(true).open(sandbox.path("pipe.tsv")).unwrap();
-    for arguments in [&["put", "k", "v"][..], &["get", "k"], &["compact"]] {
+    for arguments in [&["put", "k", "v"][..], &["compact"]] {
         let ran = sandbox.run(arguments);
         assert_eq!(ran.code, 3, "{arguments:?}: {ran:?}");
         assert!(ran.errors.contains("one process can write"), "{}", ran.errors);
