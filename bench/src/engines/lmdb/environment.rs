@@ -22,7 +22,7 @@ pub(super) fn open(
         // SAFETY: this flag is only advice to the system. LMDB recommends it for data larger than memory.
         unsafe { options.flags(EnvFlags::NO_READ_AHEAD) };
     }
-    // SAFETY: the directory belongs to this run; no other process, and no other part of this one, opens or changes it
-    // while it is open here.
+    // SAFETY: the directory belongs to this run; other processes change it only through LMDB and its locks, and no
+    // other part of this one opens it.
     unsafe { options.open(directory) }
 }

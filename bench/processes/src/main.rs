@@ -1,0 +1,99 @@
+//! Measures several processes on one store, beside LMDB and SQLite. The only argument is the number of rows.
+//!
+//! Invariant: a ratio divides two figures of the same pass. The tables give the median and the range.
+#![deny(unsafe_code)]
+
+#[path = "../../src/engines/lmdb/environment.rs"]
+mod lmdb_environment;
+mod stores;
+mod worker;
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::stores::Store;
+use crate::worker::Worker;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+const PASSES: usize = 5;
+/// The stores take this many turns in a pass.
+const TURNS: u32 = 4;
+const PROCESSES: usize = 8;
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let rows = match &arguments[..] {
+        [] => 1_000_000,
+        [rows] => rows.parse::<std::num::NonZero<u64>>()?.get(),
+        [kind, dir, rows] => return worker::serve(&Store::open(kind, Path::new(dir))?, rows.parse()?),
+        _ => return Err("the only argument is the number of rows".into()),
+    };
+    // Beside the program, because the temporary directory may be in memory.
+    let root = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
+    for kind in ["alone", "shared", "lmdb", "sqlite"] {
+        std::fs::create_dir(root.path().join(kind))?;
+        let store = Store::open(kind, &root.path().join(kind))?;
+        (0..rows).step_by(250_000).try_for_each(|first| store.put(first..rows.min(first + 250_000)))?;
+    }
+    let start = |kind: &str, count: usize| -> Result<Vec<Worker>> {
+        let dir = root.path().join(if kind == "reader" { "alone" } else { kind });
+        (0..count).map(|_| Worker::start(kind, &dir, rows)).collect()
+    };
+    let (alone, reader) = (start("alone", 1)?, start("reader", 1)?);
+    let (mut shared, lmdb, sqlite) =
+        (start("shared", PROCESSES)?, start("lmdb", PROCESSES)?, start("sqlite", PROCESSES)?);
+
+    println!("{rows} rows, SQLite {}, {}\n", rusqlite::version(), heed::lmdb_version().string);
+    println!("| | Pentad, per second | ÷ one process | ÷ LMDB | ÷ SQLite |\n| --- | --- | --- | --- | --- |");
+    let readers = [&reader[0], &alone[0], &lmdb[0], &sqlite[0]];
+    readers.iter().try_for_each(|reader| reader.ask("warm").map(drop))?;
+    compare("gets of a reader, idle writer", |side| readers[side].ask("get"))?;
+    compare("gets of a reader, beside durable puts", |side| {
+        let Some(writer) = [Some(&alone[0]), None, Some(&lmdb[1]), Some(&sqlite[1])][side] else {
+            return alone[0].ask("get beside puts");
+        };
+        writer.send("put")?;
+        let rate = readers[side].ask("get");
+        writer.answer().and(rate)
+    })?;
+    compare("durable puts of eight processes", |side| {
+        let writers = [&shared, &alone, &lmdb, &sqlite][side];
+        writers
+            .iter()
+            .try_for_each(|writer| writer.send(if side == 1 { "put in threads" } else { "put" }))?;
+        writers.iter().map(Worker::answer).sum()
+    })?;
+
+    let mut pauses = Vec::new();
+    for _ in 0..PASSES {
+        // The first process to open is the leader.
+        shared.clear();
+        shared = start("shared", PROCESSES)?;
+        shared.iter().try_for_each(|writer| writer.send("longest put"))?;
+        std::thread::sleep(Duration::from_millis(150));
+        drop(shared.remove(0));
+        pauses
+            .push(shared.iter().try_fold(0.0, |longest, writer| writer.answer().map(|ms| ms.max(longest)))?);
+    }
+    println!("\nThe longest put around a kill of the leader, in milliseconds: {}", summary(pauses, 0));
+    Ok(())
+}
+
+/// Prints a row. `rate` measures one of its four sides.
+fn compare(name: &str, rate: impl Fn(usize) -> Result<f64>) -> Result<()> {
+    let mut passes = [[0.0; 4]; PASSES];
+    for pass in &mut passes {
+        for side in (0..TURNS).flat_map(|_| 0..4) {
+            pass[side] += rate(side)? / f64::from(TURNS);
+        }
+    }
+    let ratios = [1, 2, 3].map(|side| summary(passes.map(|pass| pass[0] / pass[side]).to_vec(), 2));
+    println!("| {name} | {} | {} |", summary(passes.map(|pass| pass[0]).to_vec(), 0), ratios.join(" | "));
+    Ok(())
+}
+
+fn summary(mut figures: Vec<f64>, digits: usize) -> String {
+    figures.sort_by(f64::total_cmp);
+    format!("{:.digits$} ({:.digits$} to {:.digits$})", figures[PASSES / 2], figures[0], figures[PASSES - 1])
+}
