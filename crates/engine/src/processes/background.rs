@@ -36,7 +36,8 @@ impl Tasks {
             return;
         }
         let (polled, maintained) = (Arc::downgrade(follower), Arc::downgrade(follower));
-        let mut poller = Poller { member, version: 0, pause: Duration::ZERO, subscription: None };
+        let mut poller =
+            Poller { member, version: 0, expiries: 0, pause: Duration::ZERO, subscription: None };
         let mut reload_at_ns = 0;
         let poll = Task::new(Lane::Urgent, move || poller.run(&*polled.upgrade()?));
         let maintain = Task::new(Lane::Bulk, move || maintain(&*maintained.upgrade()?, &mut reload_at_ns));
@@ -55,8 +56,9 @@ impl Tasks {
 
 struct Poller {
     member: Weak<Member>,
-    /// The version of the head at the last poll.
+    /// The version of the head and the number of expiries at the last poll.
     version: u64,
+    expiries: u64,
     pause: Duration,
     subscription: Option<Subscription>,
 }
@@ -103,7 +105,10 @@ impl Poller {
             let now = state.time.now();
             deadline =
                 state.index.next_deadline(now).map(|at| Duration::from_nanos(at.0.saturating_sub(now.0)));
-            state.wakeups.notify();
+            let expiries = state.expiries_before() + state.index.expiry_log_end();
+            if std::mem::replace(&mut self.expiries, expiries) != expiries {
+                state.wakeups.notify();
+            }
         }
         must_poll.then_some(self.pause).into_iter().chain(deadline).min()
     }

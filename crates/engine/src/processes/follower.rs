@@ -168,11 +168,16 @@ impl Follower {
             };
             if let Err(error) = reloaded {
                 state.lifecycle.suspend(Some(error));
+                if state.lifecycle.process.is_current() {
+                    state.wakeups.notify();
+                }
                 return generation;
             }
             generation = self.current.load();
         }
-        generation.store.state.wakeups.notify();
+        if !matches!(generation.source, Source::Lease(_)) {
+            generation.store.state.wakeups.notify();
+        }
         if self.tasks.get().is_none() && !self.options.environment.background && generation.is_outdated() {
             self.reload_outdated();
         }

@@ -37,6 +37,8 @@ struct State {
     /// The number of the current turn, and when it began.
     current: u64,
     begun_ns: u64,
+    /// The number after the last turn that conflicts have earned. From there on, commits do not queue.
+    granted_end: u64,
 }
 
 impl Turns {
@@ -50,8 +52,13 @@ impl Turns {
         self.changed.notify_all();
     }
 
-    /// Waits until all turns before the turn `number` have ended.
-    fn wait_for(&self, number: u64, mut state: MutexGuard<'_, State>) {
+    /// Queues a turn, and returns its number when it begins.
+    fn wait_for_turn(&self, length: Duration, mut state: MutexGuard<'_, State>) -> u64 {
+        if state.lengths.is_empty() {
+            state.begun_ns = self.clock.monotonic_ns();
+        }
+        let number = state.current + state.lengths.len() as u64;
+        state.lengths.push_back(length);
         while let Some(length) = state.lengths.front().filter(|_| state.current < number) {
             match length.checked_sub(Duration::from_nanos(self.clock.monotonic_ns() - state.begun_ns)) {
                 Some(left) => {
@@ -60,6 +67,7 @@ impl Turns {
                 None => self.end_current(&mut state),
             }
         }
+        number
     }
 }
 
@@ -88,11 +96,15 @@ impl<'a> Contender<'a> {
         if optimistic.is_empty() {
             return run(jobs);
         }
-        let (turns, turn) = (self.turns, self.turn.take());
-        if turn.is_none() {
-            let state = turns.state();
-            turns.wait_for(state.current + 1, state);
-        }
+        let (turns, state) = (self.turns, self.turns.state());
+        // Any other commit takes its place in the same order. It would otherwise spoil the next turn.
+        let turn = match self.turn.take() {
+            turn if turn == Some(state.current) || state.current >= state.granted_end => {
+                drop(state);
+                turn
+            }
+            _ => Some(turns.wait_for_turn(TURN_MAX, state)),
+        };
         let results = run(jobs);
         let mut state = turns.state();
         if turn == Some(state.current) {
@@ -102,14 +114,9 @@ impl<'a> Contender<'a> {
             optimistic.iter().all(|at| results[*at].as_ref().is_ok_and(|outcome| !outcome.applied));
         self.conflicts = if has_lost { self.conflicts.saturating_add(1) } else { 0 };
         if (1..CONFLICTS_MAX).contains(&self.conflicts) && self.conflicts.is_multiple_of(CONFLICTS) {
-            if state.lengths.is_empty() {
-                state.begun_ns = turns.clock.monotonic_ns();
-            }
-            let number = state.current + state.lengths.len() as u64;
+            state.granted_end = state.current + state.lengths.len() as u64 + 1;
             let factor = 2_u32.saturating_pow(self.conflicts / CONFLICTS) / 2;
-            state.lengths.push_back((TURN_MIN * factor).min(TURN_MAX));
-            self.turn = Some(number);
-            turns.wait_for(number, state);
+            self.turn = Some(turns.wait_for_turn((TURN_MIN * factor).min(TURN_MAX), state));
         }
         results
     }
