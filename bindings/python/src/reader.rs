@@ -45,6 +45,15 @@ impl Reader {
         key.py().detach(|| self.source.contains(wanted.as_ref()))
     }
 
+    fn __eq__<'py>(slf: &Bound<'py, Self>, other: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("pentad._views")?.call_method1("equal", (slf, other))
+    }
+
+    /// A set compares hashes first, so it keeps two handles apart even if their entries are equal.
+    fn __hash__(slf: &Bound<'_, Self>) -> usize {
+        slf.as_ptr().addr().rotate_right(4)
+    }
+
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
         let length = py.detach(|| self.source.length())?;
         Ok(usize::try_from(length).unwrap_or(usize::MAX))

@@ -180,7 +180,11 @@ impl Store {
                 false => entries.try_iter()?,
             };
             for pair in pairs {
-                let (key, value): (Key, Value) = pair?.extract()?;
+                let mut pair = pair?;
+                if !pair.is_instance_of::<PyTuple>() {
+                    pair = py.get_type::<PyTuple>().call1((pair,))?;
+                }
+                let (key, value): (Key, Value) = pair.extract()?;
                 value.put_into(&mut contents, key, None);
             }
         }

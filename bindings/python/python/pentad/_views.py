@@ -1,15 +1,28 @@
-"""The views that ``keys()``, ``values()`` and ``items()`` return.
+"""The views that ``keys()``, ``values()`` and ``items()`` return, and ``==``.
 
-They work like those of any mapping, but each iteration sees one snapshot of the store and reads many rows at a time.
+The views work as in any mapping, but each iteration sees one snapshot of the store and reads many rows at a time.
 """
 
 from __future__ import annotations
 
-from collections.abc import ItemsView, Iterator, KeysView, ValuesView
-from typing import TYPE_CHECKING
+from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from itertools import zip_longest
 
-if TYPE_CHECKING:
-    from pentad._pentad import Reader
+from pentad._pentad import Reader
+
+
+def equal(reader: Reader, other: object) -> object:
+    """Whether two mappings have the same entries. A closed store or snapshot equals only itself."""
+    if reader is other:
+        return True
+    if not isinstance(other, Mapping):
+        return NotImplemented
+    if reader.closed or (isinstance(other, Reader) and other.closed) or len(reader) != len(other):
+        return False
+    if isinstance(other, Reader):
+        # Two stores may not fit in memory.
+        return all(ours == theirs for ours, theirs in zip_longest(reader.items(), other.items()))
+    return dict(reader.items()) == dict(other.items())
 
 
 class Keys(KeysView[bytes]):
