@@ -18,7 +18,7 @@ pub(crate) fn open(url: String, settings: &Settings) -> PyResult<Arc<dyn Keyspac
         options = options.retention(Retention::Commits(commits));
     }
     if let Some(deadline) = settings.deadline {
-        options = options.patience(deadline);
+        options = options.patience(crate::arguments::seconds_of(deadline)?);
     }
     let read_only = settings.read_only;
     crate::process::interrupt::wait_on_thread(move || {

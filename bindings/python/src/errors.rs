@@ -22,6 +22,7 @@ import_exception!(pentad._errors, MismatchError);
 import_exception!(pentad._errors, MissingKeyError);
 import_exception!(pentad._errors, NotAStoreError);
 import_exception!(pentad._errors, NotRetainedError);
+import_exception!(pentad._errors, NotSharedError);
 import_exception!(pentad._errors, OutcomeUnknownError);
 import_exception!(pentad._errors, PoisonedError);
 import_exception!(pentad._errors, ReadOnlyError);

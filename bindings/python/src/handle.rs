@@ -1,18 +1,28 @@
 //! `Handle`: an open keyspace and its backend.
 //!
-//! Invariant: a thread that is attached to the interpreter calls no method that may wait.
+//! An inherited or unpickled handle opens its store again at its first use.
+//!
+//! Invariant: a thread that is attached to the interpreter calls no method that may wait. The first use
+//! detaches by itself.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use pentad_client::Client;
 use pentad_keyspace::{Batch, Keyspace, Outcome};
 use pentad_local_backend::Directory;
-use pyo3::PyResult;
+use pyo3::exceptions::PyTypeError;
+use pyo3::prelude::*;
 
-use crate::errors::{ClosedError, InputError, MissingKeyError, UnsupportedError, of_engine, of_keyspace};
-use crate::process::fork::OfProcess;
+use crate::errors::{
+    ClosedError, ForkedError, InputError, MissingKeyError, NotSharedError, ReadOnlyError, UnsupportedError,
+    of_engine, of_keyspace,
+};
+use crate::origin::Origin;
+use crate::process::fork::PerProcess;
 use crate::process::interrupt::wait;
+use crate::process::reopened::{self, Reopened};
+use crate::process::wakeups;
 
 /// The backend of a keyspace, for backend-specific calls.
 #[derive(Clone)]
@@ -22,52 +32,139 @@ pub(crate) enum Place {
     Bucket,
 }
 
+/// A keyspace that is open in this process.
+#[derive(Clone)]
+pub(crate) struct Open {
+    pub(crate) keyspace: Arc<dyn Keyspace>,
+    pub(crate) place: Place,
+}
+
+impl Open {
+    pub(crate) fn of_directory(store: pentad_engine::Store) -> Self {
+        Self { keyspace: Arc::new(Directory::new(store.clone())), place: Place::Directory(store) }
+    }
+
+    fn namespace(&self, name: &str, create: bool) -> PyResult<Self> {
+        let found = match &self.place {
+            Place::Directory(store) => {
+                let found = if create { store.namespace(name).map(Some) } else { store.find_namespace(name) };
+                found.map_err(of_engine)?.map(Self::of_directory)
+            }
+            _ if name.is_empty() => {
+                return Err(InputError::new_err("the name of a namespace cannot be empty"));
+            }
+            place => wait(self.keyspace.namespace(name, create))?
+                .map(|keyspace| Self { keyspace, place: place.clone() }),
+        };
+        found.ok_or_else(|| MissingKeyError::new_err(format!("the namespace {name:?} was dropped")))
+    }
+}
+
+/// The state that a store shares with its namespaces.
+#[derive(Default)]
+struct Root {
+    /// `None` for a store in memory.
+    origin: Option<Origin>,
+    is_closed: AtomicBool,
+    /// True only in the process that called `pentad.open`.
+    is_original: PerProcess<bool>,
+    /// Keeps the store of an inherited or unpickled handle open.
+    reopened: PerProcess<Mutex<Option<Arc<Reopened>>>>,
+}
+
 /// A store or one of its namespaces.
 pub(crate) struct Handle {
-    open: OfProcess<(Arc<dyn Keyspace>, Place)>,
-    /// A store shares this with its namespaces.
-    is_closed: Arc<AtomicBool>,
+    root: Arc<Root>,
+    /// Empty for the main keyspace.
+    name: String,
+    open: PerProcess<OnceLock<Open>>,
 }
 
 impl Handle {
-    pub(crate) fn new(keyspace: Arc<dyn Keyspace>, place: Place) -> Self {
-        Self { open: OfProcess::new((keyspace, place)), is_closed: Arc::default() }
+    /// The handle of a store that the caller has opened.
+    pub(crate) fn new(open: Open, origin: Option<Origin>) -> Self {
+        let root = Root {
+            origin,
+            is_original: PerProcess::with(true),
+            reopened: PerProcess::with(Mutex::default()),
+            ..Root::default()
+        };
+        Self { root: Arc::new(root), name: String::new(), open: PerProcess::with(open.into()) }
     }
 
-    pub(crate) fn of_directory(store: pentad_engine::Store) -> Self {
-        Self::new(Arc::new(Directory::new(store.clone())), Place::Directory(store))
-    }
-
-    #[inline]
-    fn open(&self) -> PyResult<&(Arc<dyn Keyspace>, Place)> {
-        let open = self.open.get()?;
-        match open.1 {
-            Place::Cluster(_) if self.is_closed() => {
-                Err(ClosedError::new_err("the connection to the cluster is closed"))
-            }
-            Place::Bucket if self.is_closed() => Err(ClosedError::new_err("the store is closed")),
-            // The engine refuses calls itself, and still reports its sequence and its stats.
-            Place::Directory(_) | Place::Cluster(_) | Place::Bucket => Ok(open),
+    pub(crate) fn unpickled(origin: Origin, name: String) -> Self {
+        Self {
+            root: Arc::new(Root { origin: Some(origin), ..Root::default() }),
+            name,
+            open: PerProcess::new(),
         }
     }
 
+    /// The arguments of [`Handle::unpickled`].
+    pub(crate) fn pickled(&self, py: Python<'_>) -> PyResult<(Py<PyAny>, String)> {
+        match &self.root.origin {
+            None => Err(PyTypeError::new_err("cannot pickle a store in memory; open one in a directory")),
+            Some(_) if self.is_closed() => Err(ClosedError::new_err("cannot pickle a closed store")),
+            Some(origin) => Ok((origin.pickled(py)?, self.name.clone())),
+        }
+    }
+
+    #[inline]
+    fn open(&self) -> PyResult<&Open> {
+        let open = self.open.get().get();
+        if !self.is_closed() {
+            return open.map_or_else(|| Python::attach(|py| py.detach(|| self.reopen())), Ok);
+        }
+        match open {
+            // The engine refuses calls itself, and still reports its sequence and its stats.
+            Some(open @ Open { place: Place::Directory(_), .. }) if self.is_original() => Ok(open),
+            Some(Open { place: Place::Cluster(_), .. }) => {
+                Err(ClosedError::new_err("the connection to the cluster is closed"))
+            }
+            _ => Err(ClosedError::new_err("the store is closed")),
+        }
+    }
+
+    #[cold]
+    fn reopen(&self) -> PyResult<&Open> {
+        let store = Reopened::of(self.root.origin.as_ref().ok_or_else(|| {
+            ForkedError::new_err(
+                "a store in memory belongs to the parent of this forked process; open one in a directory",
+            )
+        })?);
+        let mut open = store.open()?;
+        if !self.name.is_empty() {
+            open = open.namespace(&self.name, false)?;
+        }
+        self.hold(Some(store));
+        Ok(self.open.get().get_or_init(|| open))
+    }
+
+    fn hold(&self, store: Option<Arc<Reopened>>) {
+        *self.root.reopened.get().lock().unwrap_or_else(PoisonError::into_inner) = store;
+    }
+
     pub(crate) fn keyspace(&self) -> PyResult<&Arc<dyn Keyspace>> {
-        Ok(&self.open()?.0)
+        Ok(&self.open()?.keyspace)
     }
 
     #[inline]
     pub(crate) fn place(&self) -> PyResult<&Place> {
-        Ok(&self.open()?.1)
+        Ok(&self.open()?.place)
     }
 
     /// The directory, the addresses of the nodes, or the URL.
     pub(crate) fn describe(&self) -> String {
-        self.open.get().map_or_else(|_| "of another process".to_owned(), |(keyspace, _)| keyspace.place())
+        match (self.open.get().get(), &self.root.origin) {
+            (Some(open), _) => open.keyspace.place(),
+            (None, Some(origin)) => origin.describe(),
+            (None, None) => "of another process".to_owned(),
+        }
     }
 
     /// The engine's store, for a call about its files.
     pub(crate) fn directory(&self) -> PyResult<&pentad_engine::Store> {
-        let cause = match &self.open.get()?.1 {
+        let cause = match self.place()? {
             Place::Directory(store) => return Ok(store),
             Place::Cluster(_) => "the nodes of a cluster manage their own files",
             Place::Bucket => "a store in a bucket has none",
@@ -82,45 +179,55 @@ impl Handle {
     }
 
     pub(crate) fn commit(&self, batch: Batch) -> PyResult<Outcome> {
-        if self.commits_blocking()? {
-            return self.keyspace()?.commit_blocking(batch).map_err(of_keyspace);
-        }
-        wait(self.keyspace()?.commit(batch))
+        self.explain(match self.commits_blocking()? {
+            true => self.keyspace()?.commit_blocking(batch).map_err(of_keyspace),
+            false => wait(self.keyspace()?.commit(batch)),
+        })
+    }
+
+    /// Names the remedy if a write failed because only the original handle may write.
+    pub(crate) fn explain<T>(&self, written: PyResult<T>) -> PyResult<T> {
+        written.map_err(|error| match self.root.origin.as_ref().and_then(Origin::write_refusal) {
+            Some(remedy)
+                if !self.is_original() && Python::attach(|py| error.is_instance_of::<ReadOnlyError>(py)) =>
+            {
+                NotSharedError::new_err(format!(
+                    "this inherited or unpickled handle only reads, because {} belongs to the parent handle; \
+                     {remedy}",
+                    self.describe()
+                ))
+            }
+            _ => error,
+        })
     }
 
     /// A namespace, which is created if it does not exist.
     pub(crate) fn namespace(&self, name: &str) -> PyResult<Self> {
-        let (keyspace, place) = self.open()?;
-        let mut handle = match place {
-            Place::Directory(store) => Self::of_directory(store.namespace(name).map_err(of_engine)?),
-            Place::Cluster(_) | Place::Bucket => {
-                if name.is_empty() {
-                    return Err(InputError::new_err("the name of a namespace cannot be empty"));
-                }
-                let dropped = || MissingKeyError::new_err(format!("the namespace {name:?} was just dropped"));
-                Self::new(wait(keyspace.namespace(name, true))?.ok_or_else(dropped)?, place.clone())
-            }
-        };
-        handle.is_closed = Arc::clone(&self.is_closed);
-        Ok(handle)
+        let open = self.explain(self.open()?.namespace(name, true))?;
+        Ok(Self { root: Arc::clone(&self.root), name: name.to_owned(), open: PerProcess::with(open.into()) })
     }
 
     pub(crate) fn close(&self) -> PyResult<()> {
-        let (keyspace, _) = self.open.get()?;
         // A namespace stays open as long as its store.
-        if !keyspace.name().is_empty() {
+        if !self.name.is_empty() {
             return Ok(());
         }
-        self.is_closed.store(true, Ordering::Relaxed);
-        keyspace.close().map_err(of_keyspace)
+        self.root.is_closed.store(true, Ordering::Relaxed);
+        wakeups::waker(wakeups::ALL).wake();
+        self.hold(None);
+        let closed = self.root.origin.as_ref().map_or(Ok(()), reopened::close_idle);
+        match self.open.get().get() {
+            Some(open) if self.is_original() => open.keyspace.close().map_err(of_keyspace).and(closed),
+            _ => closed,
+        }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
+        self.root.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Whether this process has opened the store.
-    pub(crate) fn is_of_this_process(&self) -> bool {
-        self.open.is_here()
+    /// Whether the handle is neither inherited nor unpickled.
+    fn is_original(&self) -> bool {
+        *self.root.is_original.get()
     }
 }

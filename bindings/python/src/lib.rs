@@ -3,6 +3,7 @@
 //! | files | contents |
 //! | --- | --- |
 //! | `open`, `bucket` | an address and its options become a handle |
+//! | `origin`, `process` | another process opens the store again after a fork, or from a pickle |
 //! | `handle`, `source` | an open keyspace, and the state of it that a reader shows |
 //! | `store`, `reader`, `snapshot`, `batch`, … | one Python class each |
 //!
@@ -20,6 +21,7 @@ mod handle;
 mod info;
 mod module;
 mod open;
+mod origin;
 mod process;
 mod range;
 mod reader;

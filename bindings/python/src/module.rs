@@ -12,11 +12,13 @@ mod _pentad {
     #[pymodule_export]
     use crate::info::{BackupInfo, EntryInfo};
     #[pymodule_export]
-    use crate::open::{connect, in_memory, open};
+    use crate::open::{_unpickle, connect, in_memory, open};
     #[pymodule_export]
     use crate::process::exit::_close_all;
     #[pymodule_export]
     use crate::process::fork::_after_fork;
+    #[pymodule_export]
+    use crate::process::wakeups::_wakeups;
     #[pymodule_export]
     use crate::range::Range;
     #[pymodule_export]

@@ -16,7 +16,8 @@ use pyo3::types::{PyString, PyTuple};
 use crate::arguments::seconds_of;
 use crate::bucket;
 use crate::errors::{InputError, of_engine, of_keyspace};
-use crate::handle::{Handle, Place};
+use crate::handle::{Handle, Open, Place};
+use crate::origin::Origin;
 use crate::process::exit;
 use crate::process::interrupt::{check_signals, wait_on_thread};
 use crate::store::Store;
@@ -24,23 +25,38 @@ use crate::store::Store;
 /// The time between two attempts to open a store that another process has open.
 const LOCK_PAUSE: Duration = Duration::from_millis(16);
 
-/// The keywords of `open`.
-#[derive(Default)]
+/// The keywords of `open`. Pickles contain the names of the fields.
+#[derive(Clone, Default, PartialEq, FromPyObject, IntoPyObject)]
+#[pyo3(from_item_all)]
 pub(crate) struct Settings {
     pub(crate) read_only: bool,
+    pub(crate) shared: bool,
+    pub(crate) follow: bool,
     pub(crate) create: bool,
-    durability: Durability,
-    lock_timeout: Duration,
-    alignment: Alignment,
+    pub(crate) durability_os: bool,
+    pub(crate) lock_timeout: f64,
+    pub(crate) alignment_64: bool,
     pub(crate) keep_commits: Option<u64>,
-    whole_history: bool,
-    certs: Option<PathBuf>,
-    token: Option<String>,
-    token_file: Option<PathBuf>,
-    pub(crate) deadline: Option<Duration>,
+    pub(crate) whole_history: bool,
+    pub(crate) certs: Option<PathBuf>,
+    pub(crate) token: Option<String>,
+    pub(crate) token_file: Option<PathBuf>,
+    pub(crate) deadline: Option<f64>,
 }
 
 impl Settings {
+    /// Opens the store at `address`. This may wait.
+    pub(crate) fn open(&self, address: &Address) -> PyResult<Open> {
+        self.check(address)?;
+        match address {
+            Address::Directory(path) => open_directory(path, self).map(Open::of_directory),
+            Address::Cluster(addresses) => open_cluster(addresses.clone(), self.clone()),
+            Address::Bucket(url) => {
+                Ok(Open { keyspace: bucket::open(url.clone(), self)?, place: Place::Bucket })
+            }
+        }
+    }
+
     /// Rejects a non-default keyword that the backend does not support.
     fn check(&self, address: &Address) -> PyResult<()> {
         let (directory, cluster, bucket) = ("a directory", "a cluster", "a bucket");
@@ -51,9 +67,11 @@ impl Settings {
         };
         let keywords: [(_, _, &[_]); _] = [
             ("read_only", self.read_only, &[directory, bucket]),
-            ("durability", self.durability != Durability::Disk, &[directory]),
-            ("lock_timeout", !self.lock_timeout.is_zero(), &[directory]),
-            ("alignment", self.alignment != Alignment::Compact, &[directory]),
+            ("shared", self.shared, &[directory]),
+            ("follow", self.follow, &[directory]),
+            ("durability", self.durability_os, &[directory]),
+            ("lock_timeout", self.lock_timeout != 0.0, &[directory]),
+            ("alignment", self.alignment_64, &[directory]),
             ("keep_commits", self.keep_commits.is_some(), &[directory, bucket]),
             ("whole_history", self.whole_history, &[directory]),
             ("certs", self.certs.is_some(), &[cluster]),
@@ -78,8 +96,10 @@ impl Settings {
 ///
 /// For a directory; a bucket takes `read_only`, `create` and `keep_commits`:
 ///
-/// - `read_only`: opens an existing store for reading. Several processes can do so at a time, but not while a
-///   writer has it open.
+/// - `read_only`: opens an existing store for reading, also while another process writes.
+/// - `shared`: lets any number of processes open the store and write, on Linux. Each of them passes it.
+/// - `follow`: makes the watches of a read-only store wait for a future writer. Otherwise they end at the last
+///   commit, unless a writer has had the store open since this call.
 /// - `create`: whether to create a missing store.
 /// - `durability`: "disk" makes every write wait for the disk. With "os" a write takes microseconds and survives the end
 ///   of the process, but not a power cut; `Store.sync` makes everything before it durable.
@@ -93,13 +113,16 @@ impl Settings {
 /// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
 /// seconds a failing request is repeated; 30 by default.
 #[pyfunction]
-#[pyo3(signature = (path, *, read_only=false, create=true, durability="disk", lock_timeout=0.0, alignment=8,
-    keep_commits=None, whole_history=false, certs=None, token=None, token_file=None, deadline=None))]
+#[pyo3(signature = (path, *, read_only=false, shared=false, follow=false, create=true, durability="disk",
+    lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, certs=None, token=None,
+    token_file=None, deadline=None))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
     path: &Bound<'_, PyAny>,
     read_only: bool,
+    shared: bool,
+    follow: bool,
     create: bool,
     durability: &str,
     lock_timeout: f64,
@@ -115,25 +138,26 @@ pub(crate) fn open(
         true => Address::parse(path.extract::<OsString>()?).map_err(of_keyspace)?,
         false => Address::Directory(path.extract()?),
     };
-    let durability = match durability {
-        "disk" => Durability::Disk,
-        "os" => Durability::Os,
+    let durability_os = match durability {
+        "disk" => false,
+        "os" => true,
         other => {
             return Err(PyValueError::new_err(format!("durability is \"disk\" or \"os\", not {other:?}")));
         }
     };
-    let alignment = match alignment {
-        8 => Alignment::Compact,
-        64 => Alignment::CacheLine,
+    let alignment_64 = match alignment {
+        8 => false,
+        64 => true,
         other => return Err(PyValueError::new_err(format!("alignment is 8 or 64, not {other}"))),
     };
-    let (lock_timeout, deadline) = (seconds_of(lock_timeout)?, deadline.map(seconds_of).transpose()?);
     let settings = Settings {
         read_only,
+        shared,
+        follow,
         create,
-        durability,
+        durability_os,
         lock_timeout,
-        alignment,
+        alignment_64,
         keep_commits,
         whole_history,
         certs,
@@ -141,26 +165,34 @@ pub(crate) fn open(
         token_file,
         deadline,
     };
-    settings.check(&address)?;
-    match address {
-        Address::Directory(path) => {
-            into_python(py, Handle::of_directory(py.detach(|| open_directory(&path, &settings))?))
-        }
-        Address::Cluster(addresses) => open_cluster(py, addresses, settings),
-        Address::Bucket(url) => {
-            into_python(py, Handle::new(py.detach(|| bucket::open(url, &settings))?, Place::Bucket))
-        }
-    }
+    open_address(py, address, settings)
+}
+
+fn open_address(py: Python<'_>, address: Address, settings: Settings) -> PyResult<Py<Store>> {
+    let (origin, open) = py.detach(|| {
+        let open = settings.open(&address)?;
+        PyResult::Ok((Origin::of(address, settings, &open)?, open))
+    })?;
+    into_python(py, open, origin)
+}
+
+/// Called by `pickle`. It opens nothing, because a pool loses a task that fails to unpickle.
+#[pyfunction]
+pub(crate) fn _unpickle(py: Python<'_>, origin: Origin, namespace: String) -> PyResult<Py<Store>> {
+    Store::of(py, Arc::new(Handle::unpickled(origin, namespace)))
 }
 
 fn open_directory(path: &Path, settings: &Settings) -> PyResult<pentad_engine::Store> {
     let mut options = Options::new().create(settings.create).whole_history(settings.whole_history);
-    options = options.durability(settings.durability).alignment(settings.alignment);
+    options = options.durability(if settings.durability_os { Durability::Os } else { Durability::Disk });
+    options =
+        options.alignment(if settings.alignment_64 { Alignment::CacheLine } else { Alignment::Compact });
+    options = options.shared(settings.shared).follow(settings.follow);
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }
     // `None` means no deadline.
-    let until = Instant::now().checked_add(settings.lock_timeout);
+    let until = Instant::now().checked_add(seconds_of(settings.lock_timeout)?);
     loop {
         let opened = if settings.read_only { options.open_read_only(path) } else { options.open(path) };
         let is_late = until.is_some_and(|until| Instant::now() >= until);
@@ -175,7 +207,7 @@ fn open_directory(path: &Path, settings: &Settings) -> PyResult<pentad_engine::S
     }
 }
 
-fn open_cluster(py: Python<'_>, addresses: Vec<String>, settings: Settings) -> PyResult<Py<Store>> {
+fn open_cluster(addresses: Vec<String>, settings: Settings) -> PyResult<Open> {
     let mut security = Security::from_env();
     if let Some(certs) = settings.certs {
         security = security.certs(certs);
@@ -188,10 +220,10 @@ fn open_cluster(py: Python<'_>, addresses: Vec<String>, settings: Settings) -> P
     }
     let mut builder = Client::builder().security(security);
     if let Some(deadline) = settings.deadline {
-        builder = builder.deadline(deadline);
+        builder = builder.deadline(seconds_of(deadline)?);
     }
-    let client = py.detach(|| wait_on_thread(|| Ok(builder.connect_blocking(addresses)?)))?;
-    Store::of(py, Arc::new(Handle::new(client.keyspace(), Place::Cluster(client))))
+    let client = wait_on_thread(|| Ok(builder.connect_blocking(addresses)?))?;
+    Ok(Open { keyspace: client.keyspace(), place: Place::Cluster(client) })
 }
 
 /// Creates a store in memory, for tests and caches. It can do everything that a store on the disk can, and is gone when
@@ -199,13 +231,16 @@ fn open_cluster(py: Python<'_>, addresses: Vec<String>, settings: Settings) -> P
 #[pyfunction]
 pub(crate) fn in_memory(py: Python<'_>) -> PyResult<Py<Store>> {
     let store = py.detach(pentad_engine::Store::in_memory).map_err(of_engine)?;
-    into_python(py, Handle::of_directory(store))
+    into_python(py, Open::of_directory(store), None)
 }
 
-/// Wraps a store and registers it to be closed when the interpreter exits.
-fn into_python(py: Python<'_>, handle: Handle) -> PyResult<Py<Store>> {
-    let handle = Arc::new(handle);
-    exit::register(&handle);
+/// Wraps a store. Registers a directory or a bucket to be closed when the interpreter exits.
+fn into_python(py: Python<'_>, open: Open, origin: Option<Origin>) -> PyResult<Py<Store>> {
+    let needs_close = !matches!(open.place, Place::Cluster(_));
+    let handle = Arc::new(Handle::new(open, origin));
+    if needs_close {
+        exit::register(&handle);
+    }
     Store::of(py, handle)
 }
 
@@ -229,6 +264,6 @@ pub(crate) fn connect(
     if addresses.is_empty() {
         return Err(PyValueError::new_err("connect needs the address of a node: \"host:port\""));
     }
-    let deadline = Some(seconds_of(deadline)?);
-    open_cluster(py, addresses, Settings { certs, token, token_file, deadline, ..Settings::default() })
+    let settings = Settings { certs, token, token_file, deadline: Some(deadline), ..Settings::default() };
+    open_address(py, Address::Cluster(addresses), settings)
 }

@@ -28,7 +28,7 @@ use crate::watch::Watch;
 /// A mapping from bytes to bytes that is kept on the disk, in the order of its keys.
 ///
 /// `pentad.open` opens one in a directory, a cluster or a bucket. A write is durable when it returns. Threads
-/// can share a store.
+/// can share a store. Other processes can inherit it through a fork, or receive it in a pickle.
 #[pyclass(frozen, extends = Reader, module = "pentad", name = "Store")]
 pub(crate) struct Store {
     pub(crate) handle: Arc<Handle>,
@@ -59,6 +59,10 @@ impl Store {
 impl Store {
     fn __repr__(&self) -> String {
         format!("<Store {:?}>", self.handle.describe())
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
+        (py.import("pentad._pentad")?.getattr("_unpickle")?, self.handle.pickled(py)?).into_pyobject(py)
     }
 
     fn __setitem__(&self, py: Python<'_>, key: Key, value: Value) -> PyResult<()> {
@@ -329,17 +333,17 @@ impl Store {
 
     /// Makes every commit so far durable, in a store that was opened with `durability="os"`.
     fn sync(&self, py: Python<'_>) -> PyResult<()> {
-        py.detach(|| match self.handle.place()? {
+        self.handle.explain(py.detach(|| match self.handle.place()? {
             Place::Directory(store) => store.sync().map_err(of_engine),
             Place::Cluster(_) | Place::Bucket => wait(self.handle.keyspace()?.sync()),
-        })
+        }))
     }
 
     /// Frees the disk space of deleted and overwritten entries. The store also does this automatically.
     #[pyo3(signature = (*, progress=None))]
     fn compact(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<()> {
         let store = self.handle.directory()?;
-        run_long(py, progress, |on_progress| store.compact_with(on_progress)).map(drop)
+        self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress))).map(drop)
     }
 
     /// Reads everything and verifies the checksums. Returns one description for each damaged region; an empty

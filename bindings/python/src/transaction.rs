@@ -67,7 +67,7 @@ fn commit(py: Python<'_>, handle: &Handle, running: &mut Running) -> PyResult<Op
         true => running.commit_blocking().map_err(of_keyspace),
         false => wait(running.commit()),
     });
-    Ok(outcome?.sequence)
+    Ok(handle.explain(outcome)?.sequence)
 }
 
 fn ended() -> PyErr {

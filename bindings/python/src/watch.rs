@@ -1,11 +1,13 @@
 //! `Watch`: changes as they are committed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::time::{Instant, SystemTime};
 
 use futures_util::StreamExt as _;
 use pentad_keyspace::{Bytes, Commit, ErrorKind, Event, Watch as Events, WatchRequest, wait_for};
+use pyo3::exceptions::PyStopAsyncIteration;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple, PyType};
 
@@ -15,6 +17,7 @@ use crate::handle::{Handle, Place};
 use crate::info::time_of;
 use crate::process::fork::OfProcess;
 use crate::process::interrupt::{SIGNAL_CHECK_INTERVAL, wait};
+use crate::process::wakeups;
 
 /// Changes as they are committed: an iterator that waits for the next commit.
 ///
@@ -26,6 +29,8 @@ pub(crate) struct Watch {
     events: OfProcess<Mutex<Box<dyn Events>>>,
     handle: Arc<Handle>,
     is_over: AtomicBool,
+    /// Wakes the asyncio task that reads the watch.
+    waker: OnceLock<Waker>,
 }
 
 impl Watch {
@@ -38,7 +43,12 @@ impl Watch {
             wait(keyspace.watch(WatchRequest { skip_lost: false, ..request.clone() }))?;
         }
         let events = OfProcess::new(Mutex::new(wait(keyspace.watch(request))?));
-        Ok(Self { events, handle: Arc::clone(handle), is_over: AtomicBool::new(false) })
+        Ok(Self {
+            events,
+            handle: Arc::clone(handle),
+            is_over: AtomicBool::new(false),
+            waker: OnceLock::new(),
+        })
     }
 
     fn with<T: Send>(&self, py: Python<'_>, run: impl FnOnce(&mut dyn Events) -> T + Send) -> PyResult<T> {
@@ -47,38 +57,54 @@ impl Watch {
         Ok(py.detach(|| run(&mut **events.lock().unwrap_or_else(PoisonError::into_inner))))
     }
 
+    fn is_running(&self) -> bool {
+        !self.is_over.load(Ordering::Relaxed) && !self.handle.is_closed()
+    }
+
     /// Waits for the next event; `None` if the watch is over, or at `until`.
     fn wait(&self, py: Python<'_>, until: Option<Instant>) -> PyResult<Option<WatchEvent>> {
-        while !self.is_over.load(Ordering::Relaxed) && !self.handle.is_closed() {
+        while self.is_running() {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             let time = left.map_or(SIGNAL_CHECK_INTERVAL, |left| left.min(SIGNAL_CHECK_INTERVAL));
             match self.with(py, |events| wait_for(events.next(), time))? {
-                Some(Some(Ok(Event::Commit(commit)))) => {
-                    return WatchEvent::of(py, commit, "delete").map(Some);
+                Some(item) => {
+                    if let Some(event) = self.event(py, item)? {
+                        return Ok(Some(event));
+                    }
                 }
-                Some(Some(Ok(Event::Expired { key, deadline: time, sequence }))) => {
-                    let change =
-                        pentad_keyspace::Change { key, value: None, deadline: Some(time), previous: None };
-                    return WatchEvent::of(py, Commit { sequence, time, changes: vec![change] }, "expire")
-                        .map(Some);
-                }
-                Some(Some(Ok(Event::Lost(next)))) => {
-                    let text = format!(
-                        "the commits before {next} are no longer retained; the watch continues there"
-                    );
-                    return Err(NotRetainedError::new_err(text));
-                }
-                Some(Some(Ok(Event::Progress(_)))) => {}
-                Some(Some(Err(error))) if error.kind() != ErrorKind::Closed => {
-                    self.close();
-                    return Err(of_keyspace(error));
-                }
-                Some(Some(Err(_)) | None) => self.close(),
                 None if left.is_some_and(|left| left.is_zero()) => break,
                 None => py.check_signals()?,
             }
         }
         Ok(None)
+    }
+
+    /// Converts an item of the stream; `None` for a progress report and for the end.
+    fn event(
+        &self,
+        py: Python<'_>,
+        item: Option<pentad_keyspace::Result<Event>>,
+    ) -> PyResult<Option<WatchEvent>> {
+        match item {
+            Some(Ok(Event::Commit(commit))) => WatchEvent::of(py, commit, "delete").map(Some),
+            Some(Ok(Event::Expired { key, deadline: time, sequence })) => {
+                let change =
+                    pentad_keyspace::Change { key, value: None, deadline: Some(time), previous: None };
+                WatchEvent::of(py, Commit { sequence, time, changes: vec![change] }, "expire").map(Some)
+            }
+            Some(Ok(Event::Lost(next))) => Err(NotRetainedError::new_err(format!(
+                "the commits before {next} are no longer retained; the watch continues there"
+            ))),
+            Some(Ok(Event::Progress(_))) => Ok(None),
+            Some(Err(error)) if error.kind() != ErrorKind::Closed => {
+                self.close();
+                Err(of_keyspace(error))
+            }
+            Some(Err(_)) | None => {
+                self.close();
+                Ok(None)
+            }
+        }
     }
 }
 
@@ -97,6 +123,19 @@ impl Watch {
     fn poll(&self, py: Python<'_>, timeout: f64) -> PyResult<Option<WatchEvent>> {
         let until = Instant::now().checked_add(seconds_of(timeout)?);
         self.wait(py, until)
+    }
+
+    /// The next event, for `pentad.aio`. After None, `_wakeups` returns `token` when another call is due.
+    fn _poll_or_wake(&self, py: Python<'_>, token: u64) -> PyResult<Option<WatchEvent>> {
+        let waker = self.waker.get_or_init(|| wakeups::waker(token));
+        while self.is_running() {
+            let polled = self.with(py, |events| events.poll_next_unpin(&mut Context::from_waker(waker)))?;
+            let Poll::Ready(item) = polled else { return Ok(None) };
+            if let Some(event) = self.event(py, item)? {
+                return Ok(Some(event));
+            }
+        }
+        Err(PyStopAsyncIteration::new_err(()))
     }
 
     /// The commit at which a later watch continues: `db.watch(start=watch.resume_at)`.

@@ -70,6 +70,7 @@ def test_a_forked_child_leaves_the_stores_of_its_parent_alone(tmp_path: Path) ->
         child = context.Process(target=_use_of_the_parent, args=(store, answers))
         child.start()
         child.join()
+        assert not answers.empty()
         assert "belongs to the parent" in answers.get()
         # The child has neither closed the store nor released its lock.
         with pytest.raises(pentad.LockedError):
@@ -112,9 +113,9 @@ def test_a_forked_child_connects_anew(cluster: pentad.Store, node: str) -> None:
         held = db.snapshot(), db.transaction(), db.watch(), iter(db)
         if os.fork() == 0:
             try:
-                db.get("a")
+                held[0].get("a")
             except pentad.ForkedError:
-                pentad.connect(sys.argv[1])["child"] = b"1"
+                db["child"] = b"1"
             sys.exit()
         os.wait()
         db["parent"] = b"1"

@@ -1,5 +1,6 @@
 """Certificates and tokens, as the other programs have them."""
 
+import pickle
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -57,6 +58,18 @@ def test_the_environment_names_them_too(secure: SecureNode, monkeypatch: pytest.
     monkeypatch.setenv("PENTAD_CERTS", str(secure.certs))
     monkeypatch.setenv("PENTAD_TOKEN_FILE", str(tmp_path / "token"))
     with pentad.connect(secure.address) as db:
+        assert "shop:salt" not in db
+
+
+def test_a_pickle_contains_no_token(secure: SecureNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    with pytest.raises(TypeError, match="token_file"):
+        pickle.dumps(pentad.connect(secure.address, certs=secure.certs, token=secure.token))
+    monkeypatch.chdir(tmp_path)
+    Path("token").write_text(secure.token)
+    pickled = pickle.dumps(pentad.connect(secure.address, certs=secure.certs, token_file="token"))
+    assert secure.token.encode() not in pickled
+    monkeypatch.chdir(tmp_path.parent)
+    with pickle.loads(pickled) as db:
         assert "shop:salt" not in db
 
 

@@ -8,7 +8,7 @@
 [(b'user:1', b'Ada'), (b'user:2', b'Grace')]
 
 ``Store`` has everything else: ranges, batches, transactions, snapshots, times to live, counters, watches, namespaces
-and backups. Every exception of a store is a ``pentad.Error``.
+and backups. Every exception of a store is a ``pentad.Error``. ``pentad.aio`` is the form for asyncio.
 """
 
 import atexit
@@ -32,6 +32,7 @@ from pentad._errors import (
     MissingKeyError,
     NotAStoreError,
     NotRetainedError,
+    NotSharedError,
     OutcomeUnknownError,
     PoisonedError,
     ReadOnlyError,
@@ -85,6 +86,7 @@ __all__ = [
     "MissingKeyError",
     "NotAStoreError",
     "NotRetainedError",
+    "NotSharedError",
     "OutcomeUnknownError",
     "PoisonedError",
     "Range",
@@ -114,6 +116,6 @@ MutableMapping.register(Store)
 
 # A store that is still open when the interpreter ends is closed, so that its next open is quick.
 atexit.register(_close_all)
-# A child process must not write to the stores of its parent.
+# A child process opens the stores of its parent again.
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)

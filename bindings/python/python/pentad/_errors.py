@@ -61,7 +61,11 @@ class ClosedError(Error, ValueError):
 
 
 class ForkedError(Error):
-    """The store was opened before the process was forked, and belongs to the parent. Open it in the child."""
+    """The object belongs to the parent of this forked process. Make another one in the child."""
+
+
+class NotSharedError(ForkedError, ReadOnlyError):
+    """An inherited or unpickled handle of an exclusive writer only reads. Open the store with ``shared=True``."""
 
 
 class StorageError(Error, OSError):
@@ -101,7 +105,7 @@ class AccessError(Error, PermissionError):
 
 
 class MismatchError(Error):
-    """Certificate, cluster or version do not match. Trying again does not help."""
+    """Certificate, cluster, store or version do not match. Trying again does not help."""
 
 
 class UnsupportedError(Error, NotImplementedError):

@@ -35,6 +35,8 @@ __all__ = [
     "__version__",
     "_after_fork",
     "_close_all",
+    "_unpickle",
+    "_wakeups",
     "backups",
     "connect",
     "in_memory",
@@ -48,6 +50,8 @@ def open(  # noqa: A001
     path: _Path,
     *,
     read_only: bool = False,
+    shared: bool = False,
+    follow: bool = False,
     create: bool = True,
     durability: Literal["disk", "os"] = "disk",
     lock_timeout: float = 0.0,
@@ -73,6 +77,8 @@ def restore(
 ) -> BackupInfo: ...
 def _after_fork() -> None: ...
 def _close_all() -> None: ...
+def _unpickle(origin: dict[str, object], namespace: str) -> Store: ...
+def _wakeups() -> set[int]: ...
 
 # Keys come back as bytes, but a str finds its key too: `"a" in db`.
 @disjoint_base
@@ -221,6 +227,7 @@ class Watch:
     def __exit__(
         self, _kind: type[BaseException] | None, _error: BaseException | None, _traceback: TracebackType | None, /
     ) -> None: ...
+    def _poll_or_wake(self, token: int) -> WatchEvent | None: ...
     def poll(self, timeout: float = 0.0) -> WatchEvent | None: ...
     @property
     def resume_at(self) -> int | None: ...

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use pyo3::prelude::*;
 
 use crate::handle::Handle;
+use crate::process::reopened;
 
 /// The stores that this process has opened. Locked only by threads that are attached to the interpreter, and never
 /// while they wait, so no fork finds it locked.
@@ -25,8 +26,8 @@ pub(crate) fn register(store: &Arc<Handle>) {
 pub(crate) fn _close_all(py: Python<'_>) -> PyResult<()> {
     let open = std::mem::take(&mut *OPEN.lock().unwrap_or_else(PoisonError::into_inner));
     py.detach(|| {
-        let mut closed = Ok(());
-        for store in open.iter().filter_map(Weak::upgrade).filter(|store| store.is_of_this_process()) {
+        let mut closed = reopened::close(|_| true);
+        for store in open.iter().filter_map(Weak::upgrade) {
             closed = closed.and(store.close());
         }
         closed

@@ -1,10 +1,11 @@
-//! Handles that belong to one process.
+//! Values that belong to one process.
 //!
 //! A process that was forked has the memory of its parent, but none of its threads, and shares its file lock. If the
 //! child used or closed a store of its parent, it would write into the parent's log, or release the parent's lock.
 //!
-//! Invariant: a handle that was made before a fork is neither used nor dropped in the child.
+//! Invariant: a value that was made before a fork is neither used nor dropped in the child.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use pyo3::prelude::*;
@@ -71,9 +72,46 @@ impl<T: Send> Drop for OfProcess<T> {
     }
 }
 
+/// A value that starts from its default in each process.
+///
+/// The values of the ancestors come first in a list, so a lookup takes no lock.
+#[derive(Default)]
+pub(crate) struct PerProcess<T: Send>(OnceLock<Box<(OfProcess<T>, Self)>>);
+
+impl<T: Send + Default> PerProcess<T> {
+    pub(crate) const fn new() -> Self {
+        Self(OnceLock::new())
+    }
+
+    /// Starts from `value` in this process.
+    pub(crate) fn with(value: T) -> Self {
+        Self(Box::new((OfProcess::new(value), Self::new())).into())
+    }
+
+    /// The value of this process.
+    #[inline]
+    pub(crate) fn get(&self) -> &T {
+        let mut list = self;
+        loop {
+            let (value, rest) = list.0.get().map_or_else(|| list.append(), Box::as_ref);
+            match &value.inner {
+                Some(inner) if value.is_here() => return inner,
+                _ => list = rest,
+            }
+        }
+    }
+
+    #[cold]
+    fn append(&self) -> &(OfProcess<T>, Self) {
+        let append = || self.0.get_or_init(|| Box::new((OfProcess::new(T::default()), Self::new())));
+        // No other thread forks while this one is attached, so no child finds the cell half set.
+        Python::try_attach(|_| append()).unwrap_or_else(append)
+    }
+}
+
 fn forked() -> PyErr {
     ForkedError::new_err(
-        "this handle was opened before the process was forked, and belongs to the parent; \
-         let the parent close the store before the fork, and open it in the child",
+        "this snapshot, transaction, watch or iterator began before the process was forked, and belongs to \
+         the parent; begin another one in the child",
     )
 }

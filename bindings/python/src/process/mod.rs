@@ -1,5 +1,7 @@
-//! Handles events of the process: its exit, a fork, and Ctrl-C.
+//! Handles events of the process: its exit, a fork, Ctrl-C, and wakeups of asyncio tasks.
 
 pub(crate) mod exit;
 pub(crate) mod fork;
 pub(crate) mod interrupt;
+pub(crate) mod reopened;
+pub(crate) mod wakeups;
