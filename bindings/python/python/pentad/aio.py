@@ -1,0 +1,274 @@
+"""Stores for asyncio: ``db = await pentad.aio.open("data")``.
+
+Every call that may wait runs in the default executor of the loop. A cancelled call may still take effect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager
+from functools import wraps
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+
+import pentad
+from pentad._async_watch import Watch
+
+if TYPE_CHECKING:
+    from typing_extensions import Buffer
+
+    from pentad._pentad import _Key
+
+__all__ = ["Range", "Reader", "Snapshot", "Store", "Transaction", "Watch", "connect", "in_memory", "open"]
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+_U = TypeVar("_U")
+_Row = TypeVar("_Row", bound=bytes | tuple[bytes, bytes])
+_Reader = TypeVar("_Reader", bound=pentad.Reader)
+
+# An iteration reads up to this much in one call of the executor.
+_CHUNK_ROWS = 1024
+_CHUNK_BYTES = 256 << 10
+
+
+class _Wrapper(Generic[_T]):
+    def __init__(self, blocking: _T) -> None:
+        self.blocking = blocking
+
+    def __repr__(self) -> str:
+        return f"pentad.aio.{type(self).__name__}({self.blocking!r})"
+
+    async def _run(self, call: Callable[[], _U]) -> _U:
+        return await asyncio.to_thread(call)
+
+
+def _awaitable(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], Coroutine[Any, Any, _T]]:
+    @wraps(method)
+    async def call(self: _Wrapper[Any], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        return await self._run(lambda: method(self.blocking, *args, **kwargs))
+
+    return call
+
+
+def _fill(chunk: list[_Row], rows: Iterator[_Row]) -> pentad.Error | None:
+    """Reads some rows, and returns the error that follows them."""
+    size = 0
+    try:
+        for row in rows:
+            chunk.append(row)
+            size += len(row[0]) + len(row[1]) if isinstance(row, tuple) else len(row)
+            if len(chunk) == _CHUNK_ROWS or size >= _CHUNK_BYTES:
+                break
+    except pentad.Error as error:
+        return error
+    return None
+
+
+async def _iterate(source: _Wrapper[Any], begin: Callable[[], Iterator[_Row]]) -> AsyncIterator[_Row]:
+    rows = await source._run(begin)
+    while True:
+        chunk: list[_Row] = []
+        error = await asyncio.to_thread(_fill, chunk, rows)
+        for row in chunk:
+            yield row
+        if error is not None:
+            raise error
+        if not chunk:
+            return
+
+
+class Range(_Wrapper["pentad.Range[_Row]"], Generic[_Row]):
+    """The rows between two keys, for ``async for``. Each iteration sees one snapshot."""
+
+    count = _awaitable(pentad.Range.__len__)
+    to_array = _awaitable(pentad.Range.to_array)
+
+    def __aiter__(self) -> AsyncIterator[_Row]:
+        return _iterate(self, self.blocking.__iter__)
+
+    def reversed(self) -> AsyncIterator[_Row]:
+        """The rows in descending order."""
+        return _iterate(self, self.blocking.__reversed__)
+
+    def keys(self) -> Range[bytes]:
+        """Only the keys. Values are not read."""
+        return Range(self.blocking.keys())
+
+    def values(self) -> Range[bytes]:
+        """Only the values."""
+        return Range(self.blocking.values())
+
+
+_Source = TypeVar("_Source", bound=pentad.Reader | pentad.Transaction)
+
+
+class _Lookups(_Wrapper[_Source]):
+    @overload
+    async def get(self, key: _Key, default: None = None, /) -> bytes | None: ...
+    @overload
+    async def get(self, key: _Key, default: _T, /) -> bytes | _T: ...
+    async def get(self, key: _Key, default: object = None, /) -> object:
+        """The value of a key, or ``default`` if the key is absent."""
+        return await self._run(lambda: self.blocking.get(key, default))
+
+    async def contains(self, key: _Key, /) -> bool:
+        """Whether the key exists."""
+        return await self._run(lambda: key in self.blocking)
+
+
+class Reader(_Lookups[_Reader]):
+    """The reads that stores and snapshots have in common. ``blocking`` is the wrapped object."""
+
+    count = _awaitable(pentad.Reader.__len__)
+    view = _awaitable(pentad.Reader.view)
+    get_many = _awaitable(pentad.Reader.get_many)
+    get_array = _awaitable(pentad.Reader.get_array)
+    info = _awaitable(pentad.Reader.info)
+    close = _awaitable(pentad.Reader.close)
+
+    async def sequence(self) -> int:
+        """The number of the last commit that is visible here."""
+        return await self._run(lambda: self.blocking.sequence)
+
+    def range(self, start: _Key | None = None, stop: _Key | None = None) -> Range[tuple[bytes, bytes]]:
+        """The rows with keys from ``start`` (inclusive) to ``stop`` (exclusive)."""
+        return Range(self.blocking.range(start, stop))
+
+    def prefix(self, prefix: _Key, /) -> Range[tuple[bytes, bytes]]:
+        """The rows whose keys begin with ``prefix``."""
+        return Range(self.blocking.prefix(prefix))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+class Snapshot(Reader[pentad.Snapshot]):
+    """A read-only view of a store at one commit."""
+
+
+class Transaction(_Lookups[pentad.Transaction]):
+    """Reads and writes that take effect together; see ``Store.transaction``."""
+
+    put = _awaitable(pentad.Transaction.put)
+    delete = _awaitable(pentad.Transaction.delete)
+    commit = _awaitable(pentad.Transaction.commit)
+    discard = _awaitable(pentad.Transaction.discard)
+
+    def __init__(self, blocking: pentad.Transaction) -> None:
+        super().__init__(blocking)
+        self._lock = threading.Lock()
+
+    async def _run(self, call: Callable[[], _U]) -> _U:
+        def locked() -> _U:
+            # A transaction takes one call at a time, and a cancelled call keeps running.
+            with self._lock:
+                return call()
+
+        return await asyncio.to_thread(locked)
+
+    def range(self, start: _Key | None = None, stop: _Key | None = None) -> AsyncIterator[tuple[bytes, bytes]]:
+        """The rows from ``start`` (inclusive) to ``stop`` (exclusive). The commit depends on the whole range."""
+        return _iterate(self, lambda: self.blocking.range(start, stop))
+
+    def prefix(self, prefix: _Key, /) -> AsyncIterator[tuple[bytes, bytes]]:
+        """The rows whose keys begin with ``prefix``; see ``range``."""
+        return _iterate(self, lambda: self.blocking.prefix(prefix))
+
+
+class Store(Reader[pentad.Store]):
+    """A store whose calls are coroutines. ``Store(pentad.open(...))`` wraps an open store, and needs no loop."""
+
+    put = _awaitable(pentad.Store.put)
+    delete = _awaitable(pentad.Store.delete)
+    delete_prefix = _awaitable(pentad.Store.delete_prefix)
+    clear = _awaitable(pentad.Store.clear)
+    popitem = _awaitable(pentad.Store.popitem)
+    setdefault = _awaitable(pentad.Store.setdefault)
+    compare_and_set = _awaitable(pentad.Store.compare_and_set)
+    increment = _awaitable(pentad.Store.increment)
+    expire = _awaitable(pentad.Store.expire)
+    put_array = _awaitable(pentad.Store.put_array)
+    namespaces = _awaitable(pentad.Store.namespaces)
+    drop_namespace = _awaitable(pentad.Store.drop_namespace)
+    backup = _awaitable(pentad.Store.backup)
+    sync = _awaitable(pentad.Store.sync)
+    compact = _awaitable(pentad.Store.compact)
+    verify = _awaitable(pentad.Store.verify)
+    stats = _awaitable(pentad.Store.stats)
+
+    async def pop(self, key: _Key, /, *default: _T) -> bytes | _T:
+        """Deletes a key and returns its value. An absent key gives ``default``, or raises KeyError without one."""
+        return await self._run(lambda: self.blocking.pop(key, *default))
+
+    async def update(
+        self, entries: Mapping[Any, Buffer] | Iterable[tuple[_Key, Buffer]] = (), /, **more: Buffer
+    ) -> None:
+        """Stores all entries of a mapping, or of an iterable of (key, value), in one commit."""
+        await self._run(lambda: self.blocking.update(entries, **more))
+
+    @asynccontextmanager
+    async def batch(self) -> AsyncIterator[pentad.Batch]:
+        """A batch that is committed at the end of an ``async with`` block. Its writes need no ``await``."""
+        batch = self.blocking.batch()
+        yield batch
+        await self._run(lambda: batch.__exit__(None, None, None))
+
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[Transaction]:
+        """A transaction that is committed at the end of an ``async with`` block, or raises ConflictError there."""
+        transaction = Transaction(await self._run(self.blocking.transaction))
+        try:
+            yield transaction
+        except BaseException:
+            await transaction.discard()
+            raise
+        await transaction._run(lambda: transaction.blocking.__exit__(None, None, None))
+
+    async def transact(self, function: Callable[[pentad.Transaction], _T], /) -> _T:
+        """Runs a plain function in a transaction, on a thread, and repeats it after a conflict."""
+
+        def attempt(transaction: pentad.Transaction) -> _T:
+            result = function(transaction)
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError("transact takes a plain function; a coroutine uses `async with db.transaction()`")
+            return result
+
+        return await self._run(lambda: self.blocking.transact(attempt))
+
+    async def snapshot(self) -> Snapshot:
+        """A snapshot of the current state."""
+        return Snapshot(await self._run(self.blocking.snapshot))
+
+    async def at(self, sequence: int, /) -> Snapshot:
+        """The store as it was after the commit ``sequence``."""
+        return Snapshot(await self._run(lambda: self.blocking.at(sequence)))
+
+    async def namespace(self, name: str, /) -> Store:
+        """A separate keyspace in the same store, created if it does not exist."""
+        return Store(await self._run(lambda: self.blocking.namespace(name)))
+
+    async def watch(
+        self, prefix: _Key | None = None, *, key: _Key | None = None, start: int | None = None, previous: bool = False
+    ) -> Watch:
+        """Changes as they are committed; see ``pentad.Store.watch``."""
+        return await self._run(lambda: Watch(self.blocking.watch(prefix, key=key, start=start, previous=previous)))
+
+
+def _opener(function: Callable[_P, pentad.Store]) -> Callable[_P, Coroutine[Any, Any, Store]]:
+    @wraps(function, assigned=("__name__", "__qualname__", "__doc__"))
+    async def call(*args: _P.args, **kwargs: _P.kwargs) -> Store:
+        return Store(await asyncio.to_thread(function, *args, **kwargs))
+
+    return call
+
+
+open = _opener(pentad.open)  # noqa: A001 - as `pentad.open`
+connect = _opener(pentad.connect)
+in_memory = _opener(pentad.in_memory)

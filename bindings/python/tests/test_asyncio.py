@@ -1,0 +1,133 @@
+"""`pentad.aio`. The executor has one thread, so a watch that held it would stop every other call."""
+
+import asyncio
+import inspect
+import pickle
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from functools import wraps
+from pathlib import Path
+from typing import Any, ParamSpec
+
+import pytest
+
+import pentad
+from pentad import aio
+
+P = ParamSpec("P")
+
+
+def in_loop(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
+    @wraps(test)
+    def run(*args: P.args, **kwargs: P.kwargs) -> None:
+        with asyncio.Runner() as runner:
+            runner.get_loop().set_default_executor(ThreadPoolExecutor(1))
+            runner.run(asyncio.wait_for(test(*args, **kwargs), 60))
+
+    return run
+
+
+async def waiting(watch: aio.Watch) -> asyncio.Task[pentad.WatchEvent]:
+    """A task that has polled the watch once."""
+    task = asyncio.create_task(anext(watch))
+    await asyncio.sleep(0)
+    await asyncio.to_thread(int)
+    return task
+
+
+def test_every_method_has_an_asyncio_form() -> None:
+    missing = {name for name in dir(pentad.Store) if not name.startswith("_") and not hasattr(aio.Store, name)}
+    assert missing == {"closed", "items", "keys", "values"}
+    assert inspect.iscoroutinefunction(aio.Store.put)
+
+
+@in_loop
+async def test_reads_and_writes(db: pentad.Store) -> None:
+    store, rows = await aio.Store(db).namespace("n"), [(b"%04d" % number, b"x") for number in range(1100)]
+    await store.update(rows)
+    async with await store.snapshot() as snapshot:
+        assert (await store.pop("0000"), await store.contains("0000"), await store.count()) == (b"x", False, 1099)
+        assert [row async for row in snapshot.range()] == rows
+    assert [key async for key in store.range(stop="0003").keys().reversed()] == [b"0002", b"0001"]
+
+
+@in_loop
+async def test_a_block_that_fails_writes_nothing(db: pentad.Store) -> None:
+    store = aio.Store(db)
+    with pytest.raises(asyncio.CancelledError):
+        async with store.batch() as batch, store.transaction() as transaction:
+            batch["a"] = b"1"
+            await transaction.put("b", b"1")
+            assert [row async for row in transaction.prefix("b")] == [(b"b", b"1")]
+            raise asyncio.CancelledError
+    with pytest.raises(pentad.ConflictError):
+        async with store.transaction() as transaction:
+            await transaction.put("a", await transaction.get("c", b""))
+            await store.put("c", b"1")
+    with pytest.raises(TypeError, match="plain function"):
+        _ = await store.transact(lambda _: asyncio.sleep(0))
+    assert db == {b"c": b"1"}
+
+
+@in_loop
+async def test_the_loop_runs_while_a_call_waits(local: pentad.Store) -> None:
+    ran = threading.Event()
+    asyncio.get_running_loop().call_soon(ran.set)
+    assert await aio.Store(local).transact(lambda _: ran.wait(30))
+
+
+@in_loop
+async def test_many_watches_wait_without_threads(db: pentad.Store) -> None:
+    store, threads = aio.Store(db), threading.active_count()
+    tasks = [await waiting(await store.watch()) for _ in range(100)]
+    assert threading.active_count() <= threads + 2
+    await store.put("a", b"1")
+    assert {event.changes[0].key for event in await asyncio.gather(*tasks)} == {b"a"}
+
+
+@in_loop
+async def test_a_cancelled_wait_loses_no_event(db: pentad.Store) -> None:
+    watch = await aio.Store(db).watch()
+    # The cancellation comes at each step of the task, before and after the commit.
+    for steps in range(12):
+        task = await waiting(watch) if steps % 2 else asyncio.create_task(anext(watch))
+        db.increment("n")
+        for _ in range(steps // 2):
+            await asyncio.sleep(0)
+        if task.cancel():
+            await asyncio.to_thread(int)
+            assert watch.resume_at is not None
+            assert watch.resume_at <= db.sequence
+            task = asyncio.create_task(anext(watch))
+        assert (await task).sequence == db.sequence
+
+
+@in_loop
+async def test_an_expiry_wakes_a_watch(local: pentad.Store) -> None:
+    watch = await aio.Store(local).watch()
+    local.put("a", b"1", ttl=0.05)
+    assert [(await anext(watch)).changes[0].kind for _ in range(2)] == ["put", "expire"]
+
+
+@in_loop
+async def test_a_close_ends_a_wait(db: pentad.Store) -> None:
+    store = aio.Store(db)
+    first, second = await store.watch(), await store.watch()
+    for watch, close in [(first, first.close), (second, store.close)]:
+        task = await waiting(watch)
+        await close()
+        with pytest.raises(StopAsyncIteration):
+            await task
+
+
+@in_loop
+async def test_a_reader_follows_a_future_writer(tmp_path: Path) -> None:
+    pentad.open(tmp_path / "store").close()
+    async with await aio.open(tmp_path / "store", read_only=True) as reader:
+        assert [event async for event in await reader.watch()] == []
+    async with pickle.loads(pickle.dumps(await aio.open(tmp_path / "store", read_only=True, follow=True))) as reader:
+        task = await waiting(await reader.watch())
+        with pentad.open(tmp_path / "store") as writer:
+            writer["a"] = b"1"
+            assert (await task).changes[0].key == b"a"
