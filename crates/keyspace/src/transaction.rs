@@ -47,6 +47,8 @@ pub struct Transaction {
     /// Each write has the rank of the first change to its key, so that the commit lists them in that order.
     writes: BTreeMap<Bytes, (usize, Write)>,
     written_bytes: u64,
+    /// Whether the commit deletes all keys before its writes.
+    is_cleared: bool,
     /// The keys that the commit has tried to write. The turn of the next attempt covers them.
     targets: Vec<KeyRange>,
     durability: Durability,
@@ -99,19 +101,27 @@ impl Transaction {
     /// As [`Keyspace::view`].
     pub async fn begin_with(keyspace: Arc<dyn Keyspace>, consistency: Consistency) -> Result<Self> {
         let view = keyspace.view(At::Now(consistency)).await?;
+        Ok(Self::on_view(keyspace, view))
+    }
+
+    /// Begins a transaction on a view of `keyspace`. Transactions in several namespaces can share one
+    /// [view](View::namespace), and [one commit](Transaction::append_to).
+    pub fn on_view(keyspace: Arc<dyn Keyspace>, view: Arc<dyn View>) -> Self {
         let (keys, ranges, writes, written_bytes, targets, durability, turn) = Default::default();
-        Ok(Self {
+        let (is_cleared, attempt) = (false, 1);
+        Self {
             keyspace,
             view,
             keys,
             ranges,
             writes,
             written_bytes,
+            is_cleared,
             targets,
             durability,
-            attempt: 1,
+            attempt,
             turn,
-        })
+        }
     }
 
     /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::turn) on the keys that
@@ -140,7 +150,16 @@ impl Transaction {
 
     /// Whether the transaction has changed `key`.
     pub fn has_written(&self, key: impl AsRef<[u8]>) -> bool {
-        self.writes.contains_key(key.as_ref())
+        self.write_of(key.as_ref()).is_some()
+    }
+
+    /// Whether the transaction has changed any key.
+    pub fn has_writes(&self) -> bool {
+        self.is_cleared || !self.writes.is_empty()
+    }
+
+    fn write_of(&self, key: &[u8]) -> Option<&Write> {
+        self.writes.get(key).map(|(_, write)| write).or(self.is_cleared.then_some(&Write::Delete))
     }
 
     /// The bytes of the values that the commit will write.
@@ -182,7 +201,7 @@ impl Transaction {
     }
 
     fn own_value(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        match &self.writes.get(key)?.1 {
+        match self.write_of(key)? {
             Write::Put(value, _) => Some(Some(value.clone())),
             Write::Delete => Some(None),
             Write::SetExpiry(_) => None,
@@ -196,7 +215,7 @@ impl Transaction {
     /// As [`View::info`].
     pub async fn info(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
         let key = key.as_ref();
-        let expiry = match self.writes.get(key).map(|(_, write)| write) {
+        let expiry = match self.write_of(key) {
             Some(Write::Delete) => return Ok(None),
             Some(Write::Put(value, expiry)) => {
                 return Ok(Some(Pending { stored: None, length: value.len() as u64, expiry: *expiry }));
@@ -233,8 +252,11 @@ impl Transaction {
             // They are taken from the end.
             own.reverse();
         }
-        let stored = self.view.scan(Scan { limit: limit.saturating_add(own.len()), ..scan }).peekable();
-        let rows = stream::unfold((stored, own), move |(mut stored, mut own)| async move {
+        let stored = match self.is_cleared {
+            true => stream::empty().boxed(),
+            false => self.view.scan(Scan { limit: limit.saturating_add(own.len()), ..scan }),
+        };
+        let rows = stream::unfold((stored.peekable(), own), move |(mut stored, mut own)| async move {
             loop {
                 let next = Pin::new(&mut stored).peek().await;
                 let is_stored_first = match (next, own.last()) {
@@ -273,6 +295,13 @@ impl Transaction {
     /// Deletes `key` at the commit, if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
         self.write(key.as_ref(), Write::Delete)
+    }
+
+    /// Deletes all keys at the commit, except those that the transaction puts after this call.
+    pub fn clear(&mut self) -> &mut Self {
+        self.writes.clear();
+        (self.is_cleared, self.written_bytes) = (true, 0);
+        self
     }
 
     /// Sets the durability of the commit.
@@ -322,18 +351,27 @@ impl Transaction {
         self.settle(outcome)
     }
 
-    async fn take_batch(&mut self, mut batch: Batch) -> Result<Option<Batch>> {
-        if self.writes.is_empty() && batch.is_empty() {
-            self.turn = None;
-            return Ok(None);
-        }
-        let more = std::mem::take(&mut batch.steps);
+    /// Ends the transaction, and adds its conditions and writes to a batch for [`Transaction::commit_with`].
+    /// The batch then has the namespace of this transaction selected.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::count`].
+    pub async fn append_to(mut self, batch: &mut Batch) -> Result<()> {
+        batch.in_namespace(self.keyspace.name());
+        self.move_steps(batch).await
+    }
+
+    async fn move_steps(&mut self, batch: &mut Batch) -> Result<()> {
         for (key, info) in &self.keys {
             let expect = info.map_or(Expect::Absent, |info| Expect::Unmodified(info.sequence));
             batch.push(Step::When { key: key.clone(), expect });
         }
         for range in &self.ranges {
             batch.when_range(range.clone(), self.view.count(range.clone()).await?, self.view.sequence());
+        }
+        if std::mem::take(&mut self.is_cleared) {
+            batch.delete_range(KeyRange::ALL);
         }
         let mut writes = Vec::from_iter(std::mem::take(&mut self.writes));
         writes.sort_unstable_by_key(|(_, (rank, _))| *rank);
@@ -342,8 +380,18 @@ impl Transaction {
             Write::SetExpiry(expiry) => Step::SetExpiry { key, expiry },
             Write::Delete => Step::Delete { key },
         }));
-        batch.steps.extend(more);
         self.written_bytes = 0;
+        Ok(())
+    }
+
+    async fn take_batch(&mut self, mut batch: Batch) -> Result<Option<Batch>> {
+        if !self.has_writes() && batch.is_empty() {
+            self.turn = None;
+            return Ok(None);
+        }
+        let more = std::mem::take(&mut batch.steps);
+        self.move_steps(&mut batch).await?;
+        batch.steps.extend(more);
         if !(self.keys.is_empty() && self.ranges.is_empty()) {
             self.targets = targets_of(&batch);
         }
