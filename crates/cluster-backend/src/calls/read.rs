@@ -1,6 +1,7 @@
 //! Executes reads on the local replica, in the task of the caller if the read need not wait.
 //!
-//! Invariant: a linearizable read or a lease read starts only after the replica has applied the read index.
+//! Invariant: a linearizable read or a lease read starts only after the replica has applied the read index. The
+//! leader of a cluster of one needs no read index.
 
 use std::sync::Arc;
 
@@ -34,6 +35,9 @@ impl Shared {
         let group = self.group().ok()?;
         if let Some(certainty) = certainty_of(consistency) {
             group.note_read();
+            if group.is_current_alone() {
+                return Some(group.view().store());
+            }
             let index = self.read_indexes.get()?.ask(certainty).await.ok()?;
             if !group.view().progress().has(index) {
                 return None;

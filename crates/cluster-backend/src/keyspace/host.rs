@@ -60,9 +60,7 @@ impl Host {
     /// The store of the replica, once it satisfies `consistency`.
     pub(super) async fn store(&self, consistency: Consistency) -> Result<Arc<Store>, Failure> {
         let consistency = consistency.into();
-        if consistency == wire::Consistency::Eventual {
-            yield_periodically().await;
-        }
+        yield_periodically().await;
         let deadline = Shared::read_deadline();
         if let Some(store) = unconstrained(self.shared.store_at_once(consistency)).await {
             return Ok(store);

@@ -39,6 +39,20 @@ impl Group {
             && !planted(Bug::LeaseOfLeavingLeader)
     }
 
+    /// Whether this node leads a cluster of one, and has applied an entry of its own term. Its replica then has
+    /// every acknowledged write: it acknowledges a write after applying it, and no other node can lead.
+    pub(crate) fn is_current_alone(&self) -> bool {
+        let (applied, metrics) = (self.view.progress().applied, self.raft.metrics());
+        let metrics = metrics.borrow_watched();
+        metrics.running_state.is_ok()
+            && metrics.state == ServerState::Leader
+            && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
+            && applied.is_some_and(|applied| {
+                applied.leader_id.term == metrics.current_term
+                    && Some(applied) >= *metrics.membership_config.log_id()
+            })
+    }
+
     /// Whether this node is the only member.
     pub(crate) fn is_alone(&self) -> bool {
         self.raft.metrics().borrow_watched().membership_config.nodes().take(2).count() == 1
