@@ -51,6 +51,7 @@ const OF_COMPLETE: Additions = &[
         "Operation",
         &["put_hashed", "delete_with_hashed", "delete_hashed", "put_staged", "stage", "staged_write", "tail"],
     ),
+    ("Peer", &["Relay"]),
     ("Replies", &[]),
     ("Reply", &["view", "turn"]),
     ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids"]),
@@ -61,9 +62,10 @@ const OF_COMPLETE: Additions = &[
 ];
 
 /// The files whose last messages only `wire::complete` has, each with the last message that `wire` has too.
-const LAST_RELEASED: [(&str, Option<&str>); 4] = [
+const LAST_RELEASED: [(&str, Option<&str>); 5] = [
     ("pentad/v1/command.proto", Some("LeaderHint")),
     ("pentad/v1/keys.proto", Some("Reply")),
+    ("pentad/v1/peer.proto", Some("DigestResponse")),
     ("pentad/v1/turn.proto", None),
     ("pentad/v1/view.proto", None),
 ];

@@ -12,13 +12,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use pentad_client::security::Scope;
 use pentad_client::wire::complete::{WatchRequest, WatchResponse};
 use pentad_client::wire::{call, complete as wire, reply};
 use pentad_client::{Caller, CompleteCaller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
-use pentad_keyspace::{KeyRange, Keyspace};
+use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -32,8 +33,10 @@ use crate::keyspace::{Host, Replica};
 use crate::node::Node;
 use crate::server::{Guard, NO_TOKEN};
 use crate::state::Shared;
-use crate::telemetry::Reason;
+use crate::telemetry::{Process, Reason};
 use crate::transport::{Accepted, Handshakes, Listener, Purpose, Transport, listen_on};
+
+mod relay;
 
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -129,6 +132,16 @@ impl Gateway {
         self.shared.me.credentials().is_some()
     }
 
+    /// The resident memory of the process in bytes, if the system reports it.
+    pub fn resident_bytes(&self) -> Option<u64> {
+        Process::now().resident_bytes
+    }
+
+    /// The most connections that the port accepts.
+    pub fn connections_max(&self) -> usize {
+        self.shared.service_limits().connections
+    }
+
     /// A client that may do everything, for the work of the protocol itself.
     pub fn trusted(&self) -> Guest {
         self.client_with(Access::Full)
@@ -186,8 +199,55 @@ impl Guest {
     /// The keys of the cluster, as far as the token permits. Each read and each commit is checked and counted like
     /// the same call over the wire.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        self.keyspace_of("")
+    }
+
+    /// The same for a namespace that need not exist yet.
+    pub fn keyspace_of(&self, namespace: &str) -> Arc<dyn Keyspace> {
+        Arc::new(self.replica(namespace))
+    }
+
+    fn replica(&self, namespace: &str) -> Replica {
         let (shared, access, runtime) = (Arc::clone(&self.shared), self.access.clone(), self.runtime.clone());
-        Arc::new(Replica::new(Host { shared, access, limits: self.limits, runtime }, None))
+        Replica::of(Arc::new(Host { shared, access, limits: self.limits, runtime }), namespace)
+    }
+
+    /// The current view of the main keyspace, also for a token that covers only a [namespace](View::namespace).
+    /// Each read of the view is checked.
+    ///
+    /// # Errors
+    ///
+    /// The token is no longer valid, or the node cannot satisfy the consistency.
+    pub async fn view(&self, consistency: Consistency) -> pentad_keyspace::Result<Arc<dyn View>> {
+        self.access.check_scope(None)?;
+        self.replica("").open_view(pentad_keyspace::At::Now(consistency)).await
+    }
+
+    /// The cheapest consistency for a view that has all writes acknowledged before this call. It suits the reads
+    /// that prepare a write: a cluster of one then still takes its fast path for lone writes.
+    pub fn consistency_for_update(&self) -> Consistency {
+        let is_current = self.shared.group().is_ok_and(|group| group.is_current_alone());
+        if is_current { Consistency::Eventual } else { Consistency::Linearizable }
+    }
+
+    /// The time of the cluster in nanoseconds since 1970-01-01 UTC. The [time of a view](View::time) stands still
+    /// while nothing is written and no key expires.
+    ///
+    /// # Errors
+    ///
+    /// The node belongs to no cluster, or has failed.
+    pub fn time(&self) -> pentad_keyspace::Result<u64> {
+        Ok(self.shared.group().map_err(Failure::from)?.time_estimate())
+    }
+
+    /// The prefix, possibly empty, of the keys of a namespace that the token may read; `None` if it may read
+    /// none. The node does not count that as a refusal.
+    ///
+    /// # Errors
+    ///
+    /// The token is no longer valid.
+    pub fn readable_prefix(&self, namespace: &str) -> pentad_keyspace::Result<Option<Bytes>> {
+        Ok(self.access.readable_prefix(namespace)?)
     }
 
     /// The replica of this node for reading, once it satisfies the consistency of `call`. The caller must

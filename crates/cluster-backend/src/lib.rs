@@ -69,3 +69,4 @@ pub use pentad_traits::{
     ReadConsistencyPolicy, StoreEngine,
 };
 pub use raft::Timing;
+pub use state::Relay;

@@ -171,6 +171,14 @@ impl Access {
         Ok(scope::is_restricted(&record).then_some(record.prefix))
     }
 
+    /// The prefix of the keys of a namespace that the token may read; `None` if it may read none.
+    pub(crate) fn readable_prefix(&self, namespace: &str) -> Result<Option<Bytes>, Failure> {
+        let Self::Limited(bearer) = self else { return Ok(Some(Bytes::new())) };
+        let record = bearer.record()?;
+        let prefix = if scope::is_restricted(&record) { record.prefix.clone() } else { Bytes::new() };
+        Ok(scope::allows_stream(&record, namespace, &prefix).is_ok().then_some(prefix))
+    }
+
     /// Turns the deletes of a token with a prefix into deletes by key alone. An entry without a key lies outside of
     /// every prefix, and a client can choose a key with any hash.
     pub(crate) fn narrow_deletes(&self, call: &mut call::Kind) -> Result<(), Failure> {

@@ -35,8 +35,14 @@ impl Replica {
         Self { host: Arc::new(host), name: String::new(), _node: node }
     }
 
-    pub(super) fn of(host: Arc<Host>, name: &str) -> Self {
+    pub(crate) fn of(host: Arc<Host>, name: &str) -> Self {
         Self { host, name: name.to_owned(), _node: None }
+    }
+
+    /// Takes a view without a check of the token. The view checks its reads.
+    pub(crate) async fn open_view(&self, at: At) -> Result<Arc<dyn View>> {
+        let view = async { Ok(Arc::new(ReplicaView::open(&self.host, &self.name, at).await?) as _) };
+        self.host.measured(call::Kind::View(Default::default()), view).await
     }
 
     async fn directory(&self, consistency: Consistency) -> Result<Directory, Failure> {
@@ -65,8 +71,7 @@ impl Keyspace for Replica {
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
         self.host.admit_namespace(&self.name)?;
-        let view = async { Ok(Arc::new(ReplicaView::open(&self.host, &self.name, at).await?) as _) };
-        self.host.measured(call::Kind::View(Default::default()), view).await
+        self.open_view(at).await
     }
 
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {

@@ -170,6 +170,19 @@ impl Peer for PeerService {
         self.shared.digest(request.into_inner()).await.map(Response::new).map_err(status_of)
     }
 
+    async fn relay(
+        &self,
+        request: Request<wire::RelayRequest>,
+    ) -> Result<Response<wire::RelayResponse>, Status> {
+        let request = request.into_inner();
+        self.group_for(request.header.as_ref())?.check(request.header.as_ref()).map_err(status_of)?;
+        let payload = match self.shared.protocols.find(&request.protocol) {
+            Some(receiver) => Some(receiver.answer(request.payload).await?),
+            None => None,
+        };
+        Ok(Response::new(wire::RelayResponse { payload }))
+    }
+
     async fn read_index(
         &self,
         request: Request<wire::ReadIndexRequest>,

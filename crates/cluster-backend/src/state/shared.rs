@@ -11,6 +11,7 @@ use pentad_client::wire;
 use tokio::sync::watch;
 
 use super::limits::{Limits, ServiceLimits};
+use super::protocols::Protocols;
 use super::read_index::ReadIndexes;
 use super::request_ids::RequestIds;
 use super::turn_queue::Queue;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) failed: Failed,
     pub(crate) request_ids: RequestIds,
     pub(crate) turns: Queue,
+    pub(crate) protocols: Protocols,
     pub(crate) read_indexes: OnceLock<ReadIndexes>,
     /// Replicas that differ from the majority.
     pub(crate) differences: Differences,
@@ -64,6 +66,7 @@ impl Shared {
             failed: watch::Sender::new(None),
             request_ids: RequestIds::new()?,
             turns: Queue::default(),
+            protocols: Protocols::default(),
             read_indexes: OnceLock::new(),
             differences: Differences::default(),
             channels: Mutex::default(),

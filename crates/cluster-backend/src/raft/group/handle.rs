@@ -90,6 +90,11 @@ impl Group {
         if self.is_leader() { self.time.lead() } else { self.view.store().now().0 }
     }
 
+    /// The time of the cluster as this node knows it. The time of the store advances only with entries.
+    pub(crate) fn time_estimate(&self) -> u64 {
+        self.time_now().max(if self.is_leader() { 0 } else { self.time.estimate().0 })
+    }
+
     /// Notes that a client reads, so that no worker waits for the disk for a while.
     pub(crate) fn note_read(&self) {
         self.permits.iter().for_each(DiskPermits::note_read);
