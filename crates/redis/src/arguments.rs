@@ -1,8 +1,8 @@
 //! Parses command arguments: numbers and expiry options.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
-use bytes::Bytes;
 use pentad_keyspace::Expiry;
 
 use crate::refusal::{Refusal, wrong};
@@ -11,7 +11,8 @@ use crate::refusal::{Refusal, wrong};
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
     let text = std::str::from_utf8(argument).ok();
     // Redis accepts no plus sign and no leading zeros.
-    let number = text.and_then(|text| text.parse::<i64>().ok().filter(|number| number.to_string() == text));
+    let is_plain = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    let number = text.filter(|_| is_plain).and_then(|text| text.parse().ok());
     number.map_or_else(|| wrong("value is not an integer or out of range"), Ok)
 }
 
@@ -24,6 +25,11 @@ pub(crate) fn float(argument: &[u8]) -> Result<f64, Refusal> {
 /// Whether an argument equals this word, ignoring case.
 pub(crate) fn is(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
+}
+
+/// The beginning of an argument, for an error message.
+pub(crate) fn shown(argument: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&argument[..argument.len().min(128)])
 }
 
 /// The unit of an expiry argument.
@@ -77,12 +83,7 @@ pub(crate) fn expiry_option(option: &[u8]) -> Option<(Unit, From)> {
 }
 
 /// The expiry that such an option sets; it must be in the future.
-pub(crate) fn expiry_of(
-    number: Option<&Bytes>,
-    (unit, from): (Unit, From),
-    command: &str,
-) -> Result<Expiry, Refusal> {
-    let Some(number) = number else { return wrong("syntax error") };
+pub(crate) fn expiry_of(number: &[u8], (unit, from): (Unit, From), command: &str) -> Result<Expiry, Refusal> {
     let number = integer(number)?;
     match deadline(number, unit, from, command)? {
         Some(deadline) if number > 0 => Ok(deadline),
@@ -113,6 +114,6 @@ mod tests {
         assert_eq!(at(-1, Unit::Seconds, From::Now).unwrap(), None);
         assert!(at(i64::MAX, Unit::Seconds, From::Now).is_err());
         assert!(at(i64::MAX, Unit::Milliseconds, From::Now).is_err());
-        assert!(expiry_of(Some(&"0".into()), (Unit::Seconds, From::Now), "set").is_err());
+        assert!(expiry_of(b"0", (Unit::Seconds, From::Now), "set").is_err());
     }
 }

@@ -1,221 +1,292 @@
 //! Batches the commands of many connections into one transaction.
 //!
-//! Read-modify-write commands such as INCR would conflict with each other, and each would wait for its own
-//! sync. So the connections with the same token and namespace share a queue, and all queued commands run in
-//! one transaction. Invariant: the commands of a connection take effect in their order.
+//! Commands such as INCR would conflict with each other, and each write would take an entry of the Raft log. So
+//! the connections with the same token and namespace share a queue, and all queued commands run in one
+//! transaction.
+//!
+//! Invariants: the commands of a connection take effect in their order. A command that the store refuses fails
+//! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_keyspace::{Consistency, Error, ErrorKind, Keyspace, Result, Transaction};
-use tokio::sync::{mpsc, oneshot};
+use pentad_cluster_backend::Guest;
+use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
-use crate::commands::{Access, Command, perform, set_depends};
+use crate::commands::{Access, perform};
+use crate::databases::{Attempt, Context};
+use crate::invocation::Invocation;
 use crate::refusal::{Refusal, text_of};
 use crate::reply::Reply;
+use crate::scripts::{self, Interpreter};
+use crate::server::Shared;
 
 /// The capacity of the job queue; further connections wait.
 const WAITING_MAX: usize = 1_024;
-/// The limits on words and bytes of a batch with more than one job.
-const BATCH_WORDS_MAX: usize = 10_000;
-const BATCH_BYTES_MAX: usize = 4 << 20;
+/// The limit on the commands of a batch with more than one job.
+const BATCH_BYTES_MAX: u64 = 2 << 20;
 /// The bytes of values that a batch reads and writes before its remaining commands move to the next batch.
 const VALUE_BYTES_MAX: u64 = 16 << 20;
-/// The same limit for one MULTI block, which cannot be split.
-const BLOCK_BYTES_MAX: u64 = 256 << 20;
+/// The same limit for one MULTI block or script, which cannot be split.
+pub(crate) const BLOCK_BYTES_MAX: u64 = 256 << 20;
 
-/// A command and its arguments.
+/// A key of WATCH.
 #[derive(Clone, Debug)]
-pub(crate) struct Invocation {
-    pub(crate) command: &'static Command,
-    pub(crate) arguments: Vec<Bytes>,
+pub(crate) struct Watched {
+    pub(crate) namespace: Arc<str>,
+    pub(crate) key: Bytes,
+    /// The commit that had written the key; `None` if the key did not exist.
+    pub(crate) version: Option<u64>,
+    /// The last commit before the WATCH.
+    pub(crate) after: u64,
 }
 
-impl Invocation {
-    /// Whether the command writes depending on the current state.
-    pub(crate) fn is_update(&self) -> bool {
-        self.command.access == Access::Updates && (self.command.name != "set" || set_depends(&self.arguments))
-    }
-}
-
-/// A key of WATCH, with the commit that had written it; `None` if it did not exist.
-pub(crate) type Watched = (Bytes, Option<u64>);
-
-/// Commands of one connection.
-#[derive(Clone, Debug)]
-pub(crate) enum Job {
-    /// Each has a reply of its own, and fails alone. There may be fewer replies than commands; the other
-    /// commands were not executed.
-    Each(Vec<Invocation>),
-    /// A MULTI block: one reply, and no other command in between.
-    Block { watched: Vec<Watched>, commands: Vec<Invocation> },
+/// Commands of one connection, and their replies.
+#[derive(Debug, Default)]
+pub(crate) struct Job {
+    pub(crate) commands: Vec<Invocation>,
+    /// The watched keys, if the commands are a MULTI block.
+    pub(crate) block: Option<Vec<Watched>>,
+    /// One reply for a block. Otherwise one for each of the first commands; the others were not executed.
+    pub(crate) replies: Vec<Reply>,
 }
 
 impl Job {
-    fn commands(&self) -> &[Invocation] {
-        match self {
-            Self::Each(commands) | Self::Block { commands, .. } => commands,
-        }
+    /// Commands outside of a block.
+    pub(crate) fn each(commands: Vec<Invocation>) -> Self {
+        Self { commands, ..Self::default() }
     }
 
-    /// Whether the job reads nothing.
     fn is_blind(&self) -> bool {
-        let is_blind =
-            |invocation: &Invocation| invocation.command.access != Access::Reads && !invocation.is_update();
-        matches!(self, Self::Each(commands) if commands.iter().all(is_blind))
+        self.block.as_ref().is_none_or(Vec::is_empty) && self.commands.iter().all(Invocation::is_blind)
     }
 
-    fn replies(&self) -> usize {
-        if let Self::Each(commands) = self { commands.len() } else { 1 }
+    fn is_read_only(&self) -> bool {
+        !self.commands.iter().any(|invocation| invocation.command.writes())
     }
 
-    /// The replies if the whole job fails.
-    pub(crate) fn failed(&self, error: &Error) -> Vec<Reply> {
-        vec![Reply::Error(text_of(error)); self.replies()]
+    fn reply_count(&self) -> usize {
+        if self.block.is_some() { 1 } else { self.commands.len() }
     }
 
-    fn words(&self) -> usize {
-        self.commands().iter().map(|invocation| invocation.arguments.len()).sum()
+    fn fail(&mut self, error: &Error) {
+        self.replies = vec![Reply::Error(text_of(error)); self.reply_count()];
     }
 
-    fn bytes(&self) -> usize {
-        self.commands().iter().flat_map(|invocation| &invocation.arguments).map(Bytes::len).sum()
+    fn bytes(&self) -> u64 {
+        self.commands.iter().map(Invocation::bytes).sum()
     }
 }
 
-struct Waiting {
-    job: Job,
-    done: oneshot::Sender<Vec<Reply>>,
-}
+type Waiting = (Job, oneshot::Sender<Job>);
 
 /// The queue of a token and a namespace.
-#[derive(Debug)]
 pub(crate) struct Batcher {
     waiting: mpsc::Sender<Waiting>,
-    keyspace: Arc<dyn Keyspace>,
+    context: Arc<Context>,
+    /// Locked while a batch runs. The value says whether the last batch of the queue had several jobs.
+    is_busy: Arc<Mutex<bool>>,
 }
 
 impl Batcher {
-    /// A queue for commands on `keyspace`. It ends with its last user.
-    pub(crate) fn start(keyspace: Arc<dyn Keyspace>) -> Self {
+    /// Starts a queue. It ends with its last user.
+    pub(crate) fn start(shared: &Arc<Shared>, caller: &Guest, namespace: &str) -> Self {
+        let (shared, caller) = (Arc::clone(shared), caller.preparing_writes());
+        let selected = caller.keyspace_of(namespace);
+        let context = Arc::new(Context { shared, caller, selected, interpreter: Interpreter::default() });
         let (waiting, jobs) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(work(jobs, Arc::clone(&keyspace)));
-        Self { waiting, keyspace }
+        let is_busy = Arc::default();
+        tokio::spawn(work(jobs, Arc::clone(&context), Arc::clone(&is_busy)));
+        Self { waiting, context, is_busy }
     }
 
-    /// Queues a job that may depend on the current state, and returns its replies.
-    pub(crate) async fn queue(&self, job: Job) -> Vec<Reply> {
-        let replies = job.replies();
+    /// Runs a job, and returns it with its replies. Only a job that may write waits in the queue.
+    pub(crate) async fn answer(&self, mut job: Job) -> Job {
+        let is_read_only = job.is_read_only();
+        // A lone write runs in the task of its connection, which saves two wakeups.
+        let idle =
+            if is_read_only { None } else { self.is_busy.try_lock().ok().filter(|is_busy| !**is_busy) };
+        if is_read_only || idle.is_some() {
+            execute(&self.context, std::slice::from_mut(&mut job)).await;
+            return job;
+        }
+        let count = job.reply_count();
         let (done, answer) = oneshot::channel();
-        if self.waiting.send(Waiting { job, done }).await.is_ok()
-            && let Ok(answer) = answer.await
+        if self.waiting.send((job, done)).await.is_ok()
+            && let Ok(job) = answer.await
         {
-            return answer;
+            return job;
         }
         let error = Error::new(ErrorKind::Other, "the node is shutting down").with_unknown_outcome(true);
-        vec![Reply::Error(text_of(&error)); replies]
-    }
-
-    /// Runs a job at once, and returns its replies. The job only reads, or writes unconditionally.
-    pub(crate) async fn answer(&self, job: Job) -> Vec<Reply> {
-        execute_batch(&self.keyspace, std::slice::from_ref(&job)).await.pop().unwrap_or_default()
+        Job { replies: vec![Reply::Error(text_of(&error)); count], ..Job::default() }
     }
 }
 
-async fn work(mut jobs: mpsc::Receiver<Waiting>, keyspace: Arc<dyn Keyspace>) {
+async fn work(mut jobs: mpsc::Receiver<Waiting>, context: Arc<Context>, is_busy: Arc<Mutex<bool>>) {
     let mut next = None;
     loop {
-        let first = match next.take() {
-            Some(first) => first,
-            None => match jobs.recv().await {
-                Some(first) => first,
-                None => return,
-            },
-        };
-        let Waiting { job, done } = first;
-        let (mut words, mut bytes) = (job.words(), job.bytes());
-        let (mut batch, mut waiting) = (vec![job], vec![done]);
-        while words < BATCH_WORDS_MAX && bytes < BATCH_BYTES_MAX {
-            let Ok(more) = jobs.try_recv() else { break };
-            (words, bytes) = (words + more.job.words(), bytes + more.job.bytes());
-            if words > BATCH_WORDS_MAX || bytes > BATCH_BYTES_MAX {
-                next = Some(more);
+        if next.is_none() {
+            next = jobs.recv().await;
+        }
+        let Some((job, done)) = next.take() else { return };
+        let mut is_busy = is_busy.lock().await;
+        let (mut bytes, mut batch, mut waiting) = (job.bytes(), vec![job], vec![done]);
+        while let Ok((mut job, done)) = jobs.try_recv() {
+            bytes += job.bytes();
+            if bytes > BATCH_BYTES_MAX {
+                next = Some((job, done));
                 break;
             }
-            batch.push(more.job);
-            waiting.push(more.done);
+            // The commit counts against the rate of the token only once, and this job makes no other call.
+            if job.is_blind()
+                && let Err(error) = context.caller.may_call()
+            {
+                job.fail(&error);
+                drop(done.send(job));
+                continue;
+            }
+            batch.push(job);
+            waiting.push(done);
         }
-        for (done, replies) in waiting.into_iter().zip(execute_batch(&keyspace, &batch).await) {
+        execute(&context, &mut batch).await;
+        *is_busy = batch.len() > 1;
+        for (done, job) in waiting.into_iter().zip(batch) {
             // The connection may have ended.
-            drop(done.send(replies));
+            drop(done.send(job));
+        }
+        if *is_busy {
+            // The connections send their replies first, and requests that have arrived join the next batch.
+            tokio::task::yield_now().await;
         }
     }
 }
 
-/// The replies to each of the jobs, all of them in one transaction if that is possible.
-async fn execute_batch(keyspace: &Arc<dyn Keyspace>, jobs: &[Job]) -> Vec<Vec<Reply>> {
-    match together(keyspace, jobs).await {
-        Ok(replies) => replies,
-        // One job may have caused the failure, for example with a key that is too long.
-        Err(error) if jobs.len() > 1 && !error.is_outcome_unknown() => {
-            let mut replies = Vec::with_capacity(jobs.len());
+/// Gives each job its replies, all of them from one transaction if that is possible.
+async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
+    let Err(error) = together(context, jobs).await else { return };
+    // Alone, each write would wait for space again. Reads and deletes need none.
+    if error.kind() == ErrorKind::DiskFull && !error.is_outcome_unknown() && refuse_growth(jobs, &error) {
+        return Box::pin(execute(context, jobs)).await;
+    }
+    match jobs {
+        [_, _, ..] if may_concern_one(&error) => {
             for job in jobs {
-                let alone = together(keyspace, std::slice::from_ref(job)).await;
-                replies.extend(alone.unwrap_or_else(|error| vec![job.failed(&error)]));
+                Box::pin(execute(context, std::slice::from_mut(job))).await;
             }
-            replies
         }
-        Err(error) => jobs.iter().map(|job| job.failed(&error)).collect(),
+        [job] if may_concern_one(&error) && job.reply_count() > 1 => {
+            let mut bytes = 0;
+            job.replies.clear();
+            for command in &job.commands {
+                let mut alone = Job::each(vec![command.clone()]);
+                Box::pin(execute(context, std::slice::from_mut(&mut alone))).await;
+                bytes += alone.replies.iter().map(Reply::bytes).sum::<u64>();
+                job.replies.append(&mut alone.replies);
+                if bytes > VALUE_BYTES_MAX {
+                    break;
+                }
+            }
+        }
+        _ => jobs.iter_mut().for_each(|job| job.fail(&error)),
     }
 }
 
-async fn together(keyspace: &Arc<dyn Keyspace>, jobs: &[Job]) -> Result<Vec<Vec<Reply>>> {
-    let consistency =
-        if jobs.iter().all(Job::is_blind) { Consistency::Eventual } else { Consistency::Linearizable };
-    let mut keys = Transaction::begin_with(Arc::clone(keyspace), consistency).await?;
-    loop {
-        let (mut replies, mut reply_bytes) = (Vec::with_capacity(jobs.len()), 0);
-        for job in jobs {
-            replies.push(run(&mut keys, job, &mut reply_bytes).await?);
+/// Fails the commands that may need disk space, and returns whether there were any.
+fn refuse_growth(jobs: &mut [Job], error: &Error) -> bool {
+    let mut has_refused = false;
+    for Invocation { command, failure, .. } in jobs.iter_mut().flat_map(|job| &mut job.commands) {
+        let deletes = matches!(command.name, "del" | "unlink" | "getdel" | "flushdb" | "flushall");
+        if command.writes() && !deletes && failure.is_none() {
+            (*failure, has_refused) = (Some(text_of(error)), true);
         }
-        match keys.commit().await {
-            Err(error) if error.kind() == ErrorKind::Conflict => keys = keys.again().await?,
-            committed => return committed.map(|_| replies),
+    }
+    has_refused
+}
+
+/// Whether a single command may have caused an error that has written nothing.
+fn may_concern_one(error: &Error) -> bool {
+    let concerns_all =
+        matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed | ErrorKind::DiskFull);
+    !concerns_all && !error.is_outcome_unknown()
+}
+
+async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
+    let is_read_only = jobs.iter().all(Job::is_read_only);
+    let consistency = if is_read_only {
+        Consistency::Linearizable
+    } else if jobs.iter().all(Job::is_blind) {
+        Consistency::Eventual
+    } else {
+        context.caller.consistency_for_update()
+    };
+    'begin: loop {
+        let mut attempt = Attempt::begin(context, consistency, is_read_only).await?;
+        attempt.is_single = is_read_only
+            && matches!(jobs, [job] if job.commands.len() == 1 && job.commands[0].command.access != Access::Script
+                && job.block.as_ref().is_none_or(Vec::is_empty));
+        loop {
+            for job in &mut *jobs {
+                if !run(&mut attempt, job).await? {
+                    continue 'begin;
+                }
+            }
+            if attempt.commit().await? {
+                return Ok(());
+            }
         }
     }
 }
 
-async fn run(keys: &mut Transaction, job: &Job, reply_bytes: &mut u64) -> Result<Vec<Reply>> {
-    let is_block = matches!(job, Job::Block { .. });
-    if let Job::Block { watched, .. } = job {
-        for (key, version) in watched {
-            // An entry without stored metadata was written by an earlier command of this batch.
-            let found = keys.info(key).await?.map(|entry| entry.stored.map(|info| info.sequence));
-            if found != version.map(Some) {
-                return Ok(vec![Reply::NullArray]);
+/// Runs the commands of a job. Returns false if one has failed halfway, so that the attempt has to be dropped.
+async fn run(attempt: &mut Attempt, Job { commands, block, replies }: &mut Job) -> Result<bool> {
+    replies.clear();
+    if let Some(watched) = block {
+        if let Some(text) = commands.iter().find_map(|invocation| invocation.failure.clone()) {
+            replies.push(Reply::Error(text));
+            return Ok(true);
+        }
+        for Watched { namespace, key, version, .. } in watched {
+            if !attempt.database(namespace).await?.has_version(key, *version).await? {
+                replies.push(Reply::NullArray);
+                return Ok(true);
             }
         }
     }
-    let mut replies = Vec::with_capacity(job.commands().len());
-    for Invocation { command, arguments } in job.commands() {
-        let bytes = *reply_bytes + keys.written_bytes();
-        if !is_block && bytes > VALUE_BYTES_MAX {
+    for invocation in commands {
+        if block.is_none() && attempt.bytes() > VALUE_BYTES_MAX {
             break;
         }
-        if bytes > BLOCK_BYTES_MAX {
-            let text = format!("a MULTI block reads and writes more than {BLOCK_BYTES_MAX} bytes");
-            return Err(Error::new(ErrorKind::InvalidInput, text));
-        }
-        // The commit depends on the plain reads of a block too.
-        for key in command.keys_in(arguments).filter(|_| is_block && command.access == Access::Reads) {
-            keys.info(key).await?;
-        }
-        let reply = match perform(command, arguments, keys).await {
+        check_size(attempt)?;
+        let outcome = match &invocation.failure {
+            Some(text) => Ok(Reply::Error(text.clone())),
+            None if invocation.command.access == Access::Script => {
+                Box::pin(scripts::perform(invocation, attempt)).await
+            }
+            None => perform(invocation, attempt).await,
+        };
+        let reply = match outcome {
+            Err(Refusal::Store(error)) if may_concern_one(&error) => {
+                invocation.failure = Some(text_of(&error));
+                return Ok(false);
+            }
             Err(Refusal::Store(error)) => return Err(error),
             reply => reply.unwrap_or_else(Reply::from),
         };
-        *reply_bytes += reply.value_bytes();
+        attempt.held_bytes += reply.bytes();
         replies.push(reply);
     }
-    Ok(if is_block { vec![Reply::Array(replies)] } else { replies })
+    if block.is_some() {
+        *replies = vec![Reply::Array(std::mem::take(replies))];
+    }
+    Ok(true)
+}
+
+/// Ends a block or a script that holds too much memory.
+pub(crate) fn check_size(attempt: &Attempt) -> Result<()> {
+    if attempt.bytes() <= BLOCK_BYTES_MAX {
+        return Ok(());
+    }
+    let text = format!("a MULTI block or a script reads and writes more than {BLOCK_BYTES_MAX} bytes");
+    Err(Error::new(ErrorKind::LimitExceeded, text))
 }

@@ -1,49 +1,39 @@
-//! SCAN cursors: maps the numbers that clients see to positions in the keyspace.
+//! SCAN cursors: maps the numbers that clients see to the last key of their page.
 //!
-//! Invariant: a cursor continues where its page ended, on any connection of this node, as long as it is among
-//! the newest [`CURSORS_MAX`].
+//! Invariant: a double holds every cursor exactly, because clients in JavaScript and Lua have no other numbers.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 
 use crate::random;
+use crate::server::locked;
 
 /// The most cursors that a node remembers.
 const CURSORS_MAX: usize = 10_000;
 
-/// The position at which a scan continues.
-#[derive(Clone, Debug)]
-pub(crate) struct Position {
-    /// The common prefix of the scanned keys.
-    pub(crate) prefix: Bytes,
-    /// The page token of the previous page.
-    pub(crate) token: Bytes,
-}
-
 /// The cursors of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Cursors {
-    newest: Mutex<VecDeque<(u64, Position)>>,
+    newest: Mutex<VecDeque<(u64, Bytes)>>,
 }
 
 impl Cursors {
-    /// A new cursor for a position.
-    pub(crate) fn add(&self, place: Position) -> u64 {
-        // Clients store cursors in signed integers, and 0 means the end.
-        let cursor = (random::number() >> 1).max(1);
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+    /// A new cursor that continues after `key`.
+    pub(crate) fn add(&self, key: &[u8]) -> u64 {
+        // 0 means the end.
+        let cursor = (random::number() >> (u64::BITS - f64::MANTISSA_DIGITS)).max(1);
+        let mut newest = locked(&self.newest);
         if newest.len() == CURSORS_MAX {
             newest.pop_front();
         }
-        newest.push_back((cursor, place));
+        newest.push_back((cursor, Bytes::copy_from_slice(key)));
         cursor
     }
 
-    /// The position of a cursor; `None` if it was evicted.
-    pub(crate) fn find(&self, cursor: u64) -> Option<Position> {
-        let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        newest.iter().rev().find(|(known, _)| *known == cursor).map(|(_, place)| place.clone())
+    /// The key of a cursor; `None` if it was evicted, or belongs to another node.
+    pub(crate) fn find(&self, cursor: u64) -> Option<Bytes> {
+        locked(&self.newest).iter().rev().find(|(known, _)| *known == cursor).map(|(_, key)| key.clone())
     }
 }

@@ -13,20 +13,27 @@
 //! ```
 //!
 //! A write is on the disks of a majority of the nodes when it is answered. `docs/guide/redis.md` lists the commands, and where they differ.
+//! `EVAL` needs the Cargo feature `scripts`.
 
 #![forbid(unsafe_code)]
 
 mod arguments;
+mod backlog;
 mod batcher;
 mod commands;
 mod cursors;
-mod notifications;
+mod databases;
+mod invocation;
+mod link;
 mod pattern;
+mod peers;
 mod permission;
+mod pubsub;
 mod random;
 mod refusal;
 mod reply;
 mod request;
+mod scripts;
 mod server;
 mod session;
 

@@ -3,6 +3,7 @@
 //! Invariant: text that came from a client stays text; it cannot end a line of the protocol.
 
 use std::borrow::Cow;
+use std::fmt::{Display, Write as _};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
@@ -25,6 +26,10 @@ pub(crate) enum Reply {
     /// The null array of RESP2, which is a plain null in RESP3.
     NullArray,
     Array(Vec<Reply>),
+    /// A set; RESP2 encodes it as an array.
+    Set(Vec<Reply>),
+    /// Text for people; RESP2 encodes it as a bulk string.
+    Verbatim(String),
     /// A map; RESP2 encodes it as alternating names and values.
     Map(Vec<(Reply, Reply)>),
     /// A push message; RESP2 encodes it as an array.
@@ -44,13 +49,17 @@ impl Reply {
         Self::Bulk(text.into().into())
     }
 
-    /// The bytes of the values in the reply.
-    pub(crate) fn value_bytes(&self) -> u64 {
-        match self {
+    /// The approximate memory that the reply holds.
+    pub(crate) fn bytes(&self) -> u64 {
+        let contents = match self {
             Self::Bulk(value) => value.len() as u64,
-            Self::Array(parts) => parts.iter().map(Self::value_bytes).sum(),
-            _ => 0,
-        }
+            Self::Simple(text) => text.len() as u64,
+            Self::Error(text) | Self::Verbatim(text) => text.len() as u64,
+            Self::Array(parts) | Self::Set(parts) | Self::Push(parts) => parts.iter().map(Self::bytes).sum(),
+            Self::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            Self::Integer(_) | Self::Null | Self::NullArray => 0,
+        };
+        size_of::<Self>() as u64 + contents
     }
 
     /// A bulk string, or null.
@@ -74,12 +83,11 @@ impl Reply {
         match self {
             Self::Simple(text) => line(out, b'+', text),
             Self::Error(text) => line(out, b'-', text),
-            Self::Integer(number) => line(out, b':', &number.to_string()),
-            Self::Bulk(bytes) => {
-                line(out, b'$', &bytes.len().to_string());
-                out.put_slice(bytes);
-                out.put_slice(b"\r\n");
-            }
+            Self::Integer(integer) => number(out, b':', integer),
+            Self::Bulk(bytes) => string(out, b'$', bytes),
+            Self::Verbatim(text) if is_new => string(out, b'=', format!("txt:{text}").as_bytes()),
+            Self::Verbatim(text) => string(out, b'$', text.as_bytes()),
+            Self::Set(parts) => list(out, if is_new { b'~' } else { b'*' }, parts, version),
             Self::Null | Self::NullArray if is_new => out.put_slice(b"_\r\n"),
             Self::Null => out.put_slice(b"$-1\r\n"),
             Self::NullArray => out.put_slice(b"*-1\r\n"),
@@ -87,7 +95,7 @@ impl Reply {
             Self::Push(parts) => list(out, if is_new { b'>' } else { b'*' }, parts, version),
             Self::Map(pairs) => {
                 let (mark, count) = if is_new { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
-                line(out, mark, &count.to_string());
+                number(out, mark, count);
                 for (name, value) in pairs {
                     name.write(version, out);
                     value.write(version, out);
@@ -103,8 +111,19 @@ fn line(out: &mut BytesMut, mark: u8, text: &str) {
     out.put_slice(b"\r\n");
 }
 
+fn number(out: &mut BytesMut, mark: u8, number: impl Display) {
+    out.put_u8(mark);
+    write!(out, "{number}\r\n").expect("the buffer grows");
+}
+
+fn string(out: &mut BytesMut, mark: u8, bytes: &[u8]) {
+    number(out, mark, bytes.len());
+    out.put_slice(bytes);
+    out.put_slice(b"\r\n");
+}
+
 fn list(out: &mut BytesMut, mark: u8, parts: &[Reply], version: Version) {
-    line(out, mark, &parts.len().to_string());
+    number(out, mark, parts.len());
     for part in parts {
         part.write(version, out);
     }

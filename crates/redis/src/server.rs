@@ -1,63 +1,103 @@
 //! The Redis server of a node, and the state that its connections share.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
-use pentad_cluster_backend::{Connection, Gateway, Protocol};
-use pentad_keyspace::Keyspace;
+use pentad_cluster_backend::{Connection, Gateway, Guest, Protocol};
 
 use crate::batcher::Batcher;
 use crate::cursors::Cursors;
+use crate::peers::{PROTOCOL, Unreachable};
+use crate::pubsub::{Channels, Journal, Notifier};
+use crate::scripts::Cache;
 use crate::session::Session;
 
 /// The Redis protocol, for [`Node::serve_protocol`](pentad_cluster_backend::Node::serve_protocol).
 #[derive(Debug, Default)]
 pub struct Redis {
-    shared: Arc<Shared>,
+    shared: OnceLock<Arc<Shared>>,
 }
+
+// Programs may rely on these traits. A panic leaves the shared state valid, as `locked` explains.
+impl std::panic::UnwindSafe for Redis {}
+impl std::panic::RefUnwindSafe for Redis {}
 
 /// The token of the commands, and their namespace.
-type BatcherKey = (String, String);
+type BatcherKey = (String, Arc<str>);
 
-/// The state that connections share.
-#[derive(Debug)]
+/// The state that all Redis ports of a node share.
 pub(crate) struct Shared {
-    pub(crate) cursors: Cursors,
+    pub(crate) gateway: Gateway,
     pub(crate) started: Instant,
-    connections: AtomicU64,
-    batcher: Mutex<HashMap<BatcherKey, Weak<Batcher>>>,
+    pub(crate) counters: Counters,
+    pub(crate) cursors: Cursors,
+    pub(crate) scripts: Cache,
+    pub(crate) channels: Channels,
+    pub(crate) journal: Journal,
+    pub(crate) notifier: Notifier,
+    pub(crate) unreachable: Unreachable,
+    batchers: Mutex<HashMap<BatcherKey, Weak<Batcher>>>,
 }
 
-impl Default for Shared {
-    fn default() -> Self {
-        Self {
-            cursors: Cursors::default(),
-            started: Instant::now(),
-            connections: AtomicU64::new(0),
-            batcher: Mutex::default(),
-        }
+/// The counters of INFO.
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) connections: AtomicU64,
+    pub(crate) open_connections: AtomicU64,
+    pub(crate) commands: AtomicU64,
+    pub(crate) hits: AtomicU64,
+    pub(crate) misses: AtomicU64,
+}
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared").field("started", &self.started).finish_non_exhaustive()
     }
 }
 
 impl Shared {
+    fn new(gateway: Gateway) -> Self {
+        let (counters, cursors, scripts, channels, journal, notifier, unreachable, batchers) =
+            Default::default();
+        let started = Instant::now();
+        Self {
+            gateway,
+            started,
+            counters,
+            cursors,
+            scripts,
+            channels,
+            journal,
+            notifier,
+            unreachable,
+            batchers,
+        }
+    }
+
     /// The queue of the commands that come with `token`; without one it is empty.
-    pub(crate) fn batcher(&self, token: &str, keyspace: Arc<dyn Keyspace>) -> Arc<Batcher> {
-        let mut all = self.batcher.lock().unwrap_or_else(PoisonError::into_inner);
-        let name = (token.to_owned(), keyspace.name().to_owned());
+    pub(crate) fn batcher(
+        self: &Arc<Self>,
+        token: &str,
+        namespace: &Arc<str>,
+        caller: &Guest,
+    ) -> Arc<Batcher> {
+        let mut all = locked(&self.batchers);
+        let name = (token.to_owned(), Arc::clone(namespace));
         if let Some(batcher) = all.get(&name).and_then(Weak::upgrade) {
             return batcher;
         }
         all.retain(|_, batcher| batcher.strong_count() > 0);
-        let batcher = Arc::new(Batcher::start(keyspace));
+        let batcher = Arc::new(Batcher::start(self, caller, namespace));
         all.insert(name, Arc::downgrade(&batcher));
         batcher
     }
+}
 
-    /// A new connection id.
-    pub(crate) fn next_connection(&self) -> u64 {
-        self.connections.fetch_add(1, Ordering::Relaxed) + 1
+impl Redis {
+    fn shared(&self, gateway: &Gateway) -> Arc<Shared> {
+        Arc::clone(self.shared.get_or_init(|| gateway.receiver(PROTOCOL, || Shared::new(gateway.clone()))))
     }
 }
 
@@ -65,6 +105,15 @@ impl Protocol for Redis {
     const PLAIN_REFUSAL: &'static [u8] = b"-ERR this node takes encrypted connections only; use --tls\r\n";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {
-        Session::new(Arc::clone(&self.shared), gateway).run(connection).await;
+        Session::run(self.shared(&gateway), gateway, connection).await;
     }
+
+    async fn work(&self, gateway: Gateway) {
+        self.shared(&gateway).discover_namespaces().await;
+    }
+}
+
+/// Locks a mutex, also after a panic. The mutexes of this crate guard collections that are valid after each step.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,55 +3,40 @@
 //! Invariants: for a client that does not read, the server buffers the replies to at most one group of
 //! requests. Key commands that arrive together go to the store together.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use pentad_cluster_backend::{Connection, Gateway, Guest};
-use pentad_keyspace::{At, Error, ErrorKind, Keyspace, Lookup};
-use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::batcher::{Batcher, Invocation, Job, Watched};
-use crate::commands::{Access, execute_on_namespace, find};
-use crate::notifications::Subscriptions;
+use self::block::Block;
+use crate::batcher::{Batcher, Job, Watched};
+use crate::commands::Access;
+use crate::invocation::Invocation;
+use crate::link::Link;
 use crate::permission;
-use crate::refusal::{Outcome, text_of, wrong};
+use crate::pubsub::Mailbox;
+use crate::refusal::{Refusal, wrong};
 use crate::reply::{Reply, Version};
 use crate::request::{HTTP_REFUSAL, Request, Requests};
 use crate::server::Shared;
 
+mod block;
 mod connection;
+mod info;
+mod subscriptions;
 
 /// The most requests that are answered as one group.
 const GROUP_MAX: usize = 1_000;
-/// The minimum free buffer space for one read from the connection.
-const READ_BYTES: usize = 16 << 10;
-/// Buffered replies are flushed at this many bytes.
-const OUT_BYTES_MAX: usize = 1 << 20;
-
-/// Commands between MULTI and EXEC.
-#[derive(Debug, Default)]
-struct Block {
-    commands: Vec<Invocation>,
-    is_broken: bool,
-}
-
-impl Block {
-    fn add(&mut self, invocation: Invocation) -> Reply {
-        if invocation.command.access == Access::Namespace {
-            self.is_broken = true;
-            return Reply::error(format!("'{}' cannot be used in a MULTI block", invocation.command.name));
-        }
-        self.commands.push(invocation);
-        Reply::Simple("QUEUED".into())
-    }
-}
 
 /// The state of a connection.
-#[derive(Debug)]
 pub(crate) struct Session {
     shared: Arc<Shared>,
     gateway: Gateway,
     id: u64,
+    mailbox: Arc<Mailbox>,
     name: Bytes,
     version: Version,
     token: String,
@@ -60,298 +45,181 @@ pub(crate) struct Session {
     namespace: Arc<str>,
     batcher: Option<Arc<Batcher>>,
     block: Option<Block>,
-    watched: Vec<Watched>,
-    subscriptions: Subscriptions,
+    /// The watched keys, by namespace and key.
+    watched: BTreeMap<(Arc<str>, Bytes), Watched>,
+    /// The subscribed channels, and with `true` the patterns.
+    subscriptions: BTreeSet<(bool, Bytes)>,
     has_ended: bool,
 }
 
 impl Session {
-    pub(crate) fn new(shared: Arc<Shared>, gateway: Gateway) -> Self {
+    async fn new(shared: Arc<Shared>, gateway: Gateway, id: u64, mailbox: Arc<Mailbox>) -> Self {
+        let caller = if gateway.needs_token() { None } else { gateway.admit(None).await.ok() };
+        shared.counters.open_connections.fetch_add(1, Ordering::Relaxed);
         Self {
-            id: shared.next_connection(),
             shared,
             gateway,
+            id,
+            mailbox,
             name: Bytes::new(),
             version: Version::default(),
             token: String::new(),
-            caller: None,
+            caller,
             namespace: Arc::from(""),
             batcher: None,
             block: None,
-            watched: Vec::new(),
-            subscriptions: Subscriptions::default(),
+            watched: BTreeMap::new(),
+            subscriptions: BTreeSet::new(),
             has_ended: false,
         }
     }
 
     /// Answers requests until either side ends the connection.
-    pub(crate) async fn run(mut self, connection: Connection) {
-        let peer = connection.peer();
-        let (mut input, mut output) = tokio::io::split(connection);
-        if !self.gateway.needs_token() {
-            self.caller = self.gateway.admit(None).await.ok();
+    pub(crate) async fn run(shared: Arc<Shared>, gateway: Gateway, connection: Connection) {
+        let (peer, mailbox) = (connection.peer(), Arc::<Mailbox>::default());
+        let id = shared.counters.connections.fetch_add(1, Ordering::Relaxed) + 1;
+        let mut session = Self::new(shared, gateway, id, Arc::clone(&mailbox)).await;
+        tokio::select! {
+            biased;
+            () = mailbox.closed.notified() => {}
+            end = session.serve(Link::new(connection)) => tracing::debug!(%peer, ?end, "a connection of a Redis client ended"),
         }
-        let (mut requests, mut buffer, mut out) = (Requests::default(), BytesMut::new(), BytesMut::new());
-        while !self.has_ended {
-            let mut group = Vec::new();
-            let mut fault = None;
-            while group.len() < GROUP_MAX {
-                match requests.next(&mut buffer, self.caller.is_none()) {
-                    Ok(Some(request)) => group.push(request),
-                    Ok(None) => break,
-                    Err(text) => {
-                        fault = Some(text);
-                        break;
-                    }
-                }
-            }
-            if !group.is_empty() || fault.is_some() {
-                let mut sink = Sink { out: &mut out, output: &mut output, version: self.version };
-                let mut sent = self.answer(group, &mut sink).await;
-                if let Some(text) = fault {
-                    if text == HTTP_REFUSAL {
-                        self.gateway.report_wrong_protocol("the Redis port received an HTTP request");
-                    }
-                    self.has_ended = true;
-                    sent = sent.and(sink.add(&Reply::error(text)).await);
-                }
-                if sent.and(sink.flush().await).is_err() {
-                    break;
-                }
-                continue;
-            }
-            // One read has to bring a whole pipeline, or each of its commands would wait for a sync of its own.
-            if buffer.capacity() - buffer.len() < READ_BYTES {
-                buffer.reserve(2 * READ_BYTES);
-            }
-            tokio::select! {
-                read = input.read_buf(&mut buffer) => match read {
-                    Ok(0) | Err(_) => break,
-                    Ok(_) => {}
-                },
-                message = self.subscriptions.next() => {
-                    let Some(message) = message else { break };
-                    let mut sink = Sink { out: &mut out, output: &mut output, version: self.version };
-                    if sink.add(&message).await.and(sink.flush().await).is_err() {
-                        break;
-                    }
-                }
-            }
-        }
-        tracing::debug!(%peer, "a connection of a Redis client ended");
     }
 
-    /// Answers requests in their order.
-    async fn answer<W: AsyncWrite + Unpin>(
-        &mut self,
-        requests: Vec<Request>,
-        sink: &mut Sink<'_, W>,
-    ) -> Sent {
-        // Commands on keys that were not executed yet.
-        let mut group = Vec::new();
-        for request in requests {
-            let invocation = match self.parse_command(request) {
-                Ok(invocation) => invocation,
-                Err(text) => {
-                    self.settle(&mut group, sink).await?;
-                    if let Some(block) = &mut self.block {
-                        block.is_broken = true;
-                    }
-                    sink.add(&Reply::Error(text)).await?;
-                    continue;
-                }
-            };
-            if invocation.command.access != Access::Connection
-                && let Some(block) = &mut self.block
-            {
-                sink.add(&block.add(invocation)).await?;
-                continue;
-            }
-            match invocation.command.access {
-                Access::Connection => {
-                    self.settle(&mut group, sink).await?;
-                    let replies = self.connection_command(&invocation).await;
-                    // The reply to HELLO already has the version that it selects.
-                    sink.version = self.version;
-                    for reply in replies {
-                        sink.add(&reply).await?;
+    async fn serve(&mut self, mut link: Link) -> io::Result<()> {
+        // The group holds the commands on keys that were not executed yet.
+        let (mut requests, mut group) = (Requests::default(), Vec::new());
+        loop {
+            let mut count = 0;
+            while count < GROUP_MAX && !self.has_ended {
+                link.is_authenticated = self.caller.is_some();
+                match requests.next(&mut link.received, self.caller.is_none()) {
+                    Ok(Some(request)) => self.answer(request, &mut group, &mut link).await?,
+                    Ok(None) => break,
+                    Err(text) => {
+                        if text == HTTP_REFUSAL {
+                            self.gateway.report_wrong_protocol("the Redis port received an HTTP request");
+                        }
+                        self.has_ended = true;
+                        self.settle(&mut group, &mut link).await?;
+                        link.send(&[Reply::error(text)], self.version).await?;
                     }
                 }
-                Access::Namespace => {
-                    self.settle(&mut group, sink).await?;
-                    sink.add(&self.namespace_command(&invocation).await.unwrap_or_else(Reply::from)).await?;
-                }
-                Access::Reads | Access::Writes | Access::Updates => group.push(invocation),
+                count += 1;
             }
-            if self.has_ended {
+            self.shared.counters.commands.fetch_add(count as u64, Ordering::Relaxed);
+            self.settle(&mut group, &mut link).await?;
+            link.send(&self.mailbox.take(), self.version).await?;
+            link.flush().await?;
+            if self.has_ended || (count < GROUP_MAX && !link.receive(self.mailbox.filled.notified()).await?) {
                 return Ok(());
             }
         }
-        self.settle(&mut group, sink).await
+    }
+
+    /// Answers a request, or adds it to the group.
+    async fn answer(
+        &mut self,
+        request: Request,
+        group: &mut Vec<Invocation>,
+        link: &mut Link,
+    ) -> io::Result<()> {
+        let is_grouped = |access| !matches!(access, Access::Connection | Access::Namespace);
+        match self.admit(request) {
+            Ok(invocation) if self.block.is_none() && is_grouped(invocation.command.access) => {
+                group.push(invocation);
+                Ok(())
+            }
+            // Boxed, because the future of each request is as large as its largest path.
+            other => Box::pin(self.answer_alone(other, group, link)).await,
+        }
+    }
+
+    async fn answer_alone(
+        &mut self,
+        admitted: Result<Invocation, Refusal>,
+        group: &mut Vec<Invocation>,
+        link: &mut Link,
+    ) -> io::Result<()> {
+        self.settle(group, link).await?;
+        let (version, was_subscribed) = (self.version, !self.subscriptions.is_empty());
+        link.send(&self.mailbox.take(), version).await?;
+        let replies = match admitted {
+            Err(refusal) => vec![self.refuse(refusal)],
+            Ok(invocation) if self.is_queued(&invocation) => {
+                vec![self.queue(invocation).await.unwrap_or_else(|refusal| self.refuse(refusal))]
+            }
+            Ok(invocation) if invocation.command.access == Access::Namespace => {
+                group.push(invocation);
+                return self.settle(group, link).await;
+            }
+            Ok(invocation) if invocation.command.name == "exec" => {
+                vec![self.execute().await.unwrap_or_else(Reply::from)]
+            }
+            Ok(invocation) => self.connection_command(&invocation).await,
+        };
+        if was_subscribed && self.subscriptions.is_empty() {
+            // After the end of its last subscription, the client would take a message for a reply.
+            link.send(&self.mailbox.take(), version).await?;
+        }
+        // The reply to HELLO already has the version that it selects.
+        link.send(&replies, self.version).await
     }
 
     /// The command of a request, if it exists and the client may use it.
-    fn parse_command(&self, request: Request) -> Result<Invocation, String> {
-        let mut words = request.into_iter();
-        let name = words.next().unwrap_or_default();
-        let arguments: Vec<Bytes> = words.collect();
-        let Some(command) = find(&name) else {
-            let text = |word: &Bytes| String::from_utf8_lossy(&word[..word.len().min(128)]).into_owned();
-            let beginnings: String =
-                arguments.iter().take(20).map(|word| format!("'{}' ", text(word))).collect();
-            return Err(format!(
-                "ERR unknown command '{}', with args beginning with: {beginnings}",
-                text(&name)
-            ));
-        };
-        if self.caller.is_none() && !matches!(command.name, "auth" | "hello" | "quit" | "reset") {
+    fn admit(&self, request: Request) -> Result<Invocation, Refusal> {
+        let namespace = self.block.as_ref().map_or(&self.namespace, |block| &block.namespace);
+        let invocation = Invocation::parse(request, namespace)?;
+        let name = invocation.command.name;
+        if self.caller.is_none() && !matches!(name, "auth" | "hello" | "quit" | "reset") {
             self.gateway.report_missing_token();
-            return Err("NOAUTH Authentication required.".to_owned());
+            return Err(Refusal::Command("NOAUTH Authentication required.".to_owned()));
         }
-        if !command.takes(arguments.len() + 1) {
-            return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
-        }
-        let may_be_used = ["subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset"];
-        if self.version == Version::Resp2
-            && self.subscriptions.count() > 0
-            && !may_be_used.contains(&command.name)
-        {
-            return Err(format!(
-                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
-                command.name
+        if self.only_listens() && !name.ends_with("subscribe") && !matches!(name, "ping" | "quit" | "reset") {
+            return wrong(format!(
+                "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
             ));
         }
-        let invocation = Invocation { command, arguments };
         if let Some(caller) = self.caller.as_ref().filter(|_| self.gateway.needs_token()) {
-            permission::check(caller, &self.namespace, &invocation).map_err(|error| text_of(&error))?;
+            permission::check(caller, &invocation)?;
         }
         Ok(invocation)
     }
 
-    /// Executes the commands that wait, and adds their replies.
-    async fn settle<W: AsyncWrite + Unpin>(
-        &mut self,
-        group: &mut Vec<Invocation>,
-        sink: &mut Sink<'_, W>,
-    ) -> Sent {
+    /// Whether the client has subscriptions, and a protocol in which messages look like replies.
+    fn only_listens(&self) -> bool {
+        self.version == Version::Resp2 && !self.subscriptions.is_empty()
+    }
+
+    /// Executes the commands that wait, and sends their replies.
+    async fn settle(&mut self, group: &mut Vec<Invocation>, link: &mut Link) -> io::Result<()> {
         while !group.is_empty() {
-            let job = Job::Each(group.clone());
-            let replies = match self.batcher().await {
-                Ok(batcher) if group.iter().any(Invocation::is_update) => batcher.queue(job).await,
-                Ok(batcher) => batcher.answer(job).await,
-                Err(error) => job.failed(&error),
-            };
+            let Job { commands, replies, .. } = self.batcher().answer(Job::each(std::mem::take(group))).await;
+            *group = commands;
             group.drain(..replies.len().min(group.len()));
-            for reply in replies {
-                sink.add(&reply).await?;
-            }
+            link.send(&replies, self.version).await?;
         }
         Ok(())
     }
 
     /// The queue for the token and the namespace of this connection.
-    async fn batcher(&mut self) -> Result<Arc<Batcher>, Error> {
-        if let Some(batcher) = &self.batcher {
-            return Ok(Arc::clone(batcher));
-        }
-        let keyspace = selected(&self.caller().preparing_writes(), &self.namespace).await?;
-        Ok(Arc::clone(self.batcher.insert(self.shared.batcher(&self.token, keyspace))))
+    fn batcher(&mut self) -> &Batcher {
+        let batcher = self.batcher.take();
+        let batcher =
+            batcher.unwrap_or_else(|| self.shared.batcher(&self.token, &self.namespace, self.caller()));
+        self.batcher.insert(batcher)
     }
 
     fn caller(&self) -> &Guest {
-        self.caller.as_ref().expect("`parse_command` refuses the commands of a client without a token")
-    }
-
-    async fn keyspace(&self) -> Result<Arc<dyn Keyspace>, Error> {
-        selected(self.caller(), &self.namespace).await
-    }
-
-    async fn namespace_command(&self, invocation: &Invocation) -> Outcome {
-        execute_on_namespace(
-            invocation.command,
-            &invocation.arguments,
-            &*self.keyspace().await?,
-            &self.shared.cursors,
-        )
-        .await
-    }
-
-    async fn execute(&mut self) -> Outcome {
-        let watched = std::mem::take(&mut self.watched);
-        let Some(block) = self.block.take() else { return wrong("EXEC without MULTI") };
-        if block.is_broken {
-            return Ok(Reply::Error(
-                "EXECABORT Transaction discarded because of previous errors.".to_owned(),
-            ));
-        }
-        let mut replies = self.batcher().await?.queue(Job::Block { watched, commands: block.commands }).await;
-        Ok(replies.pop().unwrap_or(Reply::NullArray))
-    }
-
-    async fn watch(&mut self, keys: &[Bytes]) -> Outcome {
-        let view = self.keyspace().await?.view(At::NOW).await?;
-        for key in keys {
-            let version = view.info(Lookup::Key(key)).await?.map(|info| info.sequence);
-            if !self.watched.iter().any(|(known, _)| known == key) {
-                self.watched.push((key.clone(), version));
-            }
-        }
-        Ok(Reply::OK)
-    }
-
-    /// Authenticates the client with a token.
-    async fn log_in(&mut self, token: &[u8]) -> Result<(), Reply> {
-        let text = String::from_utf8_lossy(token);
-        match self.gateway.admit(Some(&text)).await {
-            Ok(caller) => {
-                self.caller = Some(caller);
-                self.token = text.into_owned();
-                self.batcher = None;
-                Ok(())
-            }
-            Err(failure) => Err(Reply::Error(format!("WRONGPASS {}", failure.message))),
-        }
-    }
-
-    async fn select(&mut self, database: &[u8]) -> Outcome {
-        let Ok(name) = std::str::from_utf8(database) else { return wrong("invalid DB index") };
-        let name = if name == "0" { "" } else { name };
-        let keyspace = self.caller().keyspace();
-        // A token that only reads may select an existing namespace.
-        if !name.is_empty() && keyspace.namespace(name, false).await?.is_none() {
-            keyspace.namespace(name, true).await?;
-        }
-        self.namespace = Arc::from(name);
-        self.batcher = None;
-        Ok(Reply::OK)
+        self.caller.as_ref().expect("`admit` refuses the commands of a client without a token")
     }
 }
 
-/// The keyspace of a database.
-pub(crate) async fn selected(caller: &Guest, namespace: &str) -> Result<Arc<dyn Keyspace>, Error> {
-    let missing = || Error::new(ErrorKind::KeyNotFound, format!("there is no namespace {namespace:?}"));
-    caller.keyspace().namespace(namespace, false).await?.ok_or_else(missing)
-}
-
-/// Whether the client still takes replies.
-type Sent = std::io::Result<()>;
-
-/// Buffers replies and writes them to the connection.
-struct Sink<'a, W> {
-    out: &'a mut BytesMut,
-    output: &'a mut W,
-    version: Version,
-}
-
-impl<W: AsyncWrite + Unpin> Sink<'_, W> {
-    async fn add(&mut self, reply: &Reply) -> Sent {
-        reply.write(self.version, self.out);
-        if self.out.len() > OUT_BYTES_MAX { self.flush().await } else { Ok(()) }
-    }
-
-    async fn flush(&mut self) -> Sent {
-        self.output.write_all(self.out).await?;
-        self.out.clear();
-        self.output.flush().await
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.shared.counters.open_connections.fetch_sub(1, Ordering::Relaxed);
+        for (is_pattern, name) in &self.subscriptions {
+            self.shared.channels.remove(*is_pattern, name, self.id);
+        }
     }
 }

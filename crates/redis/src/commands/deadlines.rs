@@ -1,15 +1,16 @@
 //! The commands that set, read and clear a key's expiry: EXPIRE, TTL, PERSIST and their variants.
 
 use bytes::Bytes;
-use pentad_keyspace::{Expiry, Transaction};
+use pentad_keyspace::Expiry;
 
 use crate::arguments::{From, Unit, deadline, integer, is};
+use crate::databases::Database;
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
 
 const MILLISECOND_NS: u64 = 1_000_000;
 
-pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
+pub(super) async fn set(keys: &mut Database, arguments: &[Bytes], name: &str) -> Outcome {
     let unit = if name.starts_with('p') { Unit::Milliseconds } else { Unit::Seconds };
     let from = if name.ends_with("at") { From::Epoch } else { From::Now };
     let (mut if_none, mut if_any, mut if_later, mut if_earlier) = (false, false, false, false);
@@ -33,7 +34,7 @@ pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes], name: &str)
     }
     let new = deadline(integer(&arguments[1])?, unit, from, name)?;
     let Some(entry) = keys.info(&arguments[0]).await? else { return Ok(Reply::yes(false)) };
-    let now_ns = keys.view().time();
+    let now_ns = keys.now_ns;
     // A key without a deadline counts as expiring after all others.
     let end = |deadline| end_ns(deadline, now_ns).unwrap_or(u64::MAX);
     let (old_end, new_end) = (end(entry.expiry), new.map_or(0, end));
@@ -44,16 +45,13 @@ pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes], name: &str)
     if is_refused {
         return Ok(Reply::yes(false));
     }
-    match new {
-        Some(new) if new_end > now_ns => keys.set_expiry(&arguments[0], new),
-        _ => keys.delete(&arguments[0]),
-    };
+    keys.set_expiry(&arguments[0], new.unwrap_or(Expiry::At(0))).await?;
     Ok(Reply::yes(true))
 }
 
-pub(super) async fn get(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
+pub(super) async fn get(keys: &mut Database, arguments: &[Bytes], name: &str) -> Outcome {
     let Some(entry) = keys.info(&arguments[0]).await? else { return Ok(Reply::Integer(-2)) };
-    let now_ns = keys.view().time();
+    let now_ns = keys.now_ns;
     let Some(end_ns) = end_ns(entry.expiry, now_ns) else { return Ok(Reply::Integer(-1)) };
     let told_ns = if name.ends_with("time") { end_ns } else { end_ns.saturating_sub(now_ns) };
     let milliseconds = told_ns.div_ceil(MILLISECOND_NS);
@@ -62,11 +60,11 @@ pub(super) async fn get(keys: &mut Transaction, arguments: &[Bytes], name: &str)
     Ok(Reply::count(in_unit))
 }
 
-pub(super) async fn clear(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn clear(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let entry = keys.info(&arguments[0]).await?;
     let has_deadline = entry.is_some_and(|entry| entry.expiry != Expiry::Never);
     if has_deadline {
-        keys.set_expiry(&arguments[0], Expiry::Never);
+        keys.set_expiry(&arguments[0], Expiry::Never).await?;
     }
     Ok(Reply::yes(has_deadline))
 }

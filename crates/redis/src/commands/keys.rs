@@ -1,24 +1,25 @@
-//! The commands that ignore a key's value: DEL, EXISTS, TYPE, RENAME and COPY.
+//! The commands that ignore a key's value: DEL, EXISTS, TYPE, MEMORY USAGE, RENAME and COPY.
 
 use bytes::Bytes;
-use pentad_keyspace::{Expiry, Transaction};
+use pentad_keyspace::Expiry;
 
-use crate::arguments::is;
+use crate::arguments::{integer, is};
+use crate::databases::Database;
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
 
-pub(super) async fn delete(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn delete(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let mut deleted = 0;
     for key in arguments {
         if keys.info(key).await?.is_some() {
-            keys.delete(key);
+            keys.delete(key, "del").await?;
             deleted += 1;
         }
     }
     Ok(Reply::Integer(deleted))
 }
 
-pub(super) async fn count(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn count(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let mut found = 0;
     for key in arguments {
         found += i64::from(keys.info(key).await?.is_some());
@@ -26,12 +27,24 @@ pub(super) async fn count(keys: &mut Transaction, arguments: &[Bytes]) -> Outcom
     Ok(Reply::Integer(found))
 }
 
-pub(super) async fn kind(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn kind(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let is_there = keys.info(&arguments[0]).await?.is_some();
     Ok(Reply::Simple(if is_there { "string" } else { "none" }.into()))
 }
 
-pub(super) async fn rename(keys: &mut Transaction, arguments: &[Bytes], if_absent: bool) -> Outcome {
+/// MEMORY USAGE: the bytes of the key and its value.
+pub(super) async fn usage(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    for option in arguments[2..].chunks(2) {
+        match option {
+            [name, count] if is(name, "SAMPLES") && integer(count)? >= 0 => {}
+            _ => return wrong("syntax error"),
+        }
+    }
+    let key = &arguments[1];
+    Ok(keys.info(key).await?.map_or(Reply::Null, |entry| Reply::count(key.len() as u64 + entry.length)))
+}
+
+pub(super) async fn rename(keys: &mut Database, arguments: &[Bytes], if_absent: bool) -> Outcome {
     let (from, to) = (&arguments[0], &arguments[1]);
     let Some(value) = keys.get(from).await? else { return wrong("no such key") };
     if if_absent && keys.info(to).await?.is_some() {
@@ -39,20 +52,20 @@ pub(super) async fn rename(keys: &mut Transaction, arguments: &[Bytes], if_absen
     }
     if from != to {
         let deadline = keys.info(from).await?.map(|entry| entry.expiry);
-        keys.put(to, value, deadline.unwrap_or(Expiry::Never));
-        keys.delete(from);
+        keys.delete(from, "rename_from").await?;
+        keys.put(to, value, deadline.unwrap_or(Expiry::Never), "rename_to");
     }
     Ok(if if_absent { Reply::yes(true) } else { Reply::OK })
 }
 
-pub(super) async fn copy(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn copy(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let [from, to, options @ ..] = arguments else { return wrong("syntax error") };
-    let replaces = match options {
-        [] => false,
-        [option] if is(option, "REPLACE") => true,
-        [option, ..] if is(option, "DB") => return wrong("COPY works within one namespace"),
-        _ => return wrong("syntax error"),
-    };
+    match options.iter().position(|option| !is(option, "REPLACE")).map(|at| &options[at..]) {
+        Some([option, _, ..]) if is(option, "DB") => return wrong("COPY works within one namespace"),
+        Some(_) => return wrong("syntax error"),
+        None => {}
+    }
+    let replaces = !options.is_empty();
     if from == to {
         return wrong("source and destination objects are the same");
     }
@@ -61,6 +74,6 @@ pub(super) async fn copy(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome
         return Ok(Reply::yes(false));
     }
     let deadline = keys.info(from).await?.map(|entry| entry.expiry);
-    keys.put(to, value, deadline.unwrap_or(Expiry::Never));
+    keys.put(to, value, deadline.unwrap_or(Expiry::Never), "copy_to");
     Ok(Reply::yes(true))
 }

@@ -1,16 +1,21 @@
 //! The commands on a whole namespace, such as KEYS, SCAN and FLUSHDB.
 
+use std::ops::Bound;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::{At, Batch, Consistency, KeyRange, Keyspace, Scan, page};
+use pentad_keyspace::{Consistency, KeyRange, Result, Scan};
 
-use super::table::Command;
 use crate::arguments::{integer, is};
-use crate::cursors::{Cursors, Position};
+use crate::databases::{Attempt, Database};
+use crate::invocation::Invocation;
 use crate::pattern::{matches, prefix};
+use crate::peers::Request;
 use crate::random;
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
+use crate::server::Shared;
 
 /// The most keys that one SCAN examines.
 const SCAN_ROWS_MAX: usize = 10_000;
@@ -18,38 +23,66 @@ const SCAN_ROWS_MAX: usize = 10_000;
 const LISTED_MAX: usize = 1_000_000;
 /// The default COUNT of SCAN.
 const SCAN_ROWS: usize = 10;
+/// RANDOMKEY chooses evenly in a range with fewer keys.
+const CHOICE_ROWS: usize = 64;
 
 /// Executes a command that needs a whole namespace.
-pub(crate) async fn answer(
-    command: &Command,
-    arguments: &[Bytes],
-    keys: &dyn Keyspace,
-    cursors: &Cursors,
-) -> Outcome {
+pub(super) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> Outcome {
+    let Invocation { command, arguments, namespace, .. } = invocation;
+    let (context, is_single) = (Arc::clone(&attempt.context), attempt.is_single);
+    let keys = attempt.database(namespace).await?;
     match command.name {
-        "dbsize" => Ok(Reply::count(keys.status(Consistency::Linearizable).await?.entries)),
+        "dbsize" if is_single && keys.exists => {
+            // The replica has caught up for the view.
+            Ok(Reply::count(
+                context.caller.keyspace_of(namespace).status(Consistency::Eventual).await?.entries,
+            ))
+        }
+        "dbsize" => count(keys, &context.caller.readable_prefix(namespace)?.unwrap_or_default()).await,
         "flushdb" | "flushall" => flush(keys, arguments).await,
-        "keys" => list(keys, &arguments[0]).await,
+        "keys" => list(keys, invocation).await,
         "randomkey" => any(keys).await,
-        "scan" => scan(keys, arguments, cursors).await,
+        "scan" => scan(keys, invocation, &context.shared).await,
         name => wrong(format!("'{name}' cannot be used here")),
     }
 }
 
-async fn flush(keys: &dyn Keyspace, arguments: &[Bytes]) -> Outcome {
+/// The keys that KEYS, SCAN or RANDOMKEY examines.
+pub(crate) fn listed_range(invocation: &Invocation) -> KeyRange {
+    KeyRange::prefix(prefix(pattern_of(invocation)))
+}
+
+fn pattern_of(invocation: &Invocation) -> &[u8] {
+    match (invocation.command.name, &invocation.arguments[..]) {
+        ("keys", [pattern]) => pattern,
+        ("scan", [_, options @ ..]) => {
+            options.chunks_exact(2).rfind(|option| is(&option[0], "MATCH")).map_or(b"*", |option| &option[1])
+        }
+        _ => b"*",
+    }
+}
+
+async fn flush(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     match arguments {
         [] => {}
         [option] if is(option, "ASYNC") || is(option, "SYNC") => {}
         _ => return wrong("syntax error"),
     }
-    let mut batch = Batch::new();
-    batch.delete_range(KeyRange::ALL);
-    keys.commit(batch).await?;
+    keys.clear().await?;
     Ok(Reply::OK)
 }
 
-async fn list(keys: &dyn Keyspace, pattern: &[u8]) -> Outcome {
-    let mut rows = keys.view(At::NOW).await?.scan(Scan::keys(KeyRange::prefix(prefix(pattern))));
+async fn count(keys: &mut Database, prefix: &[u8]) -> Outcome {
+    let (mut rows, mut count) = (keys.scan(Scan::keys(KeyRange::prefix(prefix))), 0);
+    while rows.try_next().await?.is_some() {
+        count += 1;
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(Reply::Integer(count))
+}
+
+async fn list(keys: &mut Database, invocation: &Invocation) -> Outcome {
+    let (mut rows, pattern) = (keys.scan(Scan::keys(listed_range(invocation))), pattern_of(invocation));
     let mut found = Vec::new();
     while let Some(row) = rows.try_next().await? {
         if matches(pattern, &row.key) {
@@ -64,38 +97,40 @@ async fn list(keys: &dyn Keyspace, pattern: &[u8]) -> Outcome {
     Ok(Reply::Array(found))
 }
 
-async fn any(keys: &dyn Keyspace) -> Outcome {
-    let view = keys.view(At::NOW).await?;
-    let first = |range, reverse| {
-        let mut rows = view.scan(Scan { reverse, limit: 1, ..Scan::keys(range) }).map_ok(|row| row.key);
-        async move { rows.try_next().await }
-    };
-    let (low, high) = (first(KeyRange::ALL, false).await?, first(KeyRange::ALL, true).await?);
-    let (Some(low), Some(high)) = (low, high) else { return Ok(Reply::Null) };
-    // A random key between the first and the last key, after their common prefix.
-    let alike = low.iter().zip(&high).take_while(|(low, high)| low == high).count();
-    let number = |key: &Bytes| {
-        let mut bytes = [0; 8];
-        let rest = &key[alike..];
-        let length = rest.len().min(8);
-        bytes[..length].copy_from_slice(&rest[..length]);
-        u64::from_be_bytes(bytes)
-    };
-    let (from, to) = (number(&low), number(&high));
-    let place = from + random::number() % (to - from).saturating_add(1).max(1);
-    let mut start = low[..alike].to_vec();
-    start.extend_from_slice(&place.to_be_bytes());
-    Ok(Reply::Bulk(first(KeyRange::new(start..), false).await?.unwrap_or(high)))
+async fn first(keys: &mut Database, range: &KeyRange, limit: usize, reverse: bool) -> Result<Vec<Bytes>> {
+    keys.scan(Scan { reverse, limit, ..Scan::keys(range.clone()) }).map_ok(|row| row.key).try_collect().await
 }
 
-async fn scan(keys: &dyn Keyspace, arguments: &[Bytes], cursors: &Cursors) -> Outcome {
-    let [cursor, options @ ..] = arguments else { return wrong("syntax error") };
+/// Splits the keys in two and takes a random part, until few are left. No part is empty, so every key can win.
+async fn any(keys: &mut Database) -> Outcome {
+    let mut range = KeyRange::ALL;
+    loop {
+        let lowest = first(keys, &range, CHOICE_ROWS, false).await?;
+        if lowest.len() < CHOICE_ROWS {
+            let at =
+                random::number().checked_rem(lowest.len() as u64).and_then(|at| usize::try_from(at).ok());
+            return Ok(Reply::value(at.map(|at| lowest[at].clone())));
+        }
+        // The split lies after the middle of the listed keys, so the lower part is never a single outlier.
+        let (low, high) = (&lowest[CHOICE_ROWS / 2], first(keys, &range, 1, true).await?.remove(0));
+        let alike = low.iter().zip(&high).take_while(|(low, high)| low == high).count();
+        let middle = low.get(alike).map_or(0, |byte| byte + 1).midpoint(high[alike]);
+        let split = Bytes::from([&high[..alike], &[middle]].concat());
+        match random::number().is_multiple_of(2) {
+            true => range.end = Bound::Excluded(split),
+            false => range.start = Bound::Included(split),
+        }
+    }
+}
+
+async fn scan(keys: &mut Database, invocation: &Invocation, shared: &Arc<Shared>) -> Outcome {
+    let [cursor, options @ ..] = &invocation.arguments[..] else { return wrong("syntax error") };
     let cursor = std::str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse::<u64>().ok());
     let Some(cursor) = cursor else { return wrong("invalid cursor") };
-    let (mut pattern, mut count, mut is_string) = (Bytes::from_static(b"*"), SCAN_ROWS, true);
+    let (mut count, mut is_string) = (SCAN_ROWS, true);
     for option in options.chunks(2) {
         match option {
-            [name, value] if is(name, "MATCH") => pattern = value.clone(),
+            [name, _] if is(name, "MATCH") => {}
             [name, value] if is(name, "COUNT") => match usize::try_from(integer(value)?) {
                 Ok(number) if number > 0 => count = number.min(SCAN_ROWS_MAX),
                 _ => return wrong("syntax error"),
@@ -104,26 +139,19 @@ async fn scan(keys: &dyn Keyspace, arguments: &[Bytes], cursors: &Cursors) -> Ou
             _ => return wrong("syntax error"),
         }
     }
-    let place = match cursor {
-        0 => None,
-        cursor => match cursors.find(cursor) {
-            Some(place) => Some(place),
-            None => {
-                return wrong(
-                    "invalid cursor: it belongs to another node or has expired; start again with 0",
-                );
-            }
-        },
-    };
-    // A scan keeps the bounds that it began with, because its position is only valid within them.
-    let (prefix, token) = match place {
-        Some(Position { prefix, token }) => (prefix, Some(token)),
-        None => (prefix(&pattern), None),
-    };
-    let scan = Scan { limit: count, ..Scan::keys(KeyRange::prefix(&prefix)) };
-    let page = page(&*keys.view(At::NOW).await?, scan, token.as_deref()).await?;
-    let next = page.next.map_or(0, |token| cursors.add(Position { prefix, token }));
-    let matching = page.rows.into_iter().filter(|row| is_string && matches(&pattern, &row.key));
-    let found = matching.map(|row| Reply::Bulk(row.key)).collect();
-    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found)]))
+    let (mut range, pattern) = (listed_range(invocation), pattern_of(invocation));
+    if cursor != 0 {
+        let last = match shared.cursors.find(cursor) {
+            None => shared.ask_others(Request::Cursor(cursor)).await?.found.pop(),
+            known => known,
+        };
+        // With a lost cursor the scan starts over. SCAN may repeat keys, but must not skip any.
+        if let Some(last) = last.filter(|last| range.holds(last)) {
+            range.pass(last, false);
+        }
+    }
+    let page = first(keys, &range, count + 1, false).await?;
+    let next = if page.len() > count { shared.cursors.add(&page[count - 1]) } else { 0 };
+    let found = page.into_iter().take(count).filter(|key| is_string && matches(pattern, key));
+    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found.map(Reply::Bulk).collect())]))
 }

@@ -1,18 +1,14 @@
 //! The commands that treat values as numbers: INCR, DECR and their variants.
 
 use bytes::Bytes;
-use pentad_keyspace::Transaction;
 
 use super::strings::write_back;
 use crate::arguments::{float, integer};
+use crate::databases::Database;
 use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
 
-pub(super) async fn add_argument(
-    keys: &mut Transaction,
-    arguments: &[Bytes],
-    is_subtracted: bool,
-) -> Outcome {
+pub(super) async fn add_argument(keys: &mut Database, arguments: &[Bytes], is_subtracted: bool) -> Outcome {
     let number = integer(&arguments[1])?;
     let delta = if is_subtracted { number.checked_neg() } else { Some(number) };
     match delta {
@@ -21,7 +17,7 @@ pub(super) async fn add_argument(
     }
 }
 
-pub(super) async fn add(keys: &mut Transaction, key: &Bytes, delta: i64) -> Outcome {
+pub(super) async fn add(keys: &mut Database, key: &Bytes, delta: i64) -> Outcome {
     let before = match keys.get(key).await? {
         Some(value) => integer(&value)?,
         None => 0,
@@ -29,11 +25,11 @@ pub(super) async fn add(keys: &mut Transaction, key: &Bytes, delta: i64) -> Outc
     let Some(sum) = before.checked_add(delta) else {
         return wrong("increment or decrement would overflow");
     };
-    write_back(keys, key, sum.to_string().into()).await?;
+    write_back(keys, key, sum.to_string().into(), "incrby").await?;
     Ok(Reply::Integer(sum))
 }
 
-pub(super) async fn add_float(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn add_float(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let before = match keys.get(&arguments[0]).await? {
         Some(value) => float(&value)?,
         None => 0.0,
@@ -44,6 +40,6 @@ pub(super) async fn add_float(keys: &mut Transaction, arguments: &[Bytes]) -> Ou
     }
     // The shortest text that reads as the same number; never with an exponent.
     let text = sum.to_string();
-    write_back(keys, &arguments[0], text.clone().into()).await?;
+    write_back(keys, &arguments[0], text.clone().into(), "incrbyfloat").await?;
     Ok(Reply::text(text))
 }

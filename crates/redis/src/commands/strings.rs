@@ -1,59 +1,59 @@
 //! The string commands: GET, SET, APPEND and their variants.
 
 use bytes::{Bytes, BytesMut};
-use pentad_keyspace::{Expiry, Lookup, Transaction};
+use pentad_keyspace::Expiry;
 
-use crate::arguments::{expiry_of, expiry_option, integer, is};
+use crate::arguments::{From, Unit, expiry_of, expiry_option, integer, is};
+use crate::databases::Database;
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
 
-pub(super) async fn get(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
-    Ok(Reply::value(keys.peek(&arguments[0]).await?))
+pub(super) async fn get(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    Ok(Reply::value(keys.read(&arguments[0]).await?))
 }
 
-pub(super) async fn get_many(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
-    let mut values = Vec::new();
-    if arguments.iter().any(|key| keys.has_written(key)) {
-        // A written value exists only from the commit on, so the other values must last until then.
-        for key in arguments {
-            values.push(keys.get(key).await?);
-        }
-    } else {
-        values = keys.view().get_many(&Vec::from_iter(arguments.iter().map(|key| Lookup::Key(key)))).await?;
-    }
-    Ok(Reply::Array(values.into_iter().map(Reply::value).collect()))
+pub(super) async fn get_many(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    Ok(Reply::Array(keys.read_many(arguments).await?.into_iter().map(Reply::value).collect()))
 }
 
-/// The arguments of SET besides key and value.
+/// The options of SET and GETEX. An option may be repeated, and its last number counts.
 #[derive(Debug, Default)]
-struct SetOptions {
-    deadline: Option<Expiry>,
-    keeps_deadline: bool,
+struct Options<'a> {
+    /// An option such as EX, and its number.
+    expiry: Option<((Unit, From), &'a Bytes)>,
+    /// KEEPTTL of SET, or PERSIST of GETEX.
+    sets_no_deadline: bool,
     /// Whether the key must exist (XX) or must not exist (NX).
     must_exist: Option<bool>,
     gets: bool,
 }
 
-impl SetOptions {
-    fn of(mut options: &[Bytes]) -> Result<Self, Refusal> {
-        let mut found = Self::default();
-        while let [option, rest @ ..] = options {
-            options = rest;
-            let has_deadline = found.deadline.is_some() || found.keeps_deadline;
-            if (is(option, "NX") || is(option, "XX")) && found.must_exist.is_none() {
+impl<'a> Options<'a> {
+    fn of(options: &'a [Bytes], is_set: bool) -> Result<Self, Refusal> {
+        let (mut found, mut options) = (Self::default(), options.iter());
+        while let Some(option) = options.next() {
+            if is_set && (is(option, "NX") || is(option, "XX")) && found.must_exist != Some(is(option, "NX"))
+            {
                 found.must_exist = Some(is(option, "XX"));
-            } else if is(option, "GET") {
+            } else if is_set && is(option, "GET") {
                 found.gets = true;
-            } else if is(option, "KEEPTTL") && !has_deadline {
-                found.keeps_deadline = true;
-            } else if let Some(expiry) = expiry_option(option).filter(|_| !has_deadline) {
-                found.deadline = Some(expiry_of(rest.first(), expiry, "set")?);
-                options = &rest[1..];
+            } else if is(option, if is_set { "KEEPTTL" } else { "PERSIST" }) && found.expiry.is_none() {
+                found.sets_no_deadline = true;
+            } else if let Some(kind) = expiry_option(option)
+                && !found.sets_no_deadline
+                && found.expiry.is_none_or(|(earlier, _)| earlier == kind)
+                && let Some(number) = options.next()
+            {
+                found.expiry = Some((kind, number));
             } else {
                 return wrong("syntax error");
             }
         }
         Ok(found)
+    }
+
+    fn deadline(&self, command: &str) -> Result<Option<Expiry>, Refusal> {
+        self.expiry.map(|(kind, number)| expiry_of(number, kind, command)).transpose()
     }
 }
 
@@ -62,13 +62,14 @@ pub(crate) fn set_depends(arguments: &[Bytes]) -> bool {
     arguments[2..].iter().any(|option| ["NX", "XX", "GET", "KEEPTTL"].iter().any(|word| is(option, word)))
 }
 
-pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let [key, value, options @ ..] = arguments else { return wrong("syntax error") };
-    let options = SetOptions::of(options)?;
+    let options = Options::of(options, true)?;
+    let deadline = options.deadline("set")?;
     check_length(keys, value.len())?;
-    let mut deadline = options.deadline.unwrap_or(Expiry::Never);
+    let mut kept = Expiry::Never;
     let mut before = None;
-    if options.must_exist.is_some() || options.keeps_deadline || options.gets {
+    if options.must_exist.is_some() || options.sets_no_deadline || options.gets {
         let there = keys.info(key).await?;
         if options.gets {
             before = keys.get(key).await?;
@@ -76,41 +77,45 @@ pub(super) async fn set(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome 
         if options.must_exist.is_some_and(|must_exist| must_exist != there.is_some()) {
             return Ok(if options.gets { Reply::value(before) } else { Reply::Null });
         }
-        if let Some(entry) = there.filter(|_| options.keeps_deadline) {
-            deadline = entry.expiry;
+        if let Some(entry) = there.filter(|_| options.sets_no_deadline) {
+            kept = entry.expiry;
         }
     }
-    keys.put(key, value.clone(), deadline);
+    keys.put(key, value.clone(), kept, "set");
+    if let Some(deadline) = deadline {
+        keys.set_expiry(key, deadline).await?;
+    }
     Ok(if options.gets { Reply::value(before) } else { Reply::OK })
 }
 
-pub(super) async fn set_if_absent(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set_if_absent(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_length(keys, arguments[1].len())?;
     let is_absent = keys.info(&arguments[0]).await?.is_none();
     if is_absent {
-        keys.put(&arguments[0], arguments[1].clone(), Expiry::Never);
+        keys.put(&arguments[0], arguments[1].clone(), Expiry::Never, "set");
     }
     Ok(Reply::yes(is_absent))
 }
 
-pub(super) fn set_expiring(keys: &mut Transaction, arguments: &[Bytes], name: &str) -> Outcome {
+pub(super) async fn set_expiring(keys: &mut Database, arguments: &[Bytes], name: &str) -> Outcome {
     let option = if name == "psetex" { "PX" } else { "EX" };
     let expiry = expiry_option(option.as_bytes()).expect("this is one of the options");
-    let deadline = expiry_of(Some(&arguments[1]), expiry, name)?;
+    let deadline = expiry_of(&arguments[1], expiry, name)?;
     check_length(keys, arguments[2].len())?;
-    keys.put(&arguments[0], arguments[2].clone(), deadline);
+    keys.put(&arguments[0], arguments[2].clone(), Expiry::Never, "set");
+    keys.set_expiry(&arguments[0], deadline).await?;
     Ok(Reply::OK)
 }
 
-pub(super) fn set_many(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) fn set_many(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_pairs(keys, arguments, "mset")?;
     for pair in arguments.chunks_exact(2) {
-        keys.put(&pair[0], pair[1].clone(), Expiry::Never);
+        keys.put(&pair[0], pair[1].clone(), Expiry::Never, "set");
     }
     Ok(Reply::OK)
 }
 
-pub(super) async fn set_many_if_absent(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set_many_if_absent(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_pairs(keys, arguments, "msetnx")?;
     for pair in arguments.chunks_exact(2) {
         if keys.info(&pair[0]).await?.is_some() {
@@ -118,51 +123,45 @@ pub(super) async fn set_many_if_absent(keys: &mut Transaction, arguments: &[Byte
         }
     }
     for pair in arguments.chunks_exact(2) {
-        keys.put(&pair[0], pair[1].clone(), Expiry::Never);
+        keys.put(&pair[0], pair[1].clone(), Expiry::Never, "set");
     }
     Ok(Reply::yes(true))
 }
 
-fn check_pairs(keys: &Transaction, arguments: &[Bytes], name: &str) -> Result<(), Refusal> {
+fn check_pairs(keys: &Database, arguments: &[Bytes], name: &str) -> Result<(), Refusal> {
     if !arguments.len().is_multiple_of(2) {
         return wrong(format!("wrong number of arguments for '{name}' command"));
     }
     arguments.chunks_exact(2).try_for_each(|pair| check_length(keys, pair[1].len()))
 }
 
-pub(super) async fn get_and_set(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn get_and_set(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_length(keys, arguments[1].len())?;
     let before = keys.get(&arguments[0]).await?;
-    keys.put(&arguments[0], arguments[1].clone(), Expiry::Never);
+    keys.put(&arguments[0], arguments[1].clone(), Expiry::Never, "set");
     Ok(Reply::value(before))
 }
 
-pub(super) async fn get_and_delete(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn get_and_delete(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let before = keys.get(&arguments[0]).await?;
     if before.is_some() {
-        keys.delete(&arguments[0]);
+        keys.delete(&arguments[0], "del").await?;
     }
     Ok(Reply::value(before))
 }
 
-pub(super) async fn get_and_expire(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
-    let deadline = match &arguments[1..] {
-        [] => None,
-        [option] if is(option, "PERSIST") => Some(Expiry::Never),
-        [option, number] => match expiry_option(option) {
-            Some(expiry) => Some(expiry_of(Some(number), expiry, "getex")?),
-            None => return wrong("syntax error"),
-        },
-        _ => return wrong("syntax error"),
-    };
-    let value = keys.get(&arguments[0]).await?;
-    if let Some(deadline) = deadline.filter(|_| value.is_some()) {
-        keys.set_expiry(&arguments[0], deadline);
+pub(super) async fn get_and_expire(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    let (key, options) = (&arguments[0], Options::of(&arguments[1..], false)?);
+    let Some(value) = keys.get(key).await? else { return Ok(Reply::Null) };
+    if let Some(deadline) = options.deadline("getex")? {
+        keys.set_expiry(key, deadline).await?;
+    } else if options.sets_no_deadline {
+        super::deadlines::clear(keys, arguments).await?;
     }
-    Ok(Reply::value(value))
+    Ok(Reply::Bulk(value))
 }
 
-pub(super) async fn append(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn append(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let (key, more) = (&arguments[0], &arguments[1]);
     let before = keys.get(key).await?.unwrap_or_default();
     check_length(keys, before.len() + more.len())?;
@@ -170,21 +169,24 @@ pub(super) async fn append(keys: &mut Transaction, arguments: &[Bytes]) -> Outco
     value.extend_from_slice(&before);
     value.extend_from_slice(more);
     let length = value.len();
-    write_back(keys, key, value.freeze()).await?;
+    write_back(keys, key, value.freeze(), "append").await?;
     Ok(Reply::count(length))
 }
 
-pub(super) async fn length(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn length(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     Ok(Reply::count(keys.info(&arguments[0]).await?.map_or(0, |entry| entry.length)))
 }
 
-pub(super) async fn get_range(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn get_range(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let (first, last) = (integer(&arguments[1])?, integer(&arguments[2])?);
-    let value = keys.peek(&arguments[0]).await?.unwrap_or_default();
+    let value = keys.read(&arguments[0]).await?.unwrap_or_default();
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    if first < 0 && first > last {
+        return Ok(Reply::Bulk(Bytes::new()));
+    }
     // Negative offsets count from the end.
     let place = |at: i64| if at < 0 { length.saturating_add(at) } else { at };
-    let (first, last) = (place(first).max(0), place(last).min(length - 1));
+    let (first, last) = (place(first).max(0), place(last).max(0).min(length - 1));
     let part = match (usize::try_from(first), usize::try_from(last)) {
         (Ok(first), Ok(last)) if first <= last => value.slice(first..=last),
         _ => Bytes::new(),
@@ -192,7 +194,7 @@ pub(super) async fn get_range(keys: &mut Transaction, arguments: &[Bytes]) -> Ou
     Ok(Reply::Bulk(part))
 }
 
-pub(super) async fn set_range(keys: &mut Transaction, arguments: &[Bytes]) -> Outcome {
+pub(super) async fn set_range(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let (key, part) = (&arguments[0], &arguments[2]);
     let Ok(offset) = usize::try_from(integer(&arguments[1])?) else { return wrong("offset is out of range") };
     let before = keys.get(key).await?;
@@ -207,19 +209,24 @@ pub(super) async fn set_range(keys: &mut Transaction, arguments: &[Bytes]) -> Ou
     }
     value[offset..end].copy_from_slice(part);
     let length = value.len();
-    write_back(keys, key, value.freeze()).await?;
+    write_back(keys, key, value.freeze(), "setrange").await?;
     Ok(Reply::count(length))
 }
 
 /// Stores a changed value, and keeps the key's expiry.
-pub(super) async fn write_back(keys: &mut Transaction, key: &Bytes, value: Bytes) -> Result<(), Refusal> {
+pub(super) async fn write_back(
+    keys: &mut Database,
+    key: &Bytes,
+    value: Bytes,
+    event: &'static str,
+) -> Result<(), Refusal> {
     let deadline = keys.info(key).await?.map_or(Expiry::Never, |entry| entry.expiry);
-    keys.put(key, value, deadline);
+    keys.put(key, value, deadline, event);
     Ok(())
 }
 
-fn check_length(keys: &Transaction, length: usize) -> Result<(), Refusal> {
-    let max = keys.keyspace().capabilities().kv_value_bytes_max;
+fn check_length(keys: &Database, length: usize) -> Result<(), Refusal> {
+    let max = keys.capabilities().kv_value_bytes_max;
     if length as u64 > max {
         return wrong(format!("string exceeds maximum allowed size: {length} bytes, and the limit is {max}"));
     }

@@ -15,8 +15,10 @@ pub(crate) enum Access {
     Writes,
     /// Keys to write depending on their current state.
     Updates,
-    /// All keys of a namespace. It runs alone, and not in a MULTI block.
+    /// All keys of a namespace.
     Namespace,
+    /// The script cache, and any keys that a script names.
+    Script,
 }
 
 /// A command.
@@ -32,18 +34,24 @@ pub(crate) struct Command {
 }
 
 impl Command {
-    /// Whether this number of words is valid for the command.
-    pub(crate) fn takes(&self, words: usize) -> bool {
-        let words = i64::try_from(words).unwrap_or(i64::MAX);
-        if self.arity < 0 { words >= -self.arity } else { words == self.arity }
+    /// Whether the command may write.
+    pub(crate) fn writes(&self) -> bool {
+        matches!(self.access, Access::Writes | Access::Updates)
+            || matches!(self.name, "flushdb" | "flushall" | "eval" | "evalsha")
     }
 
     /// The keys among the arguments, which follow the name.
     pub(crate) fn keys_in<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
-        // Keys always begin with the first argument. A negative position counts from the end.
-        let [_, last, step] = self.keys.map(|place| usize::try_from(place).unwrap_or(usize::MAX));
-        arguments.iter().take(last).step_by(step.max(1))
+        // A negative position counts from the end.
+        let [first, last, step] = self.keys.map(|place| usize::try_from(place).unwrap_or(usize::MAX));
+        arguments.iter().take(last).skip(first.saturating_sub(1)).step_by(step.max(1))
     }
+}
+
+/// Whether this number of words is valid for an arity.
+pub(crate) fn takes(arity: i64, words: usize) -> bool {
+    let words = i64::try_from(words).unwrap_or(i64::MAX);
+    if arity < 0 { words >= -arity } else { words == arity }
 }
 
 /// The command with this name, ignoring case.
@@ -101,6 +109,12 @@ pub(crate) const COMMANDS: &[Command] = &[
     command("touch", -2, Access::Reads, ALL),
     command("type", 2, Access::Reads, ONE),
     command("unlink", -2, Access::Updates, ALL),
+    command("memory", -2, Access::Reads, [2, 2, 1]),
+    command("eval", -3, Access::Script, NONE),
+    command("evalsha", -3, Access::Script, NONE),
+    command("eval_ro", -3, Access::Script, NONE),
+    command("evalsha_ro", -3, Access::Script, NONE),
+    command("script", -2, Access::Script, NONE),
     command("dbsize", 1, Access::Namespace, NONE),
     command("flushall", -1, Access::Namespace, NONE),
     command("flushdb", -1, Access::Namespace, NONE),
@@ -119,6 +133,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     command("multi", 1, Access::Connection, NONE),
     command("ping", -1, Access::Connection, NONE),
     command("psubscribe", -2, Access::Connection, NONE),
+    command("publish", 3, Access::Connection, NONE),
+    command("pubsub", -2, Access::Connection, NONE),
     command("punsubscribe", -1, Access::Connection, NONE),
     command("quit", -1, Access::Connection, NONE),
     command("reset", 1, Access::Connection, NONE),
@@ -128,4 +144,14 @@ pub(crate) const COMMANDS: &[Command] = &[
     command("unsubscribe", -1, Access::Connection, NONE),
     command("unwatch", 1, Access::Connection, NONE),
     command("watch", -2, Access::Connection, ALL),
+];
+
+/// The commands that have subcommands, with the name and the arity of each.
+pub(crate) const SUBCOMMANDS: &[(&str, &[(&str, i64)])] = &[
+    ("client", &[("id", 2), ("getname", 2), ("setname", 3), ("setinfo", 4), ("info", 2)]),
+    ("command", &[("count", 2), ("list", 2), ("info", -2), ("docs", -2)]),
+    ("config", &[("get", -3), ("set", -4)]),
+    ("memory", &[("usage", -3)]),
+    ("pubsub", &[("channels", -2), ("numsub", -2), ("numpat", 2)]),
+    ("script", &[("load", 3), ("exists", -3), ("flush", -2)]),
 ];

@@ -1,76 +1,84 @@
 //! Commands about the connection and the server, not about keys.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_keyspace::{Consistency, KeyRange};
+use pentad_keyspace::Consistency;
 
-use super::{Block, Session};
-use crate::arguments::is;
-use crate::batcher::Invocation;
-use crate::commands::{Access, COMMANDS, Command, find};
-use crate::notifications::is_channel;
-use crate::refusal::{Outcome, text_of};
+use super::Session;
+use super::info::REDIS_VERSION;
+use crate::arguments::{integer, is, shown};
+use crate::commands::{Access, COMMANDS, Command, find, perform_stateless};
+use crate::databases::{database_of, namespace_of};
+use crate::invocation::Invocation;
+use crate::refusal::{Refusal, text_of};
 use crate::reply::{Reply, Version};
-
-/// The Redis version that the server reports. The supported commands follow this version.
-const REDIS_VERSION: &str = "7.2.0";
 
 impl Session {
     /// Executes a command. Subscriptions have a reply for each channel.
     pub(super) async fn connection_command(&mut self, invocation: &Invocation) -> Vec<Reply> {
         let arguments = &invocation.arguments[..];
         let name = invocation.command.name;
-        vec![match name {
-            "subscribe" | "psubscribe" => return self.subscribe(arguments, name == "psubscribe"),
-            "unsubscribe" | "punsubscribe" => return self.unsubscribe(arguments, name == "punsubscribe"),
-            "ping" => self.ping(arguments),
-            "echo" => Reply::Bulk(arguments[0].clone()),
-            "hello" => self.hello(arguments).await,
-            "auth" => self.auth(arguments).await,
-            "select" if self.block.is_none() => self.select(&arguments[0]).await.unwrap_or_else(Reply::from),
-            "select" => Reply::error("SELECT cannot be used in a MULTI block"),
-            "multi" if self.block.is_some() => Reply::error("MULTI calls can not be nested"),
-            "multi" => {
-                self.block = Some(Block::default());
-                Reply::OK
+        let outcome = match name {
+            "subscribe" | "psubscribe" => {
+                let replies = self.subscribe(arguments, name == "psubscribe").await;
+                return replies.unwrap_or_else(|error| vec![Reply::Error(text_of(&error))]);
             }
-            "exec" => self.execute().await.unwrap_or_else(Reply::from),
-            "discard" => match self.block.take() {
-                Some(_) => {
-                    self.watched.clear();
-                    Reply::OK
-                }
-                None => Reply::error("DISCARD without MULTI"),
-            },
-            "watch" if self.block.is_some() => Reply::error("WATCH inside MULTI is not allowed"),
-            "watch" => self.watch(arguments).await.unwrap_or_else(Reply::from),
+            "unsubscribe" | "punsubscribe" => return self.unsubscribe(arguments, name == "punsubscribe"),
+            "publish" => self.publish(invocation).await,
+            "pubsub" => self.describe_channels(&arguments[0], &arguments[1..]).await,
+            "ping" if self.only_listens() && arguments.len() < 2 => {
+                Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(arguments.concat().into())]))
+            }
+            "hello" => Ok(self.hello(arguments).await),
+            "auth" => Ok(self.auth(arguments).await),
+            "select" => self.selectable(&arguments[0]).await.map(|namespace| {
+                (self.namespace, self.batcher) = (namespace, None);
+                Reply::OK
+            }),
+            "multi" => self.begin(),
+            "discard" => self.discard(),
+            "watch" => self.watch(arguments).await,
             "unwatch" => {
                 self.watched.clear();
-                Reply::OK
+                Ok(Reply::OK)
             }
             "quit" => {
                 self.has_ended = true;
-                Reply::OK
+                Ok(Reply::OK)
             }
-            "reset" => self.reset().await,
-            "client" => self.client(arguments),
-            "command" => command(arguments),
-            "config" => config(arguments),
-            "info" => self.info().await.unwrap_or_else(Reply::from),
-            "time" => time(),
-            name => Reply::error(format!("'{name}' cannot be used here")),
-        }]
+            "reset" => {
+                let (shared, mailbox) = (Arc::clone(&self.shared), Arc::clone(&self.mailbox));
+                *self = Self::new(shared, self.gateway.clone(), self.id, mailbox).await;
+                Ok(Reply::Simple("RESET".into()))
+            }
+            "client" => Ok(self.client(arguments)),
+            "command" => Ok(command(arguments)),
+            "config" => Ok(config(arguments)),
+            "info" => self.info(arguments).await,
+            _ => perform_stateless(invocation),
+        };
+        vec![outcome.unwrap_or_else(Reply::from)]
     }
 
-    fn ping(&self, arguments: &[Bytes]) -> Reply {
-        match arguments {
-            [] if self.version == Version::Resp2 && self.subscriptions.count() > 0 => {
-                Reply::Array(vec![Reply::text("pong"), Reply::text("")])
+    /// The namespace of a database, if the token covers a part of it. The namespace need not exist.
+    pub(super) async fn selectable(&self, database: &[u8]) -> Result<Arc<str>, Refusal> {
+        let namespace = namespace_of(database)?;
+        if !namespace.is_empty() {
+            self.caller().view(Consistency::Eventual).await?.namespace(&namespace).await?;
+        }
+        Ok(namespace)
+    }
+
+    /// Authenticates the client with a token.
+    async fn log_in(&mut self, token: &[u8]) -> Result<(), Reply> {
+        let text = String::from_utf8_lossy(token);
+        match self.gateway.admit(Some(&text)).await {
+            Ok(caller) => {
+                (self.caller, self.token, self.batcher) = (Some(caller), text.into_owned(), None);
+                Ok(())
             }
-            [] => Reply::Simple("PONG".into()),
-            [message] => Reply::Bulk(message.clone()),
-            _ => Reply::error("wrong number of arguments for 'ping' command"),
+            Err(failure) => Err(Reply::Error(format!("WRONGPASS {}", failure.message))),
         }
     }
 
@@ -92,6 +100,9 @@ impl Session {
             [version, options @ ..] => match &version[..] {
                 b"2" => (Version::Resp2, options),
                 b"3" => (Version::Resp3, options),
+                other if integer(other).is_err() => {
+                    return Reply::error("Protocol version is not an integer or out of range");
+                }
                 _ => return Reply::Error("NOPROTO unsupported protocol version".to_owned()),
             },
         };
@@ -106,10 +117,12 @@ impl Session {
                     rest
                 }
                 [name, rest @ ..] if is(option, "SETNAME") => {
-                    self.name = name.clone();
+                    if let Err(refusal) = self.set_name(name) {
+                        return refusal;
+                    }
                     rest
                 }
-                _ => return Reply::error("syntax error in HELLO"),
+                _ => return Reply::error(format!("Syntax error in HELLO option '{}'", shown(option))),
             };
         }
         if self.caller.is_none() {
@@ -134,13 +147,12 @@ impl Session {
         ])
     }
 
-    async fn reset(&mut self) -> Reply {
-        let (shared, gateway, id) = (self.shared.clone(), self.gateway.clone(), self.id);
-        *self = Self { id, ..Self::new(shared, gateway) };
-        if !self.gateway.needs_token() {
-            self.caller = self.gateway.admit(None).await.ok();
+    fn set_name(&mut self, name: &[u8]) -> Result<(), Reply> {
+        if !name.iter().all(u8::is_ascii_graphic) {
+            return Err(Reply::error("Client names cannot contain spaces, newlines or special characters."));
         }
-        Reply::Simple("RESET".into())
+        self.name = Bytes::copy_from_slice(name);
+        Ok(())
     }
 
     fn client(&mut self, arguments: &[Bytes]) -> Reply {
@@ -150,90 +162,16 @@ impl Session {
                 true => Reply::Null,
                 false => Reply::Bulk(self.name.clone()),
             },
-            [verb, name] if is(verb, "SETNAME") => {
-                if name.iter().any(|byte| !(b'!'..=b'~').contains(byte)) {
-                    return Reply::error(
-                        "Client names cannot contain spaces, newlines or special characters.",
-                    );
-                }
-                self.name = name.clone();
-                Reply::OK
-            }
-            // The names and versions of client libraries are ignored.
-            [verb, _, _] if is(verb, "SETINFO") => Reply::OK,
+            [verb, name] if is(verb, "SETNAME") => self.set_name(name).err().unwrap_or(Reply::OK),
             [verb] if is(verb, "INFO") => {
-                let name = String::from_utf8_lossy(&self.name);
+                let (name, database) = (String::from_utf8_lossy(&self.name), database_of(&self.namespace));
                 let version = if self.version == Version::Resp3 { 3 } else { 2 };
-                Reply::text(format!("id={} name={name} db={} resp={version}", self.id, self.database()))
+                Reply::Verbatim(format!("id={} name={name} db={database} resp={version}\n", self.id))
             }
-            [verb, ..] => unknown_verb("CLIENT", verb),
-            [] => Reply::error("wrong number of arguments for 'client' command"),
+            // SETINFO: the names and versions of client libraries are ignored.
+            _ => Reply::OK,
         }
     }
-
-    fn database(&self) -> &str {
-        if self.namespace.is_empty() { "0" } else { &self.namespace }
-    }
-
-    async fn info(&self) -> Outcome {
-        let keys = self.keyspace().await?.status(Consistency::Linearizable).await?.entries;
-        let uptime = self.shared.started.elapsed().as_secs();
-        Ok(Reply::text(format!(
-            "# Server\r\nredis_version:{REDIS_VERSION}\r\npentad_version:{}\r\nredis_mode:standalone\r\nuptime_in_seconds:{uptime}\r\n\r\n\
-             # Persistence\r\nloading:0\r\naof_enabled:1\r\n\r\n# Replication\r\nrole:master\r\n\r\n\
-             # Keyspace\r\ndb{}:keys={keys}\r\n",
-            env!("CARGO_PKG_VERSION"),
-            self.database(),
-        )))
-    }
-
-    fn subscribe(&mut self, channels: &[Bytes], are_patterns: bool) -> Vec<Reply> {
-        let caller = self.caller().clone();
-        if self.block.is_some() {
-            return vec![Reply::error("subscriptions cannot be changed in a MULTI block")];
-        }
-        if let Some(other) = channels.iter().find(|channel| !is_channel(channel, are_patterns)) {
-            let other = String::from_utf8_lossy(other);
-            let text =
-                "only keyspace notifications are supported: __keyspace@0__:KEY and __keyevent@0__:EVENT";
-            return vec![Reply::error(format!("no channel '{other}'; {text}"))];
-        }
-        if let Err(error) = caller.may_read(&self.namespace, [KeyRange::ALL]) {
-            return vec![Reply::Error(text_of(&error))];
-        }
-        let kind = if are_patterns { "psubscribe" } else { "subscribe" };
-        let mut replies = Vec::with_capacity(channels.len());
-        for channel in channels {
-            self.subscriptions.add(channel, are_patterns, &caller, &self.namespace);
-            replies.push(self.subscribed(kind, Some(channel)));
-        }
-        replies
-    }
-
-    fn unsubscribe(&mut self, channels: &[Bytes], are_patterns: bool) -> Vec<Reply> {
-        let kind = if are_patterns { "punsubscribe" } else { "unsubscribe" };
-        let channels =
-            if channels.is_empty() { self.subscriptions.all(are_patterns) } else { channels.to_vec() };
-        if channels.is_empty() {
-            return vec![self.subscribed(kind, None)];
-        }
-        let mut replies = Vec::with_capacity(channels.len());
-        for channel in &channels {
-            self.subscriptions.remove(channel, are_patterns);
-            replies.push(self.subscribed(kind, Some(channel)));
-        }
-        replies
-    }
-
-    fn subscribed(&self, kind: &'static str, channel: Option<&Bytes>) -> Reply {
-        let channel = Reply::value(channel.cloned());
-        Reply::Push(vec![Reply::text(kind), channel, Reply::count(self.subscriptions.count())])
-    }
-}
-
-fn unknown_verb(command: &str, verb: &[u8]) -> Reply {
-    let verb = String::from_utf8_lossy(&verb[..verb.len().min(128)]);
-    Reply::error(format!("unknown subcommand '{verb}'. Try {command} HELP."))
 }
 
 fn command(arguments: &[Bytes]) -> Reply {
@@ -243,33 +181,41 @@ fn command(arguments: &[Bytes]) -> Reply {
         [verb] if is(verb, "LIST") => {
             Reply::Array(COMMANDS.iter().map(|command| Reply::text(command.name)).collect())
         }
+        [verb] if is(verb, "INFO") => command(&[]),
         [verb, names @ ..] if is(verb, "INFO") => {
-            Reply::Array(names.iter().map(|name| find(name).map_or(Reply::NullArray, description)).collect())
+            Reply::Array(names.iter().map(|name| find(name).map_or(Reply::Null, description)).collect())
         }
-        // Command documentation is in the manual, not here.
-        [verb, ..] if is(verb, "DOCS") => Reply::Map(Vec::new()),
-        [verb, ..] => unknown_verb("COMMAND", verb),
+        // DOCS: the documentation of the commands is in the manual, not here.
+        _ => Reply::Map(Vec::new()),
     }
 }
 
 fn description(command: &Command) -> Reply {
     let flag = match command.access {
-        Access::Reads => "readonly",
-        Access::Writes | Access::Updates => "write",
-        Access::Namespace if command.name.starts_with("flush") => "write",
-        Access::Namespace => "readonly",
         Access::Connection => "fast",
+        Access::Script => "noscript",
+        _ if command.writes() => "write",
+        _ => "readonly",
     };
     let mut parts = vec![Reply::text(command.name), Reply::Integer(command.arity)];
-    parts.push(Reply::Array(vec![Reply::Simple(flag.into())]));
+    parts.push(Reply::Set(vec![Reply::Simple(flag.into())]));
     parts.extend(command.keys.map(Reply::Integer));
+    // The categories, tips, key specifications and subcommands.
+    parts.extend(vec![Reply::Set(Vec::new()); 4]);
     Reply::Array(parts)
 }
 
-/// The settings that clients ask for: data is safe on the disk, and there is no limit of databases.
+/// The settings that clients ask for. Any database can be selected, but monitors list as many as `databases` says.
 fn config(arguments: &[Bytes]) -> Reply {
-    const SETTINGS: [(&str, &str); 4] =
-        [("appendonly", "yes"), ("appendfsync", "always"), ("save", ""), ("notify-keyspace-events", "KEg$x")];
+    const SETTINGS: [(&str, &str); 7] = [
+        ("appendonly", "yes"),
+        ("appendfsync", "always"),
+        ("save", ""),
+        ("notify-keyspace-events", "KEg$x"),
+        ("databases", "16"),
+        ("maxmemory", "0"),
+        ("maxmemory-policy", "noeviction"),
+    ];
     match arguments {
         [verb, names @ ..] if is(verb, "GET") => {
             let is_wanted = |name: &str| {
@@ -282,12 +228,9 @@ fn config(arguments: &[Bytes]) -> Reply {
         }
         // Programs switch notifications on before they subscribe. Here they are always on.
         [verb, name, _] if is(verb, "SET") && is(name, "NOTIFY-KEYSPACE-EVENTS") => Reply::OK,
-        [verb, ..] => unknown_verb("CONFIG", verb),
-        [] => Reply::error("wrong number of arguments for 'config' command"),
+        _ => Reply::error(format!(
+            "Unknown option or number of arguments for CONFIG SET - '{}'",
+            shown(&arguments[1])
+        )),
     }
-}
-
-fn time() -> Reply {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Reply::Array(vec![Reply::text(now.as_secs().to_string()), Reply::text(now.subsec_micros().to_string())])
 }

@@ -1,12 +1,12 @@
-//! Sends the same random commands to a real Redis, if one is installed. Every reply must be equal.
+//! Sends the same commands to a real Redis, if one is installed. Every reply and notification must be equal.
 
 #[path = "../../../traits/tests/support/skip.rs"]
 mod skip;
 
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-use crate::support::{Client, Served};
+use crate::random_commands::{Numbers, packet};
+use crate::support::{Client, Served, shut_down, until};
 
 /// A Redis server on a free port, without persistence.
 struct Redis {
@@ -20,17 +20,13 @@ impl Redis {
         let port = std::net::TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
         let process = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
+            .args(["--notify-keyspace-events", "KEA"])
             .stdout(Stdio::null())
             .spawn()
             .ok()?;
         let redis = Self { process, address: format!("127.0.0.1:{port}") };
-        for _ in 0..100 {
-            if tokio::net::TcpStream::connect(&redis.address).await.is_ok() {
-                return Some(redis);
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("redis-server does not listen on {}", redis.address);
+        until(async || tokio::net::TcpStream::connect(&redis.address).await.is_ok()).await;
+        Some(redis)
     }
 }
 
@@ -41,71 +37,60 @@ impl Drop for Redis {
     }
 }
 
-/// Reproducible pseudorandom numbers.
-struct Numbers(u64);
+/// A connection to each of the two servers.
+struct Pair {
+    theirs: Client,
+    ours: Client,
+}
 
-impl Numbers {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).unwrap() % end
+impl Pair {
+    async fn connect(redis: &Redis, served: &Served, version: usize) -> Self {
+        let mut pair = Self { theirs: Client::connect(&redis.address).await, ours: served.client().await };
+        for client in [&mut pair.theirs, &mut pair.ours] {
+            client.ask(&format!("HELLO {version}")).await;
+        }
+        pair
     }
 
-    fn one<'a>(&mut self, of: &[&'a str]) -> &'a str {
-        of[self.below(of.len())]
+    async fn compare(&mut self, commands: &str) {
+        assert_eq!(self.ours.pipeline(commands).await, self.theirs.pipeline(commands).await, "{commands}");
+        assert_eq!(
+            std::mem::take(&mut self.ours.marks),
+            std::mem::take(&mut self.theirs.marks),
+            "types of {commands}"
+        );
     }
 }
 
-const VALUES: &[&str] = &["0", "7", "-3", "text", "", "3.5", "9223372036854775800", "a_b"];
-const PLACES: &[&str] = &["0", "1", "-1", "-2", "5", "100", "x"];
-
-fn command(numbers: &mut Numbers) -> String {
-    let mut key = || numbers.one(&["a", "b", "c", "d"]);
-    let (first, second) = (key(), key());
-    let value = numbers.one(VALUES);
-    let (from, to) = (numbers.one(PLACES), numbers.one(PLACES));
-    // No key expires during the test, and no two times are so near that the speed of a server could decide
-    // which is later.
-    let distant = ((1 + numbers.below(1_000)) * 1_000_000).to_string();
-    let time = numbers.one(&[&distant, &distant, "0", "-1", "x", "9223372036854775807"]);
-    let option =
-        numbers.one(&["NX", "XX", "GT", "LT", "KEEPTTL", "GET", "PERSIST", "EX_90000"]).replace('_', " ");
-    match numbers.below(32) {
-        0..4 => format!("SET {first} {value}"),
-        4 => format!("SET {first} {value} {option}"),
-        5 => format!("SET {first} {value} PX {time}"),
-        6 => format!("SETEX {first} {time} {value}"),
-        7 => format!("SETNX {first} {value}"),
-        8 => format!("GETSET {first} {value}"),
-        9 => format!("GETDEL {first}"),
-        10 => format!("GETEX {first} {option}"),
-        11 => format!("MSET {first} {value} {second} {from}"),
-        12 => format!("MSETNX {first} {value} {second} {from}"),
-        13 => format!("MGET {first} {second} x"),
-        14 => format!("APPEND {first} {value}"),
-        15 => format!("GETRANGE {first} {from} {to}"),
-        16 => format!("SETRANGE {first} {from} {value}"),
-        17 => format!("INCR {first}"),
-        18 => format!("DECRBY {first} {value}"),
-        19 => format!("INCRBY {first} {value}"),
-        20 => format!("STRLEN {first}"),
-        21 => format!("DEL {first} {second}"),
-        22 => format!("EXISTS {first} {second} {second}"),
-        23 => format!("EXPIRE {first} {time}"),
-        24 => format!("EXPIRE {first} {time} {option}"),
-        25 => format!("PERSIST {first}"),
-        26 => format!("TTL {first}"),
-        27 => format!("RENAME {first} {second}"),
-        28 => format!("RENAMENX {first} {second}"),
-        29 => format!("COPY {first} {second}"),
-        30 => "DBSIZE".to_owned(),
-        _ => format!("GET {first}"),
+/// Three connections send random packets, and three others receive the notifications of one database each.
+async fn compare_at_random(redis: &Redis, nodes: &[Served], seed: u64) {
+    let (mut numbers, mut writers, mut listeners) = (Numbers(seed), Vec::new(), Vec::new());
+    for (number, served) in nodes.iter().cycle().take(3).enumerate() {
+        writers.push(Pair::connect(redis, served, 2 + number % 2).await);
+        let listener = listeners.push_mut(Pair::connect(redis, served, 3 - number % 2).await);
+        listener.compare(&format!("PSUBSCRIBE __key*@{number}__:*")).await;
     }
-}
-
-/// A remaining time, in units of 1,000 seconds, because the two servers are not asked at the same moment.
-fn rounded(reply: &str) -> String {
-    let seconds: i64 = reply.trim_matches(['(', ')']).parse().unwrap();
-    if seconds < 0 { reply.to_owned() } else { ((seconds + 500) / 1_000).to_string() }
+    for _ in 0..500 {
+        let (writer, commands) = (numbers.below(3), packet(&mut numbers));
+        println!("{writer}: {commands}");
+        writers[writer].compare(&commands).await;
+    }
+    for (database, Pair { theirs, ours }) in listeners.iter_mut().enumerate() {
+        writers[0].compare(&format!("SELECT {database}; MGET a b c d; SET end 1")).await;
+        for key in ["a", "b", "c", "d"] {
+            let ask = async |client: &mut Client| -> i64 {
+                client.ask(&format!("TTL {key}")).await.trim_matches(['(', ')']).parse().unwrap()
+            };
+            // The two servers are not asked at the same moment.
+            assert!(ask(&mut writers[0].theirs).await.abs_diff(ask(&mut writers[0].ours).await) < 500);
+        }
+        let mut event = String::new();
+        while !event.ends_with("\"end\"]") {
+            event = theirs.reply().await;
+            assert_eq!(ours.reply().await, event);
+        }
+        assert_eq!(ours.marks, theirs.marks);
+    }
 }
 
 #[tokio::test]
@@ -114,20 +99,33 @@ async fn replies_are_those_of_redis() {
         return skip::skip("replies_are_those_of_redis", "redis-server is not installed");
     };
     let served = Served::start().await;
-    let (mut theirs, mut ours) = (Client::connect(&redis.address).await, served.client().await);
-    let mut numbers = Numbers(7);
-    let mut history = Vec::new();
-    for _ in 0..2_000 {
-        let command = command(&mut numbers);
-        let (mut expected, mut found) = (theirs.ask(&command).await, ours.ask(&command).await);
-        if command.starts_with("TTL") {
-            for reply in [&mut expected, &mut found] {
-                *reply = rounded(reply);
-            }
+    compare_at_random(&redis, std::slice::from_ref(&served), 7).await;
+    let nodes = vec![served.restart().await];
+    compare_at_random(&redis, &nodes, 8).await;
+    shut_down(nodes).await;
+}
+
+#[tokio::test]
+async fn three_nodes_reply_like_one_redis() {
+    let Some(redis) = Redis::start().await else {
+        return skip::skip("three_nodes_reply_like_one_redis", "redis-server is not installed");
+    };
+    let nodes = Served::three().await;
+    compare_at_random(&redis, &nodes, 9).await;
+    shut_down(nodes).await;
+}
+
+#[tokio::test]
+async fn rare_commands_and_errors_are_those_of_redis() {
+    let Some(redis) = Redis::start().await else {
+        return skip::skip("rare_commands_and_errors_are_those_of_redis", "redis-server is not installed");
+    };
+    let served = Served::start().await;
+    for version in [2, 3] {
+        let mut pair = Pair::connect(&redis, &served, version).await;
+        for commands in include_str!("rare_commands.txt").lines() {
+            pair.compare(commands).await;
         }
-        history.push(format!("{command} -> {expected}"));
-        let before = &history[history.len().saturating_sub(12)..];
-        assert_eq!(found, expected, "{}", before.join("\n"));
     }
     served.node.shutdown().await;
 }

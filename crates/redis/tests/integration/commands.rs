@@ -84,7 +84,9 @@ async fn keys_are_counted_moved_and_deleted() {
         ("DEL b c x", "(2)"),
         ("FLUSHDB", "OK"),
         ("RANDOMKEY", "nil"),
-        ("SCAN 17", "!ERR invalid cursor: it belongs to another node or has expired; start again with 0"),
+        ("SCAN 17", "[\"0\" []]"),
+        ("SET key value", "OK"),
+        ("MEMORY USAGE key SAMPLES 0", "(8)"),
     ])
     .await;
 }

@@ -1,6 +1,10 @@
-//! Tests the protocol as clients see it, on a single node.
+//! Tests the protocol as clients see it, on one node and on three.
 
 mod beside_redis;
+mod channels;
 mod commands;
+mod databases;
+mod random_commands;
+mod scripts;
 mod support;
 mod together;

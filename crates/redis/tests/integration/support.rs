@@ -3,25 +3,68 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use pentad_cluster_backend::Node;
+use pentad_cluster_backend::{Node, NodeBuilder};
 use pentad_redis::Redis;
+use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// A single node in its own directory.
+/// How long a test waits before it reports a hang.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A node in its own directory.
 pub(crate) struct Served {
     pub(crate) node: Node,
     pub(crate) address: String,
-    _directory: tempfile::TempDir,
+    directory: TempDir,
 }
 
 impl Served {
     pub(crate) async fn start() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let node = Node::builder(directory.path()).start().unwrap();
-        node.ready(Duration::from_secs(30)).await.unwrap();
+        Self::with(|builder| builder).await
+    }
+
+    pub(crate) async fn with(options: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
+        Self::open(tempfile::tempdir().unwrap(), options).await
+    }
+
+    async fn open(directory: TempDir, options: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
+        let node = options(Node::builder(directory.path())).start().unwrap();
+        node.ready(PATIENCE).await.unwrap();
         let address = node.serve_protocol("127.0.0.1:0", Redis::default()).await.unwrap();
-        Self { node, address: address.to_string(), _directory: directory }
+        Self { node, address: address.to_string(), directory }
+    }
+
+    /// Three voters. The first one leads.
+    pub(crate) async fn three() -> Vec<Self> {
+        let mut nodes = vec![Self::with(|builder| builder.listen("127.0.0.1:0")).await];
+        let first = nodes[0].node.keyspace().place();
+        for _ in 0..2 {
+            nodes.push(Self::with(|builder| builder.listen("127.0.0.1:0").join(&first)).await);
+        }
+        let voters = async || {
+            nodes[0]
+                .node
+                .members()
+                .await
+                .unwrap()
+                .members
+                .iter()
+                .filter(|it| it.role() != pentad_client::wire::Role::Learner)
+                .count()
+        };
+        until(async || voters().await == 3).await;
+        for served in &nodes {
+            // After a read the node has caught up, and knows all members.
+            assert_eq!(served.client().await.ask("DBSIZE").await, "(0)");
+        }
+        nodes
+    }
+
+    pub(crate) async fn restart(self) -> Self {
+        self.node.shutdown().await;
+        drop(self.node);
+        Self::open(self.directory, |builder| builder).await
     }
 
     pub(crate) async fn client(&self) -> Client {
@@ -29,20 +72,51 @@ impl Served {
     }
 }
 
+/// Waits until a condition holds.
+pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, waiting).await.expect("the condition holds in the end");
+}
+
+pub(crate) async fn shut_down(nodes: Vec<Served>) {
+    futures_util::future::join_all(nodes.iter().map(|served| served.node.shutdown())).await;
+}
+
 /// A connection.
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
+    /// The type byte of every part of the replies so far.
+    pub(crate) marks: String,
 }
 
 impl Client {
     pub(crate) async fn connect(address: &str) -> Self {
-        Self { stream: BufReader::new(TcpStream::connect(address).await.unwrap()) }
+        Self { stream: BufReader::new(TcpStream::connect(address).await.unwrap()), marks: String::new() }
     }
 
     /// Sends a command whose words are separated by spaces; `_` in a word means a space.
     pub(crate) async fn ask(&mut self, command: &str) -> String {
         self.send(command).await;
         self.reply().await
+    }
+
+    /// Sends inline commands in one packet, and returns their replies. `; ` separates both.
+    pub(crate) async fn pipeline(&mut self, commands: &str) -> String {
+        self.send_bytes((commands.replace("; ", "\r\n") + "\r\n").as_bytes()).await;
+        let mut replies = Vec::new();
+        for _ in commands.split("; ") {
+            replies.push(self.reply().await);
+        }
+        replies.join("; ")
+    }
+
+    /// The number of bytes until the server closes the connection.
+    pub(crate) async fn rest(&mut self) -> usize {
+        tokio::time::timeout(PATIENCE, self.stream.read_to_end(&mut Vec::new())).await.unwrap().unwrap()
     }
 
     pub(crate) async fn send(&mut self, command: &str) {
@@ -64,7 +138,7 @@ impl Client {
 
     /// The next reply: `OK`, `(7)`, `"text"`, `nil`, `[…]`, `{…}`, `!ERR …`.
     pub(crate) async fn reply(&mut self) -> String {
-        let reply = tokio::time::timeout(Duration::from_secs(30), Box::pin(self.part()));
+        let reply = tokio::time::timeout(PATIENCE, Box::pin(self.part()));
         reply.await.expect("a reply comes in time")
     }
 
@@ -73,6 +147,7 @@ impl Client {
         self.stream.read_line(&mut line).await.unwrap();
         let line = line.trim_end_matches("\r\n");
         let Some(mark) = line.chars().next() else { return "closed".to_owned() };
+        self.marks.push(mark);
         let rest = &line[1..];
         match mark {
             '+' => rest.to_owned(),
@@ -80,12 +155,12 @@ impl Client {
             ':' => format!("({rest})"),
             '_' => "nil".to_owned(),
             '$' | '*' if rest == "-1" => "nil".to_owned(),
-            '$' => {
+            '$' | '=' => {
                 let mut bytes = vec![0; rest.parse::<usize>().unwrap() + 2];
                 self.stream.read_exact(&mut bytes).await.unwrap();
                 format!("{:?}", String::from_utf8_lossy(&bytes[..bytes.len() - 2]))
             }
-            '*' | '>' | '%' => {
+            '*' | '>' | '~' | '%' => {
                 let count = rest.parse::<usize>().unwrap() * if mark == '%' { 2 } else { 1 };
                 let mut text = String::new();
                 for place in 0..count {

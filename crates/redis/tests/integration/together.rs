@@ -1,6 +1,6 @@
 //! Many commands and many clients at once.
 
-use crate::support::Served;
+use crate::support::{PATIENCE, Served, shut_down};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn increments_of_many_clients_add_up() {
@@ -83,24 +83,55 @@ async fn many_large_values_are_read_in_one_go() {
     served.node.shutdown().await;
 }
 
+/// Regression: the node stopped reading while the client still wrote, and both waited for ever.
 #[tokio::test]
-async fn subscribers_receive_changes() {
+async fn a_pipeline_may_exceed_all_socket_buffers() {
     let served = Served::start().await;
-    let (mut listener, mut client) = (served.client().await, served.client().await);
-    listener.send_words(&["SUBSCRIBE".into(), "__keyspace@0__:k".into()]).await;
-    assert_eq!(listener.reply().await, "[\"subscribe\" \"__keyspace@0__:k\" (1)]");
-    assert!(listener.ask("SUBSCRIBE news").await.starts_with("!ERR no channel 'news'"));
-    assert!(listener.ask("GET k").await.starts_with("!ERR Can't execute 'get'"));
-    // The subscription begins with the commits after its reply, as soon as the watch is running.
-    let mut heard = None;
-    for _ in 0..100 {
-        client.ask("SET k v").await;
-        let wait = std::time::Duration::from_millis(100);
-        if let Ok(reply) = tokio::time::timeout(wait, listener.reply()).await {
-            heard = Some(reply);
-            break;
+    let (mut client, filler) = (served.client().await, "x".repeat(1 << 16));
+    let writing = async {
+        for number in 0..1_000 {
+            client.send_words(&["ECHO".into(), format!("{number} {filler}")]).await;
         }
+    };
+    tokio::time::timeout(PATIENCE, writing).await.expect("the node keeps reading");
+    for number in 0..1_000 {
+        assert!(client.reply().await.starts_with(&format!("\"{number} x")));
     }
-    assert_eq!(heard.as_deref(), Some("[\"message\" \"__keyspace@0__:k\" \"set\"]"));
     served.node.shutdown().await;
+}
+
+/// Regression: a key that was too long failed all commands of its pipeline.
+#[tokio::test]
+async fn a_refused_write_fails_alone() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    let long = "k".repeat(70_000);
+    client
+        .send_bytes(format!("INCR n\r\n*2\r\n$4\r\nINCR\r\n$70000\r\n{long}\r\nINCR n\r\n").as_bytes())
+        .await;
+    assert_eq!(client.reply().await, "(1)");
+    assert!(client.reply().await.starts_with("!ERR a key has 70000 bytes"));
+    assert_eq!(client.reply().await, "(2)");
+    served.node.shutdown().await;
+}
+
+#[tokio::test]
+async fn blocks_and_scripts_of_three_nodes_are_atomic_across_databases() {
+    let nodes = Served::three().await;
+    let script = "EVAL \"local a = redis.call('incr', 'n') redis.call('select', 1) return a - redis.call('incr', 'n')\" 0";
+    let work = async |served: &Served| {
+        let mut client = served.client().await;
+        for _ in 0..15 {
+            assert_eq!(client.pipeline(script).await, "(0)");
+            for verb in ["INCR", "GET"] {
+                client.pipeline(&format!("MULTI; {verb} n; SELECT 1; {verb} n; SELECT 0")).await;
+                let replies = client.ask("EXEC").await;
+                let replies = Vec::from_iter(replies[1..].split(' '));
+                assert_eq!(replies[0], replies[2]);
+            }
+        }
+    };
+    futures_util::future::join_all(nodes.iter().map(work)).await;
+    assert_eq!(nodes[1].client().await.ask("GET n").await, "\"90\"");
+    shut_down(nodes).await;
 }

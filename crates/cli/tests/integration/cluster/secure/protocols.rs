@@ -137,7 +137,7 @@ impl Redis {
         lines.lines().map(|_| self.reply()).collect::<Vec<_>>().join("\n")
     }
 
-    fn reply(&mut self) -> String {
+    pub(super) fn reply(&mut self) -> String {
         let mut line = String::new();
         self.0.read_line(&mut line).unwrap();
         let line = line.trim_end();

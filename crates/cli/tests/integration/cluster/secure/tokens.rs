@@ -94,6 +94,7 @@ fn ask_redis(served: &Served, token: &str, answers: &mut Transcript) {
     for command in on_a_key.replace(" K", " secret/a").split(',') {
         ask(command);
         ask(&format!("MULTI\n{command}\nEXEC"));
+        ask(&format!("EVAL 'return redis.call(unpack(ARGV))' 0 {command}"));
     }
     ask("WATCH secret/a");
     ask("PSUBSCRIBE __key*");
@@ -272,4 +273,47 @@ fn a_refused_command_of_redis_fails_alone() {
     let replies = redis.ask("SET shop/a 1\nGET other\nGET shop/a");
     let words: Vec<_> = replies.lines().filter_map(|reply| reply.split(' ').next()).collect();
     assert_eq!(words, ["+OK", "-NOPERM", "1"]);
+}
+
+/// Regression: a token with a prefix could not subscribe to the changes of its own keys.
+#[test]
+fn scripts_blocks_and_channels_of_redis_stay_within_the_token() {
+    let served = Served::start();
+    let connect = |rights: &[&str]| {
+        let mut redis = served.redis();
+        assert_eq!(redis.ask(&format!("AUTH {}\nSELECT 1", served.token(rights))), "+OK\n+OK");
+        redis
+    };
+    let limited = |scope| connect(&["--scope", scope, "--prefix", "shop/", "--namespace", "1"]);
+    let (mut admin, mut writer, mut reader) =
+        (connect(&["--scope", "admin"]), limited("read,write"), limited("read"));
+    let script = "EVAL 'return redis.call(unpack(ARGV))' 0";
+    assert_eq!(writer.ask(&format!("{script} INCR shop/n")), ":1");
+    assert_eq!(reader.ask(&format!("{script} GET shop/n")), "1");
+    for command in ["GET other", "SET other 1", "KEYS *", "FLUSHDB", "PUBLISH other x"] {
+        assert!(writer.ask(&format!("{script} {command}")).starts_with("-NOPERM"), "{command}");
+    }
+    for command in [
+        "SCRIPT FLUSH",
+        "PUBSUB CHANNELS",
+        "PUBSUB NUMSUB other",
+        "SUBSCRIBE other",
+        "SELECT 2",
+        "MEMORY USAGE other",
+    ] {
+        assert!(writer.ask(command).starts_with("-NOPERM"), "{command}");
+    }
+    assert!(reader.ask("PUBLISH shop/news x").starts_with("-NOPERM"));
+    admin.ask("SET other 1");
+    assert!(
+        writer
+            .ask("WATCH shop/none\nMULTI\nINCR shop/n\nDBSIZE\nKEYS shop/*\nEXEC")
+            .ends_with("[:2 :1 [shop/n]]")
+    );
+
+    assert_eq!(reader.ask("PSUBSCRIBE *"), "[psubscribe * :1]");
+    assert_eq!(admin.ask("PUBLISH other x\nSET other 2\nSELECT 0\nPUBLISH shop/news x"), ":0\n+OK\n+OK\n:0");
+    assert_eq!(writer.ask("PUBLISH shop/news y\nDEL shop/n"), ":1\n:1");
+    assert_eq!(reader.reply(), "[pmessage * shop/news y]");
+    assert_eq!(reader.reply(), "[pmessage * __keyspace@1__:shop/n del]");
 }

@@ -1,0 +1,166 @@
+//! One attempt of a transaction over any databases.
+//!
+//! Invariants: all databases share one view, one time and one commit. Nothing is published or created before
+//! the commands have run, so a dropped attempt has no effect.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use pentad_cluster_backend::Guest;
+use pentad_keyspace::{Batch, Consistency, ErrorKind, Keyspace, Result, Transaction, View};
+
+use super::database::Database;
+use super::empty::Empty;
+use crate::peers::Request;
+use crate::pubsub::Message;
+use crate::scripts::Interpreter;
+use crate::server::Shared;
+
+/// The parts that the transactions of one token and one selected database share.
+pub(crate) struct Context {
+    pub(crate) shared: Arc<Shared>,
+    /// The client, with access to the metadata of the keys that it may write.
+    pub(crate) caller: Guest,
+    pub(crate) selected: Arc<dyn Keyspace>,
+    pub(crate) interpreter: Interpreter,
+}
+
+pub(crate) struct Attempt {
+    pub(crate) context: Arc<Context>,
+    view: Arc<dyn View>,
+    /// The namespace of `view`; `None` for the main keyspace.
+    view_namespace: Option<Arc<str>>,
+    pub(crate) now_ns: u64,
+    is_read_only: bool,
+    /// Whether the attempt holds one plain command, and nothing else.
+    pub(crate) is_single: bool,
+    open: Vec<Database>,
+    /// The messages that scripts publish after the commit.
+    pub(crate) messages: Vec<Message>,
+    /// The bytes of the replies, and of the commands of scripts.
+    pub(crate) held_bytes: u64,
+}
+
+impl Attempt {
+    pub(crate) async fn begin(
+        context: &Arc<Context>,
+        consistency: Consistency,
+        is_read_only: bool,
+    ) -> Result<Self> {
+        let view = context.caller.view(consistency).await?;
+        let (context, now_ns) = (Arc::clone(context), context.caller.time()?);
+        let (view_namespace, is_single, open, messages, held_bytes) = Default::default();
+        Ok(Self {
+            context,
+            view,
+            view_namespace,
+            now_ns,
+            is_read_only,
+            is_single,
+            open,
+            messages,
+            held_bytes,
+        })
+    }
+
+    /// Moves the contents into a new value, for another thread.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn take(&mut self) -> Self {
+        Self {
+            context: Arc::clone(&self.context),
+            view: Arc::clone(&self.view),
+            view_namespace: self.view_namespace.clone(),
+            open: std::mem::take(&mut self.open),
+            messages: std::mem::take(&mut self.messages),
+            ..*self
+        }
+    }
+
+    /// The memory that the attempt holds.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.held_bytes + self.open.iter().map(Database::written_bytes).sum::<u64>()
+    }
+
+    pub(crate) async fn database(&mut self, namespace: &Arc<str>) -> Result<&mut Database> {
+        if let Some(at) = self.open.iter().position(|database| database.namespace == *namespace) {
+            return Ok(&mut self.open[at]);
+        }
+        let view = match **namespace == *self.view_namespace.as_deref().unwrap_or_default() {
+            true => Some(Arc::clone(&self.view)),
+            false => self.view.namespace(namespace).await?,
+        };
+        let Context { caller, selected, .. } = &*self.context;
+        let keyspace = if selected.name() == &**namespace {
+            Arc::clone(selected)
+        } else {
+            caller.keyspace_of(namespace)
+        };
+        let exists = view.is_some();
+        let transaction =
+            Transaction::on_view(keyspace, view.unwrap_or_else(|| Arc::new(Empty(Arc::clone(&self.view)))));
+        let mut database = Database::new(Arc::clone(namespace), transaction, self.is_read_only, self.now_ns);
+        database.exists = exists;
+        Ok(self.open.push_mut(database))
+    }
+
+    /// Commits the writes, and publishes the messages. After a conflict it returns false, and the next attempt
+    /// begins in this value.
+    pub(crate) async fn commit(&mut self) -> Result<bool> {
+        let hits = self.open.iter().map(|database| database.hits).sum();
+        let misses = self.open.iter().map(|database| database.misses).sum();
+        // Boxed, so that reads do not move the large futures of a write.
+        if self.open.iter().any(|database| database.transaction.has_writes())
+            && !Box::pin(self.write()).await?
+        {
+            return Ok(false);
+        }
+        let shared = &self.context.shared;
+        shared.counters.hits.fetch_add(hits, Ordering::Relaxed);
+        shared.counters.misses.fetch_add(misses, Ordering::Relaxed);
+        for message in std::mem::take(&mut self.messages) {
+            let published = Box::pin(shared.ask_all(Request::Publish(message))).await;
+            // The writes are committed, so nobody may run the commands again.
+            published.map_err(|error| error.with_unknown_outcome(true))?;
+        }
+        Ok(true)
+    }
+
+    async fn write(&mut self) -> Result<bool> {
+        let Context { shared, caller, selected, .. } = &*self.context;
+        let (mut more, mut events) = (Batch::new(), Vec::new());
+        for database in &mut self.open {
+            // A condition needs its namespace too.
+            if !database.exists {
+                selected.namespace(&database.namespace, true).await?;
+                Box::pin(shared.ask_all(Request::NewNamespace(()))).await?;
+            }
+            database.add_transient(&mut more).await?;
+            events.push((Arc::clone(&database.namespace), std::mem::take(&mut database.events)));
+        }
+        // The first database counts the attempts, and holds the turn.
+        let Database { namespace, mut transaction, .. } = self.open.remove(0);
+        for other in std::mem::take(&mut self.open) {
+            other.transaction.append_to(&mut more).await?;
+        }
+        let running = shared.journal.begin();
+        match transaction.commit_with(more).await {
+            Ok(outcome) => {
+                if let Some(sequence) = outcome.sequence {
+                    events.iter().for_each(|(namespace, events)| running.record(sequence, namespace, events));
+                }
+                Ok(true)
+            }
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                drop(running);
+                let transaction = transaction.again().await?;
+                (self.view, self.view_namespace) =
+                    (Arc::clone(transaction.view()), Some(Arc::clone(&namespace)));
+                (self.now_ns, self.held_bytes) = (caller.time()?, 0);
+                self.messages.clear();
+                self.open.push(Database::new(namespace, transaction, false, self.now_ns));
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

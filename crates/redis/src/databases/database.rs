@@ -1,0 +1,160 @@
+//! One database within a transaction: its reads, its writes, and the event of each write.
+//!
+//! Invariants: the commit depends on every read. Every written key appears in the commit, even if the
+//! transaction creates and deletes it, because WATCH and notifications read the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pentad_keyspace::{Batch, Capabilities, Expiry, Items, Lookup, Pending, Result, Row, Scan, Transaction};
+
+pub(crate) struct Database {
+    pub(super) namespace: Arc<str>,
+    pub(super) transaction: Transaction,
+    /// Whether the namespace exists.
+    pub(crate) exists: bool,
+    /// Whether no command of the transaction writes. Its reads then need no conditions.
+    is_read_only: bool,
+    /// The time of the cluster when the attempt began.
+    pub(crate) now_ns: u64,
+    /// The name and the key of each event.
+    pub(super) events: Vec<(&'static str, Bytes)>,
+    /// The keys that the transaction has created and then deleted, with their last values.
+    transient: BTreeMap<Bytes, Bytes>,
+    transient_bytes: u64,
+    /// The values that plain reads have found, and have not found.
+    pub(super) hits: u64,
+    pub(super) misses: u64,
+}
+
+impl Database {
+    pub(super) fn new(
+        namespace: Arc<str>,
+        transaction: Transaction,
+        is_read_only: bool,
+        now_ns: u64,
+    ) -> Self {
+        let (events, transient, transient_bytes, hits, misses) = Default::default();
+        Self {
+            namespace,
+            transaction,
+            exists: true,
+            is_read_only,
+            now_ns,
+            events,
+            transient,
+            transient_bytes,
+            hits,
+            misses,
+        }
+    }
+
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        self.transaction.keyspace().capabilities()
+    }
+
+    /// The bytes of the values that the commit will write.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.transaction.written_bytes() + self.transient_bytes
+    }
+
+    /// The value of a key, for a command that changes it.
+    pub(crate) async fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.transaction.get(key).await
+    }
+
+    /// The value of a key, for a plain read.
+    pub(crate) async fn read(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+        let value = if self.is_read_only { self.transaction.peek(key).await? } else { self.get(key).await? };
+        self.count(value.is_some());
+        Ok(value)
+    }
+
+    /// The same for several keys. Without writes, they count as one call against the rate of the token.
+    pub(crate) async fn read_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
+        let mut values = Vec::new();
+        if self.is_read_only {
+            let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
+            values = self.transaction.view().get_many(&lookups).await?;
+        } else {
+            for key in keys {
+                values.push(self.get(key).await?);
+            }
+        }
+        values.iter().for_each(|value| self.count(value.is_some()));
+        Ok(values)
+    }
+
+    fn count(&mut self, is_hit: bool) {
+        *(if is_hit { &mut self.hits } else { &mut self.misses }) += 1;
+    }
+
+    pub(crate) async fn info(&mut self, key: &[u8]) -> Result<Option<Pending>> {
+        self.transaction.info(key).await
+    }
+
+    pub(crate) fn scan(&mut self, scan: Scan) -> Items<Row> {
+        self.transaction.scan(scan)
+    }
+
+    /// Whether the key is still as the commit `version` has written it, or still absent.
+    pub(crate) async fn has_version(&mut self, key: &[u8], version: Option<u64>) -> Result<bool> {
+        if self.transaction.has_written(key) {
+            return Ok(false);
+        }
+        Ok(self.info(key).await?.and_then(|entry| entry.stored).map(|info| info.sequence) == version)
+    }
+
+    pub(crate) fn put(&mut self, key: &Bytes, value: Bytes, expiry: Expiry, event: &'static str) {
+        self.transaction.put(key, value, expiry);
+        self.events.push((event, key.clone()));
+    }
+
+    /// Changes the deadline of an existing key. A past deadline deletes the key.
+    pub(crate) async fn set_expiry(&mut self, key: &Bytes, expiry: Expiry) -> Result<()> {
+        if matches!(expiry, Expiry::At(deadline) if deadline <= self.now_ns) {
+            return self.delete(key, "del").await;
+        }
+        self.transaction.set_expiry(key, expiry);
+        self.events.push((if expiry == Expiry::Never { "persist" } else { "expire" }, key.clone()));
+        Ok(())
+    }
+
+    /// Deletes an existing key.
+    pub(crate) async fn delete(&mut self, key: &Bytes, event: &'static str) -> Result<()> {
+        if self.transaction.has_written(key)
+            && self.transaction.view().info(Lookup::Key(key)).await?.is_none()
+            && let Some(value) = self.transaction.peek(key).await?
+        {
+            self.transient_bytes += value.len() as u64;
+            self.transient.insert(key.clone(), value);
+        }
+        self.transaction.delete(key);
+        self.events.push((event, key.clone()));
+        Ok(())
+    }
+
+    /// Deletes all keys.
+    pub(crate) async fn clear(&mut self) -> Result<()> {
+        for (_, key) in self.events.clone() {
+            if self.info(&key).await?.is_some() {
+                self.delete(&key, "del").await?;
+            }
+        }
+        if self.exists || self.transaction.has_writes() {
+            self.transaction.clear();
+        }
+        Ok(())
+    }
+
+    /// Adds a put and a delete for each key that would leave no trace in the commit.
+    pub(super) async fn add_transient(&mut self, batch: &mut Batch) -> Result<()> {
+        for (key, value) in std::mem::take(&mut self.transient) {
+            if self.info(&key).await?.is_none() {
+                batch.in_namespace(&self.namespace).put_content(&key, value, Expiry::Never).delete(&key);
+            }
+        }
+        Ok(())
+    }
+}

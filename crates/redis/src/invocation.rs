@@ -1,0 +1,72 @@
+//! `Invocation`: a known command with a valid number of arguments, and its database.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::arguments::{is, shown};
+use crate::commands::{Access, Command, SUBCOMMANDS, find, set_depends, takes};
+use crate::refusal::{Refusal, wrong};
+use crate::request::Request;
+
+/// An error quotes at most this many bytes of the arguments.
+const QUOTED_BYTES_MAX: usize = 128;
+/// A channel is no longer than a key, because every subscribed pattern is matched against it.
+const CHANNEL_BYTES_MAX: usize = 65_535;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Invocation {
+    pub(crate) command: &'static Command,
+    pub(crate) arguments: Vec<Bytes>,
+    pub(crate) namespace: Arc<str>,
+    /// The error of an earlier attempt. Later attempts skip the command, and reply with this error.
+    pub(crate) failure: Option<String>,
+}
+
+impl Invocation {
+    pub(crate) fn parse(mut arguments: Request, namespace: &Arc<str>) -> Result<Self, Refusal> {
+        let words = arguments.len();
+        let name = if words == 0 { Bytes::new() } else { arguments.remove(0) };
+        let Some(command) = find(&name) else {
+            let mut quoted = String::new();
+            for word in &arguments {
+                let Some(left @ 1..) = QUOTED_BYTES_MAX.checked_sub(quoted.len()) else { break };
+                quoted += &format!("'{}' ", shown(&word[..word.len().min(left)]));
+            }
+            return wrong(format!("unknown command '{}', with args beginning with: {quoted}", shown(&name)));
+        };
+        let name = command.name;
+        if !takes(command.arity, words) {
+            return wrong(format!("wrong number of arguments for '{name}' command"));
+        }
+        if let Some((_, verbs)) = SUBCOMMANDS.iter().find(|(parent, _)| *parent == name)
+            && let Some(word) = arguments.first()
+        {
+            let Some((verb, arity)) = verbs.iter().find(|(verb, _)| is(word, verb)) else {
+                return wrong(format!(
+                    "unknown subcommand '{}'. Try {} HELP.",
+                    shown(word),
+                    name.to_uppercase()
+                ));
+            };
+            if !takes(*arity, words) {
+                return wrong(format!("wrong number of arguments for '{name}|{verb}' command"));
+            }
+        }
+        if name == "publish" && arguments[0].len() > CHANNEL_BYTES_MAX {
+            return wrong(format!("a channel has at most {CHANNEL_BYTES_MAX} bytes"));
+        }
+        Ok(Self { command, arguments, namespace: Arc::clone(namespace), failure: None })
+    }
+
+    /// Whether the command writes without reading.
+    pub(crate) fn is_blind(&self) -> bool {
+        self.command.access == Access::Writes || (self.command.name == "set" && !set_depends(&self.arguments))
+    }
+
+    /// The memory that the command holds.
+    pub(crate) fn bytes(&self) -> u64 {
+        (size_of::<Self>() + self.arguments.iter().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>())
+            as u64
+    }
+}

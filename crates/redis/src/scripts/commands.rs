@@ -1,0 +1,81 @@
+//! EVAL, EVALSHA and SCRIPT.
+//!
+//! Invariant: the cache holds only scripts that compile. A node that lacks a script asks the other nodes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::cache::{Script, digest_of};
+use crate::arguments::{integer, is, shown};
+use crate::databases::Attempt;
+use crate::invocation::Invocation;
+use crate::peers::Request;
+use crate::refusal::{Outcome, Refusal, wrong};
+use crate::reply::Reply;
+use crate::server::Shared;
+
+/// The longest source. The limits of a running script do not cover the compiler.
+const SOURCE_BYTES_MAX: usize = 1 << 20;
+
+pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> Outcome {
+    let (Invocation { command, arguments, .. }, context) = (invocation, Arc::clone(&attempt.context));
+    context.caller.may_call()?;
+    if command.name == "script" {
+        return manage(&arguments[0], &arguments[1..], attempt).await;
+    }
+    let Ok(key_count) = usize::try_from(integer(&arguments[1])?) else {
+        return wrong("Number of keys can't be negative");
+    };
+    if key_count > arguments.len() - 2 {
+        return wrong("Number of keys can't be greater than number of args");
+    }
+    let script = if command.name.starts_with("evalsha") {
+        let missing = || Refusal::Command("NOSCRIPT No matching script. Please use EVAL.".to_owned());
+        find(&context.shared, &arguments[0]).await?.ok_or_else(missing)?
+    } else {
+        load(&arguments[0], attempt).await?
+    };
+    context.interpreter.run(script, Some((invocation.clone(), key_count)), attempt).await
+}
+
+async fn manage(verb: &[u8], arguments: &[Bytes], attempt: &mut Attempt) -> Outcome {
+    if is(verb, "LOAD") {
+        return Ok(Reply::text(load(&arguments[0], attempt).await?.digest));
+    }
+    let shared = &attempt.context.shared;
+    if is(verb, "EXISTS") {
+        let mut replies = Vec::with_capacity(arguments.len());
+        for digest in arguments {
+            replies.push(Reply::yes(find(shared, digest).await?.is_some()));
+        }
+        return Ok(Reply::Array(replies));
+    }
+    if arguments.len() > 1 || !arguments.iter().all(|option| is(option, "SYNC") || is(option, "ASYNC")) {
+        return wrong("SCRIPT FLUSH only support SYNC|ASYNC option");
+    }
+    shared.ask_all(Request::FlushScripts(())).await?;
+    Ok(Reply::OK)
+}
+
+async fn load(source: &Bytes, attempt: &mut Attempt) -> Result<Script, Refusal> {
+    if source.len() > SOURCE_BYTES_MAX {
+        return wrong(format!("the script has {} bytes, and the limit is {SOURCE_BYTES_MAX}", source.len()));
+    }
+    let (script, context) =
+        (Script { digest: digest_of(source), source: source.clone() }, Arc::clone(&attempt.context));
+    if context.shared.scripts.find(&script.digest).is_none() {
+        context.interpreter.run(script.clone(), None, attempt).await?;
+        context.shared.scripts.add(&script);
+    }
+    Ok(script)
+}
+
+async fn find(shared: &Arc<Shared>, digest: &[u8]) -> Result<Option<Script>, Refusal> {
+    let digest = shown(digest).to_ascii_lowercase();
+    if let Some(source) = shared.scripts.find(&digest) {
+        return Ok(Some(Script { digest, source }));
+    }
+    let source = shared.ask_others(Request::Script(digest.clone())).await?.found.pop();
+    Ok(source.map(|source| Script { digest, source }).inspect(|script| shared.scripts.add(script)))
+}

@@ -1,0 +1,162 @@
+//! Transactions of a connection: MULTI, EXEC and WATCH.
+//!
+//! Invariants: no command of a block runs before EXEC, and none runs if one was refused. EXEC commits the
+//! commands on keys first, and then runs the others in their order.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use pentad_keyspace::{Consistency, ErrorKind, Lookup, Result};
+
+use super::Session;
+use crate::batcher::{BLOCK_BYTES_MAX, Job, Watched};
+use crate::commands::Access;
+use crate::invocation::Invocation;
+use crate::refusal::{Outcome, Refusal, wrong};
+use crate::reply::Reply;
+
+/// Commands between MULTI and EXEC.
+#[derive(Debug, Default)]
+pub(super) struct Block {
+    /// The database of the next command.
+    pub(super) namespace: Arc<str>,
+    on_keys: Vec<Invocation>,
+    /// One item for each command; `None` stands for the next one of `on_keys`.
+    order: Vec<Option<Invocation>>,
+    bytes: u64,
+    is_broken: bool,
+}
+
+impl Session {
+    pub(super) fn begin(&mut self) -> Outcome {
+        if self.block.is_some() {
+            return wrong("MULTI calls can not be nested");
+        }
+        self.block = Some(Block { namespace: Arc::clone(&self.namespace), ..Block::default() });
+        Ok(Reply::OK)
+    }
+
+    pub(super) fn is_queued(&self, invocation: &Invocation) -> bool {
+        self.block.is_some()
+            && !matches!(invocation.command.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
+    }
+
+    pub(super) async fn queue(&mut self, invocation: Invocation) -> Outcome {
+        let namespace = match invocation.command.name {
+            "select" => self.selectable(&invocation.arguments[0]).await?,
+            _ => Arc::clone(&invocation.namespace),
+        };
+        let block = self.block.as_mut().expect("only a block queues commands");
+        block.namespace = namespace;
+        block.bytes += invocation.bytes();
+        if block.bytes > BLOCK_BYTES_MAX {
+            return wrong(format!("a MULTI block has more than {BLOCK_BYTES_MAX} bytes"));
+        }
+        if invocation.command.access == Access::Connection {
+            block.order.push(Some(invocation));
+        } else {
+            block.order.push(None);
+            block.on_keys.push(invocation);
+        }
+        Ok(Reply::Simple("QUEUED".into()))
+    }
+
+    /// The reply to a command that was refused on arrival. An open block fails with it.
+    pub(super) fn refuse(&mut self, refusal: Refusal) -> Reply {
+        if let Some(block) = &mut self.block {
+            block.is_broken = true;
+        }
+        refusal.into()
+    }
+
+    pub(super) fn discard(&mut self) -> Outcome {
+        if self.block.take().is_none() {
+            return wrong("DISCARD without MULTI");
+        }
+        self.watched.clear();
+        Ok(Reply::OK)
+    }
+
+    pub(super) async fn execute(&mut self) -> Outcome {
+        let Some(block) = self.block.take() else { return wrong("EXEC without MULTI") };
+        let watched = Vec::from_iter(std::mem::take(&mut self.watched).into_values());
+        if block.is_broken {
+            return Ok(Reply::Error(
+                "EXECABORT Transaction discarded because of previous errors.".to_owned(),
+            ));
+        }
+        for keys in watched.chunk_by(|one, other| one.namespace == other.namespace) {
+            match self.were_created(keys).await {
+                Ok(false) => {}
+                Ok(true) => return Ok(Reply::NullArray),
+                Err(error) if error.kind() == ErrorKind::NotRetained => return Ok(Reply::NullArray),
+                // The namespace still does not exist.
+                Err(error) if error.kind() == ErrorKind::KeyNotFound => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let job = Job { block: Some(watched), ..Job::each(block.on_keys) };
+        let mut on_keys = match self.batcher().answer(job).await.replies.remove(0) {
+            Reply::Array(replies) => replies.into_iter(),
+            failure => return Ok(failure),
+        };
+        let mut replies = Vec::with_capacity(block.order.len());
+        for command in block.order {
+            match command {
+                Some(invocation) => replies.extend(self.connection_command(&invocation).await),
+                None => replies.extend(on_keys.next()),
+            }
+        }
+        Ok(Reply::Array(replies))
+    }
+
+    pub(super) async fn watch(&mut self, keys: &[Bytes]) -> Outcome {
+        if self.block.is_some() {
+            return wrong("WATCH inside MULTI is not allowed");
+        }
+        let main = self.caller().view(Consistency::Linearizable).await?;
+        let view = main.namespace(&self.namespace).await?;
+        for key in keys {
+            let version = match &view {
+                Some(view) => view.info(Lookup::Key(key)).await?.map(|info| info.sequence),
+                None => None,
+            };
+            let (namespace, key) = (Arc::clone(&self.namespace), Bytes::copy_from_slice(key));
+            let entry = self.watched.entry((Arc::clone(&namespace), key.clone()));
+            entry.or_insert(Watched { namespace, key, version, after: main.sequence() });
+        }
+        Ok(Reply::OK)
+    }
+
+    /// Whether a key of one namespace was absent at its WATCH, and was written since. It may be absent again, so
+    /// only the log shows that. The versions of the other keys are conditions of the commit.
+    async fn were_created(&self, keys: &[Watched]) -> Result<bool> {
+        let absent: HashMap<_, _> = keys
+            .iter()
+            .filter(|watched| watched.version.is_none())
+            .map(|watched| (&watched.key, watched.after))
+            .collect();
+        let Some(first) = absent.values().min() else { return Ok(false) };
+        // The token need not cover the other keys in the log, and the answer reveals nothing about them.
+        let keyspace = self.gateway.trusted().keyspace_of(&keys[0].namespace);
+        let last = self.caller().view(Consistency::Linearizable).await?.sequence();
+        let mut commits = keyspace.commits(first + 1).await?;
+        for sequence in first + 1..=last {
+            let Some(commit) = commits.try_next().await?.filter(|commit| commit.sequence == sequence) else {
+                // The commit was pruned, and may have written any key.
+                return Ok(true);
+            };
+            if commit
+                .changes
+                .iter()
+                .any(|change| absent.get(&change.key).is_some_and(|after| *after < sequence))
+            {
+                return Ok(true);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(false)
+    }
+}

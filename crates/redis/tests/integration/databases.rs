@@ -1,0 +1,129 @@
+//! Databases as a whole: their creation, their listings, their clock and their figures.
+
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::support::{Served, shut_down, until};
+
+fn integer(reply: &str) -> u64 {
+    reply.rsplit('(').next().unwrap().trim_end_matches(')').parse().unwrap()
+}
+
+fn fill(keys: usize) -> String {
+    (0..keys).fold("MSET".to_owned(), |command, key| format!("{command} k{key} v"))
+}
+
+/// Regression: every SELECT left a namespace behind.
+#[tokio::test]
+async fn only_a_write_creates_a_database() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    let replies =
+        client.pipeline("SELECT 5; GET k; DEL k; DBSIZE; KEYS *; FLUSHDB; WATCH k; MULTI; EXEC").await;
+    assert_eq!(replies, "OK; nil; (0); (0); []; OK; OK; OK; []");
+    assert_eq!(client.pipeline("SELECT 6; INCR k").await, "OK; (1)");
+    assert_eq!(served.node.store().unwrap().namespaces(), ["6"]);
+    served.node.shutdown().await;
+}
+
+/// Regression: after a refused SELECT, the DEL of the block hit the old database.
+#[tokio::test]
+async fn a_refused_select_discards_its_block() {
+    let served = Served::start().await;
+    let commands = format!("SET k v; MULTI; SELECT {}; DEL k; EXEC; EXISTS k", "n".repeat(256));
+    let replies = served.client().await.pipeline(&commands).await;
+    assert!(replies.ends_with("previous errors.; (1)"), "{replies}");
+    served.node.shutdown().await;
+}
+
+/// Regression: WATCH missed a key that was created and deleted, and looked into the database of EXEC.
+#[tokio::test]
+async fn watch_sees_a_key_that_came_and_went() {
+    let served = Served::start().await;
+    let (mut one, mut other) = (served.client().await, served.client().await);
+    for (changes, prunes, reply) in [
+        ("SET other 1", false, "[]"),
+        ("SET k 1; PING; DEL k", false, "nil"),
+        ("MULTI; SET k 1; DEL k; EXEC", false, "nil"),
+        ("MULTI; SET k 1; FLUSHDB; EXEC", false, "nil"),
+        ("SET k 1; DEL k; PING; SET other 2", true, "nil"),
+        ("SELECT 1; SET k 1", false, "[]"),
+    ] {
+        one.pipeline("SELECT 0; WATCH k; SELECT 1; MULTI").await;
+        other.pipeline(changes).await;
+        if prunes {
+            let keyspace = served.node.keyspace();
+            keyspace.prune(keyspace.sequence_seen()).await.unwrap();
+        }
+        assert_eq!(one.ask("EXEC").await, reply, "{changes}");
+    }
+    served.node.shutdown().await;
+}
+
+/// Regression: commands took the time of the last commit for the present, which is 1970 in a new store.
+#[tokio::test]
+async fn times_to_live_follow_the_clock_without_writes() {
+    let nodes = Served::three().await;
+    let end = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() + 100_000;
+    for served in nodes.iter().rev() {
+        let mut client = served.client().await;
+        let left = integer(&client.pipeline(&format!("SET k v; EXPIREAT k {end}; TTL k")).await);
+        assert!(left.abs_diff(100_000) < 10_000, "{left}");
+        assert_eq!(client.pipeline("SET past v EXAT 1000; GET past").await, "OK; nil");
+        let first = integer(&client.ask("PTTL k").await);
+        until(async || integer(&client.ask("PTTL k").await) < first).await;
+    }
+    shut_down(nodes).await;
+}
+
+/// Regression: a cursor had 63 bits, and was valid on one node.
+#[tokio::test]
+async fn a_cursor_fits_a_double_and_works_on_every_node() {
+    let nodes = Served::three().await;
+    nodes[0].client().await.ask(&fill(100)).await;
+    let (mut cursor, mut keys) = (0.0_f64, BTreeSet::new());
+    for served in nodes.iter().cycle().take(10) {
+        let reply = served.client().await.ask(&format!("SCAN {cursor}")).await;
+        let mut words = reply.split('"').skip(1).step_by(2).map(str::to_owned);
+        cursor = words.next().unwrap().parse().unwrap();
+        keys.extend(words);
+    }
+    assert_eq!((cursor, keys.len()), (0.0, 100));
+    shut_down(nodes).await;
+}
+
+/// Regression: RANDOMKEY never chose the first key, nor keys that differ only after eight bytes.
+#[tokio::test]
+async fn randomkey_can_return_each_key() {
+    let served = Served::start().await;
+    let (mut client, mut keys) = (served.client().await, BTreeSet::new());
+    client.ask(&(fill(70).replace(" k", " a-long-common-prefix") + " a v z v")).await;
+    until(async || {
+        keys.extend(client.pipeline(&["RANDOMKEY"; 200].join("; ")).await.split("; ").map(str::to_owned));
+        keys.len() == 72
+    })
+    .await;
+    served.node.shutdown().await;
+}
+
+/// Regression: INFO ignored its sections, and lacked the fields of monitors.
+#[tokio::test]
+async fn info_has_the_fields_that_monitors_read() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    client.pipeline("SET a 1; SET b 1 EX 90000; MGET a b c; SELECT 3; SET a 1; RESET").await;
+    let all = client.ask("INFO").await;
+    for field in [
+        "connected_clients:1",
+        "total_commands_processed:6",
+        "keyspace_hits:2",
+        "keyspace_misses:1",
+        "maxmemory:0",
+    ] {
+        assert!(all.contains(&format!("\\n{field}\\r")), "{field}: {all}");
+    }
+    let one = client.ask("INFO keyspace").await;
+    assert!(one.starts_with("\"# Keyspace\\r\\ndb0:keys=2,expires=1,avg_ttl="), "{one}");
+    assert!(one.ends_with("db3:keys=1,expires=0,avg_ttl=0\\r\\n\""), "{one}");
+    served.node.shutdown().await;
+}
