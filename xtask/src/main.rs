@@ -23,7 +23,7 @@ use clap::{Parser, Subcommand};
 
 use crate::commands::{
     bench, chaos, ci, crash, doc, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
-    packages, planted, python, sanitize, sim,
+    packages, planted, python, redis, sanitize, sim,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -83,6 +83,8 @@ enum Task {
     Bench(bench::Arguments),
     /// Test Pentad against the published crates of the systems that its interfaces come from
     Interop(interop::Arguments),
+    /// Install published programs for Redis, and run them on one node and on three
+    Redis(redis::Arguments),
     /// Build every example, and run those that need no input
     Examples,
     /// Build the package for Python, and run all its checks and tests
@@ -106,6 +108,7 @@ impl Task {
             Self::Chaos(_) => "chaos",
             Self::Object(_) => "object",
             Self::Interop(_) => "interop",
+            Self::Redis(_) => "redis",
             Self::Examples => "examples",
             Self::Python(_) => "python",
             Self::Ci(_) | Self::Fix | Self::Fuzz(_) | Self::Sanitize(_) | Self::Bench(_) | Self::Golden => {
@@ -163,6 +166,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Planted(arguments) => commands::print_passed(planted::perform(workspace, arguments)),
         Task::Bench(arguments) => bench::perform(workspace, arguments),
         Task::Interop(arguments) => commands::print_passed(interop::perform(workspace, arguments)),
+        Task::Redis(arguments) => commands::print_passed(redis::perform(workspace, arguments)),
         Task::Examples => commands::print_passed(examples::check(workspace)),
         Task::Python(arguments) => commands::print_passed(python::perform(workspace, arguments)),
         Task::Golden => golden::perform(workspace),

@@ -88,6 +88,11 @@ impl<'a> Other<'a> {
         self.cargo("test", &[selection, &["--no-fail-fast"]].concat()).with_clippy().run_tests()
     }
 
+    /// Builds and runs the program that `selection` names.
+    pub(crate) fn run(&self, selection: &[&str]) -> Result<()> {
+        self.cargo("run", selection).run()
+    }
+
     fn cargo(&self, command: &str, arguments: &[&str]) -> Task {
         let mut line = vec![command];
         line.extend(self.options.iter().map(String::as_str));

@@ -11,7 +11,7 @@ use clap::builder::PossibleValuesParser;
 
 use crate::commands::{
     bench, chaos, clippy, crash, examples, fetch, format, fuzz, interop, loom, macos, object, packages,
-    print_passed, python, test,
+    print_passed, python, redis, test,
 };
 use crate::error::{Error, Result};
 use crate::passed::Passed;
@@ -130,6 +130,7 @@ const FURTHER: &[Step] = &[
     Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
     Step { name: "bench", remedy: INSTALL, check: bench::check },
     Step { name: "interop", remedy: INSTALL, check: interop::check },
+    Step { name: "redis", remedy: "see above; `cargo xtask redis` repeats this check", check: redis::check },
     Step { name: "object", remedy: INSTALL, check: object::check },
 ];
 

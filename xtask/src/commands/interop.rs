@@ -73,7 +73,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
 }
 
 /// Installs missing packages with apt-get, or names them if that fails.
-fn install_needs(names: &[String]) -> Result<()> {
+pub(super) fn install_needs(names: &[String]) -> Result<()> {
     let needs = NEEDS.iter().filter(|(system, ..)| chosen(names).any(|chosen| chosen == *system));
     let missing = needs.filter(|(.., trial)| Task::program(trial[0], &trial[1..]).answer().is_err());
     let missing: Vec<&str> = missing.map(|(_, package, _)| *package).collect();

@@ -22,6 +22,7 @@ pub(crate) mod packages;
 pub(crate) mod planted;
 mod print_passed;
 pub(crate) mod python;
+pub(crate) mod redis;
 pub(crate) mod sanitize;
 pub(crate) mod sim;
 pub(crate) mod test;
