@@ -8,7 +8,14 @@ async fn check(cases: &[(&str, &str)]) {
     let served = Served::start().await;
     let mut client = served.client().await;
     for (command, reply) in cases {
-        assert_eq!(client.ask(command).await, *reply, "{command}");
+        let mut found = client.ask(command).await;
+        // The clock runs during the test, so a remaining time is rounded up to 1,000 seconds.
+        if command.starts_with("TTL")
+            && let Ok(seconds) = found.trim_matches(['(', ')']).parse::<u64>()
+        {
+            found = format!("({})", seconds.next_multiple_of(1_000));
+        }
+        assert_eq!(found, *reply, "{command}");
     }
     served.node.shutdown().await;
 }
@@ -57,9 +64,9 @@ async fn numbers_are_added() {
         ("SET n 9223372036854775807", "OK"),
         ("INCR n", "!ERR increment or decrement would overflow"),
         ("GET n", "\"9223372036854775807\""),
-        ("SET n 1 EX 100", "OK"),
+        ("SET n 1 EX 100000", "OK"),
         ("INCR n", "(2)"),
-        ("TTL n", "(100)"),
+        ("TTL n", "(100000)"),
     ])
     .await;
 }
@@ -97,13 +104,13 @@ async fn keys_expire() {
         ("TTL k", "(-2)"),
         ("SET k v", "OK"),
         ("TTL k", "(-1)"),
-        ("EXPIRE k 100 XX", "(0)"),
-        ("EXPIRE k 100", "(1)"),
-        ("EXPIRE k 50 GT", "(0)"),
-        ("EXPIRE k 50 LT", "(1)"),
-        ("TTL k", "(50)"),
+        ("EXPIRE k 100000 XX", "(0)"),
+        ("EXPIRE k 100000", "(1)"),
+        ("EXPIRE k 50000 GT", "(0)"),
+        ("EXPIRE k 50000 LT", "(1)"),
+        ("TTL k", "(50000)"),
         ("SET k w KEEPTTL", "OK"),
-        ("TTL k", "(50)"),
+        ("TTL k", "(50000)"),
         ("GETEX k PERSIST", "\"w\""),
         ("TTL k", "(-1)"),
         ("PEXPIREAT k 7258118400000", "(1)"),

@@ -135,3 +135,16 @@ async fn blocks_and_scripts_of_three_nodes_are_atomic_across_databases() {
     assert_eq!(nodes[1].client().await.ask("GET n").await, "\"90\"");
     shut_down(nodes).await;
 }
+
+/// A key often expires between the view and the commit here, which is a conflict.
+#[tokio::test]
+async fn a_counter_that_keeps_expiring_never_fails_or_loses_its_deadline() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    let script = "EVAL \"redis.call('set', 'n', 0, 'PX', 2, 'NX') redis.call('incr', 'n') \
+        return redis.call('pttl', 'n') >= 0\" 0";
+    for _ in 0..200 {
+        assert_eq!(client.pipeline(script).await, "(1)");
+    }
+    served.node.shutdown().await;
+}
