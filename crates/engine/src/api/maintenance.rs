@@ -11,7 +11,6 @@ use crate::log::head::Flags;
 use crate::maintenance::compaction::CompactReport;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::open::follow::PinnedStore;
-use crate::open::load::find_and_hold;
 use crate::options::Options;
 use crate::processes::request::Command;
 use crate::progress::{Answer, Progress};
@@ -109,13 +108,12 @@ pub fn verify<A: Answer>(
 ) -> Result<VerifyReport> {
     let mut flow = |done| progress(done).flow();
     options.while_locked(|| {
-        // If the store is not found, the second way gives the reason.
-        if let Ok((dir, options)) = find_and_hold(path, options, false)
-            && let Some(flags) = Flags::open(&*options.environment.disk, &dir)?
+        let (dir, options) = LockedStore::hold(path, options)?;
+        if let Some(flags) = Flags::open(&*options.environment.disk, &dir)?
             && flags.has_writer()?
         {
             return verify_open(&PinnedStore::open(&dir, &options)?.store.state, &mut flow);
         }
-        verify_locked(LockedStore::new(path, options)?, &mut flow)
+        verify_locked(LockedStore::lock(dir, options)?, &mut flow)
     })
 }

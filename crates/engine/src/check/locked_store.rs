@@ -25,19 +25,28 @@ pub(crate) struct LockedStore {
 
 impl LockedStore {
     pub(crate) fn new(path: &Path, options: &Options) -> Result<Self> {
-        let identify = |options: &Options, dir: &Path| {
-            let mut policy = RecoveryPolicy::Skip(Vec::new());
-            let Directory::Store(identity) = inspect_damaged(&*options.environment.disk, dir, &mut policy)?
-            else {
-                let text = format!("there is no store at {}", path.display());
-                return Err(Error::new(ErrorKind::StoreNotFound, text));
-            };
-            Ok((*identity, policy))
-        };
-        identify(options, path)?;
-        let (dir, options) = options.hold(path, names::IDENTITY)?;
+        let (dir, options) = Self::hold(path, options)?;
+        Self::lock(dir, options)
+    }
+
+    /// Finds the store and holds its directory.
+    pub(crate) fn hold(path: &Path, options: &Options) -> Result<(PathBuf, Options)> {
+        identify(path, options)?;
+        options.hold(path, names::IDENTITY)
+    }
+
+    /// Locks the result of [`Self::hold`].
+    pub(crate) fn lock(dir: PathBuf, options: Options) -> Result<Self> {
         let lock = take_lock(&*options.environment.disk, &dir, LockMode::Shared)?;
-        let (identity, policy) = identify(&options, &dir)?;
+        let (identity, policy) = identify(&dir, &options)?;
         Ok(Self { dir, options, identity, policy, lock })
     }
+}
+
+fn identify(dir: &Path, options: &Options) -> Result<(Identity, RecoveryPolicy)> {
+    let mut policy = RecoveryPolicy::Skip(Vec::new());
+    let Directory::Store(identity) = inspect_damaged(&*options.environment.disk, dir, &mut policy)? else {
+        return Err(Error::new(ErrorKind::StoreNotFound, format!("there is no store at {}", dir.display())));
+    };
+    Ok((*identity, policy))
 }

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use super::create::discard;
@@ -83,21 +83,23 @@ fn refusal(dir: &Path) -> Error {
 pub(crate) struct Publisher {
     pub(crate) flags: Flags,
     disk: Arc<dyn Disk>,
-    head: OnceLock<Head>,
+    /// The log writer owns the map, so a closed store has none.
+    head: OnceLock<Weak<Head>>,
     /// The files that only a pin keeps, with their lengths.
     pinned: Mutex<Vec<(SegmentId, PathBuf, u64)>>,
 }
 
 impl Publisher {
     /// Publishes a recovered log. After a failure, readers treat the writer like one of an older version.
-    pub(crate) fn start(&self, writer: &LogWriter, segment_bytes: u64) -> Result<()> {
-        let start = || {
-            let head = self.create_head()?;
+    pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64) -> Result<()> {
+        let mut start = || {
+            let head = Arc::new(self.create_head()?);
             head.store(Word::SegmentBytes, segment_bytes);
             head.store(Word::Catalog, writer.context.catalog.current().generation);
             head.store(Word::Epoch, writer.epoch.into());
-            self.head.get_or_init(|| head);
-            self.publish(writer);
+            self.head.get_or_init(|| Arc::downgrade(&head));
+            writer.head = Some(head);
+            writer.publish();
             self.flags.raise(Flag::Publishing)?;
             if self.flags.is_raised(Flag::Polling)? {
                 std::thread::sleep(2 * LEASE);
@@ -121,29 +123,10 @@ impl Publisher {
         self.flags.map_head(true)?.ok_or_else(|| Error::io("map", &path, &io::ErrorKind::NotFound.into()))
     }
 
-    #[inline]
-    fn store(&self, word: Word, value: u64) {
-        self.head.get().into_iter().for_each(|head| head.store(word, value));
-    }
-
-    /// Keeps readers awake from the write of a group, which wakes them, until [`Self::publish`].
-    #[inline]
-    pub(crate) fn begin_group(&self) {
-        self.store(Word::Writing, 1);
-    }
-
-    /// Makes all frames of the log visible to other processes.
-    #[inline]
-    pub(crate) fn publish(&self, writer: &LogWriter) {
-        let Some(head) = self.head.get() else { return };
-        head.store(Word::Segment, writer.active.segment.id.0);
-        head.store(Word::Frame, writer.state.last_frame.0);
-        head.store(Word::Version, head.load(Word::Version).wrapping_add(1));
-        head.store(Word::Writing, 0);
-    }
-
     pub(super) fn publish_catalog(&self, generation: u64) {
-        self.store(Word::Catalog, generation);
+        if let Some(head) = self.head.get().and_then(Weak::upgrade) {
+            head.store(Word::Catalog, generation);
+        }
     }
 
     fn pinned(&self) -> MutexGuard<'_, Vec<(SegmentId, PathBuf, u64)>> {
@@ -177,5 +160,23 @@ impl Publisher {
 
     pub(crate) fn pinned_bytes(&self) -> u64 {
         self.pinned().iter().map(|(.., bytes)| bytes).sum()
+    }
+}
+
+impl LogWriter {
+    /// Keeps readers awake from the write of a group, which wakes them, until [`Self::publish`].
+    #[inline]
+    pub(crate) fn announce_group(&self) {
+        self.head.iter().for_each(|head| head.store(Word::Writing, 1));
+    }
+
+    /// Makes all frames of the log visible to other processes.
+    #[inline]
+    pub(crate) fn publish(&self) {
+        let Some(head) = &self.head else { return };
+        head.store(Word::Segment, self.active.segment.id.0);
+        head.store(Word::Frame, self.state.last_frame.0);
+        head.store(Word::Version, head.load(Word::Version).wrapping_add(1));
+        head.store(Word::Writing, 0);
     }
 }

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::catalog_file::CatalogFile;
 use super::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use super::frame_writer::{Buffers, FrameWriter};
+use super::head::Head;
 use super::recovery::LogState;
 use super::reserve::{Reserve, SpaceBudget};
 use super::segment::Segment;
@@ -127,6 +128,8 @@ pub(crate) struct LogWriter {
     pub(crate) buffers: Buffers,
     /// The nonces of the segments of record logs that a store has tried to link since its open.
     pub(crate) link_attempts: BTreeSet<Nonce>,
+    /// `None` unless other processes can read this log.
+    pub(crate) head: Option<Arc<Head>>,
 }
 
 impl LogWriter {

@@ -299,9 +299,9 @@ pub(super) fn resume_and_publish(
     errors: &BackgroundErrors,
 ) -> Result<LogWriter> {
     let publisher = publisher.map(|publisher| context.catalog.publisher.get_or_init(|| publisher));
-    let writer = resume(context.clone(), recovered, replay)?;
+    let mut writer = resume(context.clone(), recovered, replay)?;
     if let Some(publisher) = publisher {
-        match publisher.start(&writer, align_up(options.segment_bytes, PAGE_BYTES)) {
+        match publisher.start(&mut writer, align_up(options.segment_bytes, PAGE_BYTES)) {
             Err(error) if options.shared => return Err(error),
             // A full disk or a file system without shared maps must not prevent an open.
             started => errors.record("admitting readers", started),

@@ -309,9 +309,7 @@ impl Committer {
                     needs_sync,
                 );
             }
-            if let Some(publisher) = state.log.catalog.publisher.get() {
-                publisher.begin_group();
-            }
+            writer.announce_group();
             writer.write(frames)?;
         }
         if needs_sync {

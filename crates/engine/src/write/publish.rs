@@ -52,9 +52,7 @@ impl Committer {
     ) {
         let state = &*self.state;
         // Other processes come first. No catalog may then depend on a commit that they cannot see.
-        if let Some(publisher) = state.log.catalog.publisher.get() {
-            publisher.publish(writer);
-        }
+        writer.publish();
         let segment = Arc::clone(&writer.active.segment);
         segment.set_end(writer.active.tail);
         let mut changes = Vec::with_capacity(entries.positions.len());

@@ -36,7 +36,7 @@ fn f29_writing_verbs_work_beside_a_program_that_shares_its_store() {
         "put a 1",
         "incr a",
         "import rows.tsv",
-        "delete b",
+        "del b",
         "--namespace n put d 3",
         "prune --keep 0",
         "compact",

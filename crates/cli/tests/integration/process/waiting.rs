@@ -25,7 +25,7 @@ fn commands_side_by_side_take_their_turns() {
 fn f06_a_store_that_stays_open_elsewhere_is_refused_at_once_when_that_is_asked_for() {
     let sandbox = Sandbox::new();
     let store = pentad_engine::Store::open(sandbox.path("store")).unwrap();
-    for arguments in [&["put", "k", "v"][..], &["get", "k"], &["verify"]] {
+    for arguments in [&["put", "k", "v"][..], &["compact"]] {
         let refused = sandbox.run(&[arguments, &["--wait", "0"]].concat());
         assert!(
             refused.code == 3 && refused.errors.contains("another process"),

@@ -102,6 +102,7 @@ pub(crate) fn resume(
                 written_watermark: state.durable_watermark,
                 syncs: 0,
                 buffers: Buffers::default(),
+                head: None,
                 link_attempts: BTreeSet::new(),
             }
         }
@@ -346,6 +347,7 @@ fn add_to_catalog(
         written_watermark: state.durable_watermark,
         syncs: 0,
         buffers: Buffers::default(),
+        head: None,
         link_attempts: BTreeSet::new(),
     })
 }

@@ -183,10 +183,8 @@ fn f06_second_process_is_refused_until_the_first_is_killed() {
     let mut child = child(&dir);
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(lines.map_while(Result::ok).any(|line| line == "ready"), "the child opened the store");
-    for result in [Store::open(&dir), Store::open_read_only(&dir)] {
-        let error = result.expect_err("another process has the store");
-        assert_eq!(error.kind(), ErrorKind::Locked, "{error}");
-    }
+    let error = Store::open(&dir).expect_err("another process has the store");
+    assert_eq!(error.kind(), ErrorKind::Locked, "{error}");
     child.kill().unwrap();
     child.wait().unwrap();
     let store = Store::open(&dir).unwrap();

@@ -161,12 +161,10 @@ fn f06_a_store_without_its_lock_file_opens_and_still_has_one_writer() {
     writer.put("key", "value").unwrap();
     fs::remove_file(&lock).unwrap();
     assert_eq!(Store::open(&data).unwrap_err().kind(), ErrorKind::Locked);
-    assert_eq!(Store::open_read_only(&data).unwrap_err().kind(), ErrorKind::Locked);
     writer.close().unwrap();
 
     let reader = Store::open_read_only(&data).unwrap();
     assert_eq!(verify(&data, &Options::new(), &mut |_| ()).unwrap().damage, []);
-    assert_eq!(Store::open(&data).unwrap_err().kind(), ErrorKind::Locked);
     assert!(!lock.exists(), "readers create nothing");
     reader.close().unwrap();
     assert!(Store::open(&data).unwrap().contains_key("key").unwrap() && lock.is_file());
