@@ -220,8 +220,13 @@ fn f25_running_out_of_descriptors_memory_locks_or_threads_is_reported_and_loses_
     let mut hits = inject("syscalls::resources", &faults, true);
     // `verify` first asks for the lengths of the files, only for its progress bar.
     hits.retain(|hit| !hit.scenario.starts_with("verify"));
-    // A long stream starts a thread that syncs ahead. Without that thread, the last sync does the work.
-    hits.retain(|hit| !(hit.scenario == "put, streamed" && hit.call.starts_with("clone3(")));
+    // A store needs the timer thread. The pool tries again to start a worker, and helpers only save time.
+    assert!(
+        hits.is_empty()
+            || !settings::everything()
+            || hits.iter().any(|hit| hit.call.starts_with("clone3(") && hit.end != End::Done)
+    );
+    hits.retain(|hit| !hit.call.starts_with("clone3("));
     let reserve = ["\"reserve\"", "/store>, \".\", O_RDONLY"];
     // If unlocking fails, closing the descriptor right afterwards releases the lock.
     only_these_may_be_passed_over(&hits, &[&reserve[..], &["/proc/", "LOCK_UN"]].concat());
