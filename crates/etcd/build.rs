@@ -3,6 +3,9 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");
     let descriptors = protox::compile(["etcd.proto"], ["proto"])?;
+    // The JSON gateway reads them at run time.
+    let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("descriptors");
+    std::fs::write(path, prost::Message::encode_to_vec(&descriptors))?;
     tonic_prost_build::configure().bytes(".").build_client(true).compile_fds(descriptors)?;
     Ok(())
 }

@@ -6,7 +6,7 @@
 use crate::batch::Batch;
 use crate::caller::Caller;
 use crate::keys::{Keys, PageRequest};
-use crate::security::{Grant, TOKENS, Token, TokenRecord};
+use crate::security::{Grant, TOKENS, Token, TokenRecord, certificate_id};
 use crate::wire::{Failure, FailureKind};
 
 use prost::Message as _;
@@ -40,15 +40,32 @@ impl<C: Caller + Clone> Tokens<C> {
     ///
     /// `INVALID_INPUT` for a grant without a scope; the failure of the caller, as for all methods here.
     pub async fn create(&self, grant: Grant) -> Result<Token, Failure> {
-        if grant.scopes.is_empty() {
+        let token = Token::draw()?;
+        self.put(&token.id(), token.record(grant)).await?;
+        Ok(token)
+    }
+
+    /// Grants rights to the client certificates with this common name, in place of their earlier rights. Returns
+    /// the id for [`Tokens::revoke`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Tokens::create`].
+    pub async fn grant_certificate(&self, name: &str, grant: Grant) -> Result<String, Failure> {
+        let id = certificate_id(name);
+        self.put(&id, TokenRecord::without_secret(grant)).await?;
+        Ok(id)
+    }
+
+    async fn put(&self, id: &str, record: TokenRecord) -> Result<(), Failure> {
+        if record.scopes.is_empty() {
             return Err(Failure::invalid("a token needs a scope: read, write or admin"));
         }
-        let token = Token::draw()?;
         self.keys.make_namespace(TOKENS).await?;
         let mut batch = Batch::new();
-        batch.put(token.id(), token.record(grant).encode_to_vec());
+        batch.put(id, record.encode_to_vec());
         self.keys.clone().in_namespace(TOKENS).commit(batch).await?;
-        Ok(token)
+        Ok(())
     }
 
     /// All tokens, by id.

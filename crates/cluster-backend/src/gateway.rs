@@ -14,32 +14,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use pentad_client::security::Scope;
+use pentad_client::security::{CLIENT_PROTOCOL, Identity, Scope};
 use pentad_client::wire::complete::{WatchRequest, WatchResponse};
 use pentad_client::wire::{call, complete as wire, reply};
 use pentad_client::{Caller, CompleteCaller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
 use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::access::Access;
-use crate::env;
-use crate::error::{Error, Result};
 use crate::handler::{Authorized, CallHandler as _};
 use crate::keyspace::{Host, Replica};
-use crate::node::Node;
 use crate::server::{Guard, NO_TOKEN};
 use crate::state::Shared;
 use crate::telemetry::{Process, Reason};
-use crate::transport::{Accepted, Handshakes, Listener, Purpose, Transport, listen_on};
+use crate::transport::Transport;
 
+mod port;
 mod relay;
 
-/// How long a client may take for the TLS handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// How long a read may wait for its consistency.
 const READ_MAX: Duration = Duration::from_secs(10);
 
@@ -65,6 +60,11 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Whether the client has chosen HTTP/2 in its TLS handshake.
+    pub fn is_http2(&self) -> bool {
+        matches!(&self.stream, Transport::Encrypted(stream) if stream.get_ref().1.alpn_protocol() == Some(CLIENT_PROTOCOL))
+    }
+
     /// The address of the client.
     pub fn peer(&self) -> SocketAddr {
         self.peer
@@ -112,6 +112,8 @@ pub struct Gateway {
     guard: Guard,
     /// The client of the connection; `None` for the work of the protocol itself.
     peer: Option<SocketAddr>,
+    identity: Option<Arc<Identity>>,
+    address: Arc<str>,
     limits: InterfaceLimits,
     runtime: Handle,
 }
@@ -123,12 +125,33 @@ impl std::fmt::Debug for Gateway {
 }
 
 impl Gateway {
-    /// Whether a client has to show a token.
+    /// Whether a client has to show a token or a certificate.
     pub fn needs_token(&self) -> bool {
         self.guard.needs_token(self.is_encrypted())
     }
 
-    fn is_encrypted(&self) -> bool {
+    /// Whether the client has presented a certificate, valid or not.
+    pub fn has_certificate(&self) -> bool {
+        self.identity.is_some()
+    }
+
+    /// The host and port at which clients reach this protocol. If it listens on all interfaces, the host is the
+    /// node's advertised one.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Asks the leader whether it commits.
+    ///
+    /// # Errors
+    ///
+    /// There is no leader, it does not answer, or no majority has answered it for some seconds.
+    pub async fn check_leader(&self) -> Result<(), Failure> {
+        Ok(self.shared.check_commits().await?)
+    }
+
+    /// Whether the connections use TLS.
+    pub fn is_encrypted(&self) -> bool {
         self.shared.me.credentials().is_some()
     }
 
@@ -158,13 +181,15 @@ impl Gateway {
         }
     }
 
-    /// Admits a client with this token.
+    /// Admits a client with this token, or else with the certificate of its connection.
     ///
     /// # Errors
     ///
     /// The token is missing, unknown, revoked or expired.
-    pub async fn admit(&self, token: Option<&str>) -> std::result::Result<Guest, Failure> {
-        Ok(self.client_with(self.guard.access(token, self.is_encrypted(), self.peer).await?))
+    pub async fn admit(&self, token: Option<&str>) -> Result<Guest, Failure> {
+        Ok(self.client_with(
+            self.guard.access(token, self.identity.as_deref(), self.is_encrypted(), self.peer).await?,
+        ))
     }
 
     /// Counts and logs a request that the protocol has refused itself, because no token came before it.
@@ -196,6 +221,11 @@ impl std::fmt::Debug for Guest {
 }
 
 impl Guest {
+    /// The id of the client's token or certificate; empty for full access. Equal ids have equal rights.
+    pub fn id(&self) -> &str {
+        self.access.id()
+    }
+
     /// The keys of the cluster, as far as the token permits. Each read and each commit is checked and counted like
     /// the same call over the wire.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
@@ -256,7 +286,7 @@ impl Guest {
     /// # Errors
     ///
     /// The token does not permit the call, or the node cannot be sure to have everything.
-    pub async fn replica_for(&self, call: &call::Kind) -> std::result::Result<Store, Failure> {
+    pub async fn replica_for(&self, call: &call::Kind) -> Result<Store, Failure> {
         self.access.check(&call.clone().into())?;
         self.access.count()?;
         let deadline = Instant::now() + READ_MAX;
@@ -269,7 +299,7 @@ impl Guest {
     /// # Errors
     ///
     /// It does not.
-    pub fn permits(&self, call: &call::Kind) -> std::result::Result<(), Failure> {
+    pub fn permits(&self, call: &call::Kind) -> Result<(), Failure> {
         self.access.check(&call.clone().into())
     }
 
@@ -306,16 +336,13 @@ impl Guest {
         &self,
         namespace: &str,
         request: WatchRequest,
-    ) -> std::result::Result<
-        impl Stream<Item = std::result::Result<WatchResponse, Failure>> + Send + 'static,
-        Failure,
-    > {
+    ) -> Result<impl Stream<Item = Result<WatchResponse, Failure>> + Send + 'static, Failure> {
         Ok(self.handler.watch(namespace.to_owned(), request).await?.boxed())
     }
 }
 
 impl CompleteCaller for Guest {
-    async fn call_complete(&self, kind: wire::call::Kind) -> std::result::Result<wire::reply::Kind, Failure> {
+    async fn call_complete(&self, kind: wire::call::Kind) -> Result<wire::reply::Kind, Failure> {
         let call = wire::Call { number: 0, timeout_ms: 0, kind: Some(kind) };
         match self.handler.call(call).await.kind {
             Some(wire::reply::Kind::Failure(failure)) => Err(failure),
@@ -326,82 +353,17 @@ impl CompleteCaller for Guest {
 }
 
 impl Caller for Guest {
-    fn call(
-        &self,
-        kind: call::Kind,
-    ) -> impl Future<Output = std::result::Result<reply::Kind, Failure>> + Send {
+    fn call(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
         self.call_released(kind)
     }
 
-    async fn members(&self) -> std::result::Result<pentad_client::wire::MembersResponse, Failure> {
+    async fn members(&self) -> Result<pentad_client::wire::MembersResponse, Failure> {
         Ok(self.shared.members().await?.into())
     }
 
     fn limits(&self) -> InterfaceLimits {
         self.limits
     }
-}
-
-impl Node {
-    /// Serves clients of another protocol on `address` until the node ends. Returns the address that it listens on.
-    ///
-    /// Without certificates a node listens on addresses of its own machine only.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) for an address that other machines reach,
-    /// on a node without certificates; [`ErrorKind::Io`](crate::ErrorKind::Io) when the address cannot be
-    /// listened on.
-    pub async fn serve_protocol(&self, address: &str, protocol: impl Protocol) -> Result<SocketAddr> {
-        let (shared, limits, address) =
-            (Arc::clone(self.shared()), self.interface_limits(), address.to_owned());
-        self.run(async move {
-            let listener = listen_on(&address, shared.me.credentials().is_some())?;
-            let failed = |error: std::io::Error| Error::io(format!("listen on {address}"), &error);
-            let bound = listener.local_addr().map_err(failed)?;
-            let listener = TcpListener::from_std(listener).map_err(failed)?;
-            let guard = Guard::new(&shared);
-            let (protocol, gateway) = (
-                Arc::new(protocol),
-                Gateway { shared, guard, peer: None, limits, runtime: Handle::current() },
-            );
-            let (working, own_gateway) = (Arc::clone(&protocol), gateway.clone());
-            env::spawn(async move { working.work(own_gateway).await });
-            env::spawn(accept(listener, protocol, gateway));
-            Ok(bound)
-        })
-        .await
-    }
-}
-
-/// Accepts connections until the runtime of the node ends.
-async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: Gateway) {
-    let refusals = &gateway.shared.telemetry.refusals;
-    let handshakes = gateway.shared.me.credentials().map(|credentials| {
-        Arc::new(
-            Handshakes::new(Arc::clone(credentials), Arc::clone(refusals)).refusing_with(P::PLAIN_REFUSAL),
-        )
-    });
-    let permits = [(Purpose::Clients, gateway.shared.service_limits().connections)];
-    let mut listener = Listener::new(listener, &permits, Arc::clone(refusals));
-    loop {
-        let Accepted { stream, peer, permit, .. } = listener.accept().await;
-        let open = gateway.shared.telemetry.connections.one();
-        let (protocol, handshakes) = (Arc::clone(&protocol), handshakes.clone());
-        let gateway = Gateway { peer: Some(peer), ..gateway.clone() };
-        env::spawn(async move {
-            if let Some(stream) = encrypted(stream, handshakes).await {
-                protocol.serve(Connection { stream, peer }, gateway).await;
-            }
-            drop((permit, open));
-        });
-    }
-}
-
-async fn encrypted(stream: TcpStream, handshakes: Option<Arc<Handshakes>>) -> Option<Transport> {
-    let Some(handshakes) = handshakes else { return Some(Transport::Plain(stream)) };
-    let (stream, _) = tokio::time::timeout(HANDSHAKE_MAX, handshakes.greet(stream)).await.ok()??;
-    Some(Transport::Encrypted(Box::new(stream)))
 }
 
 #[expect(clippy::missing_errors_doc, reason = "each method describes its refusal")]

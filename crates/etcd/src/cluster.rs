@@ -1,11 +1,12 @@
 //! The Cluster, Maintenance and Auth services: members, node status and authentication.
 
+use futures_util::future::join_all;
 use pentad_client::Caller as _;
 use pentad_client::wire::{Consistency, ExtentRequest, Role, call};
 use tonic::{Request, Response, Status};
 
 use crate::errors;
-use crate::session::{Session, header_now};
+use crate::session::{Session, header_now, is_undecided};
 use crate::wire::{
     AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, DefragmentRequest, DefragmentResponse, Member, MemberListRequest,
@@ -13,8 +14,8 @@ use crate::wire::{
     cluster_server::Cluster, maintenance_server::Maintenance,
 };
 
-/// The etcd version that this server emulates.
-const ETCD_VERSION: &str = "3.5.0";
+/// The etcd version that this server emulates. From this one on, Kubernetes relies on progress requests.
+pub(crate) const ETCD_VERSION: &str = "3.5.13";
 
 #[tonic::async_trait]
 impl Cluster for Session {
@@ -24,15 +25,19 @@ impl Cluster for Session {
     ) -> Result<Response<MemberListResponse>, Status> {
         let caller = self.caller(&request).await?;
         let members = caller.members().await.map_err(errors::of)?.members;
-        let members = members.into_iter().map(|member| Member {
-            id: member.id.into(),
-            name: format!("node-{}", member.id),
-            is_learner: member.role() == Role::Learner,
-            peer_ur_ls: vec![format!("http://{}", member.address)],
-            // Nodes do not know each other's etcd addresses.
-            client_ur_ls: Vec::new(),
+        let members = members.into_iter().map(|member| async move {
+            Member {
+                id: member.id.into(),
+                name: format!("node-{}", member.id),
+                is_learner: member.role() == Role::Learner,
+                peer_ur_ls: vec![self.member.url(&member.address)],
+                client_ur_ls: Vec::from_iter(self.member.client_url(member.id, &member.address).await),
+            }
         });
-        Ok(Response::new(MemberListResponse { header: header_now(&caller), members: members.collect() }))
+        Ok(Response::new(MemberListResponse {
+            header: header_now(&caller),
+            members: join_all(members).await,
+        }))
     }
 }
 
@@ -98,6 +103,7 @@ impl Auth for Session {
         let token = request.into_inner().password;
         match self.gateway.admit(Some(&token)).await {
             Ok(caller) => Ok(Response::new(AuthenticateResponse { header: header_now(&caller), token })),
+            Err(failure) if is_undecided(failure.kind()) => Err(errors::no_leader()),
             Err(_) => Err(Status::invalid_argument(
                 "etcdserver: authentication failed, invalid user ID or password",
             )),

@@ -8,6 +8,18 @@ pub(crate) fn compacted() -> Status {
     Status::out_of_range("etcdserver: mvcc: required revision has been compacted")
 }
 
+pub(crate) fn is_compacted(status: &Status) -> bool {
+    status.message() == compacted().message()
+}
+
+pub(crate) fn no_leader() -> Status {
+    Status::unavailable("etcdserver: no leader")
+}
+
+pub(crate) fn timed_out() -> Status {
+    Status::unavailable("etcdserver: request timed out")
+}
+
 pub(crate) fn future_revision() -> Status {
     Status::out_of_range("etcdserver: mvcc: required revision is a future revision")
 }
@@ -46,6 +58,10 @@ pub(crate) fn lease_exists() -> Status {
 
 pub(crate) fn lease_too_long() -> Status {
     Status::out_of_range("etcdserver: too large lease TTL")
+}
+
+pub(crate) fn response_too_large() -> Status {
+    Status::resource_exhausted("etcdserver: the response is too large; set a limit")
 }
 
 pub(crate) fn answer_lost(cause: Status) -> Status {

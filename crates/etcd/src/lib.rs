@@ -5,7 +5,7 @@
 //! use pentad_etcd::Etcd;
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let node = Node::builder("data").start()?;
+//! let node = Node::builder("data").whole_history(true).start()?;
 //! let address = node.serve_protocol("127.0.0.1:2379", Etcd::default()).await?;
 //! println!("etcdctl --endpoints={address} get --prefix ''");
 //! # Ok(())
@@ -18,15 +18,14 @@
 
 mod cluster;
 mod errors;
+mod http;
 mod kv;
-mod lease_reaper;
 mod leases;
-mod permission;
+mod member;
 mod ranges;
 mod rows;
 mod server;
 mod session;
-mod transaction;
 mod watch;
 pub mod wire;
 

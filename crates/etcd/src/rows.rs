@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
-use pentad_keyspace::{At, Info, Keyspace, Lookup, Scan, View};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use pentad_keyspace::{At, Info, Keyspace, Lookup, Scan, Values, View};
 use tonic::Status;
 
 use crate::errors;
@@ -35,23 +36,46 @@ pub(crate) async fn row(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>
     Ok(Some(complete(key.clone(), value, info, attachments.as_deref()).await?))
 }
 
-/// The rows of a scan.
-pub(crate) async fn rows(view: &dyn View, scan: Scan) -> Result<Vec<KeyValue>, Status> {
-    if let Some(key) = single_key(&scan.range) {
-        return Ok(Vec::from_iter(row(view, key).await?));
-    }
-    let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
-    let (mut found, mut rows, mut bytes) = (view.scan(scan), Vec::new(), 0);
-    while let Some(row) = found.try_next().await.map_err(errors::of)? {
-        let (key, value) = row.into_pair();
-        let Some(info) = view.info(Lookup::Key(&key)).await.map_err(errors::of)? else { continue };
-        bytes += key.len() + value.len();
-        if bytes > pentad_client::VALUE_BYTES_MAX {
-            return Err(Status::resource_exhausted("etcdserver: the response is too large; set a limit"));
+pub(crate) type Rows = BoxStream<'static, Result<KeyValue, Status>>;
+
+/// The rows of a scan, one by one.
+pub(crate) fn stream_rows(view: Arc<dyn View>, scan: Scan) -> Rows {
+    let rows = async move {
+        if let Some(key) = single_key(&scan.range) {
+            let mut found = row(&*view, key).await?;
+            found.iter_mut().filter(|_| scan.values == Values::None).for_each(|row| row.value.clear());
+            return Ok(stream::iter(found).map(Ok).boxed());
         }
-        rows.push(complete(key, value, info, attachments.as_deref()).await?);
-    }
-    Ok(rows)
+        let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
+        let rows = view.scan(scan).map_err(errors::of).try_filter_map(move |row| {
+            let ((key, value), view, attachments) = (row.into_pair(), Arc::clone(&view), attachments.clone());
+            async move {
+                tokio::task::coop::consume_budget().await;
+                let Some(info) = view.info(Lookup::Key(&key)).await.map_err(errors::of)? else {
+                    return Ok(None);
+                };
+                complete(key, value, info, attachments.as_deref()).await.map(Some)
+            }
+        });
+        Ok(rows.boxed())
+    };
+    rows.try_flatten_stream().boxed()
+}
+
+/// All rows of a scan.
+pub(crate) async fn rows(view: &Arc<dyn View>, scan: Scan) -> Result<Vec<KeyValue>, Status> {
+    let mut bytes = 0;
+    stream_rows(Arc::clone(view), scan)
+        .map(|row| row.and_then(|row| count_bytes(&mut bytes, &row).map(|()| row)))
+        .try_collect()
+        .await
+}
+
+/// Adds the length of a row in a response to `bytes`. Fails at 2 GiB, where gRPC messages end.
+pub(crate) fn count_bytes(bytes: &mut u32, row: &KeyValue) -> Result<(), Status> {
+    let sum = i32::try_from(*bytes as usize + prost::encoding::message::encoded_len(2, row));
+    *bytes = sum.map_err(|_| errors::response_too_large())?.cast_unsigned();
+    Ok(())
 }
 
 async fn complete(

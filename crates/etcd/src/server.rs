@@ -1,21 +1,10 @@
-//! Serves the etcd gRPC services on one connection.
+//! `Etcd`: the protocol as a node sees it.
 
-use hyper::server::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use pentad_client::MESSAGE_BYTES_MAX;
 use pentad_cluster_backend::{Connection, Gateway, Protocol};
-use tonic::service::Routes;
 
-use crate::lease_reaper;
+use crate::member::Member;
 use crate::session::Session;
-use crate::wire::{
-    auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
-    maintenance_server::MaintenanceServer, watch_server::WatchServer,
-};
-
-/// Streams of one connection.
-const STREAMS_MAX: u32 = 1_024;
+use crate::{http, leases};
 
 /// The protocol of etcd v3, for [`Node::serve_protocol`](pentad_cluster_backend::Node::serve_protocol).
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,25 +17,11 @@ impl Protocol for Etcd {
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {
-        let session = Session { unchecked: gateway.trusted().keyspace(), gateway };
-        let services =
-            Routes::new(KvServer::new(session.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
-                .add_service(WatchServer::new(session.clone()))
-                .add_service(LeaseServer::new(session.clone()))
-                .add_service(ClusterServer::new(session.clone()))
-                .add_service(MaintenanceServer::new(session.clone()))
-                .add_service(AuthServer::new(session));
-        let served = http2::Builder::new(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(STREAMS_MAX)
-            .serve_connection(TokioIo::new(connection), TowerToHyperService::new(services))
-            .await;
-        if let Err(error) = served {
-            tracing::debug!(%error, "a connection of an etcd client ended");
-        }
+        http::serve(connection, Session { member: Member::of(&gateway), gateway }).await;
     }
 
     async fn work(&self, gateway: Gateway) {
-        lease_reaper::run(gateway).await;
+        let member = Member::of(&gateway);
+        tokio::join!(member.monitor_leader(), leases::run(&member));
     }
 }

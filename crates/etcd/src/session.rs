@@ -2,37 +2,88 @@
 
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use pentad_client::FailureKind;
 use pentad_cluster_backend::{Gateway, Guest};
-use pentad_keyspace::Keyspace;
-use tonic::{Request, Status};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
 
+use crate::errors;
+use crate::member::Member;
 use crate::wire::ResponseHeader;
 
 /// The metadata in which etcd clients send their token.
 const TOKEN: &str = "token";
+/// The metadata by which a client asks for an error if the node has no leader.
+pub(crate) const REQUIRE_LEADER: &str = "hasleader";
+
+type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
 /// The shared state of the services of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     pub(crate) gateway: Gateway,
-    /// Access to the keys without token checks: a row shows its lease, and a delete counts rows, also for a
-    /// client that may read neither. A request passes `permission` before it uses them.
-    pub(crate) unchecked: Arc<dyn Keyspace>,
+    pub(crate) member: Arc<Member>,
 }
 
 impl Session {
     /// The authenticated client of a request.
     pub(crate) async fn caller<T>(&self, request: &Request<T>) -> Result<Guest, Status> {
-        let token = request.metadata().get(TOKEN).and_then(|token| token.to_str().ok());
-        let admitted = self.gateway.admit(token).await;
-        admitted.map_err(|failure| {
+        self.admit(request.metadata()).await
+    }
+
+    pub(crate) async fn admit(&self, metadata: &MetadataMap) -> Result<Guest, Status> {
+        if requires_leader(metadata) && !*self.member.has_leader.borrow() {
+            return Err(errors::no_leader());
+        }
+        let token = metadata.get(TOKEN).and_then(|token| token.to_str().ok());
+        self.gateway.admit(token).await.map_err(|failure| {
             tracing::debug!(%failure, "an etcd client failed to authenticate");
             match token {
+                _ if is_undecided(failure.kind()) => errors::no_leader(),
                 Some(_) => Status::unauthenticated("etcdserver: invalid auth token"),
+                None if self.gateway.has_certificate() => {
+                    Status::permission_denied("etcdserver: permission denied")
+                }
                 None => Status::invalid_argument("etcdserver: user name is empty"),
             }
         })
     }
+
+    /// The response of a streaming call. If the client requires a leader, the stream fails when the node has none.
+    pub(crate) fn stream<T: Send + 'static>(
+        &self,
+        metadata: &MetadataMap,
+        responses: Responses<T>,
+    ) -> Response<Responses<T>> {
+        if !requires_leader(metadata) {
+            return Response::new(responses);
+        }
+        let guarded = stream::try_unfold(
+            (responses, self.member.has_leader.subscribe()),
+            |(mut responses, mut has_leader)| async move {
+                let next = tokio::select! {
+                    next = responses.next() => next.transpose()?,
+                    _ = has_leader.wait_for(|has_leader| !has_leader) => return Err(errors::no_leader()),
+                };
+                Ok(next.map(|next| (next, (responses, has_leader))))
+            },
+        );
+        Response::new(guarded.boxed())
+    }
+}
+
+fn requires_leader(metadata: &MetadataMap) -> bool {
+    metadata.get(REQUIRE_LEADER).is_some_and(|value| value == "true")
+}
+
+/// Whether the node could not look up the client's rights. Clients give up after a refusal, but not after an outage.
+pub(crate) fn is_undecided(kind: FailureKind) -> bool {
+    matches!(
+        kind,
+        FailureKind::Unavailable | FailureKind::NotLeader | FailureKind::TimedOut | FailureKind::Stopped
+    )
 }
 
 /// The header of an answer as of a revision.

@@ -77,14 +77,9 @@ impl Shared {
     }
 
     /// The queue of the commands that come with `token`; without one it is empty.
-    pub(crate) fn batcher(
-        self: &Arc<Self>,
-        token: &str,
-        namespace: &Arc<str>,
-        caller: &Guest,
-    ) -> Arc<Batcher> {
+    pub(crate) fn batcher(self: &Arc<Self>, namespace: &Arc<str>, caller: &Guest) -> Arc<Batcher> {
         let mut all = locked(&self.batchers);
-        let name = (token.to_owned(), Arc::clone(namespace));
+        let name = (caller.id().to_owned(), Arc::clone(namespace));
         if let Some(batcher) = all.get(&name).and_then(Weak::upgrade) {
             return batcher;
         }

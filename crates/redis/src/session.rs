@@ -39,7 +39,6 @@ pub(crate) struct Session {
     mailbox: Arc<Mailbox>,
     name: Bytes,
     version: Version,
-    token: String,
     /// `None` until the client has authenticated.
     caller: Option<Guest>,
     namespace: Arc<str>,
@@ -54,7 +53,11 @@ pub(crate) struct Session {
 
 impl Session {
     async fn new(shared: Arc<Shared>, gateway: Gateway, id: u64, mailbox: Arc<Mailbox>) -> Self {
-        let caller = if gateway.needs_token() { None } else { gateway.admit(None).await.ok() };
+        let caller = if gateway.needs_token() && !gateway.has_certificate() {
+            None
+        } else {
+            gateway.admit(None).await.ok()
+        };
         shared.counters.open_connections.fetch_add(1, Ordering::Relaxed);
         Self {
             shared,
@@ -63,7 +66,6 @@ impl Session {
             mailbox,
             name: Bytes::new(),
             version: Version::default(),
-            token: String::new(),
             caller,
             namespace: Arc::from(""),
             batcher: None,
@@ -205,8 +207,7 @@ impl Session {
     /// The queue for the token and the namespace of this connection.
     fn batcher(&mut self) -> &Batcher {
         let batcher = self.batcher.take();
-        let batcher =
-            batcher.unwrap_or_else(|| self.shared.batcher(&self.token, &self.namespace, self.caller()));
+        let batcher = batcher.unwrap_or_else(|| self.shared.batcher(&self.namespace, self.caller()));
         self.batcher.insert(batcher)
     }
 

@@ -9,7 +9,7 @@ use pentad_engine::Retention;
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitArgs {
     /// Maximum client connections; further ones are closed at once
-    #[arg(long, value_name = "CONNECTIONS", default_value_t = 512, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "CONNECTIONS", default_value_t = 4_096, value_parser = value_parser!(u32).range(1..))]
     connections_max: u32,
     /// Maximum streams and requests per connection; further ones wait
     #[arg(long, value_name = "STREAMS", default_value_t = 1_024, value_parser = value_parser!(u32).range(1..))]

@@ -119,6 +119,21 @@ pub(crate) enum CertsVerb {
         #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "1year")]
         valid: Duration,
     },
+    /// Create or renew the certificate of a client; `token create --certificate` grants its rights
+    Client {
+        /// The common name
+        #[arg(value_name = "NAME", value_parser = common_name)]
+        name: String,
+        /// The directory that `certs ca` created
+        #[arg(long, value_name = "DIR")]
+        ca: PathBuf,
+        /// The directory for the client
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// How long the certificate is valid
+        #[arg(long, value_name = "TIME", value_parser = entries::time, default_value = "1year")]
+        valid: Duration,
+    },
     /// Show when the certificates in a directory expire, and whether they match
     Check {
         /// The directory
@@ -157,6 +172,9 @@ pub(crate) enum TokenVerb {
         /// Write the token to this new file, which only its owner can read
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Create no secret; grant the rights to client certificates with this common name
+        #[arg(long, value_name = "NAME", value_parser = common_name, conflicts_with = "out")]
+        certificate: Option<String>,
     },
     /// List the tokens: id, scopes, limits, expiry, name
     List,
@@ -187,4 +205,9 @@ pub(crate) fn check_host(host: &str) -> Result<()> {
     Err(Failure::Usage(format!(
         "{host:?} is not a host name: write it without a port, as in 10.0.0.1 or node1.example"
     )))
+}
+
+fn common_name(text: &str) -> std::result::Result<String, &'static str> {
+    let is_valid = (1..=64).contains(&text.chars().count()) && !text.contains(char::is_control);
+    is_valid.then(|| text.to_owned()).ok_or("a common name has 1 to 64 characters, and no control character")
 }

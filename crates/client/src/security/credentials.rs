@@ -13,11 +13,11 @@ use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tonic::metadata::{Ascii, MetadataValue};
 
 use super::files::{Files, Read, open_to_all};
+use super::identity::{Identity, Issuers};
 use super::presented::Presented;
 use super::secrets::redact;
 use super::settings::Security;
@@ -29,7 +29,7 @@ const FRESH: Duration = Duration::from_secs(1);
 /// The role of the program that uses the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A client: it has a token, the certificate of a node, or neither.
+    /// A client: it has a token, a certificate, or neither.
     Client,
     /// A node: it needs both of its certificates.
     Node,
@@ -61,6 +61,8 @@ pub(super) struct Current {
     pub(super) from_clients: Option<Arc<ServerConfig>>,
     /// For connections from nodes; only in a node.
     pub(super) from_nodes: Option<Arc<ServerConfig>>,
+    /// Only in a node.
+    issuers: Option<Arc<Issuers>>,
     /// The path of the CA that verifies the other side.
     pub(super) ca: String,
     /// The path of the certificate that is presented to the other side.
@@ -160,6 +162,13 @@ impl Credentials {
         if is_node { current.from_nodes.clone() } else { current.from_clients.clone() }
     }
 
+    /// The owner of the certificate that a client has presented in a completed handshake; `None` without one.
+    pub fn identify(&self, connection: &rustls::ServerConnection) -> Option<Identity> {
+        let (own, chain) =
+            connection.peer_certificates().filter(|_| !connection.is_handshaking())?.split_first()?;
+        Some(self.current().issuers.as_ref()?.identify(own, chain))
+    }
+
     /// The token in the form of a request header.
     pub(crate) fn bearer(&self) -> Option<MetadataValue<Ascii>> {
         self.current().bearer.clone()
@@ -220,17 +229,19 @@ impl Current {
             expires.extend(first.and_then(|first| not_after(&first)).map(|end| (read.path.clone(), end)));
             Ok(())
         };
-        let (from_clients, from_nodes) = match role {
-            Role::Client => (None, None),
+        let (from_clients, from_nodes, issuers) = match role {
+            Role::Client => (None, None, None),
             Role::Node => {
-                // The node itself does not need this file, but clients on its machine do.
-                if files.ca.is_there() {
-                    note(&files.ca)?;
-                }
+                [&files.ca, &files.client_ca]
+                    .into_iter()
+                    .filter(|ca| ca.is_there())
+                    .try_for_each(&mut note)?;
                 note(&files.server)?;
+                let issuers = Arc::new(Issuers::of(files)?);
                 (
-                    Some(Arc::new(from_clients(&provider, files)?)),
-                    Some(Arc::new(from_nodes(&provider, files)?)),
+                    Some(Arc::new(from_clients(&provider, files, Arc::clone(&issuers))?)),
+                    Some(Arc::new(from_nodes(&provider, files, &issuers)?)),
+                    Some(issuers),
                 )
             }
         };
@@ -240,13 +251,18 @@ impl Current {
             .with_protocol_versions(VERSIONS)
             .map_err(|error| error.to_string())?
             .with_root_certificates(roots(trusted)?);
-        let mut outgoing = match passes_for_node {
-            true => {
-                note(&files.node)?;
-                let own = builder.with_client_auth_cert(certificates(&files.node)?, key(&files.node_key)?);
-                own.map_err(|error| unfit(&files.node, &files.node_key, &error))?
+        let shown = match passes_for_node {
+            true => Some((&files.node, &files.node_key)),
+            false => (files.token.is_none() && files.client.is_there())
+                .then_some((&files.client, &files.client_key)),
+        };
+        let mut outgoing = match shown {
+            Some((certificate, its_key)) => {
+                note(certificate)?;
+                let own = builder.with_client_auth_cert(certificates(certificate)?, key(its_key)?);
+                own.map_err(|error| unfit(certificate, its_key, &error))?
             }
-            false => builder.with_no_client_auth(),
+            None => builder.with_no_client_auth(),
         };
         outgoing.alpn_protocols = match passes_for_node {
             true => vec![NODE_PROTOCOL.to_vec(), CLIENT_PROTOCOL.to_vec()],
@@ -264,6 +280,7 @@ impl Current {
             outgoing: Arc::new(outgoing),
             from_clients,
             from_nodes,
+            issuers,
             ca: trusted.path.display().to_string(),
             shown: passes_for_node.then(|| files.node.path.display().to_string()),
             bearer,
@@ -290,26 +307,31 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-fn from_clients(provider: &Arc<CryptoProvider>, files: &Files) -> Result<ServerConfig, String> {
+fn from_clients(
+    provider: &Arc<CryptoProvider>,
+    files: &Files,
+    issuers: Arc<Issuers>,
+) -> Result<ServerConfig, String> {
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(VERSIONS)
         .map_err(|error| error.to_string())?
-        .with_no_client_auth();
+        .with_client_cert_verifier(issuers);
     let config = builder.with_single_cert(certificates(&files.server)?, key(&files.server_key)?);
     let mut config = config.map_err(|error| unfit(&files.server, &files.server_key, &error))?;
-    config.alpn_protocols = vec![CLIENT_PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![CLIENT_PROTOCOL.to_vec(), b"http/1.1".to_vec()];
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
-fn from_nodes(provider: &Arc<CryptoProvider>, files: &Files) -> Result<ServerConfig, String> {
-    let roots = Arc::new(roots(&files.node_ca)?);
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider)).build();
-    let verifier = verifier.map_err(|error| format!("{}: {error}", files.node_ca.path.display()))?;
+fn from_nodes(
+    provider: &Arc<CryptoProvider>,
+    files: &Files,
+    issuers: &Issuers,
+) -> Result<ServerConfig, String> {
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(VERSIONS)
         .map_err(|error| error.to_string())?
-        .with_client_cert_verifier(verifier);
+        .with_client_cert_verifier(Arc::clone(&issuers.nodes));
     let config = builder.with_single_cert(certificates(&files.node)?, key(&files.node_key)?);
     let mut config = config.map_err(|error| unfit(&files.node, &files.node_key, &error))?;
     config.alpn_protocols = vec![NODE_PROTOCOL.to_vec()];

@@ -23,6 +23,12 @@ pub const NODE_CA_KEY: &str = "node-ca.key";
 pub const NODE: &str = "node.crt";
 /// The key of that certificate.
 pub const NODE_KEY: &str = "node.key";
+/// The CA of client certificates, in a node. Without this file, [`CA`] takes its place.
+pub const CLIENT_CA: &str = "client-ca.crt";
+/// The certificate with which a client authenticates if it has no token.
+pub const CLIENT: &str = "client.crt";
+/// The key of that certificate.
+pub const CLIENT_KEY: &str = "client.key";
 /// The token of a client, if no other is given.
 pub const TOKEN: &str = "token";
 
@@ -36,6 +42,9 @@ pub(super) struct Files {
     pub(super) node_ca: Read,
     pub(super) node: Read,
     pub(super) node_key: Read,
+    pub(super) client_ca: Read,
+    pub(super) client: Read,
+    pub(super) client_key: Read,
     pub(super) token: Option<String>,
 }
 
@@ -79,6 +88,9 @@ impl Files {
             node_ca: read(NODE_CA),
             node: read(NODE),
             node_key: read(NODE_KEY),
+            client_ca: read(CLIENT_CA),
+            client: read(CLIENT),
+            client_key: read(CLIENT_KEY),
             token,
         })
     }
@@ -145,7 +157,7 @@ fn first_line(path: &Path) -> Result<String, (ErrorKind, String)> {
 /// The secret files that every user of this machine can read.
 pub(super) fn open_to_all(certs: &Path, security: &Security) -> Vec<PathBuf> {
     let mut secrets: Vec<PathBuf> =
-        [SERVER_KEY, NODE_KEY, CA_KEY, NODE_CA_KEY, TOKEN].map(|name| certs.join(name)).into();
+        [SERVER_KEY, NODE_KEY, CLIENT_KEY, CA_KEY, NODE_CA_KEY, TOKEN].map(|name| certs.join(name)).into();
     if let Some(TokenSource::File(path)) = security.token_source() {
         secrets.push(path.clone());
     }

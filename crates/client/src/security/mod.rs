@@ -2,7 +2,7 @@
 //!
 //! Two CAs are in use. The first signs the certificates that nodes present to clients, the second those that
 //! nodes present to each other. A client that trusts the first CA can therefore never pass as a node. Clients
-//! authenticate with a token.
+//! authenticate with a token or a certificate.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -13,7 +13,8 @@
 //! | `presented` | checks whether others accept the certificates of a node |
 //! | `connector` | encrypted connections to nodes |
 //! | `fault` | explains failed handshakes, with the remedy |
-//! | `validity` | reads the expiry of a certificate |
+//! | `identity` | identifies a client by its certificate |
+//! | `validity` | reads the expiry and the name of a certificate |
 //! | `secrets` | removes tokens and keys from messages |
 //! | `token` | tokens, and the records that nodes store of them |
 
@@ -22,6 +23,7 @@ mod connector;
 mod credentials;
 mod fault;
 mod files;
+mod identity;
 mod presented;
 mod secrets;
 mod settings;
@@ -33,8 +35,12 @@ pub use connector::{Connector, Encrypted};
 pub use credentials::{CLIENT_PROTOCOL, NODE_PROTOCOL};
 pub use credentials::{Credentials, News, Role};
 pub use fault::{Fault, explain};
-pub use files::{CA, CA_KEY, NODE, NODE_CA, NODE_CA_KEY, NODE_KEY, SERVER, SERVER_KEY, TOKEN};
+pub use files::{
+    CA, CA_KEY, CLIENT, CLIENT_CA, CLIENT_KEY, NODE, NODE_CA, NODE_CA_KEY, NODE_KEY, SERVER, SERVER_KEY,
+    TOKEN,
+};
+pub use identity::Identity;
 pub use secrets::redact;
 pub use settings::Security;
-pub use token::{Grant, Scope, TOKENS, Token, TokenRecord};
+pub use token::{Grant, Scope, TOKENS, Token, TokenRecord, certificate_id};
 pub use validity::{date, not_after};

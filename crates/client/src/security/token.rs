@@ -116,15 +116,7 @@ impl Token {
 
     /// The record for the cluster to store.
     pub fn record(&self, grant: Grant) -> TokenRecord {
-        let Grant { name, scopes, namespace, prefix, expires_ns } = grant;
-        TokenRecord {
-            secret_hash: self.secret_hash(),
-            scopes: scopes.into_iter().map(Scope::number).collect(),
-            namespace,
-            prefix,
-            expires_ns,
-            name,
-        }
+        TokenRecord { secret_hash: self.secret_hash(), ..TokenRecord::without_secret(grant) }
     }
 
     /// The SHA-256 of the secret.
@@ -139,7 +131,19 @@ impl fmt::Debug for Token {
     }
 }
 
+/// The id of the record with the rights of client certificates that have this common name.
+pub fn certificate_id(name: &str) -> String {
+    format!("cert:{name}")
+}
+
 impl TokenRecord {
+    /// A record that no token fits.
+    pub(crate) fn without_secret(grant: Grant) -> Self {
+        let Grant { name, scopes, namespace, prefix, expires_ns } = grant;
+        let scopes = scopes.into_iter().map(Scope::number).collect();
+        Self { secret_hash: Bytes::new(), scopes, namespace, prefix, expires_ns, name }
+    }
+
     /// Whether `secret_hash` belongs to this token. Compares in constant time.
     pub fn fits(&self, secret_hash: &[u8]) -> bool {
         self.secret_hash.len() == SHA256.output_len() && bool::from(self.secret_hash.ct_eq(secret_hash))

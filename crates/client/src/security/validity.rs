@@ -1,10 +1,15 @@
-//! Reads the expiry of an X.509 certificate. The TLS library checks this field but does not expose it.
+//! Reads the expiry and the common name of an X.509 certificate. The TLS library exposes neither.
 //!
 //! The structure is that of RFC 5280, section 4.1, in DER: a certificate is a sequence whose first element is
 //! a sequence of an optional version, serial number, algorithm, issuer, and then the validity, which has two
-//! times.
+//! times. The subject follows.
 
 const SEQUENCE: u8 = 0x30;
+const SET: u8 = 0x31;
+const UTF8_STRING: u8 = 0x0c;
+const PRINTABLE_STRING: u8 = 0x13;
+/// The object identifier 2.5.4.3, with its tag and length.
+const COMMON_NAME: &[u8] = &[0x06, 3, 0x55, 4, 3];
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
@@ -17,15 +22,7 @@ const DAYS_BEFORE_1970: u64 = 719_468;
 /// The expiry of the certificate in `der`, in seconds since 1970-01-01 UTC. `None` if `der` is not a
 /// certificate.
 pub fn not_after(der: &[u8]) -> Option<u64> {
-    let (certificate, _) = take(der, SEQUENCE)?;
-    let (mut fields, _) = take(certificate, SEQUENCE)?;
-    if fields.first() == Some(&VERSION) {
-        fields = skip(fields)?;
-    }
-    for _serial_algorithm_issuer in 0..3 {
-        fields = skip(fields)?;
-    }
-    let (validity, _) = take(fields, SEQUENCE)?;
+    let (validity, _) = validity_and_rest(der)?;
     let end = skip(validity)?;
     match end.first()? {
         &UTC_TIME => {
@@ -40,6 +37,33 @@ pub fn not_after(der: &[u8]) -> Option<u64> {
             seconds(number(year)?, rest)
         }
     }
+}
+
+/// The common name of the subject; `None` unless there is exactly one.
+pub(super) fn common_name(der: &[u8]) -> Option<&str> {
+    let (mut subject, _) = take(validity_and_rest(der)?.1, SEQUENCE)?;
+    let mut names = Vec::new();
+    while let Some((mut attributes, rest)) = take(subject, SET) {
+        while let Some((attribute, rest)) = take(attributes, SEQUENCE) {
+            names.extend(attribute.strip_prefix(COMMON_NAME));
+            attributes = rest;
+        }
+        subject = rest;
+    }
+    let [name] = names[..] else { return None };
+    str::from_utf8(take(name, UTF8_STRING).or_else(|| take(name, PRINTABLE_STRING))?.0).ok()
+}
+
+fn validity_and_rest(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (certificate, _) = take(der, SEQUENCE)?;
+    let (mut fields, _) = take(certificate, SEQUENCE)?;
+    if fields.first() == Some(&VERSION) {
+        fields = skip(fields)?;
+    }
+    for _serial_algorithm_issuer in 0..3 {
+        fields = skip(fields)?;
+    }
+    take(fields, SEQUENCE)
 }
 
 /// The day of a time in seconds since 1970, for example `2027-12-18`.

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, date};
+use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, certificate_id, date};
 use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
 use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::KeyRange;
@@ -38,7 +38,8 @@ pub(crate) trait TokenStore: Send + Sync {
 #[derive(Clone)]
 pub(crate) struct Bearer {
     id: String,
-    secret_hash: Bytes,
+    /// `None` for a certificate, which the handshake has checked.
+    secret_hash: Option<Bytes>,
     store: Arc<dyn TokenStore>,
     /// `None` without a limit.
     rate: Option<Arc<Rate>>,
@@ -64,7 +65,25 @@ impl fmt::Debug for Bearer {
 
 impl Bearer {
     pub(crate) fn new(token: &Token, store: Arc<dyn TokenStore>) -> Self {
-        Self { id: token.id(), secret_hash: token.secret_hash(), store, rate: None, prepares_writes: false }
+        Self {
+            id: token.id(),
+            secret_hash: Some(token.secret_hash()),
+            store,
+            rate: None,
+            prepares_writes: false,
+        }
+    }
+
+    /// The owner of a valid certificate with this common name.
+    pub(crate) fn certified(name: &str, store: Arc<dyn TokenStore>) -> Self {
+        Self { id: certificate_id(name), secret_hash: None, store, rate: None, prepares_writes: false }
+    }
+
+    fn find(&self) -> Result<Option<TokenRecord>, Failure> {
+        Ok(self
+            .store
+            .find(&self.id)?
+            .filter(|record| self.secret_hash.as_ref().is_none_or(|hash| record.fits(hash))))
     }
 
     /// The same token with the rate that it has on this node. Only for a valid token.
@@ -75,20 +94,20 @@ impl Bearer {
 
     /// Whether this node knows the token.
     pub(crate) fn is_known(&self) -> Result<bool, Failure> {
-        Ok(self.store.find(&self.id)?.is_some_and(|record| record.fits(&self.secret_hash)))
+        Ok(self.find()?.is_some())
     }
 
     /// The record of the token, if the token is valid now.
     fn record(&self) -> Result<TokenRecord, Failure> {
-        let record = self.store.find(&self.id)?.filter(|record| record.fits(&self.secret_hash));
-        let record = record.ok_or_else(|| {
-            self.deny(
-                Reason::InvalidToken,
-                format!(
-                    "the token {} is not known: it was revoked, or it belongs to another cluster",
-                    self.id
-                ),
-            )
+        let record = self.find()?.ok_or_else(|| {
+            let id = &self.id;
+            let why = match self.secret_hash {
+                Some(_) => {
+                    format!("the token {id} is not known: it was revoked, or it belongs to another cluster")
+                }
+                None => format!("{id:?} has no rights; `pentad token create --certificate` grants them"),
+            };
+            self.deny(Reason::InvalidToken, why)
         })?;
         match record.expires_ns {
             Some(end) if end <= self.store.now_ns() => Err(self.deny(
@@ -121,6 +140,11 @@ impl Bearer {
 }
 
 impl Access {
+    /// The id of the token; empty for full access.
+    pub(crate) fn id(&self) -> &str {
+        if let Self::Limited(bearer) = self { &bearer.id } else { "" }
+    }
+
     /// Refuses a request whose token is invalid or lacks `scope`.
     pub(crate) fn check_scope(&self, wanted: Option<Scope>) -> Result<(), Failure> {
         self.authorize(|record| wanted.map_or(Ok(()), |wanted| scope::has(record, wanted)))
@@ -246,7 +270,7 @@ pub(super) fn is_closed(namespace: &str) -> bool {
 const REMEDY: &str = "pass a token with --token-file or PENTAD_TOKEN; `pentad token create` makes one";
 
 /// The failure of a call that the client may not make. The code identifies it for programs.
-pub(super) fn denied(why: String) -> Failure {
+pub(crate) fn denied(why: String) -> Failure {
     Failure::new(FailureKind::Unspecified, format!("{why}; {REMEDY}"))
         .with_code(ErrorCode::StoragePermissionDenied)
 }

@@ -13,5 +13,5 @@ mod rate;
 mod scope;
 
 pub(crate) use bearer::{Access, Bearer, TokenStore};
-pub(crate) use bearer::{refuse, unnamed};
+pub(crate) use bearer::{denied, refuse, unnamed};
 pub(crate) use rate::Rates;

@@ -30,6 +30,7 @@ pub struct NodeBuilder {
     pub(super) retention: Option<Retention>,
     pub(super) compression: Compression,
     pub(super) index_memory_bytes: Option<u64>,
+    pub(super) whole_history: bool,
     pub(super) security: Security,
     pub(super) threads: usize,
     pub(super) interface: InterfaceLimits,
@@ -58,6 +59,7 @@ impl NodeBuilder {
             retention: None,
             compression: Compression::None,
             index_memory_bytes: None,
+            whole_history: false,
             security: Security::default(),
             threads,
             interface: InterfaceLimits::default(),
@@ -197,7 +199,7 @@ impl NodeBuilder {
 
     /// The maximum number of connections from clients and other nodes. The node closes further ones
     /// immediately. Other nodes have 64 additional connections, so that many clients cannot separate the
-    /// nodes. Default: 512. Each connection needs a file descriptor, and so do the files of the node.
+    /// nodes. Default: 4,096. Each connection needs a file descriptor, and so do the files of the node.
     pub fn connections_max(mut self, connections: usize) -> Self {
         self.limits.services.connections = connections.max(1);
         self
@@ -255,6 +257,13 @@ impl NodeBuilder {
     /// See [`Options::index_memory_bytes`](pentad_engine::Options::index_memory_bytes).
     pub fn index_memory_bytes(mut self, bytes: u64) -> Self {
         self.index_memory_bytes = Some(bytes);
+        self
+    }
+
+    /// See [`Options::whole_history`](pentad_engine::Options::whole_history). Clients of etcd need it to read and
+    /// watch the revisions from before a restart.
+    pub fn whole_history(mut self, whole: bool) -> Self {
+        self.whole_history = whole;
         self
     }
 

@@ -62,6 +62,7 @@ impl NodeBuilder {
         }
         // This comes first, because it frees the disk space that is reserved for the start.
         let mut options = Options::new().compression(self.compression);
+        options = options.whole_history(self.whole_history);
         if let Some(bytes) = self.index_memory_bytes {
             options = options.index_memory_bytes(bytes);
         }

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 
 use http::{HeaderMap, Request, Response};
 use pentad_client::Failure;
-use pentad_client::security::{Scope, TOKENS, Token, TokenRecord};
+use pentad_client::security::{Identity, Scope, TOKENS, Token, TokenRecord};
 use pentad_client::wire::Consistency;
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower_service::Service;
 
-use crate::access::{Access, Bearer, Rates, TokenStore, refuse, unnamed};
+use crate::access::{Access, Bearer, Rates, TokenStore, denied, refuse, unnamed};
 use crate::error::{Error, ErrorKind, status_of};
 use crate::state::Shared;
 use crate::telemetry::Reason;
@@ -68,7 +68,8 @@ impl Guard {
             _ => "",
         });
         let is_client = info.as_ref().is_some_and(|info| info.side() == Side::Client);
-        let access = self.access(token, is_client, info.as_ref().map(ConnectionInfo::peer)).await?;
+        let identity = info.as_ref().and_then(ConnectionInfo::identity);
+        let access = self.access(token, identity, is_client, info.as_ref().map(ConnectionInfo::peer)).await?;
         access.check_scope(scope_of(path)).map_err(|failure| refuse(Code::PermissionDenied, failure))?;
         Ok(access)
     }
@@ -78,10 +79,11 @@ impl Guard {
         is_encrypted && self.asks_for_tokens
     }
 
-    /// The permissions of the client at `peer` with this token.
+    /// The permissions of the client at `peer`. Its certificate counts only if it sends no token.
     pub(crate) async fn access(
         &self,
         token: Option<&str>,
+        identity: Option<&Identity>,
         is_encrypted: bool,
         peer: Option<SocketAddr>,
     ) -> Result<Access, Status> {
@@ -89,17 +91,26 @@ impl Guard {
             return Ok(Access::Full);
         }
         let records = Records { shared: Arc::clone(&self.shared), peer };
-        let Some(token) = token else {
-            records.refused(Reason::NoToken, NO_TOKEN);
-            return Err(unnamed());
+        let bearer = match (token.map(Token::parse), identity) {
+            (Some(Some(token)), _) => Bearer::new(&token, Arc::new(records)),
+            (Some(None), _) => {
+                records.refused(Reason::InvalidToken, "its token is malformed");
+                let text = "the token is malformed: it must have the form pentad_ID_SECRET, as `pentad token \
+                            create` prints it";
+                return Err(refuse(Code::Unauthenticated, Failure::invalid(text)));
+            }
+            (None, Some(Identity::Node)) => return Ok(Access::Full),
+            (None, Some(Identity::Client(name))) => Bearer::certified(name, Arc::new(records)),
+            (None, Some(Identity::Refused(why))) => {
+                let text = format!("the client certificate is refused: {why}");
+                records.refused(Reason::InvalidToken, &text);
+                return Err(refuse(Code::Unauthenticated, denied(text)));
+            }
+            (None, None) => {
+                records.refused(Reason::NoToken, NO_TOKEN);
+                return Err(unnamed());
+            }
         };
-        let Some(token) = Token::parse(token) else {
-            records.refused(Reason::InvalidToken, "its token is malformed");
-            let text = "the token is malformed: it must have the form pentad_ID_SECRET, as `pentad token create` \
-                 prints it";
-            return Err(refuse(Code::Unauthenticated, Failure::invalid(text)));
-        };
-        let bearer = Bearer::new(&token, Arc::new(records));
         if !bearer.is_known()? {
             let deadline = Instant::now() + LOOKUP_MAX;
             self.shared.store_for(Consistency::Linearizable, deadline).await.map_err(status_of)?;

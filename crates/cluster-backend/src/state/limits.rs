@@ -28,7 +28,7 @@ pub(crate) struct ServiceLimits {
 impl Default for ServiceLimits {
     fn default() -> Self {
         Self {
-            connections: 512,
+            connections: 4_096,
             asks_for_tokens: true,
             streams: 1_024,
             call_bytes: 256 << 20,

@@ -1,13 +1,13 @@
 //! The start of an encrypted connection: separates nodes from clients, and requests the right certificates.
 //!
 //! Invariant: a peer counts as a node only if it presents a certificate of the nodes' CA. Nodes identify
-//! themselves by their ALPN protocol, so clients are never asked for a certificate.
+//! themselves by their ALPN protocol. For clients, a certificate is optional.
 
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use pentad_client::security::{Credentials, NODE_CA, NODE_PROTOCOL, explain};
+use pentad_client::security::{Credentials, Identity, NODE_CA, NODE_PROTOCOL, explain};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
@@ -33,7 +33,7 @@ pub(crate) enum Side {
     /// Unknown. Without encryption the node serves its own machine only, and authenticates nobody.
     #[default]
     Unknown,
-    /// A client, identified by its token.
+    /// A client, identified by its token or its certificate.
     Client,
     /// A node with a certificate of the nodes' CA.
     Node,
@@ -91,6 +91,11 @@ impl Handshakes {
                 None
             }
         }
+    }
+
+    /// The owner of the peer's certificate, if it has presented one.
+    pub(crate) fn identify(&self, stream: &TlsStream<TcpStream>) -> Option<Arc<Identity>> {
+        self.credentials.identify(stream.get_ref().1).map(Arc::new)
     }
 
     async fn encrypt(&self, stream: TcpStream, side: &mut Side) -> io::Result<Option<TlsStream<TcpStream>>> {

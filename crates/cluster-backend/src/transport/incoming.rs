@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::stream;
 use futures_util::stream::{Stream, StreamExt as _};
-use pentad_client::security::Credentials;
+use pentad_client::security::{Credentials, Identity};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedSemaphorePermit;
@@ -71,6 +71,7 @@ pub(crate) struct ConnectionInfo {
     /// Present if the connection is reserved for nodes.
     reserved: Option<Arc<Reserved>>,
     side: Side,
+    identity: Option<Arc<Identity>>,
     peer: SocketAddr,
 }
 
@@ -85,6 +86,11 @@ impl ConnectionInfo {
     /// The kind of the peer.
     pub(crate) fn side(&self) -> Side {
         self.side
+    }
+
+    /// The owner of the peer's certificate.
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        self.identity.as_deref()
     }
 
     /// The address of the peer.
@@ -131,7 +137,7 @@ pub(crate) struct Connection {
 impl Connection {
     fn new(Accepted { stream, peer, purpose, permit }: Accepted, open: OpenGuard) -> Self {
         let reserved = (purpose == Purpose::Nodes).then(Arc::default);
-        let info = ConnectionInfo { reserved, side: Side::default(), peer };
+        let info = ConnectionInfo { reserved, side: Side::default(), identity: None, peer };
         Self {
             stream: Transport::Plain(stream),
             beginning: Some(beginning()),
@@ -146,7 +152,9 @@ impl Connection {
             return Some(self);
         };
         let (stream, side) = tokio::time::timeout(SILENT_MAX, handshakes.greet(stream)).await.ok()??;
-        let (stream, info) = (Transport::Encrypted(Box::new(stream)), ConnectionInfo { side, ..info });
+        let identity = handshakes.identify(&stream);
+        let (stream, info) =
+            (Transport::Encrypted(Box::new(stream)), ConnectionInfo { side, identity, ..info });
         Some(Self { stream, beginning: Some(beginning()), info, _counted })
     }
 }

@@ -1,70 +1,25 @@
 //! Sends the same random calls to a real etcd, if one is installed. Every response must be equal, revisions
 //! included.
 
-#[path = "../../../traits/tests/support/skip.rs"]
-mod skip;
-
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
-
 use pentad_etcd::wire::compare::{CompareResult, CompareTarget, TargetUnion};
 use pentad_etcd::wire::kv_client::KvClient;
 use pentad_etcd::wire::range_request::{SortOrder, SortTarget};
 use pentad_etcd::wire::request_op::Request;
 use pentad_etcd::wire::response_op::Response;
 use pentad_etcd::wire::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
+    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
+    TxnRequest, TxnResponse, WatchCreateRequest,
 };
 use tonic::transport::Channel;
 
-use crate::support::{Served, connect, delete, end_of, get, put};
-
-/// A server of etcd on free ports.
-struct Etcd {
-    process: Child,
-    address: String,
-    _directory: tempfile::TempDir,
-}
-
-impl Etcd {
-    /// `None` where etcd is not installed.
-    async fn start() -> Option<Self> {
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let (address, peers, directory) = (free(), free(), tempfile::tempdir().unwrap());
-        let (client_url, peer_url) = (format!("http://{address}"), format!("http://{peers}"));
-        let process = Command::new("etcd")
-            .arg("--data-dir")
-            .arg(directory.path())
-            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
-            .args(["--initial-cluster", &format!("default={peer_url}")])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .ok()?;
-        let etcd = Self { process, address, _directory: directory };
-        for _ in 0..200 {
-            if tokio::net::TcpStream::connect(&etcd.address).await.is_ok() {
-                return Some(etcd);
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("etcd does not listen on {}", etcd.address);
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
-    }
-}
+use crate::real_etcd::RealEtcd;
+use crate::support::{Served, Watching, delete, end_of, everything, get, put};
 
 /// Reproducible pseudorandom numbers.
-struct Numbers(u64);
+pub(crate) struct Numbers(pub(crate) u64);
 
 impl Numbers {
-    fn below(&mut self, end: usize) -> usize {
+    pub(crate) fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         usize::try_from(self.0 >> 33).unwrap() % end
     }
@@ -77,14 +32,18 @@ impl Numbers {
         i64::try_from(self.below(end)).unwrap()
     }
 
-    fn key(&mut self) -> &'static str {
+    pub(crate) fn key(&mut self) -> &'static str {
         ["a/1", "a/2", "a/3", "b", "c"][self.below(5)]
     }
 
     fn put(&mut self) -> PutRequest {
         let (key, value) = (self.key(), ["x", "y", "", "long value"][self.below(4)]);
         let ignore_value = self.is(10);
-        PutRequest { prev_kv: self.is(3), ignore_value, ..put(key, if ignore_value { "" } else { value }) }
+        PutRequest {
+            prev_kv: self.is(3),
+            ignore_value,
+            ..put(key, if ignore_value && !self.is(8) { "" } else { value })
+        }
     }
 
     fn delete(&mut self) -> DeleteRangeRequest {
@@ -118,6 +77,7 @@ impl Numbers {
             request.sort_order = [SortOrder::Ascend, SortOrder::Descend][self.below(2)].into();
         }
         request.keys_only = self.is(5);
+        request.min_mod_revision = if self.is(6) { (now - 3).max(0) } else { 0 };
         request.count_only = self.is(6);
         request
     }
@@ -147,10 +107,7 @@ impl Numbers {
         let operation = |numbers: &mut Self| match numbers.below(6) {
             0 | 1 => Request::RequestPut(numbers.put()),
             2 => Request::RequestDeleteRange(numbers.delete()),
-            3 => Request::RequestTxn(TxnRequest {
-                compare: vec![numbers.compare(now)],
-                ..TxnRequest::default()
-            }),
+            3 => Request::RequestTxn(numbers.transaction(now)),
             _ => Request::RequestRange(numbers.range(now)),
         };
         (0..count).map(|_| RequestOp { request: Some(operation(self)) }).collect()
@@ -220,13 +177,11 @@ async fn ask(kv: &mut KvClient<Channel>, call: &Request) -> String {
 
 #[tokio::test]
 async fn answers_are_those_of_etcd() {
-    let Some(etcd) = Etcd::start().await else {
-        return skip::skip("answers_are_those_of_etcd", "etcd is not installed");
-    };
+    let Some(etcd) = RealEtcd::start("answers_are_those_of_etcd").await else { return };
     let served = Served::start().await;
-    let (mut theirs, mut ours) = (KvClient::new(connect(&etcd.address).await), served.kv());
+    let (mut theirs, mut ours) = (KvClient::new(etcd.channel.clone()), served.kv());
     let mut numbers = Numbers(11);
-    for round in 0..2_000 {
+    for round in 0..4_000 {
         let now = theirs.range(get("a")).await.unwrap().into_inner().header.unwrap().revision;
         let call = match numbers.below(5) {
             0 | 1 => Request::RequestPut(numbers.put()),
@@ -237,5 +192,42 @@ async fn answers_are_those_of_etcd() {
         let (expected, found) = (ask(&mut theirs, &call).await, ask(&mut ours, &call).await);
         assert_eq!(found, expected, "call {round}, at revision {now}: {call:#?}");
     }
+    let last = theirs.put(put("a/last", "")).await.unwrap().into_inner().header.unwrap().revision;
+    ours.put(put("a/last", "")).await.unwrap();
+    for revision in last - 60..last - 56 {
+        for kv in [&mut theirs, &mut ours] {
+            kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+        }
+        let all = WatchCreateRequest { start_revision: revision + 1, ..everything() };
+        for request in [
+            // etcd 3.4 loses the deletes of the compacted revision.
+            WatchCreateRequest { start_revision: revision, filters: vec![1], ..all.clone() },
+            WatchCreateRequest { start_revision: revision - 1, ..all.clone() },
+            WatchCreateRequest { key: "a/2".into(), range_end: "c".into(), prev_kv: false, ..all.clone() },
+            WatchCreateRequest { key: "c".into(), range_end: "a".into(), ..all.clone() },
+            all,
+        ] {
+            assert_eq!(
+                watch(&served.channel, &request).await,
+                watch(&etcd.channel, &request).await,
+                "{request:?}"
+            );
+        }
+    }
     served.node.shutdown().await;
+}
+
+/// The events of a watch up to the key `a/last`, or its cancellation.
+async fn watch(channel: &Channel, request: &WatchCreateRequest) -> Vec<String> {
+    let (mut watching, mut lines) =
+        (Watching::open(channel, request.clone(), false).await.unwrap(), Vec::<String>::new());
+    while !lines.last().is_some_and(|line| line.contains("a/last")) {
+        let mut response = watching.next().await.unwrap();
+        if response.canceled {
+            response.header = None;
+            return vec![format!("{response:?}")];
+        }
+        lines.extend(response.events.iter().map(|event| format!("{event:?}")));
+    }
+    lines
 }

@@ -1,7 +1,12 @@
-//! Tests the protocol as etcd clients see it, on a single node.
+//! Tests the protocol as etcd clients see it.
 
 mod beside_etcd;
 mod calls;
 mod contention;
+mod gateway;
+mod histories;
+mod leases;
+mod real_etcd;
 mod support;
 mod views;
+mod watches;

@@ -1,27 +1,75 @@
 //! A node that speaks the protocol, and clients of its services.
 
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use pentad_cluster_backend::Node;
+use pentad_client::wire::Role;
+use pentad_cluster_backend::{Node, NodeBuilder};
 use pentad_etcd::Etcd;
-use pentad_etcd::wire::kv_client::KvClient;
-use pentad_etcd::wire::{DeleteRangeRequest, PutRequest, RangeRequest};
+use pentad_etcd::wire::watch_request::RequestUnion;
+use pentad_etcd::wire::{
+    DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    WatchResponse, kv_client::KvClient, watch_client::WatchClient,
+};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status, Streaming};
 
-/// A single node in its own directory.
+/// How long a test waits before it reports a hang.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A node in its own directory.
 pub(crate) struct Served {
     pub(crate) node: Node,
     pub(crate) channel: Channel,
+    pub(crate) address: String,
+    builder: NodeBuilder,
     _directory: tempfile::TempDir,
 }
 
 impl Served {
     pub(crate) async fn start() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let node = Node::builder(directory.path()).start().unwrap();
-        node.ready(Duration::from_secs(30)).await.unwrap();
-        let address = node.serve_protocol("127.0.0.1:0", Etcd::default()).await.unwrap();
-        Self { node, channel: connect(&address.to_string()).await, _directory: directory }
+        Self::with(|builder| builder).await
+    }
+
+    async fn with(options: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
+        let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+        let builder = options(Node::builder(directory.path()).whole_history(true));
+        let node = builder.clone().start().unwrap();
+        node.ready(PATIENCE).await.unwrap();
+        node.serve_protocol(&address, Etcd::default()).await.unwrap();
+        Self { node, channel: connect(&address), address, builder, _directory: directory }
+    }
+
+    /// Three voters. The first one leads.
+    pub(crate) async fn three() -> Vec<Self> {
+        let first = Self::with(|builder| builder.listen(free_address()).new_cluster()).await;
+        let mut nodes = Self::join_two(&first.node).await;
+        nodes.insert(0, first);
+        nodes
+    }
+
+    pub(crate) async fn join_two(first: &Node) -> Vec<Self> {
+        let join = || {
+            Self::with(|builder| builder.listen(free_address()).join(first.address().unwrap().to_string()))
+        };
+        let nodes = vec![join().await, join().await];
+        until(async || nodes.iter().all(|served| served.node.status().role() != Role::Learner)).await;
+        nodes
+    }
+
+    pub(crate) async fn restart_after(&mut self, pause: Duration) {
+        self.node.shutdown().await;
+        sleep(pause).await;
+        self.node = self.builder.clone().start().unwrap();
+        until(async || self.node.serve_protocol(&self.address, Etcd::default()).await.is_ok()).await;
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.node.status().role() == Role::Leader
     }
 
     pub(crate) fn kv(&self) -> KvClient<Channel> {
@@ -29,8 +77,73 @@ impl Served {
     }
 }
 
-pub(crate) async fn connect(address: &str) -> Channel {
-    Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
+/// A port below those that the system assigns, so that it stays free while its server restarts.
+pub(crate) fn free_address() -> String {
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = || {
+        format!("127.0.0.1:{}", 3_000 + std::process::id() % 30 * 100 + TRIED.fetch_add(1, Ordering::Relaxed))
+    };
+    std::iter::repeat_with(next).find(|address| TcpListener::bind(address).is_ok()).unwrap()
+}
+
+pub(crate) fn connect(address: &str) -> Channel {
+    Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy()
+}
+
+pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !holds().await {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(PATIENCE, waiting).await.expect("the condition holds in the end");
+}
+
+/// A stream of watches.
+pub(crate) struct Watching {
+    requests: mpsc::UnboundedSender<WatchRequest>,
+    pub(crate) responses: Streaming<WatchResponse>,
+}
+
+impl Watching {
+    pub(crate) async fn open(
+        channel: &Channel,
+        first: WatchCreateRequest,
+        requires_leader: bool,
+    ) -> Result<Self, Status> {
+        let (requests, sent) = mpsc::unbounded_channel();
+        requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(first)) }).unwrap();
+        let mut request = Request::new(UnboundedReceiverStream::new(sent));
+        if requires_leader {
+            request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        }
+        Ok(Self { requests, responses: WatchClient::new(channel.clone()).watch(request).await?.into_inner() })
+    }
+
+    pub(crate) fn create(&self, request: WatchCreateRequest) {
+        self.requests
+            .send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) })
+            .unwrap();
+    }
+
+    /// If the stream has ended, its responses say so.
+    pub(crate) fn ask_for_progress(&self) {
+        drop(self.requests.send(WatchRequest {
+            request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
+        }));
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
+        Ok(timeout(PATIENCE, self.responses.message())
+            .await
+            .expect("it comes in time")?
+            .expect("the stream goes on"))
+    }
+}
+
+/// A watch of all keys, with previous values.
+pub(crate) fn everything() -> WatchCreateRequest {
+    WatchCreateRequest { range_end: vec![0].into(), prev_kv: true, ..Default::default() }
 }
 
 pub(crate) fn put(key: &str, value: &str) -> PutRequest {

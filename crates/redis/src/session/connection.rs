@@ -75,7 +75,7 @@ impl Session {
         let text = String::from_utf8_lossy(token);
         match self.gateway.admit(Some(&text)).await {
             Ok(caller) => {
-                (self.caller, self.token, self.batcher) = (Some(caller), text.into_owned(), None);
+                (self.caller, self.batcher) = (Some(caller), None);
                 Ok(())
             }
             Err(failure) => Err(Reply::Error(format!("WRONGPASS {}", failure.message))),

@@ -1,4 +1,4 @@
-//! `certs`: creates the CAs of a cluster and the certificates of its nodes, and checks them.
+//! `certs`: creates the CAs of a cluster and the certificates of its nodes and clients, and checks them.
 //!
 //! Invariants: an existing CA is never replaced, because every node and client would need the new one. A node
 //! never loses a CA that it trusts. A file gets its name when it is complete, and from its first byte on only
@@ -6,13 +6,13 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pentad_client::Security;
 use pentad_client::security::{
-    CA, CA_KEY, Credentials, NODE, NODE_CA, NODE_CA_KEY, NODE_KEY, Role, SERVER, SERVER_KEY, check_chain,
-    date,
+    CA, CA_KEY, CLIENT, CLIENT_KEY, Credentials, NODE, NODE_CA, NODE_CA_KEY, NODE_KEY, Role, SERVER,
+    SERVER_KEY, check_chain, date,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -40,6 +40,7 @@ pub(crate) fn run(global: &Global, arguments: &CertsArgs) -> Result<()> {
     match &arguments.verb {
         CertsVerb::Ca { dir, valid } => make_cas(dir, *valid),
         CertsVerb::Node { hosts, ca, out, valid } => make_node(ca, out, hosts, *valid),
+        CertsVerb::Client { name, ca, out, valid } => make_client(ca, out, name, *valid),
         CertsVerb::Check { dir, host } => check(global, dir, host.as_deref()),
     }
 }
@@ -84,20 +85,12 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         trust(&ca_dir.join(name), &out.join(name))?;
     }
     for (issuer, certificate, key) in [(clients, SERVER, SERVER_KEY), (nodes, NODE, NODE_KEY)] {
-        let pair = KeyPair::generate().map_err(generation_failure)?;
         let mut params = CertificateParams::new(names.clone()).map_err(generation_failure)?;
-        limit(&mut params, valid)?;
-        params.distinguished_name.push(DnType::CommonName, hosts[0].as_str());
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         if certificate == NODE {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         }
-        let signed = params.signed_by(&pair, &issuer).map_err(generation_failure)?;
-        // A node that reads the files in between finds a key and a certificate that do not match, and waits.
-        write(&out.join(key), &pair.serialize_pem(), true)?;
-        write(&out.join(certificate), &signed.pem(), false)?;
+        issue(&issuer, params, &hosts[0], valid, [certificate, key].map(|file| out.join(file)))?;
     }
     for (ca, certificate) in [(CA, SERVER), (NODE_CA, NODE)] {
         check_chain(&ca_dir.join(ca), &out.join(certificate), &hosts[0]).map_err(|why| {
@@ -117,6 +110,45 @@ fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Re
         ),
         &format!("copy {shown} to the node, and start it with --certs DIR; clients need only a copy of {CA}"),
     ])
+}
+
+fn make_client(ca_dir: &Path, out: &Path, name: &str, valid: Duration) -> Result<()> {
+    let issuer = issuer(CLIENTS_NAME, &ca_dir.join(CA_KEY))?;
+    let shown = shell_word(&out.display().to_string());
+    if out.join(NODE_KEY).exists() || out.join(CA_KEY).exists() {
+        return Err(Failure::Refused(format!(
+            "{shown} holds the keys of a node or a CA; name another directory"
+        )));
+    }
+    make_directory(out)?;
+    trust(&ca_dir.join(CA), &out.join(CA))?;
+    let mut params = CertificateParams::default();
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    issue(&issuer, params, name, valid, [CLIENT, CLIENT_KEY].map(|file| out.join(file)))?;
+    let name = shell_word(name);
+    print_lines(&[
+        &format!("created the certificate for {name} in {shown}, valid until {}", day_in(valid)?),
+        &format!("grant its rights once: pentad token create --certificate {name} --scope SCOPE"),
+    ])
+}
+
+/// Writes a new key and its certificate.
+fn issue(
+    issuer: &Issuer<'_, KeyPair>,
+    mut params: CertificateParams,
+    name: &str,
+    valid: Duration,
+    [certificate, key]: [PathBuf; 2],
+) -> Result<()> {
+    let pair = KeyPair::generate().map_err(generation_failure)?;
+    limit(&mut params, valid)?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    let signed = params.signed_by(&pair, issuer).map_err(generation_failure)?;
+    // A node that reads the files in between finds a key and a certificate that do not match, and waits.
+    write(&key, &pair.serialize_pem(), true)?;
+    write(&certificate, &signed.pem(), false)
 }
 
 /// Adds the CAs in the file `ca` to the file `trusted`. Other CAs stay there, because other nodes still have

@@ -32,7 +32,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         Node::builder(global.store()?).listen(&arguments.listen).becomes_voter(!arguments.learner);
     builder = builder.snapshot_bytes(arguments.snapshot_bytes).log_entries_kept(arguments.log_entries_kept);
     builder = builder.log_bytes_kept(arguments.log_bytes_kept);
-    builder = builder.one_copy(!arguments.two_copies);
+    builder = builder.one_copy(!arguments.two_copies).whole_history(arguments.etcd.is_some());
     builder = arguments.limits.apply(builder).compression(global.compression());
     if let Some(bytes) = global.index_memory_bytes {
         builder = builder.index_memory_bytes(bytes);

@@ -32,7 +32,7 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
     runtime.block_on(async {
         let client = global.client().connect(endpoints.iter().cloned()).await?;
         match &arguments.verb {
-            TokenVerb::Create { name, scope, prefix, ttl, out } => {
+            TokenVerb::Create { name, scope, prefix, ttl, out, certificate } => {
                 let prefix = prefix.as_deref().map(|prefix| global.bytes("prefix", prefix)).transpose()?;
                 // A prefix belongs to a keyspace; the empty name stands for the main one.
                 let namespace = global.namespace().or(prefix.as_ref().map(|_| "")).map(str::to_owned);
@@ -43,7 +43,7 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
                     prefix: prefix.unwrap_or_default().into(),
                     expires_ns: ttl.map(end_of).transpose()?,
                 };
-                create(global, &client, grant, out.as_deref()).await
+                create(global, &client, grant, out.as_deref(), certificate.as_deref()).await
             }
             TokenVerb::List => list(global, &client).await,
             TokenVerb::Revoke { id } => revoke(global, &client, id).await,
@@ -51,11 +51,26 @@ pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
     })
 }
 
-async fn create(global: &Global, client: &Client, grant: Grant, out: Option<&Path>) -> Result<()> {
+async fn create(
+    global: &Global,
+    client: &Client,
+    grant: Grant,
+    out: Option<&Path>,
+    certificate: Option<&str>,
+) -> Result<()> {
     let is_limited = grant.namespace.is_some() || !grant.prefix.is_empty();
     if grant.scopes.contains(&Scope::Admin) && is_limited {
         let text = "an admin token cannot be limited: omit --prefix and --namespace, or the scope admin";
         return Err(Failure::Usage(text.to_owned()));
+    }
+    if let Some(name) = certificate {
+        let id = client.tokens().grant_certificate(name, grant).await?;
+        let mut output = Output::new();
+        match global.json {
+            true => output.json(&json!({ "id": id }))?,
+            false => output.line(&format!("granted the rights to {id}"))?,
+        }
+        return output.finish();
     }
     if let Some(path) = out {
         return create_in_file(global, client, grant, path).await;

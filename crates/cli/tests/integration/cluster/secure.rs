@@ -3,6 +3,7 @@
 
 mod certificates;
 mod certs;
+mod client_certificates;
 mod protocols;
 mod refusals;
 mod secrets;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use pentad_client::security::{Connector, Credentials, Role};
 use pentad_client::{Client, Security};
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint};
@@ -76,7 +76,14 @@ impl Served {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-        let config = config.with_root_certificates(roots).with_no_client_auth();
+        let config = config.with_root_certificates(roots);
+        let config = match CertificateDer::from_pem_file(self.certs.path("client/client.crt")) {
+            Ok(own) => {
+                let key = PrivateKeyDer::from_pem_file(self.certs.path("client/client.key")).unwrap();
+                config.with_client_auth_cert(vec![own], key).unwrap()
+            }
+            Err(_) => config.with_no_client_auth(),
+        };
         let tls = ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
         let tcp = TcpStream::connect(&self.redis).unwrap();
         tcp.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -93,7 +100,11 @@ impl Served {
         let mut grpc = tonic::client::Grpc::new(self.channel(&self.d_engine).await);
         grpc.ready().await.unwrap();
         let path = format!("/d_engine.client.RaftClientService/{method}").parse().unwrap();
-        let request = with_header(message, "authorization", &format!("Bearer {token}"));
+        let request = if token.is_empty() {
+            Request::new(message)
+        } else {
+            with_header(message, "authorization", &format!("Bearer {token}"))
+        };
         Ok(grpc.server_streaming(request, path, Encoded).await?.into_inner().message().await?.unwrap())
     }
 }

@@ -7,9 +7,9 @@ use pentad_cluster_backend::Guest;
 use pentad_keyspace::KeyRange;
 use tonic::Status;
 
+use crate::errors;
 use crate::ranges::range_of;
 use crate::wire::{TxnRequest, request_op::Request as Op};
-use crate::{errors, leases};
 
 /// Refuses a transaction unless the token permits all its comparisons and operations.
 pub(crate) fn check(caller: &Guest, request: &TxnRequest) -> Result<(), Status> {
@@ -22,11 +22,6 @@ pub(crate) fn check_read(caller: &Guest, range: &KeyRange) -> Result<(), Status>
     caller.may_read("", [range.clone()]).and_then(|()| caller.may_call()).map_err(errors::of)
 }
 
-/// Refuses the use of a lease unless the token permits it.
-pub(crate) fn check_lease(caller: &Guest, id: i64) -> Result<(), Status> {
-    caller.may_read(leases::NAMESPACE, [KeyRange::only(leases::record(id))]).map_err(errors::of)
-}
-
 fn check_keys(caller: &Guest, request: &TxnRequest) -> Result<(), Status> {
     for compare in &request.compare {
         caller.may_read("", [range_of(&compare.key, &compare.range_end)?]).map_err(errors::of)?;
@@ -35,12 +30,10 @@ fn check_keys(caller: &Guest, request: &TxnRequest) -> Result<(), Status> {
         |range, reads| if reads { caller.may_update("", [range]) } else { caller.may_write("", [range]) };
     for operation in request.success.iter().chain(&request.failure) {
         match &operation.request {
-            Some(Op::RequestPut(put)) => {
-                if put.lease != 0 {
-                    check_lease(caller, put.lease)?;
-                }
-                write(KeyRange::only(put.key.clone()), put.prev_kv || put.ignore_value || put.ignore_lease)
-            }
+            Some(Op::RequestPut(put)) => write(
+                KeyRange::only(put.key.clone()),
+                put.prev_kv || put.lease != 0 || put.ignore_value || put.ignore_lease,
+            ),
             Some(Op::RequestDeleteRange(delete)) => {
                 write(range_of(&delete.key, &delete.range_end)?, delete.prev_kv)
             }

@@ -11,23 +11,24 @@ use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::TryStreamExt as _;
 use pentad_cluster_backend::Guest;
 use pentad_keyspace::{
     At, Batch, Consistency, ErrorKind, Expiry, KeyRange, Keyspace, Scan, Transaction, View,
 };
 use tonic::Status;
 
+use super::range::{scan_of, select};
+use super::{permission, validation};
 use crate::ranges::{range_of, single_key};
-use crate::rows::{row, rows, view_at};
+use crate::rows::{row, rows, stream_rows, view_at};
 use crate::session::{header, revision};
 use crate::wire::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RequestOp,
     ResponseOp, TxnRequest, TxnResponse, compare, request_op::Request as Op, response_op::Response as Answer,
 };
-use crate::{errors, kv, leases, permission};
+use crate::{errors, leases};
 
-/// Comparisons, and operations in each branch, as in etcd.
-const OPERATIONS_MAX: usize = 128;
 /// The revision of this transaction, until it is known. It sorts after all others.
 const OWN: i64 = i64::MAX;
 
@@ -37,7 +38,7 @@ pub(crate) async fn perform(
     keyspace: &Arc<dyn Keyspace>,
     request: &TxnRequest,
 ) -> Result<TxnResponse, Status> {
-    check(request)?;
+    validation::check(request)?;
     permission::check(caller, request)?;
     let consistency = if is_blind(request) { Consistency::Eventual } else { Consistency::Linearizable };
     let begin = || Transaction::begin_with(Arc::clone(keyspace), consistency);
@@ -58,8 +59,8 @@ pub(crate) async fn perform(
         }
         leases::attach(caller, &*view, &mut work.batch, &work.leased).await?;
         let next = match transaction.commit_with(work.batch).await {
-            // Other commits have deleted the reported rows first, so the answer has no revision.
-            Ok(outcome) if outcome.sequence.is_none() && work.has_reports => transaction.again().await,
+            // Other commits have deleted the rows first, so the answer has no revision.
+            Ok(outcome) if outcome.sequence.is_none() => begin().await,
             Ok(outcome) => {
                 let sequence = outcome.sequence.unwrap_or(view.sequence());
                 if work.has_reports && sequence > view.sequence() + 1 {
@@ -106,7 +107,8 @@ async fn choose(
     let mut succeeded = true;
     for compare in &request.compare {
         let range = range_of(&compare.key, &compare.range_end)?;
-        let found = rows(&**transaction.view(), Scan::new(range.clone())).await?;
+        let scan = if compare.target() == compare::CompareTarget::Value { Scan::new } else { Scan::keys };
+        let found = rows(transaction.view(), scan(range.clone())).await?;
         if single_key(&range).is_none() && has_range_conditions {
             drop(transaction.scan(Scan::keys(range)));
         } else {
@@ -152,6 +154,7 @@ struct Branches<'a> {
     kept: Vec<Bytes>,
     /// Rows as this transaction leaves them.
     changed: BTreeMap<Bytes, Option<KeyValue>>,
+    answer_bytes: usize,
     has_writes: bool,
     /// Whether the answer shows rows that the commit does not depend on.
     has_reports: bool,
@@ -160,7 +163,18 @@ struct Branches<'a> {
 impl<'a> Branches<'a> {
     fn new(keyspace: &'a dyn Keyspace, view: &'a Arc<dyn View>, request: &'a TxnRequest) -> Self {
         let (batch, leased, kept, changed) = Default::default();
-        Self { keyspace, view, request, batch, leased, kept, changed, has_writes: false, has_reports: false }
+        Self {
+            keyspace,
+            view,
+            request,
+            batch,
+            leased,
+            kept,
+            changed,
+            answer_bytes: 0,
+            has_writes: false,
+            has_reports: false,
+        }
     }
 
     /// Whether there is one operation and no comparison, so that nothing reads its changes.
@@ -182,12 +196,12 @@ impl<'a> Branches<'a> {
         for operation in branch {
             let answer = match &operation.request {
                 Some(Op::RequestRange(range)) => {
-                    let scan = Scan::new(range_of(&range.key, &range.range_end)?);
+                    let scan = scan_of(range, range_of(&range.key, &range.range_end)?);
                     let found = match range.revision {
                         ..=0 => self.rows(scan).await?,
-                        older => rows(&*view_at(self.keyspace, self.view, older).await?, scan).await?,
+                        older => rows(&view_at(self.keyspace, self.view, older).await?, scan).await?,
                     };
-                    Answer::ResponseRange(kv::select(range, found, None))
+                    Answer::ResponseRange(select(range, found))
                 }
                 Some(Op::RequestPut(put)) => Answer::ResponsePut(self.put(put).await?),
                 Some(Op::RequestDeleteRange(delete)) => {
@@ -196,6 +210,11 @@ impl<'a> Branches<'a> {
                 Some(Op::RequestTxn(inner)) => Answer::ResponseTxn(Box::pin(self.run(inner, path)).await?),
                 None => return Err(Status::invalid_argument("etcdserver: unknown operation")),
             };
+            self.answer_bytes +=
+                if matches!(answer, Answer::ResponseTxn(_)) { 0 } else { answer.encoded_len() };
+            if i32::try_from(self.answer_bytes).is_err() {
+                return Err(errors::response_too_large());
+            }
             responses.push(ResponseOp { response: Some(answer) });
         }
         Ok(TxnResponse { header: None, succeeded, responses })
@@ -209,22 +228,13 @@ impl<'a> Branches<'a> {
             .compare
             .iter()
             .any(|it| single_key(&range) == Some(&it.key) && it.range_end.is_empty());
-        let found = rows(&**self.view, scan).await?.into_iter().map(|row| (row.key.clone(), Some(row)));
+        let found = rows(self.view, scan).await?.into_iter().map(|row| (row.key.clone(), Some(row)));
         let changed = self.changed.iter().filter(|(key, _)| range.holds(key));
         let merged = BTreeMap::from_iter(found.chain(changed.map(|(key, row)| (key.clone(), row.clone()))));
         Ok(merged.into_values().flatten().collect())
     }
 
     async fn put(&mut self, put: &PutRequest) -> Result<PutResponse, Status> {
-        if put.key.is_empty() {
-            return Err(errors::no_key());
-        }
-        if put.ignore_value && !put.value.is_empty() {
-            return Err(errors::value_provided());
-        }
-        if put.ignore_lease && put.lease != 0 {
-            return Err(errors::lease_provided());
-        }
         let keeps = put.ignore_value || put.ignore_lease;
         let before = match self.changed.get(&put.key) {
             _ if put.prev_kv => self.rows(Scan::new(KeyRange::only(put.key.clone()))).await?.pop(),
@@ -260,7 +270,8 @@ impl<'a> Branches<'a> {
         };
         if self.is_single() && !delete.prev_kv {
             // The commit counts them, however many there are.
-            self.has_writes = true;
+            self.has_writes =
+                stream_rows(Arc::clone(self.view), Scan::keys(range)).try_next().await?.is_some();
             return Ok(DeleteRangeResponse { header: None, deleted: OWN, prev_kvs: Vec::new() });
         }
         let rows = self.rows(if delete.prev_kv { Scan::new(range) } else { Scan::keys(range) }).await?;
@@ -308,39 +319,6 @@ fn holds(compare: &Compare, row: &KeyValue) -> bool {
         compare::CompareResult::Greater => order.is_gt(),
         compare::CompareResult::Less => order.is_lt(),
     }
-}
-
-/// Refuses too many operations and two writes to one key, as etcd does.
-fn check(request: &TxnRequest) -> Result<(), Status> {
-    let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
-    if longest > OPERATIONS_MAX {
-        return Err(errors::too_many_operations());
-    }
-    for branch in [&request.success, &request.failure] {
-        let (mut puts, mut deletes) = (Vec::new(), Vec::new());
-        collect(branch, &mut puts, &mut deletes)?;
-        puts.sort_unstable();
-        let is_twice = puts.windows(2).any(|pair| pair[0] == pair[1]);
-        if is_twice || puts.iter().any(|put| deletes.iter().any(|range| range.holds(put))) {
-            return Err(errors::duplicate_key());
-        }
-    }
-    Ok(())
-}
-
-fn collect(branch: &[RequestOp], puts: &mut Vec<Bytes>, deletes: &mut Vec<KeyRange>) -> Result<(), Status> {
-    for operation in branch {
-        match &operation.request {
-            Some(Op::RequestPut(put)) => puts.push(put.key.clone()),
-            Some(Op::RequestDeleteRange(delete)) => deletes.push(range_of(&delete.key, &delete.range_end)?),
-            Some(Op::RequestTxn(inner)) => {
-                check(inner)?;
-                collect(&inner.success, puts, deletes)?;
-            }
-            Some(Op::RequestRange(_)) | None => {}
-        }
-    }
-    Ok(())
 }
 
 /// Fills in the revision and the count of the commit.

@@ -1,0 +1,185 @@
+//! The JSON gateway: translates a request into gRPC, and its answer back.
+//!
+//! Invariant: the gateway has no access to keys of its own, so every check of the services applies.
+
+use std::future::ready;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use prost::Message as _;
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
+};
+use serde_json::{Value, json};
+use tonic::body::Body;
+use tonic::codec::{DecodeBuf, Decoder};
+use tonic::{Code, Status, Streaming};
+
+use super::grpc;
+use crate::kv::LongRange;
+use crate::session::{REQUIRE_LEADER, Session};
+
+/// Twice etcd's longest request in base64.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
+
+static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(&include_bytes!(concat!(env!("OUT_DIR"), "/descriptors"))[..])
+        .expect("the build has made them")
+});
+
+fn method_of(path: &str) -> Option<MethodDescriptor> {
+    let name = match ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|prefix| path.strip_prefix(prefix))? {
+        "kv/range" => "Range",
+        "kv/put" => "Put",
+        "kv/deleterange" => "DeleteRange",
+        "kv/txn" => "Txn",
+        "kv/compaction" => "Compact",
+        "watch" => "Watch",
+        "lease/grant" => "LeaseGrant",
+        "lease/keepalive" => "LeaseKeepAlive",
+        "lease/revoke" | "kv/lease/revoke" => "LeaseRevoke",
+        "lease/timetolive" | "kv/lease/timetolive" => "LeaseTimeToLive",
+        "lease/leases" | "kv/lease/leases" => "LeaseLeases",
+        "cluster/member/list" => "MemberList",
+        "maintenance/status" => "Status",
+        "maintenance/alarm" => "Alarm",
+        "maintenance/defragment" => "Defragment",
+        "auth/authenticate" => "Authenticate",
+        "auth/status" => "AuthStatus",
+        _ => return None,
+    };
+    DESCRIPTORS.services().find_map(|service| service.methods().find(|method| method.name() == name))
+}
+
+pub(super) async fn call(session: Session, request: Request<Incoming>) -> Response<Body> {
+    translate(session, request).await.unwrap_or_else(|status| {
+        let (code, text) = (i32::from(status.code()), status.message());
+        response(http_status(status.code()), &json!({ "error": text, "message": text, "code": code }))
+    })
+}
+
+async fn translate(session: Session, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+    let method = method_of(request.uri().path()).ok_or_else(|| Status::not_found("Not Found"))?;
+    if request.method() != Method::POST {
+        return Err(Status::unimplemented("Method Not Allowed"));
+    }
+    // Otherwise any web page could write to a node without tokens on its visitor's machine.
+    if request.headers().contains_key(ORIGIN) {
+        return Err(Status::permission_denied("the gateway refuses requests from web pages"));
+    }
+    let (mut head, body) = grpc::call(session, to_grpc(&method, request).await?).await.into_parts();
+    if let Some(status) = Status::from_header_map(&head.headers).filter(|status| status.code() != Code::Ok) {
+        return Err(status);
+    }
+    let mut messages =
+        Streaming::new_response(ToJson(method.output()), body, head.status, None, Some(usize::MAX));
+    let Some(first) = messages.message().await? else { return Ok(streamed(stream::empty())) };
+    if method.is_server_streaming() {
+        let lines = stream::once(ready(Ok(first))).chain(messages).map(|message| match message {
+            Ok(message) => json!({ "result": message }),
+            Err(status) => {
+                let (code, http_code) = (i32::from(status.code()), http_status(status.code()).as_u16());
+                json!({ "error": { "grpc_code": code, "http_code": http_code, "message": status.message() } })
+            }
+        });
+        return Ok(streamed(lines.map(|line| Ok(format!("{line}\n")))));
+    }
+    Ok(match head.extensions.remove::<LongRange>() {
+        Some(range) => long_range(&first, &range),
+        None => response(StatusCode::OK, &first),
+    })
+}
+
+async fn to_grpc(method: &MethodDescriptor, request: Request<Incoming>) -> Result<Request<Body>, Status> {
+    let (head, body) = request.into_parts();
+    let text = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(|error| {
+        Status::invalid_argument(format!(
+            "cannot read a request of at most {REQUEST_BYTES_MAX} bytes: {error}"
+        ))
+    })?;
+    let (text, mut messages) = (text.to_bytes(), Vec::new());
+    let options = DeserializeOptions::new().deny_unknown_fields(false);
+    for value in serde_json::Deserializer::from_slice(&text).into_iter::<Value>() {
+        let message =
+            value.and_then(|value| DynamicMessage::deserialize_with_options(method.input(), value, &options));
+        let message = message.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        messages.extend(grpc::framed(&message.encode_to_vec(), 0));
+    }
+    if messages.is_empty() {
+        messages = grpc::framed(&[], 0);
+    }
+    let mut request = Request::post(format!("/{}/{}", method.parent_service().full_name(), method.name()));
+    for (name, metadata) in [(AUTHORIZATION.as_str(), "token"), ("grpc-metadata-hasleader", REQUIRE_LEADER)] {
+        if let Some(value) = head.headers.get(name) {
+            request = request.header(metadata, value);
+        }
+    }
+    Ok(request.body(Body::new(Full::new(Bytes::from(messages)))).expect("the path and the headers are valid"))
+}
+
+/// Decodes the messages of one type.
+struct ToJson(MessageDescriptor);
+
+impl ToJson {
+    fn convert(&self, bytes: impl bytes::Buf) -> Result<Value, Status> {
+        let message = DynamicMessage::decode(self.0.clone(), bytes)
+            .map_err(|error| Status::internal(error.to_string()))?;
+        let options = SerializeOptions::new().use_proto_field_name(true);
+        message
+            .serialize_with_options(serde_json::value::Serializer, &options)
+            .map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl Decoder for ToJson {
+    type Item = Value;
+    type Error = Status;
+
+    fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<Value>, Status> {
+        self.convert(bytes).map(Some)
+    }
+}
+
+/// The rows come first, and then the fields of the object `rest`, which has at least a header.
+fn long_range(rest: &Value, range: &LongRange) -> Response<Body> {
+    let row = ToJson(DESCRIPTORS.get_message_by_name("etcdserverpb.KeyValue").expect("the protocol has it"));
+    let rows = range.parts().enumerate().map(move |(index, part)| {
+        let texts = part?.into_iter().map(|kv| Ok(row.convert(&kv.encode_to_vec()[..])?.to_string()));
+        let texts = texts.collect::<Result<Vec<_>, Status>>()?;
+        Ok(format!("{}{}", if index == 0 { r#"{"kvs":["# } else { "," }, texts.join(",")))
+    });
+    streamed(rows.chain(stream::once(ready(Ok(format!("],{}", &rest.to_string()[1..]))))))
+}
+
+pub(super) fn response(status: StatusCode, value: &Value) -> Response<Body> {
+    with_body(status, Body::new(Full::new(Bytes::from(value.to_string()))))
+}
+
+fn streamed(texts: impl Stream<Item = Result<String, Status>> + Send + 'static) -> Response<Body> {
+    with_body(StatusCode::OK, Body::new(StreamBody::new(texts.map_ok(|text| Frame::data(Bytes::from(text))))))
+}
+
+fn with_body(status: StatusCode, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}

@@ -1,0 +1,15 @@
+//! HTTP on the port of etcd: gRPC, and JSON beside it.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `routes` | serves a connection, and answers `/version` and the health checks |
+//! | `grpc` | the gRPC services, and the framing of long answers |
+//! | `json` | the JSON gateway |
+//! | `authority` | accepts the malformed `:authority` of older Go clients |
+
+mod authority;
+mod grpc;
+mod json;
+mod routes;
+
+pub(crate) use routes::serve;

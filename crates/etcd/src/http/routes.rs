@@ -1,0 +1,77 @@
+//! Serves one connection, in HTTP/1.1 or HTTP/2.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use http::{Request, Response, StatusCode, header::CONTENT_TYPE};
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use pentad_cluster_backend::Connection;
+use pentad_keyspace::{At, Consistency};
+use serde_json::json;
+use tonic::body::Body;
+
+use super::authority::AnyAuthority;
+use super::{grpc, json};
+use crate::cluster::ETCD_VERSION;
+use crate::session::Session;
+
+const STREAMS_MAX: u32 = 1_024;
+/// `h2` counts each unread frame as 256 bytes, and closes a connection if they exceed half of its window. A stream
+/// with a full window of lease renewals must stay below that.
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+const HEALTH_CHECK_MAX: Duration = Duration::from_secs(3);
+
+pub(crate) async fn serve(connection: Connection, session: Session) {
+    let service = service_fn(|request| {
+        let answering = answer(session.clone(), request);
+        async { Ok::<_, Infallible>(answering.await) }
+    });
+    let mut builder = Builder::new(TokioExecutor::new());
+    if connection.is_http2() {
+        // Such a client may wait for the server to speak first.
+        builder = builder.http2_only();
+    }
+    builder
+        .http2()
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    if let Err(error) = builder.serve_connection(TokioIo::new(AnyAuthority::new(connection)), service).await {
+        tracing::debug!(%error, "a connection of an etcd client ended");
+    }
+}
+
+async fn answer(session: Session, request: Request<Incoming>) -> Response<Body> {
+    if request
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+    {
+        return grpc::with_long_range(grpc::call(session, request.map(Body::new)).await);
+    }
+    let is_serializable =
+        request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "serializable=true"));
+    let consistency = match request.uri().path() {
+        "/version" => {
+            return json::response(
+                StatusCode::OK,
+                &json!({ "etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0" }),
+            );
+        }
+        "/livez" => Consistency::Eventual,
+        "/health" if is_serializable => Consistency::Eventual,
+        "/health" | "/readyz" => Consistency::Linearizable,
+        _ => return Box::pin(json::call(session, request)).await,
+    };
+    // These need no token, so the answer has no details.
+    match tokio::time::timeout(HEALTH_CHECK_MAX, session.member.keys.view(At::Now(consistency))).await {
+        Ok(Ok(_)) => json::response(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
+        _ => json::response(
+            StatusCode::SERVICE_UNAVAILABLE,
+            &json!({ "health": "false", "reason": "RAFT NO LEADER" }),
+        ),
+    }
+}

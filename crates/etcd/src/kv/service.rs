@@ -1,0 +1,98 @@
+//! The KV service: ranges, puts, deletes, transactions and compaction.
+
+use pentad_keyspace::{At, Consistency, wait};
+use tonic::{Request, Response, Status};
+
+use super::permission;
+use super::range::answer;
+use super::transaction::perform;
+use crate::errors;
+use crate::ranges::{range_of, single_key};
+use crate::rows::view_at;
+use crate::session::{Session, header, header_now, revision, sequence};
+use crate::wire::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse, kv_server::Kv,
+    request_op::Request as Op, response_op::Response as Answer,
+};
+
+#[tonic::async_trait]
+impl Kv for Session {
+    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+        let caller = self.caller(&request).await?;
+        let request = request.into_inner();
+        let range = range_of(&request.key, &request.range_end)?;
+        permission::check_read(&caller, &range)?;
+        let consistency =
+            if request.serializable { Consistency::Eventual } else { Consistency::Linearizable };
+        let present = self.member.keys.view(At::Now(consistency)).await.map_err(errors::of)?;
+        // Clients watch from the revision after that of the header, so it must not be newer than the rows.
+        let header = header(&caller, revision(present.sequence()));
+        let is_single = single_key(&range).is_some();
+        let answering =
+            answer(view_at(&*self.member.keys, &present, request.revision).await?, range, request);
+        let mut response = match is_single {
+            true => answering.await?,
+            false => tokio::task::spawn_blocking(|| wait(answering))
+                .await
+                .map_err(|_| Status::unavailable("etcdserver: server stopped"))??,
+        };
+        response.get_mut().header = header;
+        Ok(response)
+    }
+
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        match self.one(request, Op::RequestPut).await? {
+            Answer::ResponsePut(response) => Ok(Response::new(response)),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<DeleteRangeRequest>,
+    ) -> Result<Response<DeleteRangeResponse>, Status> {
+        match self.one(request, Op::RequestDeleteRange).await? {
+            Answer::ResponseDeleteRange(response) => Ok(Response::new(response)),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+        let caller = self.caller(&request).await?;
+        Ok(Response::new(perform(&caller, &self.member.keys, request.get_ref()).await?))
+    }
+
+    async fn compact(
+        &self,
+        request: Request<CompactionRequest>,
+    ) -> Result<Response<CompactionResponse>, Status> {
+        let caller = self.caller(&request).await?;
+        caller.may_prune().map_err(errors::of)?;
+        let wanted = request.get_ref().revision;
+        let status = self.member.keys.status(Consistency::Linearizable).await.map_err(errors::of)?;
+        if wanted > revision(status.sequence) {
+            return Err(errors::future_revision());
+        }
+        if Some(sequence(wanted)) < status.oldest_view || wanted <= 0 {
+            return Err(errors::compacted());
+        }
+        caller.keyspace().prune(sequence(wanted)).await.map_err(errors::of)?;
+        Ok(Response::new(CompactionResponse { header: header_now(&caller) }))
+    }
+}
+
+impl Session {
+    /// Executes one operation as a transaction.
+    async fn one<T>(&self, request: Request<T>, operation: impl FnOnce(T) -> Op) -> Result<Answer, Status> {
+        let caller = self.caller(&request).await?;
+        let operation = RequestOp { request: Some(operation(request.into_inner())) };
+        let request = TxnRequest { success: vec![operation], ..TxnRequest::default() };
+        let response = perform(&caller, &self.member.keys, &request).await?.responses.pop();
+        response.and_then(|ResponseOp { response }| response).ok_or_else(unexpected_response)
+    }
+}
+
+fn unexpected_response() -> Status {
+    Status::internal("etcdserver: the transaction returned an unexpected kind of response")
+}

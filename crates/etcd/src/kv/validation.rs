@@ -1,0 +1,80 @@
+//! Refuses the transactions that etcd refuses before it reads a key, with the same error.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use tonic::Status;
+
+use crate::errors;
+use crate::wire::{DeleteRangeRequest, RequestOp, TxnRequest, request_op::Request as Op};
+
+/// The most comparisons, and the most operations in a branch. Nested transactions share it with their parents.
+const OPERATIONS_MAX: usize = 128;
+
+pub(super) fn check(request: &TxnRequest) -> Result<(), Status> {
+    check_parts(request, OPERATIONS_MAX)?;
+    Writes::of_either(request).map(drop)
+}
+
+fn check_parts(request: &TxnRequest, operations_max: usize) -> Result<(), Status> {
+    let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
+    let left = operations_max.checked_sub(longest).ok_or_else(errors::too_many_operations)?;
+    let has_key = |key: &Bytes| if key.is_empty() { Err(errors::no_key()) } else { Ok(()) };
+    request.compare.iter().try_for_each(|compare| has_key(&compare.key))?;
+    request.success.iter().chain(&request.failure).try_for_each(|operation| match &operation.request {
+        Some(Op::RequestRange(range)) => has_key(&range.key),
+        Some(Op::RequestDeleteRange(delete)) => has_key(&delete.key),
+        Some(Op::RequestPut(put)) if put.key.is_empty() => Err(errors::no_key()),
+        Some(Op::RequestPut(put)) if put.ignore_value && !put.value.is_empty() => {
+            Err(errors::value_provided())
+        }
+        Some(Op::RequestPut(put)) if put.ignore_lease && put.lease != 0 => Err(errors::lease_provided()),
+        Some(Op::RequestPut(_)) => Ok(()),
+        Some(Op::RequestTxn(inner)) => check_parts(inner, left),
+        None => Err(errors::key_not_found()),
+    })
+}
+
+/// The keys that a part of a transaction may write.
+#[derive(Default)]
+struct Writes<'r> {
+    puts: BTreeSet<&'r Bytes>,
+    deletes: Vec<&'r DeleteRangeRequest>,
+}
+
+impl<'r> Writes<'r> {
+    /// Only one of the two branches runs, so they may write the same keys.
+    fn of_either(request: &'r TxnRequest) -> Result<Self, Status> {
+        let (mut writes, other) = (Self::of(&request.success)?, Self::of(&request.failure)?);
+        writes.puts.extend(other.puts);
+        writes.deletes.extend(other.deletes);
+        Ok(writes)
+    }
+
+    /// etcd compares the puts of a nested transaction with the deletes of earlier siblings only.
+    fn of(branch: &'r [RequestOp]) -> Result<Self, Status> {
+        let (mut writes, mut nested, mut puts) = (Self::default(), Vec::new(), Vec::new());
+        for operation in branch.iter().filter_map(|operation| operation.request.as_ref()) {
+            match operation {
+                Op::RequestDeleteRange(delete) => writes.deletes.push(delete),
+                Op::RequestTxn(inner) => nested.push(Self::of_either(inner)?),
+                Op::RequestPut(put) => puts.push(&put.key),
+                Op::RequestRange(_) => {}
+            }
+        }
+        for inner in nested {
+            inner.puts.into_iter().try_for_each(|key| writes.put(key))?;
+            writes.deletes.extend(inner.deletes);
+        }
+        puts.into_iter().try_for_each(|key| writes.put(key))?;
+        Ok(writes)
+    }
+
+    fn put(&mut self, key: &'r Bytes) -> Result<(), Status> {
+        let is_deleted = self.deletes.iter().any(|delete| match delete.range_end.is_empty() {
+            true => delete.key == key,
+            false => (&delete.key..&delete.range_end).contains(&key),
+        });
+        if is_deleted || !self.puts.insert(key) { Err(errors::duplicate_key()) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,156 @@
+//! The lessor: the one node that keeps the deadlines of leases. The other nodes relay their renewals to it.
+//!
+//! The leader is the lessor if it serves etcd. Otherwise another node takes over when the lessor stops answering.
+
+use std::time::Duration;
+
+use pentad_keyspace::{At, Consistency, Lookup, Result};
+use prost::Message;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
+
+use super::deadlines::Deadlines;
+use super::records::{LESSOR, NAMESPACE, id, present};
+use crate::errors;
+use crate::member::Member;
+
+/// The precision of expiries.
+const TICK: Duration = Duration::from_millis(200);
+/// A longer pause of the lessor counts as an outage.
+const STALL_MAX: Duration = Duration::from_secs(2);
+/// How long a renewal looks for the lessor.
+const QUERY_MAX: Duration = Duration::from_secs(7);
+const WAITING_MAX: usize = 4_096;
+
+/// Asks for the remaining time of leases.
+#[derive(Clone, Message)]
+pub(crate) struct Query {
+    #[prost(sfixed64, repeated, tag = "1")]
+    pub(super) ids: Vec<i64>,
+    #[prost(bool, tag = "2")]
+    pub(super) renews: bool,
+}
+
+/// The answer to a [`Query`].
+#[derive(Message)]
+pub(crate) struct Remaining {
+    /// -1 for a lease that does not exist.
+    #[prost(sint64, repeated, tag = "1")]
+    pub(super) seconds: Vec<i64>,
+}
+
+type Waiting = (Query, oneshot::Sender<Remaining>);
+
+/// The queue of queries for this node.
+#[derive(Debug)]
+pub(crate) struct Lessor {
+    sender: mpsc::Sender<Waiting>,
+    receiver: Mutex<mpsc::Receiver<Waiting>>,
+}
+
+impl Lessor {
+    pub(crate) fn new() -> Self {
+        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        Self { sender, receiver: Mutex::new(receiver) }
+    }
+
+    /// `None` unless this node is the lessor.
+    pub(crate) async fn answer(&self, query: Query) -> Option<Remaining> {
+        let (sender, answer) = oneshot::channel();
+        self.sender.send((query, sender)).await.ok()?;
+        answer.await.ok()
+    }
+}
+
+/// Sends a query to the lessor, and waits for a new one if necessary.
+pub(super) async fn ask(member: &Member, query: Query) -> std::result::Result<Remaining, Status> {
+    let asking = async {
+        while !query.ids.is_empty() {
+            let answer = match recorded(member).await.map_err(errors::of)?.and_then(|(node, _)| node) {
+                Some(node) if node != member.id() => member
+                    .ask(node, Some(query.clone()))
+                    .await
+                    .ok()
+                    .flatten()
+                    .and_then(|answer| answer.leases),
+                _ => member.lessor.answer(query.clone()).await,
+            };
+            match answer {
+                Some(answer) => return Ok(answer),
+                None => sleep(TICK / 4).await,
+            }
+        }
+        Ok(Remaining::default())
+    };
+    timeout(QUERY_MAX, asking).await.map_err(|_| errors::timed_out())?
+}
+
+/// The lessor and the version of its record, as far as this node knows; `None` before the first lease.
+async fn recorded(member: &Member) -> Result<Option<(Option<u32>, Option<u64>)>> {
+    let Some(leases) = present(&*member.keys, Consistency::Eventual).await? else { return Ok(None) };
+    let (value, info) = leases.entry(Lookup::Key(LESSOR)).await?.unzip();
+    Ok(Some((value.and_then(|value| id(&value)?.try_into().ok()), info.map(|info| info.sequence))))
+}
+
+/// Runs as long as the node.
+pub(crate) async fn run(member: &Member) {
+    let mut queries = member.lessor.receiver.lock().await;
+    loop {
+        if let Err(error) = serve_if_needed(member, &mut queries).await {
+            tracing::debug!(%error, "this node does not keep the leases");
+        }
+        // Their senders look for the lessor again.
+        while queries.try_recv().is_ok() {}
+        sleep(TICK).await;
+    }
+}
+
+async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<Waiting>) -> Result<()> {
+    let Some((lessor, seen)) = recorded(member).await? else { return Ok(()) };
+    let (me, Some(leader)) = (member.id(), member.trusted.status().leader_id) else { return Ok(()) };
+    if leader != me {
+        if !matches!(member.ask(leader, None).await, Ok(None)) {
+            return Ok(());
+        }
+        if let Some(lessor) = lessor.filter(|lessor| *lessor != me)
+            && matches!(member.ask(lessor, None).await, Ok(Some(_)))
+        {
+            return Ok(());
+        }
+    }
+    serve(member, Deadlines::take_over(member.trusted.keyspace_of(NAMESPACE), me, seen).await?, queries).await
+}
+
+async fn serve(
+    member: &Member,
+    mut deadlines: Deadlines,
+    queries: &mut mpsc::Receiver<Waiting>,
+) -> Result<()> {
+    let (records, mut has_leader) = (member.trusted.keyspace_of(NAMESPACE), member.has_leader.subscribe());
+    let (mut term, mut waiting) = (member.trusted.status().term, Vec::new());
+    loop {
+        // Every renewal that has arrived by now precedes the next expiries.
+        let now = Instant::now();
+        let is_due = deadlines.is_any_due(now);
+        drop(
+            timeout(if is_due { Duration::ZERO } else { TICK }, queries.recv_many(&mut waiting, WAITING_MAX))
+                .await,
+        );
+        let consistency =
+            if is_due || !waiting.is_empty() { Consistency::Linearizable } else { Consistency::Eventual };
+        let view = records.view(At::Now(consistency)).await?;
+        deadlines.follow(&*view).await?;
+        let had_outage = has_leader.borrow_and_update().has_changed() || now.elapsed() > STALL_MAX;
+        if std::mem::replace(&mut term, member.trusted.status().term) != term || had_outage {
+            deadlines.extend_all();
+        }
+        for (Query { ids, renews }, sender) in waiting.drain(..) {
+            let seconds =
+                ids.into_iter().map(|id| deadlines.remaining(id, renews).map_or(-1, u64::cast_signed));
+            // The client may have gone.
+            drop(sender.send(Remaining { seconds: seconds.collect() }));
+        }
+        deadlines.expire(now).await?;
+    }
+}

@@ -1,0 +1,17 @@
+//! The Lease service.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `service` | the calls, and the rights of their clients |
+//! | `records` | the stored leases and their keys |
+//! | `lessor` | chooses the node that keeps the deadlines, and sends renewals to it |
+//! | `deadlines` | renews and expires leases on that node |
+
+mod deadlines;
+mod lessor;
+mod records;
+mod service;
+
+pub(crate) use lessor::{Lessor, Query, Remaining, run};
+pub(crate) use records::{NAMESPACE, attachment_key, id};
+pub(crate) use service::attach;

@@ -1,0 +1,182 @@
+//! The leases and their keys, in a separate namespace.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `l` and an id | the granted seconds; then a space and the prefix of the granting token, if it has one |
+//! | `a`, an id and a key | empty: the key was written with the lease |
+//! | `k` and a key | the id of the lease |
+//! | `n` | the node that is the lessor |
+//!
+//! Invariants: an attachment counts only if the commit that wrote it also wrote the key. So a later write
+//! without a lease detaches the key, through any interface. The commit that deletes a lease deletes its last keys.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use pentad_keyspace::{
+    At, Batch, Consistency, ErrorKind, Expect, KeyRange, Keyspace, Lookup, Result, Scan, Transaction, View,
+};
+
+pub(crate) const NAMESPACE: &str = "etcd-leases";
+pub(super) const LEASES: &str = "l";
+pub(super) const LESSOR: &[u8] = b"n";
+/// The keys of a lease that one commit deletes, in bytes. Each key counts [`KEY_OVERHEAD`] more.
+const REVOKED_BYTES_MAX: usize = 4 << 20;
+const KEY_OVERHEAD: usize = 32;
+
+/// The value of a lease's record.
+pub(super) struct Granted {
+    pub(super) seconds: u64,
+    /// Only tokens that cover this prefix find the lease.
+    pub(super) prefix: Bytes,
+}
+
+impl Granted {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let separator: &[u8] = if self.prefix.is_empty() { b"" } else { b" " };
+        [self.seconds.to_string().as_bytes(), separator, &self.prefix].concat()
+    }
+
+    /// A record that is no number stands for a lease that expires at once.
+    pub(super) fn decode(value: &Bytes) -> Self {
+        let mut parts = value.splitn(2, |byte| *byte == b' ');
+        let seconds = parts.next().and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        let prefix = value.slice_ref(parts.next().unwrap_or_default());
+        Self { seconds: seconds.unwrap_or(0).min(SECONDS_MAX), prefix }
+    }
+}
+
+/// The longest lease, as in etcd.
+pub(super) const SECONDS_MAX: u64 = 9_000_000_000;
+
+/// The key of a lease's record.
+pub(super) fn record(id: i64) -> Bytes {
+    [LEASES.as_bytes(), &id.to_be_bytes()].concat().into()
+}
+
+/// The key of the record that names a key's lease.
+pub(crate) fn attachment_key(key: &[u8]) -> Bytes {
+    [b"k", key].concat().into()
+}
+
+/// The key of the record that lists a key under its lease.
+fn listing(id: i64, key: &[u8]) -> Bytes {
+    [b"a", &id.to_be_bytes()[..], key].concat().into()
+}
+
+/// Decodes the id of a lease or a node.
+pub(crate) fn id(value: &[u8]) -> Option<i64> {
+    value.try_into().ok().map(i64::from_be_bytes)
+}
+
+/// Attaches a key to a lease in the batch that writes the key.
+pub(super) fn attach(batch: &mut Batch, key: &[u8], id: i64) {
+    batch.in_namespace(NAMESPACE).when(record(id), Expect::Present);
+    batch.put(attachment_key(key), id.to_be_bytes()).put(listing(id, key), "");
+}
+
+/// The current state of the namespace; `None` before the first lease.
+pub(super) async fn present(keys: &dyn Keyspace, consistency: Consistency) -> Result<Option<Arc<dyn View>>> {
+    keys.view(At::Now(consistency)).await?.namespace(NAMESPACE).await
+}
+
+/// The commit that wrote a key.
+pub(super) async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> {
+    Ok(view.info(Lookup::Key(key)).await?.map(|info| info.sequence))
+}
+
+/// A key that was written with a lease.
+pub(super) struct Attachment {
+    pub(super) key: Bytes,
+    /// The commit that attached it.
+    sequence: u64,
+    /// False if the key was deleted since, or written with another lease or none.
+    pub(super) is_held: bool,
+}
+
+/// The first attachments of a lease, and whether they are all.
+pub(super) async fn attachments(
+    leases: &dyn View,
+    id: i64,
+    bytes_max: usize,
+) -> Result<(Vec<Attachment>, bool)> {
+    let (mut found, mut bytes, prefix) = (Vec::new(), 0, listing(id, b""));
+    let keys = leases.namespace("").await?.expect("every store has a main keyspace");
+    let mut rows = leases.scan(Scan::keys(KeyRange::prefix(&prefix)));
+    while let Some(row) = rows.try_next().await? {
+        let key = row.key.slice(prefix.len()..);
+        bytes += key.len() + KEY_OVERHEAD;
+        if bytes > bytes_max {
+            return Ok((found, false));
+        }
+        let Some(sequence) = written(leases, &row.key).await? else { continue };
+        found.push(Attachment { is_held: written(&*keys, &key).await? == Some(sequence), key, sequence });
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok((found, true))
+}
+
+/// Deletes a lease and its keys. Gives up as soon as one of the `expected` records has another version.
+pub(super) async fn revoke(
+    records: &Arc<dyn Keyspace>,
+    id: i64,
+    expected: &[(Bytes, Option<u64>)],
+) -> Result<()> {
+    let begin = || Transaction::begin(Arc::clone(records));
+    let (mut transaction, mut has_range_conditions) = (begin().await?, true);
+    loop {
+        let (leases, mut batch) = (Arc::clone(transaction.view()), Batch::new());
+        for (key, sequence) in expected {
+            if written(&*leases, key).await? != *sequence {
+                return Ok(());
+            }
+            batch.when(key, sequence.map_or(Expect::Absent, Expect::Unmodified));
+        }
+        let (attachments, is_last) = attachments(&*leases, id, REVOKED_BYTES_MAX).await?;
+        if is_last {
+            transaction.delete(record(id));
+        }
+        if has_range_conditions {
+            // The commit fails if a client attaches another key first.
+            drop(transaction.scan(Scan::keys(KeyRange::prefix(listing(id, b"")))));
+        }
+        for Attachment { key, sequence, .. } in &attachments {
+            let is_newest = written(&*leases, &attachment_key(key)).await? == Some(*sequence);
+            for name in is_newest.then(|| attachment_key(key)).into_iter().chain([listing(id, key)]) {
+                batch.when(&name, Expect::Unmodified(*sequence)).delete(&name);
+            }
+        }
+        batch.in_namespace("");
+        for Attachment { key, sequence, .. } in attachments.iter().filter(|it| it.is_held) {
+            batch.when(key, Expect::Unmodified(*sequence)).delete(key);
+        }
+        transaction = match transaction.commit_with(batch).await {
+            Ok(_) if is_last => return Ok(()),
+            Ok(_) => begin().await?,
+            Err(error) if error.kind() == ErrorKind::Conflict => transaction.again().await?,
+            // A member is too old for conditions on ranges. The next lessor deletes the keys that this misses.
+            Err(error)
+                if error.kind() == ErrorKind::Unsupported
+                    && !error.is_outcome_unknown()
+                    && std::mem::take(&mut has_range_conditions) =>
+            {
+                begin().await?
+            }
+            Err(error) => return Err(error),
+        };
+    }
+}
+
+/// The ids in the records with this first letter, each once.
+pub(super) async fn ids(leases: &dyn View, letter: &str) -> Result<Vec<i64>> {
+    let (mut ids, mut range) = (Vec::new(), KeyRange::prefix(letter));
+    while let Some(row) = leases.scan(Scan { limit: 1, ..Scan::keys(range.clone()) }).try_next().await? {
+        ids.extend(row.key.get(1..9).and_then(id));
+        let Bound::Excluded(next) = KeyRange::prefix(&row.key[..row.key.len().min(9)]).end else { break };
+        range.start = Bound::Included(next);
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(ids)
+}

@@ -1,0 +1,210 @@
+//! A stream of watches. One task serves it, so its responses have one order.
+//!
+//! Invariant: the answer to a progress request has the node's current revision. It follows all events up to
+//! that revision, and precedes all later ones.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Wake as _;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use pentad_cluster_backend::Guest;
+use pentad_keyspace::{Consistency, Keyspace};
+use prost::Message as _;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use super::watcher::{Readiness, Watcher};
+use crate::errors;
+use crate::ranges::range_of;
+use crate::session::{Session, header, revision};
+use crate::wire::{
+    WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion, watch_server::Watch,
+};
+
+/// The capacity of the queue of responses to the client.
+const WAITING_MAX: usize = 64;
+/// The id in a response that concerns the whole stream, or no watch.
+const NO_ID: i64 = -1;
+/// The events of a fragment, unless a single one is longer.
+const FRAGMENT_BYTES_MAX: usize = 1_536 << 10;
+
+#[tonic::async_trait]
+impl Watch for Session {
+    type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (metadata, _, requests) = request.into_parts();
+        let (caller, keys) = (self.admit(&metadata).await?, Arc::clone(&self.member.keys));
+        let ((responses, sent), (queue, ready)) = (mpsc::channel(WAITING_MAX), mpsc::unbounded_channel());
+        let mut stream = Watches { caller, keys, responses, queue, watchers: HashMap::new(), next_id: 0 };
+        tokio::spawn(async move {
+            if let Err(status) = stream.serve(requests, ready).await {
+                // The client may have gone.
+                drop(stream.responses.send(Err(status)).await);
+            }
+        });
+        Ok(self.stream(&metadata, ReceiverStream::new(sent).boxed()))
+    }
+}
+
+struct Watches {
+    caller: Guest,
+    keys: Arc<dyn Keyspace>,
+    responses: mpsc::Sender<Result<WatchResponse, Status>>,
+    queue: mpsc::UnboundedSender<i64>,
+    watchers: HashMap<i64, Watcher>,
+    next_id: i64,
+}
+
+impl Watches {
+    async fn serve(
+        &mut self,
+        requests: Streaming<WatchRequest>,
+        mut ready: mpsc::UnboundedReceiver<i64>,
+    ) -> Result<(), Status> {
+        // A client may close its side and keep listening.
+        let mut requests = requests.fuse();
+        loop {
+            tokio::select! {
+                Some(request) = requests.next() => match request?.request_union {
+                    Some(RequestUnion::CreateRequest(request)) => self.create(request).await?,
+                    Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id).await?,
+                    Some(RequestUnion::ProgressRequest(_)) => self.report_progress().await?,
+                    None => {}
+                },
+                Some(id) = ready.recv() => {
+                    let Some(watcher) = self.watchers.get(&id) else { continue };
+                    watcher.readiness.is_queued.store(false, Ordering::SeqCst);
+                    self.report(id, self.now()).await?;
+                }
+                () = self.responses.closed() => return Ok(()),
+            }
+        }
+    }
+
+    fn now(&self) -> i64 {
+        revision(self.keys.sequence_seen())
+    }
+
+    async fn create(&mut self, mut request: WatchCreateRequest) -> Result<(), Status> {
+        if request.key.is_empty() {
+            request.key = Bytes::from_static(&[0]);
+        }
+        if !matches!(request.range_end[..], [] | [0]) && request.range_end <= request.key {
+            return self.refuse("mvcc: watcher range is empty".to_owned()).await;
+        }
+        let id = match request.watch_id {
+            0 => (self.next_id..)
+                .find(|id| !self.watchers.contains_key(id))
+                .expect("a stream has fewer watches"),
+            id if self.watchers.contains_key(&id) => {
+                return self.refuse("mvcc: duplicate watch ID provided on the WatchStream".to_owned()).await;
+            }
+            id => id,
+        };
+        let next_id = if request.watch_id == 0 { id + 1 } else { self.next_id };
+        let (range, now) = (range_of(&request.key, &request.range_end)?, self.now());
+        let readiness = Readiness { id, is_queued: false.into(), queue: self.queue.clone() };
+        let opened = match Watcher::open(&self.caller, request, range, now, readiness).await {
+            Err(status) if !errors::is_compacted(&status) => return self.refuse(reason(status)?).await,
+            opened => opened,
+        };
+        self.next_id = next_id;
+        self.send(id, now, WatchResponse { created: true, ..Default::default() }).await?;
+        match opened {
+            Ok(watcher) => {
+                Arc::clone(&watcher.readiness).wake();
+                self.watchers.insert(id, watcher);
+                Ok(())
+            }
+            Err(status) => self.fail(id, status).await,
+        }
+    }
+
+    async fn refuse(&mut self, cancel_reason: String) -> Result<(), Status> {
+        self.send(
+            NO_ID,
+            self.now(),
+            WatchResponse { created: true, canceled: true, cancel_reason, ..Default::default() },
+        )
+        .await
+    }
+
+    async fn cancel(&mut self, id: i64) -> Result<(), Status> {
+        if self.watchers.remove(&id).is_none() {
+            return Ok(());
+        }
+        self.send(id, self.now(), WatchResponse { canceled: true, ..Default::default() }).await
+    }
+
+    async fn fail(&mut self, id: i64, status: Status) -> Result<(), Status> {
+        self.watchers.remove(&id);
+        let mut response = WatchResponse { canceled: true, ..Default::default() };
+        if errors::is_compacted(&status) {
+            let log = self.keys.status(Consistency::Eventual).await.map_err(errors::of)?;
+            response.compact_revision =
+                revision(log.oldest_commit.max(log.oldest_view).unwrap_or(log.sequence));
+        } else {
+            response.cancel_reason = reason(status)?;
+        }
+        self.send(id, self.now(), response).await
+    }
+
+    async fn report_progress(&mut self) -> Result<(), Status> {
+        let now = self.now();
+        for id in Vec::from_iter(self.watchers.keys().copied()) {
+            self.report(id, now).await?;
+        }
+        // A client resumes after the reported revision, which must not be before the start of a watch.
+        match self.watchers.values().map(|watcher| watcher.request.start_revision).max() {
+            Some(start) if start <= now => self.send(NO_ID, now, WatchResponse::default()).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends the events of a watch up to the revision `last`.
+    async fn report(&mut self, id: i64, last: i64) -> Result<(), Status> {
+        while let Some(watcher) = self.watchers.get_mut(&id) {
+            let bytes_max = if watcher.request.fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
+            let (at, all) = match watcher.next(&self.caller, &*self.keys, last).await {
+                Ok(Some(next)) => next,
+                Ok(None) => break,
+                Err(status) => return self.fail(id, status).await,
+            };
+            let (mut events, mut bytes) = (Vec::new(), 0);
+            for event in all {
+                bytes += event.encoded_len();
+                if bytes > bytes_max && !events.is_empty() {
+                    let events = std::mem::take(&mut events);
+                    self.send(id, at, WatchResponse { events, fragment: true, ..Default::default() }).await?;
+                    bytes = event.encoded_len();
+                }
+                events.push(event);
+            }
+            self.send(id, at, WatchResponse { events, ..Default::default() }).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, watch_id: i64, at: i64, response: WatchResponse) -> Result<(), Status> {
+        let response = WatchResponse { header: header(&self.caller, at), watch_id, ..response };
+        self.responses.send(Ok(response)).await.map_err(|_| Status::cancelled("the client has gone"))
+    }
+}
+
+/// The reason for cancelling a watch, as Go prints the status. An unavailable node ends the whole stream instead,
+/// because clients then resume their watches on another node.
+fn reason(status: Status) -> Result<String, Status> {
+    match status.code() {
+        Code::Unavailable => Err(status),
+        code => Ok(format!("rpc error: code = {code:?} desc = {}", status.message())),
+    }
+}

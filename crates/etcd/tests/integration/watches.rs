@@ -1,0 +1,63 @@
+//! Progress, fragments and lost leaders in watches.
+
+use pentad_etcd::wire::{
+    DeleteRangeRequest, MemberListRequest, WatchCreateRequest, cluster_client::ClusterClient,
+};
+
+use crate::support::{Served, Watching, delete, everything, put};
+
+#[tokio::test]
+async fn progress_is_current_and_follows_the_events_and_the_start() {
+    let served = Served::start().await;
+    for key in ["a", "a", "b"] {
+        served.kv().put(put(key, "")).await.unwrap();
+    }
+    let from = |start_revision| WatchCreateRequest { key: "a".into(), start_revision, ..Default::default() };
+    let mut watching = Watching::open(&served.channel, from(2), false).await.unwrap();
+    watching.ask_for_progress();
+    watching.create(from(9));
+    watching.ask_for_progress();
+    watching.create(from(0));
+    for expected in [(0, true, 4), (0, false, 2), (0, false, 3), (-1, false, 4), (1, true, 4), (2, true, 4)] {
+        let response = watching.next().await.unwrap();
+        assert_eq!((response.watch_id, response.created, response.header.unwrap().revision), expected);
+    }
+    served.node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_large_revision_comes_in_fragments() {
+    let served = Served::start().await;
+    for key in ["a", "b", "c"] {
+        served.kv().put(put(key, &"x".repeat(700_000))).await.unwrap();
+    }
+    served.kv().delete_range(DeleteRangeRequest { range_end: "d".into(), ..delete("a") }).await.unwrap();
+    let request = WatchCreateRequest { start_revision: 5, fragment: true, ..everything() };
+    let mut watching = Watching::open(&served.channel, request, false).await.unwrap();
+    for expected in [(0, false), (2, true), (1, false)] {
+        let response = watching.next().await.unwrap();
+        assert_eq!((response.events.len(), response.fragment), expected);
+    }
+    served.node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_node_without_a_majority_ends_the_streams_that_require_a_leader() {
+    let nodes = Served::three().await;
+    let urls = async || {
+        let list =
+            ClusterClient::new(nodes[2].channel.clone()).member_list(MemberListRequest::default()).await;
+        Vec::from_iter(list.unwrap().into_inner().members.into_iter().flat_map(|member| member.client_ur_ls))
+    };
+    let mut watching = Watching::open(&nodes[2].channel, everything(), true).await.unwrap();
+    assert!(watching.next().await.unwrap().created);
+    let expected = Vec::from_iter(nodes.iter().map(|served| format!("http://{}", served.address)));
+    crate::support::until(async || urls().await == expected).await;
+    nodes[1].node.shutdown().await;
+    nodes[0].node.shutdown().await;
+    assert_eq!(watching.next().await.unwrap_err().message(), "etcdserver: no leader");
+    assert!(Watching::open(&nodes[2].channel, everything(), true).await.is_err());
+    assert_eq!(urls().await, expected);
+    assert_eq!(crate::gateway::http(&nodes[2].address, "GET /health", "", "").0, 503);
+    nodes[2].node.shutdown().await;
+}
