@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, crash, doc, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
+    bench, chaos, ci, crash, doc, etcd, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
     packages, planted, python, redis, sanitize, sim,
 };
 use crate::error::Result;
@@ -85,6 +85,8 @@ enum Task {
     Interop(interop::Arguments),
     /// Install published programs for Redis, and run them on one node and on three
     Redis(redis::Arguments),
+    /// Install Kubernetes, Patroni and CoreDNS, and run them on three nodes with TLS
+    Etcd(etcd::Arguments),
     /// Build every example, and run those that need no input
     Examples,
     /// Build the package for Python, and run all its checks and tests
@@ -109,6 +111,7 @@ impl Task {
             Self::Object(_) => "object",
             Self::Interop(_) => "interop",
             Self::Redis(_) => "redis",
+            Self::Etcd(_) => "etcd",
             Self::Examples => "examples",
             Self::Python(_) => "python",
             Self::Ci(_) | Self::Fix | Self::Fuzz(_) | Self::Sanitize(_) | Self::Bench(_) | Self::Golden => {
@@ -167,6 +170,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Bench(arguments) => bench::perform(workspace, arguments),
         Task::Interop(arguments) => commands::print_passed(interop::perform(workspace, arguments)),
         Task::Redis(arguments) => commands::print_passed(redis::perform(workspace, arguments)),
+        Task::Etcd(arguments) => commands::print_passed(etcd::perform(workspace, arguments)),
         Task::Examples => commands::print_passed(examples::check(workspace)),
         Task::Python(arguments) => commands::print_passed(python::perform(workspace, arguments)),
         Task::Golden => golden::perform(workspace),

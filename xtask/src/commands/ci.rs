@@ -10,7 +10,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::commands::{
-    bench, chaos, clippy, crash, examples, fetch, format, fuzz, interop, loom, macos, object, packages,
+    bench, chaos, clippy, crash, etcd, examples, fetch, format, fuzz, interop, loom, macos, object, packages,
     print_passed, python, redis, test,
 };
 use crate::error::{Error, Result};
@@ -23,7 +23,7 @@ use crate::{faults, layers, tidy};
 const DURATION: &str =
     "about 20 minutes from a fresh clone, half of them to build; seconds where nothing has changed";
 /// The same for `--all`.
-const DURATION_OF_ALL: &str = "about 50 minutes from a fresh clone, most of them to build";
+const DURATION_OF_ALL: &str = "about an hour from a fresh clone, most of them to build";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
@@ -131,6 +131,7 @@ const FURTHER: &[Step] = &[
     Step { name: "bench", remedy: INSTALL, check: bench::check },
     Step { name: "interop", remedy: INSTALL, check: interop::check },
     Step { name: "redis", remedy: "see above; `cargo xtask redis` repeats this check", check: redis::check },
+    Step { name: "etcd", remedy: "see above; `cargo xtask etcd PART` repeats a part", check: etcd::check },
     Step { name: "object", remedy: INSTALL, check: object::check },
 ];
 

@@ -32,7 +32,7 @@ fn main() -> io::Result<()> {
         // Among three nodes, these are the leader and a follower.
         let last = servers.redis.len() - 1;
         let ports = [0, last].map(|server| servers.redis[server].to_string());
-        redis_cli(&servers, last)?;
+        redis_cli(&home, &servers, last)?;
         exporter(&home, &ports[1])?;
         for (language, file) in [("python", "programs.py"), ("node", "programs.mjs")] {
             let mut command = Command::new(home.join("languages/bin").join(language));
@@ -55,8 +55,8 @@ fn wait_for<T>(name: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Leaves two keys behind.
-fn redis_cli(servers: &Servers, server: usize) -> io::Result<()> {
-    let cli = || servers.redis_tool("redis-cli", server);
+fn redis_cli(home: &Path, servers: &Servers, server: usize) -> io::Result<()> {
+    let cli = || servers.redis_tool(&home.join("languages/bin/redis-cli").to_string_lossy(), server);
     output(cli().args(["mset", "short", "x", "long", &"x".repeat(1_000)])).map_err(io::Error::other)?;
     for option in ["--bigkeys", "--memkeys"] {
         let report = output(cli().arg(option)).map_err(io::Error::other)?;
