@@ -84,12 +84,27 @@ impl Error {
             slatedb::ErrorKind::Invalid => ErrorKind::InvalidInput,
             _ => ErrorKind::Internal,
         };
-        Self::new(kind, format!("{doing}: {}", with_sources(error)))
+        Self::caused(kind, doing, error)
     }
 
     /// Converts an error of the object store. `doing` is the failed action.
     pub(crate) fn object(doing: impl fmt::Display, error: &object_store::Error) -> Self {
-        Self::new(ErrorKind::Unavailable, format!("{doing}: {}", with_sources(error)))
+        Self::caused(ErrorKind::Unavailable, doing, error)
+    }
+
+    /// Converts the error of a read of an object that the store needs.
+    pub(crate) fn needed(path: impl fmt::Display, error: &object_store::Error) -> Self {
+        match error {
+            object_store::Error::NotFound { .. } => {
+                Self::new(ErrorKind::Damaged, format!("the object {path} is missing"))
+            }
+            _ => Self::object(format!("cannot read the object {path}"), error),
+        }
+    }
+
+    /// The failure of `doing`, with the messages of `cause`.
+    pub(crate) fn caused(kind: ErrorKind, doing: impl fmt::Display, cause: &dyn std::error::Error) -> Self {
+        Self::new(kind, format!("{doing}: {}", without_xml(with_sources(cause))))
     }
 
     /// The kind of the error.
@@ -108,6 +123,19 @@ fn with_sources(error: &dyn std::error::Error) -> String {
             write!(text, ": {said}").expect("writing to a string");
         }
         next = source.source();
+    }
+    text
+}
+
+/// Replaces each error document of a service with its code and its message.
+fn without_xml(mut text: String) -> String {
+    while let Some((before, rest)) = text.split_once("<Error>")
+        && let Some((document, after)) = rest.split_once("</Error>")
+    {
+        let field = |tag| document.split_once(tag)?.1.split(['<', '\n']).next();
+        let words: Vec<_> = ["<Code>", "<Message>"].into_iter().filter_map(field).collect();
+        let before = before.split_once("<?xml").map_or(before, |(before, _)| before);
+        text = format!("{before}{}{after}", words.join(": "));
     }
     text
 }
@@ -135,6 +163,8 @@ impl From<Error> for io::Error {
             ErrorKind::NotAStore | ErrorKind::Damaged => io::ErrorKind::InvalidData,
             ErrorKind::ReadOnly => io::ErrorKind::ReadOnlyFilesystem,
             ErrorKind::Closed | ErrorKind::Fenced => io::ErrorKind::NotConnected,
+            // SlateDB keeps only the text of some errors.
+            ErrorKind::Unavailable if error.text.contains("403 Forbidden") => io::ErrorKind::PermissionDenied,
             ErrorKind::Unavailable => io::ErrorKind::TimedOut,
             ErrorKind::LimitExceeded => io::ErrorKind::QuotaExceeded,
             ErrorKind::Internal => io::ErrorKind::Other,

@@ -63,8 +63,8 @@ pub use backend::ObjectBackend;
 pub use error::{Error, ErrorKind, Result};
 pub use options::{Durability, KEY_BYTES_MAX, ObjectOptions, Retention, VALUE_BYTES_MAX};
 pub use store::{
-    Batch, Commit, CommitChange, EntryInfo, Expect, Expiry, KeyBounds, NewestFirst, Outcome, Row, Rows,
-    Snapshot, Staged, Store, Stream, ValueReader, key_hash,
+    Backup, Backups, Batch, Commit, CommitChange, Compacted, EntryInfo, Expect, Expiry, KeyBounds,
+    NewestFirst, Outcome, Row, Rows, Snapshot, Staged, Store, Stream, ValueReader, Verified, key_hash,
 };
 
 /// The crate with the object stores that [`ObjectOptions::open_on`] takes.

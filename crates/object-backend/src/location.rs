@@ -11,6 +11,8 @@ mod cloud;
 mod gcs;
 #[cfg(feature = "s3")]
 mod s3;
+#[cfg(feature = "cloud")]
+mod timeouts;
 
 use std::fs;
 use std::sync::Arc;

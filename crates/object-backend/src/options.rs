@@ -169,7 +169,8 @@ impl ObjectOptions {
         self
     }
 
-    /// How long a failing request is retried, approximately. Default 30 seconds.
+    /// How long a failing request is retried, and how long the service may be silent. Default 30 seconds. An upload
+    /// gets one more second for each 64 kB that is being uploaded.
     ///
     /// After this time a read returns an error. A write returns an error too, and its outcome is unknown. The store then
     /// refuses all writes until it is opened again.
@@ -203,7 +204,7 @@ impl ObjectOptions {
         self
     }
 
-    /// How often a reader polls for new commits, and a writer for tables to compact. Each poll costs
+    /// How often a reader polls for new commits, and a running compaction for its progress. Each poll costs
     /// requests. Default: every second; at least a millisecond.
     pub fn refresh(mut self, interval: Duration) -> Self {
         self.refresh = interval.max(Duration::from_millis(1));

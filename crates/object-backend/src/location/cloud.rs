@@ -41,7 +41,7 @@ pub(super) fn locate(
 pub(super) fn client_settings(
     endpoint: Option<String>,
     options: &ObjectOptions,
-) -> Result<[(ClientConfigKey, String); 3]> {
+) -> Result<[(ClientConfigKey, String); 2]> {
     let mut is_plain = false;
     if let Some(endpoint) = endpoint {
         let url = Url::parse(&endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
@@ -55,7 +55,6 @@ pub(super) fn client_settings(
     Ok([
         (ClientConfigKey::AllowHttp, is_plain.to_string()),
         (ClientConfigKey::ConnectTimeout, time(options.patience.min(CONNECT_MAX))),
-        (ClientConfigKey::Timeout, time(options.patience)),
     ])
 }
 

@@ -14,11 +14,12 @@ use tokio::sync::{mpsc, watch};
 
 use super::batch::stored_by;
 use super::layout::{self, FORMAT_WITH_NAMESPACES, Space, State};
+use super::maintenance::Maintenance;
 use super::queue::{Answer, Job, Queue, Request, Submitted, reply};
 use super::source::{Published, Source};
 use super::stream::Staged;
-use super::writer::{Purge, Writer};
-use super::{open, reading};
+use super::writer::{Purge, Writer, rows_of};
+use super::{marker, reading};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
@@ -36,6 +37,7 @@ const PURGED_MAX: usize = 256;
 pub(super) struct Committer {
     pub(super) db: Db,
     pub(super) location: Location,
+    pub(super) maintenance: Arc<Maintenance>,
     pub(super) ids: Arc<AtomicU64>,
     pub(super) clock: Clock,
     pub(super) durability: Durability,
@@ -84,11 +86,12 @@ impl Committer {
                 Some(Job::Commit(first)) => self.commit(queue.group(first)).await,
                 Some(Job::CreateNamespace(name, answer)) => reply(answer, self.create_namespace(&name).await),
                 Some(Job::Prune(before, answer)) => reply(answer, self.prune(before).await),
+                Some(Job::Sweep(answer)) => reply(answer, self.sweep().await),
                 Some(Job::Sync(answer)) => reply(answer, self.sync().await),
                 Some(Job::Close(answer)) => {
                     // Later requests get the error that the store is closed.
                     requests.close();
-                    reply(answer, self.close().await);
+                    reply(answer, self.maintenance.close(&self.db).await);
                     return;
                 }
                 None => {}
@@ -183,14 +186,13 @@ impl Committer {
             }
             self.db.snapshot()
         };
-        match settled.await {
+        match self.maintenance.watchdog.call(&self.doing(), settled).await {
             Ok(rows) => {
                 self.state = state;
                 self.published.send_replace(Published { rows: Source::Snapshot(rows), state, failure: None });
                 Ok(())
             }
             Err(error) => {
-                let error = Error::slate(self.doing(), &error);
                 let text = format!("{error}; reopen the store to find out whether this write was committed");
                 self.failed = Some(Error::new(
                     error.kind(),
@@ -212,7 +214,7 @@ impl Committer {
         let state = writer.seal()?;
         if self.state.format != state.format {
             // An older program reads the marker first, so it gives up before it fences off this writer.
-            open::raise_marker(&self.location, FORMAT_WITH_NAMESPACES).await?;
+            marker::raise(&self.location, FORMAT_WITH_NAMESPACES).await?;
         }
         self.settle(rows, state, self.durability).await?;
         Ok(space)
@@ -228,6 +230,25 @@ impl Committer {
         self.settle(rows, state, Durability::Memory).await?;
         self.purge = Some(rest);
         Ok(())
+    }
+
+    /// Removes all expired entries and the rows of dropped namespaces. Always writes the counters.
+    async fn sweep(&mut self) -> Result<()> {
+        while self.purge.is_some() {
+            self.purge().await?;
+        }
+        let now_ns = self.clock.now_ns();
+        loop {
+            let rows = self.begin()?;
+            let mut writer = Writer::new(&rows, &self.ids, self.state, now_ns);
+            writer.sweep(64 * SWEPT_MAX).await?;
+            let is_done = writer.written == 0;
+            let state = writer.seal()?;
+            self.settle(rows, state, Durability::Disk).await?;
+            if is_done {
+                return Ok(());
+            }
+        }
     }
 
     async fn prune(&mut self, before: u64) -> Result<u64> {
@@ -251,27 +272,23 @@ impl Committer {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        self.db.flush().await.map_err(|error| {
-            let error = Error::slate(
-                format!("cannot make the last commits to {} durable", self.location.name),
-                &error,
-            );
+        let doing = format!("cannot make the last commits to {} durable", self.location.name);
+        self.maintenance.watchdog.call(&doing, self.db.flush()).await.map_err(|error| {
             self.failed = Some(error.clone());
             error.with_unknown_outcome()
         })
-    }
-
-    async fn close(&mut self) -> Result<()> {
-        self.db
-            .close()
-            .await
-            .map_err(|error| Error::slate(format!("cannot close {}", self.location.name), &error))
     }
 }
 
 /// Applies the commits of a group in order. Returns false if a refused commit has written rows. Then the group must be
 /// applied again without this commit.
 async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
+    // Each batch prefetches the steps in other namespaces itself.
+    let rows = rows_of(group.iter().flat_map(|Pending { batch, space, .. }| {
+        let at_home = batch.steps.iter().take_while(|step| !matches!(step, Step::InNamespace(_)));
+        at_home.map(move |step| (step, space))
+    }));
+    writer.prefetch(rows).await?;
     for pending in group {
         if matches!(pending.result, Some(Err(_))) {
             continue;

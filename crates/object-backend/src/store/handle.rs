@@ -36,6 +36,20 @@ pub struct Store {
     shared: Arc<Shared>,
 }
 
+/// The result of [`Store::compact`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Compacted {
+    /// The tables in use before.
+    pub tables_before: u64,
+    /// The tables in use afterwards.
+    pub tables_after: u64,
+    /// The size of all objects before, including unused ones.
+    pub bytes_before: u64,
+    /// Their size afterwards.
+    pub bytes_after: u64,
+}
+
 struct Shared {
     location: Location,
     id: String,
@@ -264,6 +278,35 @@ impl Store {
 
     pub(crate) async fn submit_sync(&self) -> Result<()> {
         self.order(Job::Sync).await
+    }
+
+    /// Rewrites all tables without overwritten, deleted and expired entries, and deletes the unused objects at once.
+    ///
+    /// Commits continue meanwhile. A running read of the writer can fail, and so can the reads of an
+    /// [`open_snapshot`](crate::ObjectOptions::open_snapshot). Other readers keep their tables.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`], and if a table is damaged. No error changes an entry.
+    pub fn compact(&self) -> Result<Compacted> {
+        let Side::Writer { pieces: Pieces { db, maintenance, .. }, .. } = &self.shared.side else {
+            return Err(self.read_only());
+        };
+        let tables = || db.manifest().all_sst_views().count() as u64;
+        self.wait(async {
+            let (tables_before, bytes_before) = (tables(), self.object_bytes().await?);
+            // SlateDB never collects the table and the log object of the last flush. The second round makes them tiny.
+            for _ in 0..2 {
+                self.order(Job::Sweep).await?;
+                maintenance.flush(db).await?;
+            }
+            maintenance.merge_all(db).await?;
+            // A running commit may still read the replaced tables.
+            self.order(Job::Sync).await?;
+            maintenance.reclaim(db).await?;
+            let bytes_after = self.object_bytes().await?;
+            Ok(Compacted { tables_before, tables_after: tables(), bytes_before, bytes_after })
+        })
     }
 
     /// The size of all objects of the store, including unused ones.

@@ -10,31 +10,44 @@
 //! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the public interface |
 //! | `block_cache.rs` | the in-memory block cache |
 //! | `refresher.rs`, `replica.rs` | the states of a reader |
+//! | `marker.rs`, `wal.rs`, `table_clock.rs`, `watchdog.rs` | the checks for faults that SlateDB does not handle |
+//! | `maintenance.rs`, `scheduler.rs` | flushes, compaction and garbage collection |
+//! | `verify.rs`, `backups.rs` | the check and the copies of a whole store |
 
+mod backups;
 mod batch;
 mod block_cache;
 mod committer;
 mod handle;
 mod layout;
 mod log;
+mod maintenance;
+mod marker;
 mod open;
 mod queue;
 mod reading;
 mod refresher;
 mod replica;
+mod scheduler;
 mod snapshot;
 mod source;
 mod stream;
+mod table_clock;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod view;
+mod wal;
+mod watchdog;
 mod writer;
 
+pub use backups::{Backup, Backups};
 pub use batch::{Batch, Expect, Expiry, Outcome};
-pub use handle::Store;
+pub use handle::{Compacted, Store};
 pub use layout::key_hash;
 pub(crate) use layout::{Entry, Owner, Space};
 pub use snapshot::{Commit, CommitChange, EntryInfo, NewestFirst, Row, Rows, Snapshot, ValueReader};
 pub use stream::{Staged, Stream};
+pub use verify::Verified;
 pub use view::KeyBounds;
 pub(crate) use view::View;

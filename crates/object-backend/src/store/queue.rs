@@ -45,6 +45,8 @@ pub(super) enum Job {
     Prune(u64, Answer<u64>),
     /// Makes all commits with [`Durability::Memory`](crate::Durability::Memory) durable.
     Sync(Answer<()>),
+    /// Removes the entries that no view shows.
+    Sweep(Answer<()>),
     Close(Answer<()>),
 }
 

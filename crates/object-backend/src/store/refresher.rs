@@ -20,9 +20,10 @@ const STATES_MAX: usize = 32;
 /// An unchanged store gets another visible replica after this time. Only a refresh renews the checkpoint of a replica.
 const VISIBLE_MAX: Duration = Duration::from_secs(60);
 
-/// How long the tables of a replica stay marked as used, if the reader refreshes every `interval`.
+/// How long the tables of a replica stay marked as used, if the reader refreshes every `interval`. The longer lifetime
+/// distinguishes its checkpoint from the checkpoint of a compaction.
 pub(super) fn checkpoint_lifetime(interval: Duration) -> Duration {
-    interval.saturating_mul(10).max(10 * VISIBLE_MAX)
+    interval.saturating_mul(10).max(20 * VISIBLE_MAX)
 }
 
 /// A request to the refresher.
@@ -89,7 +90,11 @@ impl Refresher {
         }
         self.spares.sort_by_key(|spare| Reverse(spare.refreshed));
         let mut fresh = match self.spares.iter().position(Replica::is_free) {
-            Some(free) => self.spares.remove(free).refresh().await?,
+            Some(free) => match self.spares.remove(free).refresh().await {
+                // The writer may have collected the log during the refresh.
+                Err(error) if error.kind() == ErrorKind::Damaged => self.opener.open().await?,
+                refreshed => refreshed?,
+            },
             None if self.spares.len() < STATES_MAX => self.opener.open().await?,
             None => {
                 let name = &self.opener.location.name;

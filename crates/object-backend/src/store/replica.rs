@@ -20,28 +20,68 @@ use tokio::time::Instant;
 
 use super::block_cache::BlockCache;
 use super::layout::State;
+use super::open::disk_cache;
 use super::reading;
+use super::refresher::checkpoint_lifetime;
 use super::source::{Published, Source};
+use super::wal::Wal;
+use super::watchdog::RETRIES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
+use crate::options::ObjectOptions;
 
 /// Opens the replicas of one store. They share a cache.
 pub(super) struct Opener {
     pub(super) location: Location,
     pub(super) options: DbReaderOptions,
-    pub(super) mode: DbReaderMode,
-    pub(super) cache: Arc<BlockCache>,
+    mode: DbReaderMode,
+    cache: Arc<BlockCache>,
 }
 
 impl Opener {
+    pub(super) fn new(location: &Location, options: &ObjectOptions) -> Self {
+        Self {
+            location: location.clone(),
+            options: DbReaderOptions {
+                manifest_poll_interval: options.refresh,
+                checkpoint_lifetime: checkpoint_lifetime(options.refresh),
+                object_store_cache_options: disk_cache(options.disk_cache.as_ref()),
+                object_store_max_retries: Some(RETRIES),
+                ..DbReaderOptions::default()
+            },
+            mode: if options.follows { DbReaderMode::ManagedCheckpoint } else { DbReaderMode::FollowLatest },
+            cache: Arc::new(BlockCache::new(options.cache_bytes)),
+        }
+    }
+
+    /// Its replicas write nothing, and have no cache on a disk.
+    pub(super) fn fixed(location: &Location) -> Self {
+        Self::new(location, &ObjectOptions { follows: false, ..ObjectOptions::new() })
+    }
+
     /// A replica at the last durable commit.
     pub(super) async fn open(&self) -> Result<Replica> {
+        match self.try_open().await {
+            Err(error) if error.kind() == ErrorKind::Damaged => {}
+            opened => return opened,
+        }
+        if !Wal::new(&self.location).check_manifest().await? {
+            let text = format!("there is no store at {}: its creation is unfinished", self.location.name);
+            return Err(Error::new(ErrorKind::StoreNotFound, text));
+        }
+        // The writer may have collected the objects of the manifest that the first attempt read.
+        self.try_open().await
+    }
+
+    async fn try_open(&self) -> Result<Replica> {
+        let wal = Arc::new(Wal::new(&self.location));
         let Location { objects, prefix, name, .. } = &self.location;
         let (ticks, requests) = mpsc::unbounded_channel();
         let clock =
             OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new((requests, None))) };
         let rows = DbReader::builder(prefix.clone(), Arc::clone(objects))
             .with_reader_mode(self.mode)
+            .with_wal_reader(wal.clone())
             .with_system_clock(Arc::new(clock))
             .with_options(self.options.clone())
             .with_db_cache(self.cache.clone(), 0)
@@ -49,12 +89,15 @@ impl Opener {
             .await
             .map_err(|error| Error::slate(format!("cannot open {name} for reading"), &error))?;
         let (rows, name) = (Arc::new(rows), Arc::clone(name));
-        Replica { rows, name, ticks, state: State::empty(), refreshed: Instant::now() }.with_state().await
+        Replica { rows, wal, name, ticks, state: State::empty(), refreshed: Instant::now() }
+            .with_state()
+            .await
     }
 }
 
 pub(super) struct Replica {
-    rows: Arc<DbReader>,
+    pub(super) rows: Arc<DbReader>,
+    pub(super) wal: Arc<Wal>,
     name: Arc<str>,
     ticks: mpsc::UnboundedSender<Tick>,
     pub(super) state: State,

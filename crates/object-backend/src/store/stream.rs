@@ -12,6 +12,7 @@ use pentad_keyspace::Upload;
 use slatedb::{Db, IterationOrder, WriteBatch};
 
 use super::layout::{self, Long};
+use super::maintenance::Maintenance;
 use super::reading;
 use super::writer::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
 use crate::background::Background;
@@ -24,6 +25,7 @@ const SWEEP_ROWS: usize = 10_000;
 #[derive(Clone)]
 pub(super) struct Pieces {
     pub(super) db: Db,
+    pub(super) maintenance: Arc<Maintenance>,
     pub(super) background: Background,
     pub(super) ids: Arc<AtomicU64>,
 }
@@ -108,8 +110,8 @@ impl Stream {
         }
         batch.put(piece_row(long.id, number), &self.piece);
         *self.staged.is_left_over.get_mut() = true;
-        let written = self.pieces.background.wait(self.pieces.db.write(batch));
-        written.map_err(|error| Error::slate("cannot write a stream", &error))?;
+        let Pieces { db, maintenance, background, .. } = &self.pieces;
+        background.wait(maintenance.watchdog.call("cannot write a stream", db.write(batch)))?;
         long.length += self.piece.len() as u64;
         self.piece.clear();
         Ok(())

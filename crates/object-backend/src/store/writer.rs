@@ -4,14 +4,17 @@
 //! [`Writer::written`] shows whether a refused batch has written rows.
 
 mod conditions;
+mod lookups;
 mod namespaces;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use pentad_keyspace::{Batch, Content, Expiry, KeyRange, Outcome, Step, escape_key};
 use slatedb::{DbTransaction, IterationOrder};
 
+pub(super) use self::lookups::rows_of;
 pub(super) use self::namespaces::Purge;
 use super::batch::BATCH_OPERATIONS_MAX;
 use super::layout::{self, Entry, Long, NEVER, Owner, Position, Space, State, Stored};
@@ -38,6 +41,7 @@ pub(super) struct Writer<'t> {
     now_ns: u64,
     /// How many rows were written or deleted.
     pub(super) written: u64,
+    prefetched: HashMap<Vec<u8>, Option<Bytes>>,
 }
 
 /// A batch during its application.
@@ -61,22 +65,31 @@ impl Commit {
 
 impl<'t> Writer<'t> {
     pub(super) fn new(rows: &'t DbTransaction, ids: &'t AtomicU64, state: State, now_ns: u64) -> Self {
-        Self { rows, ids, state: State { time_ns: now_ns, ..state }, now_ns, written: 0 }
+        Self {
+            rows,
+            ids,
+            state: State { time_ns: now_ns, ..state },
+            now_ns,
+            written: 0,
+            prefetched: HashMap::new(),
+        }
     }
 
     fn put_row(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         self.written += 1;
+        self.prefetched.remove(key);
         self.rows.put(key, value).map_err(|error| unread(&error))
     }
 
     fn delete_row(&mut self, key: &[u8]) -> Result<()> {
         self.written += 1;
+        self.prefetched.remove(key);
         self.rows.delete(key).map_err(|error| unread(&error))
     }
 
     /// The live entry of `owner`.
     async fn live(&self, owner: &Owner) -> Result<Option<Entry>> {
-        Ok(reading::entry(self.rows, owner).await?.filter(|entry| entry.is_live(self.now_ns)))
+        Ok(self.entry(owner).await?.filter(|entry| entry.is_live(self.now_ns)))
     }
 
     /// Applies a batch that begins in `home`, or refuses it.
@@ -100,8 +113,11 @@ impl<'t> Writer<'t> {
             dropped: Vec::new(),
             outcome: Outcome { applied: true, ..Outcome::default() },
         };
-        for (step, space) in batch.steps.iter().zip(spaces) {
-            commit.enter(space, step)?;
+        for (at, (step, space)) in batch.steps.iter().zip(&spaces).enumerate() {
+            if at.is_multiple_of(lookups::STEPS_MAX) {
+                self.prefetch(rows_of(batch.steps[at..].iter().zip(&spaces[at..]))).await?;
+            }
+            commit.enter(*space, step)?;
             if batch.previous
                 && let Step::Put { key, .. } | Step::Delete { key } = step
             {
@@ -144,7 +160,7 @@ impl<'t> Writer<'t> {
             Step::InNamespace(_) | Step::When { .. } | Step::WhenRange { .. } => Ok(()),
             Step::Put { key, value, expiry } => {
                 let owner = commit.owner(key);
-                let old = reading::entry(self.rows, &owner).await?;
+                let old = self.entry(&owner).await?;
                 let (value, checksum) = self.keep(value, 2).await?;
                 let deadline_ns = self.deadline(*expiry);
                 commit.log.put(space, key, &value, deadline_ns);
@@ -152,7 +168,7 @@ impl<'t> Writer<'t> {
             }
             Step::PutHashed { hash, value } => {
                 let owner = Owner::Hash(space, *hash);
-                let old = reading::entry(self.rows, &owner).await?;
+                let old = self.entry(&owner).await?;
                 let (value, checksum) = self.keep(value, 1).await?;
                 self.insert(commit, &owner, old, value, checksum, NEVER).await
             }
@@ -353,7 +369,7 @@ impl<'t> Writer<'t> {
             return Err(Error::new(ErrorKind::KeyNotFound, text));
         };
         let target = commit.owner(to);
-        let old = reading::entry(self.rows, &target).await?;
+        let old = self.entry(&target).await?;
         self.share(&entry.value, 2).await?;
         self.remove(&source, &entry).await?;
         commit.log.put(commit.space, to, &entry.value, entry.deadline_ns);
@@ -363,7 +379,7 @@ impl<'t> Writer<'t> {
 
     async fn increment(&mut self, commit: &mut Commit, key: &Bytes, by: i64) -> Result<()> {
         let owner = commit.owner(key);
-        let old = reading::entry(self.rows, &owner).await?;
+        let old = self.entry(&owner).await?;
         let number = match old.as_ref().filter(|old| old.is_live(self.now_ns)) {
             Some(old) => number(key, &old.value)?,
             None => 0,
@@ -404,7 +420,7 @@ impl<'t> Writer<'t> {
     /// Removes entries that no view shows, without a commit.
     async fn remove_all(&mut self, owners: Vec<Owner>) -> Result<()> {
         for owner in owners {
-            if let Some(entry) = reading::entry(self.rows, &owner).await? {
+            if let Some(entry) = self.entry(&owner).await? {
                 self.remove(&owner, &entry).await?;
             }
         }

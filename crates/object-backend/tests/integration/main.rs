@@ -8,6 +8,7 @@ mod bucket;
 #[cfg(all(feature = "s3", feature = "gcs", feature = "azure"))]
 mod clouds;
 mod conformance;
+mod costs;
 mod example;
 mod faults;
 mod keyspace;
@@ -16,6 +17,8 @@ mod readers;
 mod runtimes;
 #[cfg(feature = "s3")]
 mod server;
+mod service;
+mod service_faults;
 mod stores;
 mod transactions;
 mod watches;

@@ -1,0 +1,291 @@
+//! `Backups`: copies of the objects of a store, in an [`Archive`].
+//!
+//! Backup n consists of the file `bucket/n`, its record, and a file `bucket/n/NAME` for each object. Tables never
+//! change and have unique names, so backups share them.
+//!
+//! Invariants: a backup only reads the store. A restore writes the marker last, after it has verified the copy.
+
+use std::collections::HashMap;
+
+use futures_util::TryStreamExt as _;
+use object_store::ObjectStoreExt as _;
+use object_store::path::Path;
+use slatedb::PathResolver;
+
+use super::layout::{Fields, damaged};
+use super::maintenance::Maintenance;
+use super::marker;
+use super::replica::Opener;
+use super::verify::{Verified, verify};
+use crate::archive::Archive;
+use crate::background::Threads;
+use crate::error::{Error, ErrorKind, Result};
+use crate::location::Location;
+use crate::options::ObjectOptions;
+
+const ROOT: &str = "bucket/";
+
+/// The backups of one store on object storage. All methods block.
+#[derive(Debug)]
+pub struct Backups {
+    archive: Archive,
+    location: Location,
+    options: ObjectOptions,
+}
+
+/// The description of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Backup {
+    /// Its number, from 1.
+    pub number: u64,
+    /// The last commit.
+    pub sequence: u64,
+    /// The first commit of the batch log.
+    pub oldest: u64,
+    /// When it was taken, in nanoseconds since 1970.
+    pub taken_ns: u64,
+    /// The number of its objects.
+    pub objects: u64,
+    /// Their length.
+    pub bytes: u64,
+    /// The objects that no earlier backup had.
+    pub copied: u64,
+    /// Their length.
+    pub copied_bytes: u64,
+    /// SlateDB checks all other objects itself.
+    manifest_checksum: u32,
+    format: u8,
+    source: String,
+}
+
+impl Backup {
+    fn to_bytes(&self) -> Vec<u8> {
+        let Self { number, sequence, oldest, taken_ns, objects, bytes, copied, copied_bytes, .. } = *self;
+        let numbers =
+            [number, sequence, oldest, taken_ns, objects, bytes, copied, copied_bytes].map(u64::to_le_bytes);
+        let checksum = self.manifest_checksum.to_le_bytes();
+        let fields = [numbers.as_flattened(), &checksum, &[self.format], self.source.as_bytes()].concat();
+        [&crc32fast::hash(&fields).to_le_bytes()[..], &fields].concat()
+    }
+
+    fn from_bytes(bytes: Vec<u8>) -> Result<Self> {
+        let mut fields = Fields(bytes.into());
+        if fields.u32()? != crc32fast::hash(&fields.0) {
+            return Err(damaged("the record of a backup does not match its checksum"));
+        }
+        Ok(Self {
+            number: fields.u64()?,
+            sequence: fields.u64()?,
+            oldest: fields.u64()?,
+            taken_ns: fields.u64()?,
+            objects: fields.u64()?,
+            bytes: fields.u64()?,
+            copied: fields.u64()?,
+            copied_bytes: fields.u64()?,
+            manifest_checksum: fields.u32()?,
+            format: fields.u8()?,
+            source: String::from_utf8_lossy(&fields.0).into_owned(),
+        })
+    }
+}
+
+impl ObjectOptions {
+    /// Opens the backups of a store on object storage at `url`. An empty location has none.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`ObjectOptions::open_archive`], and [`ErrorKind::NotAStore`] for an archive of other files.
+    pub fn open_backups(&self, url: impl AsRef<str>) -> Result<Backups> {
+        let location = Location::of_url(url.as_ref(), self, self.create)?;
+        let archive = Archive::open(location.clone())?;
+        if archive.names().iter().any(|name| !name.starts_with(ROOT)) {
+            let text =
+                format!("{} has other files than the backups of a bucket; name another place", location.name);
+            return Err(Error::new(ErrorKind::NotAStore, text));
+        }
+        Ok(Backups { archive, location, options: self.clone() })
+    }
+}
+
+impl Backups {
+    /// Whether there is no backup.
+    pub fn is_empty(&self) -> bool {
+        self.numbers().is_empty()
+    }
+
+    /// The backups, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// If a record is damaged, or if the object store fails.
+    pub fn list(&self) -> Result<Vec<Backup>> {
+        self.numbers().into_iter().map(|number| self.record(number)).collect()
+    }
+
+    /// Adds a backup of the store at `url`, as of its last durable commit. The writer can continue meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if the earlier backups are of another store, and the errors of
+    /// [`ObjectOptions::open_snapshot`] and [`Archive::publish`].
+    pub fn take(&self, url: impl AsRef<str>) -> Result<Backup> {
+        let from = Location::of_url(url.as_ref(), &self.options, false)?;
+        let source = format!("{} {}", from.objects, from.prefix);
+        let newest = self.numbers().pop().map(|number| self.record(number)).transpose()?;
+        if newest.as_ref().is_some_and(|newest| newest.source != source) {
+            return Err(self.refusal("holds the backups of another store; name another place"));
+        }
+        let threads = Threads::start(&from.name)?;
+        let (paths, backup) = threads.background.wait(survey(&from))?;
+        let number = newest.map_or(1, |newest| newest.number + 1);
+        let mut backup = Backup { number, source, taken_ns: (self.options.clock)(), ..backup };
+        // A failed call may have left files with this number.
+        self.remove(number);
+        let earlier = self.files_of(number - 1);
+        for path in paths {
+            let name = path.prefix_match(&from.prefix).into_iter().flatten().collect::<Path>().to_string();
+            let file = format!("{ROOT}{number}/{name}");
+            let shared = earlier.get(&name).filter(|_| name.starts_with("compacted/"));
+            backup.objects += 1;
+            if let Some(shared) = shared.and_then(|shared| self.archive.file(shared)) {
+                shared.link(&file)?;
+                backup.bytes += shared.length();
+                continue;
+            }
+            let bytes = threads.background.wait(async { from.objects.get(&path).await?.bytes().await });
+            let bytes = bytes.map_err(|error| Error::needed(&path, &error))?;
+            if name.starts_with("manifest/") {
+                backup.manifest_checksum = crc32fast::hash(&bytes);
+            }
+            self.write(&file, &bytes)?;
+            backup.copied += 1;
+            backup.copied_bytes += bytes.len() as u64;
+        }
+        backup.bytes += backup.copied_bytes;
+        self.write(&format!("{ROOT}{number}"), &backup.to_bytes())
+            .and_then(|()| self.archive.publish())
+            .inspect_err(|_| self.remove(number))?;
+        Ok(backup)
+    }
+
+    /// Removes all but the newest `count` backups, and the leftovers of killed runs. Returns the number of removed
+    /// backups.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Archive::publish`] and [`Archive::remove_unused`].
+    pub fn keep_newest(&self, count: usize) -> Result<usize> {
+        let mut old = self.numbers();
+        old.truncate(old.len().saturating_sub(count));
+        if !old.is_empty() {
+            old.iter().for_each(|number| self.remove(*number));
+            self.archive.publish()?;
+        }
+        self.archive.remove_unused()?;
+        Ok(old.len())
+    }
+
+    /// Makes a store at the empty location `url` from the backup `number`, or from the newest one.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if there is no such backup, or if the location has objects. After other errors, such
+    /// as [`ErrorKind::Damaged`], the location can have objects, but does not open as a store.
+    pub fn restore(&self, number: Option<u64>, url: impl AsRef<str>) -> Result<(Backup, Verified)> {
+        let found = self.numbers().into_iter().rfind(|found| number.is_none_or(|number| number == *found));
+        let backup = self.record(found.ok_or_else(|| self.refusal("has no such backup"))?)?;
+        let to = Location::of_url(url.as_ref(), &self.options, true)?;
+        let (threads, doing) = (Threads::start(&to.name)?, format!("cannot restore to {}", to.name));
+        let failed = |error| Error::object(&doing, &error);
+        let first = threads.background.wait(async { to.objects.list(Some(&to.prefix)).try_next().await });
+        if let Some(other) = first.map_err(failed)? {
+            let text = format!("{doing}: it has objects, such as {}; name an empty place", other.location);
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        for (name, file) in self.files_of(backup.number) {
+            let bytes = self.read(&file)?;
+            if name.starts_with("manifest/") && crc32fast::hash(&bytes) != backup.manifest_checksum {
+                return Err(damaged(format!(
+                    "{doing}: the manifest of the backup does not match its checksum"
+                )));
+            }
+            let path = name.split('/').fold(to.prefix.clone(), Path::join);
+            threads.background.wait(to.objects.put(&path, bytes.into())).map_err(failed)?;
+        }
+        threads.background.wait(async {
+            let verified = verify(&to).await?;
+            // The checkpoints refer to manifests that the backup does not have.
+            let maintenance = Maintenance::new(&to, &self.options);
+            let (admin, watchdog) = (maintenance.admin(), &maintenance.watchdog);
+            for checkpoint in watchdog.call(&doing, admin.list_checkpoints(None)).await? {
+                watchdog.call(&doing, admin.delete_checkpoint(checkpoint.id)).await?;
+            }
+            marker::raise(&to, backup.format).await?;
+            Ok((backup, verified))
+        })
+    }
+
+    fn refusal(&self, cause: &str) -> Error {
+        Error::new(ErrorKind::InvalidInput, format!("{} {cause}", self.location.name))
+    }
+
+    fn numbers(&self) -> Vec<u64> {
+        let names = self.archive.names();
+        let mut numbers: Vec<_> =
+            names.iter().filter_map(|name| name.strip_prefix(ROOT)?.parse().ok()).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    fn record(&self, number: u64) -> Result<Backup> {
+        Backup::from_bytes(self.read(&format!("{ROOT}{number}"))?)
+    }
+
+    /// The names of the objects of a backup, with the names of their files.
+    fn files_of(&self, number: u64) -> HashMap<String, String> {
+        let folder = format!("{ROOT}{number}/");
+        let files = self.archive.names().into_iter();
+        files.filter_map(|file| Some((file.strip_prefix(&folder)?.to_owned(), file))).collect()
+    }
+
+    fn remove(&self, number: u64) {
+        for file in self.files_of(number).into_values().chain([format!("{ROOT}{number}")]) {
+            self.archive.remove(&file);
+        }
+    }
+
+    fn read(&self, name: &str) -> Result<Vec<u8>> {
+        let mut file = self.archive.file(name).ok_or_else(|| damaged(format!("the backups lack {name}")))?;
+        let (mut bytes, mut buffer) = (Vec::new(), vec![0; 1 << 16]);
+        while let length @ 1.. = file.read_at(&mut buffer, bytes.len() as u64)? {
+            bytes.extend_from_slice(&buffer[..length]);
+        }
+        Ok(bytes)
+    }
+
+    fn write(&self, name: &str, mut bytes: &[u8]) -> Result<()> {
+        let mut file = self.archive.create(name)?;
+        while !bytes.is_empty() {
+            bytes = &bytes[file.append(bytes)?..];
+        }
+        file.flush()
+    }
+}
+
+/// The objects of the last durable commit, the short-lived ones first, and the counters of this commit.
+async fn survey(from: &Location) -> Result<(Vec<Path>, Backup)> {
+    marker::read(from).await?;
+    let replica = Opener::fixed(from).open().await?;
+    let (manifest, state, wal) = (replica.rows.manifest(), replica.state, replica.wal.clone());
+    replica.close().await?;
+    let tables = PathResolver::new(from.prefix.clone(), &manifest);
+    let mut paths =
+        vec![from.prefix.clone().join("manifest").join(format!("{:020}.manifest", manifest.id()))];
+    paths.extend((manifest.replay_after_wal_id() + 1..=wal.end()).map(|id| wal.path(id)));
+    paths.extend(manifest.all_sst_views().map(|view| tables.sst_path(&view.sst.id)));
+    Ok((
+        paths,
+        Backup { sequence: state.sequence, oldest: state.oldest, format: state.format, ..Backup::default() },
+    ))
+}

@@ -1,0 +1,304 @@
+//! `Maintenance`: the background work of a writer. It flushes the log to tables, compacts, and collects garbage.
+//!
+//! The parts of SlateDB's compactor poll each other through the object store. So the compactor runs only while it has
+//! work, and an idle writer sends almost no requests.
+//!
+//! Invariants: a writer runs one compactor at a time. The garbage collector uses the clock of the machine, because a
+//! clock that is ahead would expire the checkpoints of readers.
+
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use slatedb::admin::Admin;
+use slatedb::config::{
+    CompactionWorkerOptions, CompactorOptions, FlushOptions, FlushType, GarbageCollectorDirectoryOptions,
+    GarbageCollectorOptions, SizeTieredCompactionSchedulerOptions,
+};
+use slatedb::{CompactorBuilder, Db, DbStatus, GarbageCollectorBuilder, VersionedManifest};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{sleep, timeout};
+
+use super::scheduler::{Merge, Scheduler};
+use super::table_clock::TableClock;
+use super::watchdog::{RETRIES, Watchdog};
+use crate::error::{Error, ErrorKind, Result};
+use crate::location::Location;
+use crate::options::ObjectOptions;
+
+/// The log is flushed to a table at this length. Each object costs an opening reader two requests.
+const LOG_OBJECTS_MAX: u32 = 64;
+/// The size of a table that compaction writes.
+const COMPACTED_TABLE_BYTES: usize = 32 << 20;
+/// With two compactions, a long one does not hold up new tables. Each further one costs memory.
+const COMPACTIONS_MAX: usize = 2;
+/// How long the checkpoint of a compaction keeps the replaced tables. The checkpoints of readers live longer.
+const REPLACED_LIFETIME: Duration = Duration::from_secs(900);
+const COLLECTION_INTERVAL: Duration = Duration::from_secs(600);
+/// One of this many writers collects garbage at once, for stores that have only short-lived writers.
+const WRITERS_PER_COLLECTION: u64 = 16;
+/// How long a closing writer waits for running work. A later writer continues it.
+const GRACE: Duration = Duration::from_secs(2);
+/// An open that takes longer may be waiting for a compaction.
+const SLOW_OPEN: Duration = Duration::from_secs(10);
+
+pub(super) struct Maintenance {
+    /// The location behind the watchdog.
+    pub(super) location: Location,
+    pub(super) watchdog: Watchdog,
+    pub(super) clock: Arc<TableClock>,
+    poll_interval: Duration,
+    db: OnceLock<Db>,
+    compacting: Mutex<()>,
+    collecting: Mutex<()>,
+    is_stopped: watch::Sender<bool>,
+}
+
+impl Maintenance {
+    pub(super) fn new(location: &Location, options: &ObjectOptions) -> Arc<Self> {
+        let watchdog = Watchdog::new(Arc::clone(&location.objects), options.patience);
+        Arc::new(Self {
+            location: Location { objects: Arc::new(watchdog.clone()), ..location.clone() },
+            watchdog,
+            clock: Arc::default(),
+            poll_interval: options.refresh,
+            db: OnceLock::new(),
+            compacting: Mutex::default(),
+            collecting: Mutex::default(),
+            is_stopped: watch::Sender::default(),
+        })
+    }
+
+    /// It retries without end, so its calls need the watchdog.
+    pub(super) fn admin(&self) -> Admin {
+        Admin::builder(self.location.prefix.clone(), Arc::clone(&self.location.objects)).build()
+    }
+
+    /// Waits for `opening`, and starts the work on its database.
+    pub(super) async fn start(self: &Arc<Self>, opening: impl Future<Output = Result<Db>>) -> Result<Db> {
+        let mut opening = Box::pin(opening);
+        let db = loop {
+            if let Ok(opened) = timeout(SLOW_OPEN, &mut opening).await {
+                break opened?;
+            }
+            // The replay of a long log blocks while the first level of tables is full.
+            if self.compacting.try_lock().is_ok() {
+                let this = Arc::clone(self);
+                tokio::spawn(async move { this.report(this.merge(Merge::Tiered).await) });
+            }
+        };
+        let (this, opened) = (Arc::clone(self), self.db.get_or_init(|| db).clone());
+        let (db, status) = (opened.clone(), opened.subscribe());
+        tokio::spawn(async move {
+            tokio::join!(
+                this.keep_log_short(&db, status),
+                this.keep_tables_few(&db),
+                this.keep_collecting(&db)
+            );
+        });
+        Ok(opened)
+    }
+
+    /// Closes the database, and ends the work.
+    pub(super) async fn close(&self, db: &Db) -> Result<()> {
+        let doing = format!("cannot close {}", self.location.name);
+        // The last flush may have to wait for a compaction, and a closing database sees its result late.
+        if db.status().close_reason.is_none() && is_compaction_due(&db.manifest()) {
+            self.report(self.flush(db).await);
+        }
+        let closed = self.watchdog.call(&doing, db.close()).await;
+        closed.and(self.stop().await)
+    }
+
+    async fn stop(&self) -> Result<()> {
+        let idle = || async { (self.compacting.lock().await, self.collecting.lock().await) };
+        let is_idle = timeout(GRACE, idle()).await.is_ok();
+        self.is_stopped.send_replace(true);
+        if !is_idle {
+            drop(self.watchdog.bound(&self.doing(), async { Ok(idle().await) }).await?);
+        }
+        Ok(())
+    }
+
+    async fn stopped(&self) {
+        _ = self.is_stopped.subscribe().wait_for(|is_stopped| *is_stopped).await;
+    }
+
+    fn doing(&self) -> String {
+        format!("cannot compact {}", self.location.name)
+    }
+
+    /// Logs the failure of background work. A write that this failure blocks gets it from the watchdog.
+    fn report(&self, result: Result<()>) {
+        if let Some(error) = result.err().filter(|error| error.kind() != ErrorKind::Closed) {
+            tracing::warn!("{error}");
+            self.watchdog.record(error);
+        }
+    }
+
+    async fn keep_log_short(&self, db: &Db, mut status: watch::Receiver<DbStatus>) {
+        let position = |status: &DbStatus| (status.durable_seq, status.current_manifest.last_l0_seq());
+        let (mut seen, mut objects) = (position(&status.borrow()), 0);
+        while status.changed().await.is_ok() && status.borrow().close_reason.is_none() {
+            let now = position(&status.borrow());
+            objects = if now.1 == seen.1 { objects + u32::from(now.0 != seen.0) } else { 0 };
+            seen = now;
+            if objects >= LOG_OBJECTS_MAX {
+                objects = 0;
+                self.report(self.flush(db).await);
+            }
+        }
+    }
+
+    async fn keep_tables_few(&self, db: &Db) {
+        let is_awaited =
+            |status: &DbStatus| is_compaction_due(&status.current_manifest) || status.close_reason.is_some();
+        let mut status = db.subscribe();
+        while status.wait_for(is_awaited).await.is_ok() {
+            // A closing database has a reason already, but its last flush can need room.
+            let has_failed =
+                status.borrow().close_reason.is_some_and(|reason| reason != slatedb::CloseReason::Clean);
+            if has_failed || *self.is_stopped.borrow() {
+                return;
+            }
+            if is_compaction_due(&db.manifest()) {
+                self.report(self.merge(Merge::Tiered).await);
+            }
+            sleep(self.poll_interval).await;
+        }
+    }
+
+    async fn keep_collecting(&self, db: &Db) {
+        if !db.manifest().writer_epoch().is_multiple_of(WRITERS_PER_COLLECTION) {
+            sleep(COLLECTION_INTERVAL).await;
+        }
+        while db.status().close_reason.is_none() {
+            self.report(self.collect(GarbageCollectorDirectoryOptions::default()).await);
+            sleep(COLLECTION_INTERVAL).await;
+        }
+    }
+
+    /// Writes the rows of the log to a table.
+    pub(super) async fn flush(&self, db: &Db) -> Result<()> {
+        let flush = db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable });
+        self.watchdog.call(&self.doing(), flush).await
+    }
+
+    /// Shows the results of the compactor to the writer. Fails if the writer was fenced off.
+    async fn refresh(&self) -> Result<()> {
+        let Some(db) = self.db.get() else { return Ok(()) };
+        match self.watchdog.call(&self.doing(), db.refresh_manifest()).await {
+            // A closing writer polls for the results itself.
+            Err(error) if error.kind() == ErrorKind::Closed => Ok(()),
+            refreshed => refreshed,
+        }
+    }
+
+    /// Runs a compactor until it is idle. Dropping the future would leave the compactor running.
+    async fn merge(&self, merge: Merge) -> Result<()> {
+        let _compacting = self.compacting.lock().await;
+        let options = compactor_options(self.poll_interval);
+        let scheduler = Scheduler::new(merge, &options, Arc::clone(&self.clock));
+        let compactor =
+            CompactorBuilder::new(self.location.prefix.clone(), Arc::clone(&self.location.objects))
+                .with_options(options)
+                .with_system_clock(self.clock.clone())
+                .with_scheduler_supplier(Arc::new(scheduler.clone()))
+                .build();
+        let follow = async {
+            while timeout(self.poll_interval, scheduler.idle.notified()).await.is_err() {
+                self.refresh().await?;
+            }
+            self.refresh().await
+        };
+        let doing = self.doing();
+        let merged = tokio::select! {
+            biased;
+            () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
+            followed = follow => followed,
+            ran = self.watchdog.call(&doing, compactor.run()) => ran,
+        };
+        merged.and(self.watchdog.call(&doing, compactor.stop()).await)
+    }
+
+    /// Deletes unused objects. `data` has the age at which tables and objects of the log may go.
+    async fn collect(&self, data: GarbageCollectorDirectoryOptions) -> Result<()> {
+        let _collecting = self.collecting.lock().await;
+        let options = GarbageCollectorOptions {
+            wal_options: Some(data),
+            compacted_options: Some(data),
+            wal_fence_options: None,
+            detach_options: None,
+            boundary_files_enabled: self.location.replaces_conditionally,
+            object_store_max_retries: Some(RETRIES),
+            ..GarbageCollectorOptions::default()
+        };
+        let Location { objects, prefix, name, .. } = &self.location;
+        let collector =
+            GarbageCollectorBuilder::new(prefix.clone(), Arc::clone(objects)).with_options(options).build();
+        let doing = format!("cannot delete the unused objects of {name}");
+        let collect = async {
+            let collected = self.watchdog.reveal(Box::pin(collector.run_gc_once())).await;
+            collected.map_err(|error| Error::new(error.kind(), format!("{doing}: {error}")))
+        };
+        tokio::select! {
+            () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
+            collected = self.watchdog.bound(&doing, collect) => collected,
+        }
+    }
+
+    /// Merges all tables.
+    pub(super) async fn merge_all(&self, db: &Db) -> Result<()> {
+        let tables = || db.manifest().all_sst_views().map(|view| view.sst.id).collect::<HashSet<_>>();
+        let (before, doing) = (tables(), self.doing());
+        self.merge(Merge::All).await?;
+        if !before.is_disjoint(&tables()) {
+            return Err(Error::new(
+                ErrorKind::Unavailable,
+                format!("{doing}: the compactor gave up; try again"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Deletes the objects that neither the writer nor a following reader needs, whatever their age.
+    pub(super) async fn reclaim(&self, db: &Db) -> Result<()> {
+        let (admin, doing) = (self.admin(), self.doing());
+        for checkpoint in db.manifest().checkpoints() {
+            let lifetime =
+                checkpoint.expire_time.and_then(|end| (end - checkpoint.create_time).to_std().ok());
+            // The manifest rounds both times to seconds.
+            if lifetime.is_some_and(|lifetime| lifetime.abs_diff(REPLACED_LIFETIME).as_secs() <= 1) {
+                self.watchdog.call(&doing, admin.delete_checkpoint(checkpoint.id)).await?;
+            }
+        }
+        self.collect(GarbageCollectorDirectoryOptions { min_age: Duration::ZERO, ..Default::default() }).await
+    }
+}
+
+fn is_compaction_due(manifest: &VersionedManifest) -> bool {
+    manifest.l0().len() >= SizeTieredCompactionSchedulerOptions::default().min_compaction_sources
+}
+
+/// Compaction in bounded memory. Its parts poll at `interval`.
+fn compactor_options(interval: Duration) -> CompactorOptions {
+    let worker = CompactionWorkerOptions {
+        max_concurrent_compactions: COMPACTIONS_MAX,
+        compactions_poll_interval: interval,
+        max_sst_size: COMPACTED_TABLE_BYTES,
+        max_fetch_tasks: 2,
+        bytes_to_fetch: 1 << 20,
+        max_subcompactions: 1,
+        ..CompactionWorkerOptions::default()
+    };
+    CompactorOptions {
+        poll_interval: interval,
+        // Each poll commits too.
+        commit_compacted_interval: COLLECTION_INTERVAL,
+        max_concurrent_compactions: COMPACTIONS_MAX,
+        checkpoint_lifetime: REPLACED_LIFETIME,
+        worker: Some(worker),
+        object_store_max_retries: Some(RETRIES),
+        ..CompactorOptions::default()
+    }
+}

@@ -1,0 +1,117 @@
+//! The marker: the object that distinguishes a store of Pentad from other databases of SlateDB.
+//!
+//! Invariant: a location with other objects is refused before anything is written there.
+
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use object_store::{ObjectStoreExt as _, PutMode};
+
+use super::layout::{FORMAT, FORMAT_WITH_NAMESPACES};
+use crate::error::{Error, ErrorKind, Result};
+use crate::location::Location;
+
+/// The name of the marker below the store's prefix.
+const MARKER: &str = "pentad-store";
+
+/// Checks the marker, and returns its text.
+pub(super) async fn read(location: &Location) -> Result<Bytes> {
+    let Location { objects, prefix, name, .. } = location;
+    if let Some(text) = get(location).await? {
+        return Ok(text);
+    }
+    let first = objects.list(Some(prefix)).try_next().await.map_err(|error| unopened(name, &error))?;
+    let Some(other) = first.map(|object| object.location) else {
+        return Err(Error::new(ErrorKind::StoreNotFound, format!("there is no store at {name}")));
+    };
+    // Another process may have created the store meanwhile.
+    get(location).await?.ok_or_else(|| {
+        let text = format!(
+            "{name} contains objects that are not part of a Pentad store, such as {other}; nothing was \
+             changed"
+        );
+        Error::new(ErrorKind::NotAStore, text)
+    })
+}
+
+/// Checks the marker for a writer, or creates it in an empty location. Refuses a service that lets the marker be
+/// created twice.
+pub(super) async fn claim(location: &Location, may_create: bool) -> Result<()> {
+    let text = match read(location).await {
+        Err(error) if may_create && error.kind() == ErrorKind::StoreNotFound => {
+            let text = Bytes::from(marker_text(FORMAT));
+            create(location, text.clone()).await?;
+            text
+        }
+        text => text?,
+    };
+    if create(location, text).await? {
+        let text = format!(
+            "cannot write to {}: the service ignores conditional puts (If-None-Match), so two writers would lose \
+             each other's commits; use another service",
+            location.name
+        );
+        return Err(Error::new(ErrorKind::InvalidInput, text));
+    }
+    Ok(())
+}
+
+async fn get(Location { objects, prefix, name, .. }: &Location) -> Result<Option<Bytes>> {
+    match async { objects.get(&prefix.clone().join(MARKER)).await?.bytes().await }.await {
+        Ok(text) => check_marker(name, &text).map(|()| Some(text)),
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        Err(error) => Err(unopened(name, &error)),
+    }
+}
+
+/// Returns false if the marker exists.
+async fn create(Location { objects, prefix, name, .. }: &Location, text: Bytes) -> Result<bool> {
+    match objects.put_opts(&prefix.clone().join(MARKER), text.into(), PutMode::Create.into()).await {
+        Ok(_) => Ok(true),
+        Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+        Err(error) => Err(unopened(name, &error)),
+    }
+}
+
+fn unopened(name: &str, error: &object_store::Error) -> Error {
+    Error::object(format!("cannot open {name}"), error)
+}
+
+/// Replaces the marker, so that programs refuse the store unless they know `format`.
+pub(super) async fn raise(location: &Location, format: u8) -> Result<()> {
+    let Location { objects, prefix, name, .. } = location;
+    let put = objects.put(&prefix.clone().join(MARKER), marker_text(format).into()).await;
+    put.map(drop).map_err(|error| Error::object(format!("cannot upgrade {name} to format {format}"), &error))
+}
+
+fn marker_text(format: u8) -> String {
+    format!("Pentad store on object storage, format {format}\n")
+}
+
+fn check_marker(name: &str, text: &[u8]) -> Result<()> {
+    let format = str::from_utf8(text).ok().and_then(|text| text.trim_end().rsplit(' ').next());
+    match format.and_then(|format| format.parse::<u8>().ok()) {
+        Some(FORMAT | FORMAT_WITH_NAMESPACES) => Ok(()),
+        found => {
+            let found = found.map_or("an unknown format".to_owned(), |format| format!("format {format}"));
+            let text = format!(
+                "{name} has {found}, and this version reads formats up to {FORMAT_WITH_NAMESPACES}; nothing was changed"
+            );
+            Err(Error::new(ErrorKind::NotAStore, text))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_marker;
+    use crate::error::ErrorKind;
+
+    #[test]
+    fn a_marker_of_another_format_is_refused_by_its_number() {
+        assert!(check_marker("s", b"Pentad store on object storage, format 1\n").is_ok());
+        let later = check_marker("s", b"Pentad store on object storage, format 3\n").unwrap_err();
+        assert_eq!(later.kind(), ErrorKind::NotAStore);
+        assert!(later.to_string().contains("format 3"), "{later}");
+        assert!(check_marker("s", b"\xff").is_err());
+    }
+}

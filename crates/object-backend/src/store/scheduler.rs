@@ -1,0 +1,72 @@
+//! `Scheduler`: selects the compactions of one run of the compactor, and reports the end of the run.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use slatedb::compactor::{
+    CompactionScheduler, CompactionSchedulerSupplier, CompactionSpec, CompactorStateView,
+    SizeTieredCompactionSchedulerSupplier, SourceId,
+};
+use slatedb::config::CompactorOptions;
+use tokio::sync::Notify;
+
+use super::table_clock::TableClock;
+
+/// The tables that a run merges.
+#[derive(Clone, Copy)]
+pub(super) enum Merge {
+    /// Tables of similar sizes, as SlateDB selects them.
+    Tiered,
+    All,
+}
+
+#[derive(Clone)]
+pub(super) struct Scheduler {
+    merge: Merge,
+    tiered: Arc<dyn CompactionScheduler + Send + Sync>,
+    clock: Arc<TableClock>,
+    has_proposed_all: Arc<AtomicBool>,
+    /// Notified when no compaction runs and none is due.
+    pub(super) idle: Arc<Notify>,
+}
+
+impl Scheduler {
+    pub(super) fn new(merge: Merge, options: &CompactorOptions, clock: Arc<TableClock>) -> Self {
+        let tiered = SizeTieredCompactionSchedulerSupplier.compaction_scheduler(options).into();
+        Self { merge, tiered, clock, has_proposed_all: Arc::default(), idle: Arc::default() }
+    }
+}
+
+impl CompactionSchedulerSupplier for Scheduler {
+    fn compaction_scheduler(&self, _: &CompactorOptions) -> Box<dyn CompactionScheduler + Send + Sync> {
+        Box::new(self.clone())
+    }
+}
+
+impl CompactionScheduler for Scheduler {
+    fn propose(&self, state: &CompactorStateView) -> Vec<CompactionSpec> {
+        let mut is_busy = false;
+        for job in state.compactions().into_iter().flat_map(|jobs| jobs.recent_compactions()) {
+            self.clock.reach(job.id().timestamp_ms().cast_signed());
+            is_busy |= job.active();
+        }
+        let proposed = match self.merge {
+            Merge::Tiered => self.tiered.propose(state),
+            Merge::All if is_busy || self.has_proposed_all.swap(true, Ordering::Relaxed) => Vec::new(),
+            Merge::All => {
+                let runs = state.manifest().compacted().iter().map(|run| run.id);
+                let tables = state.manifest().l0().iter().map(|view| SourceId::SstView(view.id));
+                let sources = tables.chain(runs.clone().map(SourceId::SortedRun)).collect();
+                vec![CompactionSpec::new(sources, runs.min().unwrap_or(0))]
+            }
+        };
+        if !is_busy && proposed.is_empty() {
+            self.idle.notify_one();
+        }
+        proposed
+    }
+
+    fn validate(&self, state: &CompactorStateView, spec: &CompactionSpec) -> Result<(), slatedb::Error> {
+        self.tiered.validate(state, spec)
+    }
+}

@@ -1,0 +1,101 @@
+//! Reads a whole store from its objects, and checks every checksum.
+//!
+//! Invariant: the check writes nothing, and uses no cache of an earlier reader.
+
+use std::ops::Bound;
+
+use object_store::ObjectStoreExt as _;
+use slatedb::{DbReader, IterationOrder, PathResolver};
+
+use super::layout::{Entry, Owner, Space, Stored, damaged};
+use super::reading::{self, unread};
+use super::replica::Opener;
+use crate::background::Threads;
+use crate::error::{Error, Result};
+use crate::location::Location;
+use crate::options::ObjectOptions;
+
+/// The contents of an intact store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Verified {
+    /// The last commit.
+    pub sequence: u64,
+    /// The number of tables.
+    pub tables: u64,
+    /// The entries of all namespaces, including expired and dropped ones that are not removed yet.
+    pub entries: u64,
+    /// The length of all rows.
+    pub bytes: u64,
+}
+
+impl ObjectOptions {
+    /// Reads the store at `url` as of its last durable commit, and checks every checksum. Writes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Damaged`](crate::ErrorKind::Damaged) for the first damaged or missing object, and the errors of
+    /// [`ObjectOptions::open_snapshot`].
+    pub fn verify(&self, url: impl AsRef<str>) -> Result<Verified> {
+        let location = Location::of_url(url.as_ref(), self, false)?;
+        Threads::start(&location.name)?.background.wait(async {
+            super::marker::read(&location).await?;
+            verify(&location).await
+        })
+    }
+}
+
+pub(super) async fn verify(location: &Location) -> Result<Verified> {
+    let replica = Opener::fixed(location).open().await?;
+    let tables = check_filters(location, &replica.rows).await?;
+    let mut verified = Verified { sequence: replica.state.sequence, tables, ..Verified::default() };
+    let mut own = 0;
+    // The scan merges all tables, so it reads every index and every block.
+    let all = (Bound::Unbounded, Bound::Unbounded);
+    let mut rows = reading::scan(&*replica.rows, all, IterationOrder::Ascending, false).await?;
+    while let Some(row) = rows.next().await.map_err(|error| unread(&error))? {
+        verified.bytes += (row.key.len() + row.value.len()) as u64;
+        // Only the rows of entries have an owner as their key.
+        let Ok(owner) = Owner::from_bytes(&row.key) else { continue };
+        let entry = Entry::from_bytes(row.value)?;
+        if checksum(&replica.rows, &entry.value).await? != entry.checksum {
+            let sequence = entry.position.sequence;
+            return Err(damaged(format!("a value of commit {sequence} does not match its checksum")));
+        }
+        verified.entries += 1;
+        own += u64::from(owner.space() == Space::OWN);
+    }
+    if own != replica.state.entries {
+        return Err(damaged(format!("the store has {own} entries, but counts {}", replica.state.entries)));
+    }
+    replica.close().await?;
+    Ok(verified)
+}
+
+/// Checks the Bloom filters, which no scan reads. Returns the number of tables.
+async fn check_filters(location: &Location, rows: &DbReader) -> Result<u64> {
+    let manifest = rows.manifest();
+    let paths = PathResolver::new(location.prefix.clone(), &manifest);
+    for table in manifest.all_sst_views().map(|view| &view.sst).filter(|table| table.info.filter_len > 0) {
+        let (path, start) = (paths.sst_path(&table.id), table.info.filter_offset);
+        let filter =
+            location.objects.get_range(&path, start..start.saturating_add(table.info.filter_len)).await;
+        let filter = filter.map_err(|error| Error::needed(&path, &error))?;
+        if filter.split_last_chunk().is_none_or(|(bytes, sum)| crc32fast::hash(bytes).to_be_bytes() != *sum) {
+            return Err(damaged(format!("the filter of the table {path} does not match its checksum")));
+        }
+    }
+    Ok(manifest.all_sst_views().count() as u64)
+}
+
+async fn checksum(rows: &DbReader, value: &Stored) -> Result<u32> {
+    let mut pieces = match value {
+        Stored::Inline(bytes) => return Ok(crc32fast::hash(bytes)),
+        Stored::Long(long) => reading::pieces(rows, *long).await?,
+    };
+    let mut checksum = crc32fast::Hasher::new();
+    while let Some((_, piece)) = reading::next(&mut pieces).await? {
+        checksum.update(&piece);
+    }
+    Ok(checksum.finalize())
+}

@@ -1,0 +1,184 @@
+//! `Watchdog`: the object store that SlateDB uses. It counts failed requests, and ends the waits that they block.
+//!
+//! SlateDB repeats a failed upload of a table, and a failed compaction, without end and without a report.
+//!
+//! Invariant: a wait ends only after several failures during this wait. A slow service ends none.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt as _, StreamExt as _};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
+};
+use slatedb::object_store_tag::{ObjectStoreCallTag, TableStoreKind};
+use slatedb_common::retry::should_retry;
+use tokio::sync::watch;
+
+use super::layout::damaged;
+use crate::error::Error;
+
+/// `object_store` repeats requests itself. The retries of SlateDB also recognize a put that took place although its
+/// answer was lost.
+pub(super) const RETRIES: u32 = 3;
+
+#[derive(Clone, Debug)]
+pub(super) struct Watchdog {
+    objects: Arc<dyn ObjectStore>,
+    patience: Duration,
+    /// The number of failures, and the last one.
+    failures: watch::Sender<(u64, Option<Error>)>,
+}
+
+impl Watchdog {
+    pub(super) fn new(objects: Arc<dyn ObjectStore>, patience: Duration) -> Self {
+        Self { objects, patience, failures: watch::Sender::default() }
+    }
+
+    /// Waits for `work`. Gives up when the patience is over and more than [`RETRIES`] requests have failed.
+    pub(super) async fn bound<T>(
+        &self,
+        doing: &str,
+        work: impl Future<Output = crate::Result<T>>,
+    ) -> crate::Result<T> {
+        let mut failures = self.failures.subscribe();
+        let allowed = failures.borrow().0 + u64::from(RETRIES);
+        let stalled = async {
+            tokio::time::sleep(self.patience).await;
+            failures.wait_for(|(count, _)| *count > allowed).await.ok()?.1.clone()
+        };
+        tokio::select! {
+            biased;
+            result = work => result,
+            Some(error) = stalled => Err(Error::new(error.kind(), format!("{doing}: {error}"))),
+        }
+    }
+
+    /// Like [`Watchdog::bound`], for a call of SlateDB.
+    pub(super) async fn call<T>(
+        &self,
+        doing: &str,
+        call: impl Future<Output = Result<T, slatedb::Error>>,
+    ) -> crate::Result<T> {
+        let call = Box::pin(call);
+        self.bound(doing, async { call.await.map_err(|error| Error::slate(doing, &error)) }).await
+    }
+
+    /// Runs `work`, which hides its errors, and returns the last failure during it.
+    pub(super) async fn reveal(&self, work: impl Future<Output = ()>) -> crate::Result<()> {
+        let before = self.failures.borrow().0;
+        work.await;
+        let (count, last) = self.failures.borrow().clone();
+        last.filter(|_| count > before).map_or(Ok(()), Err)
+    }
+
+    /// Counts a failure.
+    pub(super) fn record(&self, error: Error) {
+        tracing::debug!("{error}");
+        self.failures.send_modify(|failures| *failures = (failures.0 + 1, Some(error)));
+    }
+
+    fn observe<T>(&self, result: Result<T>) -> Result<T> {
+        if let Some(error) = result.as_ref().err().filter(|error| should_retry(error)) {
+            self.record(Error::object("requests to the object store fail", error));
+        }
+        result
+    }
+
+    fn observe_all<T: 'static>(
+        &self,
+        results: BoxStream<'static, Result<T>>,
+    ) -> BoxStream<'static, Result<T>> {
+        let watchdog = self.clone();
+        results.map(move |result| watchdog.observe(result)).boxed()
+    }
+}
+
+impl fmt::Display for Watchdog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.objects.fmt(f)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Watchdog {
+    async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        self.observe(self.objects.put_opts(path, payload, options).await)
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        path: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        let parts = self.observe(self.objects.put_multipart_opts(path, options).await)?;
+        Ok(Box::new(Upload { parts, watchdog: self.clone() }))
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        let tag = ObjectStoreCallTag::from_extensions(&options.extensions);
+        let result = self.observe(self.objects.get_opts(path, options).await);
+        // Other readers of tables report damage themselves. A retry follows a failed checksum.
+        if let Some(ObjectStoreCallTag { kind: TableStoreKind::Compactor, retry, .. }) = tag
+            && (retry.is_some() || matches!(result, Err(object_store::Error::NotFound { .. })))
+        {
+            self.record(damaged(format!("compaction fails because the table {path} is damaged or missing")));
+        }
+        let mut result = result?;
+        if let GetResultPayload::Stream(body) = result.payload {
+            result.payload = GetResultPayload::Stream(self.observe_all(body));
+        }
+        Ok(result)
+    }
+
+    fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        self.observe_all(self.objects.delete_stream(paths))
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.observe_all(self.objects.list(prefix))
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.observe_all(self.objects.list_with_offset(prefix, offset))
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.observe(self.objects.list_with_delimiter(prefix).await)
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.observe(self.objects.copy_opts(from, to, options).await)
+    }
+}
+
+#[derive(Debug)]
+struct Upload {
+    parts: Box<dyn MultipartUpload>,
+    watchdog: Watchdog,
+}
+
+#[async_trait]
+impl MultipartUpload for Upload {
+    fn put_part(&mut self, data: PutPayload) -> UploadPart {
+        let watchdog = self.watchdog.clone();
+        self.parts.put_part(data).map(move |result| watchdog.observe(result)).boxed()
+    }
+
+    async fn complete(&mut self) -> Result<PutResult> {
+        self.watchdog.observe(self.parts.complete().await)
+    }
+
+    async fn abort(&mut self) -> Result<()> {
+        self.parts.abort().await
+    }
+}

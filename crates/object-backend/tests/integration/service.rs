@@ -1,0 +1,163 @@
+//! `Service`: an object store in memory that records its requests, and refuses some on demand.
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use pentad_keyspace::wait;
+use pentad_object_backend::object_store::memory::InMemory;
+use pentad_object_backend::object_store::path::Path;
+use pentad_object_backend::object_store::{
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    ObjectStoreExt as _, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use pentad_object_backend::{self as backend, Batch, ObjectBackend, ObjectOptions};
+
+const REFUSAL: &str = "403 Forbidden: <?xml version=\"1.0\"?>\n<Error><Code>AccessDenied</Code>\
+                       <Message>Not today</Message><RequestId>7</RequestId></Error>";
+
+/// Runs once, before the first request that begins with the text.
+type Hook = (&'static str, Box<dyn FnOnce() + Send>);
+
+/// A request is a text like `put s/wal/1.sst`. The store has the prefix `s`.
+#[derive(Default)]
+pub(crate) struct Service {
+    pub(crate) objects: InMemory,
+    pub(crate) ignores_conditions: AtomicBool,
+    pub(crate) concurrent_gets_max: AtomicUsize,
+    concurrent_gets: AtomicUsize,
+    requests: Mutex<Vec<String>>,
+    refused: Mutex<Option<&'static str>>,
+    hook: Mutex<Option<Hook>>,
+}
+
+pub(crate) fn options() -> ObjectOptions {
+    ObjectOptions::new().patience(Duration::from_millis(1)).refresh(Duration::from_millis(10))
+}
+
+pub(crate) fn put(store: &ObjectBackend, key: impl ToString, length: usize) -> backend::Result<()> {
+    let mut batch = Batch::new();
+    batch.put(key.to_string(), vec![7; length]);
+    store.store().commit(batch).map(drop)
+}
+
+impl Service {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::default()
+    }
+
+    /// The objects that a kill of the writer would leave now.
+    pub(crate) fn fork(&self) -> Arc<Self> {
+        Arc::new(Self { objects: self.objects.fork(), ..Self::default() })
+    }
+
+    pub(crate) fn writer(self: &Arc<Self>) -> backend::Result<ObjectBackend> {
+        options().open_on(self.clone(), "s")
+    }
+
+    /// A reader that refreshes only on request.
+    pub(crate) fn reader(self: &Arc<Self>) -> backend::Result<ObjectBackend> {
+        options().refresh(Duration::from_secs(3_600)).open_reader_on(self.clone(), "s")
+    }
+
+    /// Refuses the requests that begin with `request`.
+    pub(crate) fn refuse(&self, request: &'static str) {
+        *self.refused.lock().unwrap() = Some(request);
+    }
+
+    pub(crate) fn before(&self, request: &'static str, hook: impl FnOnce() + Send + 'static) {
+        *self.hook.lock().unwrap() = Some((request, Box::new(hook)));
+    }
+
+    /// The requests since the last call.
+    pub(crate) fn requests(&self) -> Vec<String> {
+        std::mem::take(&mut self.requests.lock().unwrap())
+    }
+
+    pub(crate) fn paths(&self, prefix: &str) -> Vec<Path> {
+        wait(self.objects.list(Some(&prefix.into())).map_ok(|object| object.location).try_collect()).unwrap()
+    }
+
+    pub(crate) fn lose(&self, path: &Path) {
+        wait(self.objects.delete(path)).unwrap();
+    }
+
+    fn request(&self, verb: &str, path: &Path) -> Result<()> {
+        let request = format!("{verb} {path}");
+        let hook = self.hook.lock().unwrap().take_if(|(start, _)| request.starts_with(*start));
+        if let Some((_, hook)) = hook {
+            std::thread::spawn(hook).join().unwrap();
+        }
+        if self.refused.lock().unwrap().is_some_and(|start| request.starts_with(start)) {
+            return Err(Error::PermissionDenied { path: path.to_string(), source: REFUSAL.into() });
+        }
+        self.requests.lock().unwrap().push(request);
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Service")
+    }
+}
+
+impl fmt::Display for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the service")
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Service {
+    async fn put_opts(&self, path: &Path, payload: PutPayload, mut options: PutOptions) -> Result<PutResult> {
+        self.request("put", path)?;
+        if self.ignores_conditions.load(SeqCst) {
+            options.mode = PutMode::Overwrite;
+        }
+        self.objects.put_opts(path, payload, options).await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        path: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.request("put", path)?;
+        self.objects.put_multipart_opts(path, options).await
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.request("get", path)?;
+        self.concurrent_gets_max.fetch_max(self.concurrent_gets.fetch_add(1, SeqCst) + 1, SeqCst);
+        tokio::task::yield_now().await;
+        self.concurrent_gets.fetch_sub(1, SeqCst);
+        self.objects.get_opts(path, options).await
+    }
+
+    fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        match self.request("delete", &Path::default()) {
+            Ok(()) => self.objects.delete_stream(paths),
+            Err(error) => futures_util::stream::iter([Err(error)]).boxed(),
+        }
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        match self.request("list", &prefix.cloned().unwrap_or_default()) {
+            Ok(()) => self.objects.list(prefix),
+            Err(error) => futures_util::stream::iter([Err(error)]).boxed(),
+        }
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.objects.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.objects.copy_opts(from, to, options).await
+    }
+}

@@ -1,0 +1,150 @@
+//! Services that lose objects, refuse requests or ignore conditions; wrong clocks; unfinished creations (F30).
+
+use std::io::{self, Write as _};
+use std::sync::atomic::Ordering;
+
+use pentad_keyspace::{At, wait};
+use pentad_object_backend::object_store::ObjectStoreExt as _;
+use pentad_object_backend::{Error, ErrorKind};
+
+use crate::service::{Service, options, put};
+
+#[track_caller]
+fn assert_names(error: &Error, kind: ErrorKind, cause: &str) {
+    assert!(error.kind() == kind && error.to_string().contains(cause), "{error:?}");
+}
+
+/// Readers took the gap for the end of the log, and a writer put its fence there.
+#[test]
+fn f30_a_gap_in_the_log_is_damage_for_readers_and_writers() {
+    let service = Service::new();
+    let (writer, follower) = (service.writer().unwrap(), service.reader().unwrap());
+    wait(follower.keyspace().view(At::NOW)).unwrap();
+    (0..6).for_each(|key| put(&writer, key, 1).unwrap());
+    let log = service.paths("s/wal");
+    for lost in &log[..6] {
+        let damaged = service.fork();
+        damaged.lose(lost);
+        let before = damaged.paths("s");
+        assert_names(&damaged.writer().unwrap_err(), ErrorKind::Damaged, lost.as_ref());
+        assert_eq!(damaged.paths("s"), before);
+        assert_names(&damaged.reader().unwrap_err(), ErrorKind::Damaged, lost.as_ref());
+    }
+    service.lose(&log[3]);
+    let error = wait(follower.keyspace().view(At::NOW)).unwrap_err();
+    assert_eq!(error.kind(), pentad_keyspace::ErrorKind::Damaged, "{error}");
+}
+
+#[test]
+fn f30_a_store_without_its_manifests_is_not_created_again() {
+    let service = Service::new();
+    put(&service.writer().unwrap(), "k", 1).unwrap();
+    service.paths("s/manifest").iter().for_each(|path| service.lose(path));
+    for opened in [service.reader(), service.writer()] {
+        assert_names(&opened.unwrap_err(), ErrorKind::Damaged, "manifests");
+    }
+}
+
+/// Two writers on such a service overwrote each other's log.
+#[test]
+fn f30_a_service_that_ignores_conditions_gets_no_writer() {
+    let (empty, filled) = (Service::new(), Service::new());
+    put(&filled.writer().unwrap(), "k", 1).unwrap();
+    for service in [empty, filled] {
+        service.ignores_conditions.store(true, Ordering::SeqCst);
+        assert_names(&service.writer().unwrap_err(), ErrorKind::InvalidInput, "ignores conditional puts");
+    }
+}
+
+/// SlateDB refused every write with "invalid clock tick" until the time had caught up.
+#[test]
+fn f30_writers_continue_after_a_clock_that_was_ahead() {
+    let service = Service::new();
+    let ahead = options().clock(|| u64::MAX / 2).open_on(service.clone(), "s").unwrap();
+    put(&ahead, "ahead", 1).unwrap();
+    let killed = service.fork();
+    ahead.store().compact().unwrap();
+    ahead.close().unwrap();
+    for service in [killed, service] {
+        let writer = service.writer().unwrap();
+        put(&writer, "right", 1).unwrap();
+        writer.store().compact().unwrap();
+        writer.close().unwrap();
+        assert_eq!(service.reader().unwrap().store().snapshot().unwrap().len(), Ok(2));
+    }
+}
+
+/// SlateDB repeated the upload without end, and writes waited for it.
+#[test]
+fn f30_refused_tables_fail_commits_and_streams_in_words() {
+    let service = Service::new();
+    let writer = service.writer().unwrap();
+    service.refuse("put s/compacted");
+    let (acknowledged, error) =
+        (0..20).find_map(|key| Some((key, put(&writer, key, 4 << 20).err()?))).unwrap();
+    assert_names(&error, ErrorKind::Unavailable, "403 Forbidden: AccessDenied: Not today;");
+    let error = writer.store().stream().unwrap().write_all(&vec![0; 48 << 20]).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
+    assert_names(&writer.close().unwrap_err(), ErrorKind::Unavailable, "AccessDenied");
+    assert!(service.fork().writer().unwrap().store().sequence() >= acknowledged);
+}
+
+#[test]
+fn f30_refused_requests_end_an_open_or_a_compaction_with_their_cause() {
+    let sound = Service::new();
+    put(&sound.writer().unwrap(), "k", 1).unwrap();
+    for refused in
+        ["list", "get s/manifest", "put s/manifest", "get s/compacted", "put s/compactions", "delete"]
+    {
+        let service = sound.fork();
+        service.refuse(refused);
+        let error = service.writer().and_then(|writer| writer.store().compact()).expect_err(refused);
+        assert_names(&error, ErrorKind::Unavailable, "AccessDenied");
+    }
+}
+
+#[test]
+fn f30_a_compaction_names_a_damaged_table() {
+    let service = Service::new();
+    let writer = service.writer().unwrap();
+    (0..10).for_each(|key| put(&writer, key, 10_000).unwrap());
+    writer.close().unwrap();
+    let table = service.paths("s/compacted").remove(0);
+    let mut bytes = wait(async { service.objects.get(&table).await?.bytes().await }).unwrap().to_vec();
+    bytes[50_000] ^= 1;
+    wait(service.objects.put(&table, bytes.into())).unwrap();
+    assert_names(
+        &service.writer().unwrap().store().compact().unwrap_err(),
+        ErrorKind::Damaged,
+        table.as_ref(),
+    );
+}
+
+/// The slower creator took the objects of the faster one for foreign or damaged ones.
+#[test]
+fn f30_the_slower_of_two_creators_takes_over() {
+    for request in ["list s", "put s/pentad-store", "list s/wal", "put s/manifest"] {
+        let service = Service::new();
+        let other = service.clone();
+        service.before(request, move || put(&other.writer().unwrap(), "faster", 1).unwrap());
+        let writer = service.writer().expect(request);
+        put(&writer, "slower", 1).unwrap();
+        assert_eq!(writer.store().snapshot().unwrap().len(), Ok(2), "{request}");
+    }
+}
+
+/// Readers called a marker without a manifest damaged.
+#[test]
+fn f30_the_next_writer_finishes_an_interrupted_creation() {
+    for (request, read) in [("put s/manifest", Err(ErrorKind::StoreNotFound)), ("put s/wal", Ok(0))] {
+        let service = Service::new();
+        service.refuse(request);
+        service.writer().unwrap_err();
+        let service = service.fork();
+        assert_eq!(
+            service.reader().map(|reader| reader.store().sequence()).map_err(|error| error.kind()),
+            read
+        );
+        put(&service.writer().unwrap(), "k", 1).unwrap();
+    }
+}
