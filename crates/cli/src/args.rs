@@ -333,6 +333,14 @@ impl Global {
         Ok(address)
     }
 
+    /// The URL of the store, if it is on object storage.
+    pub(crate) fn bucket(&self) -> Result<Option<String>> {
+        if self.endpoints().is_some() {
+            return Ok(None);
+        }
+        Ok(if let Address::Bucket(url) = self.address()? { Some(url) } else { None })
+    }
+
     /// The options for opening a store.
     pub(crate) fn options(&self) -> Options {
         let options =

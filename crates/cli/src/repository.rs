@@ -25,11 +25,7 @@ impl<'a> Repository<'a> {
         let mount = match Address::parse(path)? {
             Address::Directory(_) => None,
             Address::Bucket(url) => Some(Mount::open(&url, create)?),
-            Address::Cluster(_) => {
-                let text =
-                    "backups are kept in a directory or a bucket, not at a pentad:// URL; see `pentad copy`";
-                return Err(Failure::Usage(text.to_owned()));
-            }
+            Address::Cluster(_) => return Err(in_a_cluster()),
         };
         let options = match &mount {
             Some(mount) => mount.attach(global.options()),
@@ -46,4 +42,10 @@ impl<'a> Repository<'a> {
     pub(crate) fn publish(&self) -> Result<()> {
         self.mount.as_ref().map_or(Ok(()), Mount::publish)
     }
+}
+
+/// The refusal of a cluster as the location of backups.
+pub(crate) fn in_a_cluster() -> Failure {
+    let text = "backups are kept in a directory or a bucket, not at a pentad:// URL; see `pentad copy`";
+    Failure::Usage(text.to_owned())
 }

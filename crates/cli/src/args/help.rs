@@ -59,6 +59,8 @@ With --endpoints, each named node checks its own store while it runs, one node a
 checked, and neither is the Raft log. This needs the scope admin. Each line begins with the address of its node. With --json each
 node has an object of its own, with its address in \"node\". The exit code is 3 if any node is damaged or does not answer.
 
+In a bucket the check ends at the first damage, and segments are tables.
+
 With --json, one object: {\"segments\", \"frames\", \"entries\", \"bytes\", \"torn_tail\": null or {\"file\", \"offset\", \"bytes\"},
 \"damage\": [{\"file\", \"offset\", \"sequence\", \"key\", \"what\"}]}. Unknown sequences and keys are null. \"key_base64\" and
 \"file_base64\" replace fields that are not UTF-8.";
@@ -87,6 +89,8 @@ With --endpoints, each named node compacts its own store while it runs, one node
 named keep their files. --prune discards the commits on all members. This needs the scope admin. Each line begins with
 the address of its node. With --json each node has an object of its own, with its address in \"node\". Ctrl-C stops the
 work on the node.
+
+In a bucket the command fences off the writer, and deletes unused objects at once. A reading verb beside it can fail.
 
 With --json, one object: {\"segments_before\", \"segments_after\", \"bytes_before\", \"bytes_after\", \"entries\",
 \"damaged_segments\", \"held_back_segments\", \"pruned_commits\"}.";
@@ -189,6 +193,8 @@ With --json, one object for each backup: {\"number\", \"sequence\", \"oldest\", 
 pub(super) const RESTORE: &str = "\
 Creates the store that --store names; it must not exist. It appears when every byte is verified and durable. Its sequences continue those of
 the original. FROM is only read.
+
+The backup of a bucket needs an empty URL as --store. After a failure, delete the objects there.
 
 A damaged backup is refused with exit code 3, and no store is created; try an earlier one with --number. --damaged
 restores it anyway, lists the damage, and exits with 3; `pentad repair` then copies the intact data. Ctrl-C removes the

@@ -1,10 +1,12 @@
 //! Rejects bucket URLs in a build without object storage, and explains how to enable it.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use pentad_engine::Options;
 use pentad_keyspace::Keyspace;
 
+use crate::args::{BackupArgs, Global, RestoreArgs};
 use crate::error::{Failure, Result};
 use crate::session::Access;
 
@@ -27,6 +29,30 @@ impl Mount {
 
 pub(crate) fn open(url: &str, _: Access) -> Result<Arc<dyn Keyspace>> {
     Err(refusal(url))
+}
+
+pub(crate) fn verify(_: &Global, url: &str) -> Result<()> {
+    Err(refusal(url))
+}
+
+pub(crate) fn compact(_: &Global, url: &str, _prune: bool) -> Result<()> {
+    Err(refusal(url))
+}
+
+pub(crate) fn backup(_: &Global, url: &str, _: &BackupArgs) -> Result<()> {
+    Err(refusal(url))
+}
+
+pub(crate) fn restore(_: &Global, url: &str, _: &RestoreArgs) -> Result<()> {
+    Err(refusal(url))
+}
+
+pub(crate) fn has_backups(_: &Path) -> Result<bool> {
+    Ok(false)
+}
+
+pub(crate) fn list_backups(_: &Global, _: &Path) -> Result<()> {
+    Err(refusal("file:"))
 }
 
 /// Names only the scheme, because the rest of a URL can hold a secret.

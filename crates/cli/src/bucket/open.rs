@@ -13,7 +13,7 @@ use pentad_object_backend::{Error, ObjectOptions};
 use crate::error::{Failure, Result};
 use crate::session::Access;
 
-/// How often a writing verb checks for tables to compact. The verb waits if there are too many.
+/// How often a running compaction polls. A writing verb waits if there are too many tables.
 const REFRESH: Duration = Duration::from_millis(200);
 
 /// The options for `url`. Endpoint and credentials come from the environment.

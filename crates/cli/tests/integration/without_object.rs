@@ -11,6 +11,10 @@ fn a_url_is_refused_with_the_feature_that_it_needs() {
     for (store, arguments) in [
         (url, &["put", "k", "v"][..]),
         (url, &["get", "k"]),
+        (url, &["verify"]),
+        (url, &["compact"]),
+        (url, &["backup", "saved"]),
+        (url, &["restore", "saved"]),
         ("store", &["export", url]),
         ("store", &["backup", url]),
         ("store", &["backups", url]),

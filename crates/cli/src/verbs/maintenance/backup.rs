@@ -6,6 +6,7 @@ use pentad_engine::{BackupInfo, BackupReport, ErrorKind};
 use serde_json::{Map, Value};
 
 use crate::args::{BackupArgs, BackupsArgs, Global};
+use crate::bucket;
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::output::Output;
@@ -17,6 +18,9 @@ use crate::text::time::rfc3339;
 
 /// Takes a backup, and removes old ones if the user asked for that.
 pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
+    if let Some(url) = global.bucket()? {
+        return bucket::backup(global, &url, arguments);
+    }
     interrupt::watch()?;
     let to = Repository::at(global, &arguments.to, true)?;
     let progress = Progress::new("backing up", Some(0));
@@ -58,6 +62,9 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
 /// Lists the backups.
 pub(crate) fn list(global: &Global, arguments: &BackupsArgs) -> Result<()> {
     global.check_no_endpoints()?;
+    if bucket::has_backups(&arguments.from)? {
+        return bucket::list_backups(global, &arguments.from);
+    }
     let backups = Repository::at(global, &arguments.from, false)?
         .backups()
         .and_then(|backups| backups.list())

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::verify::REPLACE_REPLICA;
 use crate::args::{CompactArgs, Global};
+use crate::bucket;
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::nodes::Nodes;
@@ -21,6 +22,9 @@ use crate::text::human;
 pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
     if let Some(endpoints) = global.endpoints() {
         return compact_nodes(global, &Nodes::connect(global, endpoints)?, arguments.prune);
+    }
+    if let Some(url) = global.bucket()? {
+        return bucket::compact(global, &url, arguments.prune);
     }
     let path = global.store()?;
     interrupt::watch()?;

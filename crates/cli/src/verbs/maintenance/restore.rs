@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::backup::{object, refusal};
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RestoreArgs};
+use crate::bucket;
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::node_directory::check_writable;
@@ -20,8 +21,16 @@ use crate::text::time::rfc3339;
 
 /// Makes the store. Fails if the backup is damaged.
 pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
+    if let Some(url) = global.bucket()? {
+        return bucket::restore(global, &url, arguments);
+    }
     let path = global.store()?;
     check_writable(path)?;
+    if bucket::has_backups(&arguments.from)? {
+        let text = "these are the backups of a bucket, so --store must be a URL, such as file:///DIRECTORY; \
+                    `pentad copy` moves the store on from there";
+        return Err(Failure::Refused(text.to_owned()));
+    }
     let begun = Instant::now();
     interrupt::watch()?;
     let backups = Repository::at(global, &arguments.from, false)?.backups().map_err(refusal)?;

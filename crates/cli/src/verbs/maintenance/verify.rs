@@ -8,6 +8,7 @@ use pentad_engine::{Damage, ErrorKind, Sequence, TornTail, VerifyReport, escape_
 use serde_json::{Map, Value, json};
 
 use crate::args::Global;
+use crate::bucket;
 use crate::error::{Failure, Result, with_creation_hint};
 use crate::interrupt;
 use crate::node_directory::store_to_read;
@@ -26,6 +27,9 @@ pub(crate) fn run(global: &Global) -> Result<()> {
     if let Some(endpoints) = global.endpoints() {
         let nodes = Nodes::connect(global, endpoints)?;
         return nodes.each("verify", |address| verify_node(global, &nodes, address));
+    }
+    if let Some(url) = global.bucket()? {
+        return bucket::verify(global, &url);
     }
     let path = &*store_to_read(global.store()?)?;
     let begun = Instant::now();

@@ -1,6 +1,7 @@
 //! Moves and backups with a real server that speaks S3. Skipped where none is installed.
 
 use super::backups::backups_come_back;
+use super::maintenance::a_bucket_comes_back;
 use super::server::{KEY_ID, SECRET_KEY, Server};
 use super::shell::Shell;
 use super::stores::entries_move;
@@ -18,6 +19,7 @@ fn f25_entries_and_backups_come_back_from_a_bucket() {
     };
     entries_move(&shell(&server, SECRET_KEY));
     backups_come_back(&shell(&server, SECRET_KEY));
+    a_bucket_comes_back(&shell(&server, SECRET_KEY));
     server.kill();
     server.restart();
     shell(&server, SECRET_KEY).done("--store new restore URL/of-c --cluster");

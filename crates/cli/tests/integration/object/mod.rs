@@ -3,6 +3,7 @@
 mod backups;
 #[cfg(feature = "s3")]
 mod bucket;
+mod maintenance;
 #[cfg(feature = "s3")]
 #[path = "../../../../object-backend/tests/integration/server.rs"]
 mod server;

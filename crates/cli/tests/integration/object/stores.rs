@@ -76,7 +76,7 @@ fn reading_and_refused_verbs_leave_the_writer_alone() {
     shell.ends("copy store URL", 2, "--force");
     shell.ends("--store URL get k --at 1", 2, "--at");
     shell.ends("--store URL scan --resume AAAAAAAA", 2, "token");
-    shell.ends("--store URL compact", 2, "must name a directory");
+    shell.ends("--store URL repair new", 2, "must name a directory");
     shell.ends("--store URL prune --keep-bytes 1", 2, "not available");
     shell.ends("--store memory:/// put k v", 2, "would lose");
     shell.ends("--store new import URL --format csv", 2, "format options");
