@@ -54,7 +54,7 @@ const OF_COMPLETE: Additions = &[
     ("Peer", &["Relay"]),
     ("Replies", &[]),
     ("Reply", &["view", "turn"]),
-    ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids"]),
+    ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids", "serves_bucket"]),
     ("WatchWithinRequest", &["in_pieces"]),
     ("Write", &[]),
     ("WriteRequest", &["turn"]),

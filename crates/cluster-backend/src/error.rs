@@ -223,7 +223,22 @@ pub(crate) fn failure_of(error: &pentad_engine::Error) -> Failure {
 /// The failure behind an error of the keyspace.
 pub(crate) fn failure_in(error: &pentad_keyspace::Error) -> Failure {
     let known = error.cause::<Failure>().cloned().or_else(|| error.cause().map(failure_of));
-    known.unwrap_or_else(|| Failure::new(FailureKind::Io, error.to_string()))
+    known.unwrap_or_else(|| {
+        use pentad_keyspace::ErrorKind as Kind;
+        let kind = match error.kind() {
+            Kind::InvalidInput | Kind::StoreNotFound | Kind::NotAStore => FailureKind::InvalidInput,
+            Kind::LimitExceeded => FailureKind::LimitExceeded,
+            Kind::KeyNotFound => FailureKind::KeyNotFound,
+            Kind::WrongType => FailureKind::WrongType,
+            Kind::Unavailable => FailureKind::Unavailable,
+            Kind::Closed => FailureKind::Stopped,
+            Kind::NotRetained => FailureKind::Pruned,
+            Kind::Damaged => FailureKind::Damaged,
+            Kind::Unsupported => FailureKind::Unsupported,
+            _ => FailureKind::Io,
+        };
+        Failure { outcome_unknown: error.is_outcome_unknown(), ..Failure::new(kind, error.to_string()) }
+    })
 }
 
 /// The status of a failed call. The details hold the complete error.

@@ -267,6 +267,9 @@ impl Guest {
     ///
     /// The node belongs to no cluster, or has failed.
     pub fn time(&self) -> pentad_keyspace::Result<u64> {
+        if let Some(server) = self.shared.bucket() {
+            return server.time();
+        }
         Ok(self.shared.group().map_err(Failure::from)?.time_estimate())
     }
 

@@ -29,6 +29,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod bucket;
 mod calls;
 mod client_api;
 mod clock;
@@ -61,7 +62,7 @@ mod transport;
 
 pub use error::{Error, ErrorKind, Result};
 pub use gateway::{Connection, Gateway, Guest, Protocol};
-pub use node::{Node, NodeBuilder, Survivor};
+pub use node::{BucketRole, Node, NodeBuilder, Survivor};
 pub use pentad_client::Security;
 pub use pentad_engine::{Backups, Compression, Retention};
 pub use pentad_traits::{

@@ -169,6 +169,9 @@ pub struct Batch {
     pub durability: Durability,
     /// The id of the [`Turn`](crate::Turn) that this commit ends.
     pub turn: Option<u64>,
+    /// The id under which a client may repeat this batch. For an hour, the writer of a
+    /// [`SharedBucket`](crate::SharedBucket) answers a repeat with the first outcome. Other places ignore it.
+    pub request: Option<Bytes>,
     buffer: BytesMut,
 }
 

@@ -34,6 +34,7 @@
 mod address;
 mod batch;
 mod blocking;
+mod bucket;
 mod copies;
 mod error;
 mod handoff;
@@ -49,6 +50,7 @@ mod watch;
 pub use address::Address;
 pub use batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Staged, Step};
 pub use blocking::{Blocking, ValueReader, wait, wait_for};
+pub use bucket::SharedBucket;
 pub use copies::{carry, copy, transfer};
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use handoff::{Caller, on_thread};

@@ -212,6 +212,15 @@ impl Keyspace for Bucket {
         Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
     }
 
+    async fn find_namespace(
+        &self,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Option<Arc<dyn Keyspace>>> {
+        let found = self.store.around(self.root(consistency).await?.namespace(name)).await?;
+        Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
+    }
+
     async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
         let view = self.root(consistency).await?;
         Ok(Namespaces { names: self.store.around(view.namespaces()).await?, fault: None })

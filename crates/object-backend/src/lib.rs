@@ -56,6 +56,7 @@ mod interfaces;
 mod keyspace;
 mod location;
 mod options;
+mod shared;
 mod store;
 
 pub use archive::{Archive, ArchiveFile};

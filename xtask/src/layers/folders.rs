@@ -86,6 +86,7 @@ pub(super) const ORDERS: &[Order] = &[
             "reads",
             "command",
             "raft",
+            "bucket",
             "state",
             "calls",
             "health",

@@ -10,6 +10,11 @@ fn f16_f17_a_bucket_behaves_like_every_place() {
 }
 
 #[test]
+fn f16_f17_a_served_bucket_behaves_like_every_place() {
+    crate::check(Place::ServedBucket, &[State::Pruned, State::Expired, State::NewLeader]);
+}
+
+#[test]
 fn entries_are_copied_and_transferred_through_a_bucket() {
     entries_travel_through(&[Place::Directory, Place::Bucket, Place::Node]);
 }

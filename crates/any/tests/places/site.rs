@@ -21,6 +21,9 @@ pub(crate) enum Place {
     ClientOfThree,
     #[cfg(feature = "object")]
     Bucket,
+    /// A client of a writer and a standby.
+    #[cfg(feature = "object")]
+    ServedBucket,
 }
 
 impl Place {
@@ -28,6 +31,8 @@ impl Place {
         match self {
             Self::Node => 1,
             Self::NodeOfThree | Self::ClientOfThree => 3,
+            #[cfg(feature = "object")]
+            Self::ServedBucket => 2,
             _ => 0,
         }
     }
@@ -81,6 +86,13 @@ impl Site {
     }
 
     fn builder(&self, number: usize) -> pentad_cluster_backend::NodeBuilder {
+        #[cfg(feature = "object")]
+        if self.place == Place::ServedBucket {
+            let bucket = pentad_any::ObjectOptions::new()
+                .shared(format!("file://{}", self.directory.path().display()));
+            return Node::bucket_builder(bucket.unwrap(), pentad_cluster_backend::BucketRole::Writer)
+                .threads(1);
+        }
         Node::builder(self.directory.path().join(format!("node-{number}"))).threads(1)
     }
 

@@ -25,6 +25,10 @@ Connections between machines are encrypted. --certs names the directory that `pe
 
 A joining node becomes a voter when it has caught up. Three voters survive the loss of any one of them.
 
+If --store is the URL of a bucket, the server needs no disk. The first one writes, and further ones stand by.
+
+  pentad serve --store s3://bucket/orders --listen 127.0.0.1:7420 --insecure
+
 When the node is reachable, it prints \"listening on ADDR\" on standard output, or with --json {\"listening\": ADDR,
 \"node\": ID or null}. The log goes to standard error; PENTAD_LOG sets its level, as in PENTAD_LOG=debug. On SIGTERM,
 SIGHUP or Ctrl-C the node transfers leadership, finishes the requests in flight, and exits.";
@@ -75,6 +79,9 @@ pub(crate) struct ServeArgs {
     /// Host and port for d-engine clients, as in 127.0.0.1:9081 [default: none]
     #[arg(long, value_name = "ADDR")]
     pub(crate) d_engine: Option<String>,
+    /// With a bucket: only read, and never take over from the writer
+    #[arg(long)]
+    pub(crate) read_only: bool,
     /// Join the cluster of the node at this address; several may be named
     #[arg(long, value_name = "ADDR", value_delimiter = ',', conflicts_with = "wait")]
     pub(crate) join: Vec<String>,

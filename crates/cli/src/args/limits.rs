@@ -25,7 +25,7 @@ pub(crate) struct LimitArgs {
     calls_per_token_max: Option<u32>,
     /// Bytes of the batch log to retain, or `all` until `prune`; the node records it [default: 64 MiB]
     #[arg(long, value_name = "BYTES", value_parser = retention)]
-    retention: Option<Retention>,
+    pub(crate) retention: Option<Retention>,
 }
 
 fn retention(text: &str) -> Result<Retention, &'static str> {

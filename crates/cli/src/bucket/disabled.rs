@@ -31,6 +31,10 @@ pub(crate) fn open(url: &str, _: Access) -> Result<Arc<dyn Keyspace>> {
     Err(refusal(url))
 }
 
+pub(crate) fn shared(url: &str, _create: bool) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
+    Err(refusal(url))
+}
+
 pub(crate) fn verify(_: &Global, url: &str) -> Result<()> {
     Err(refusal(url))
 }

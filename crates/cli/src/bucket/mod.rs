@@ -14,11 +14,11 @@ mod mount;
 mod open;
 
 #[cfg(not(feature = "object"))]
-pub(crate) use disabled::{Mount, backup, compact, has_backups, list_backups, open, restore, verify};
+pub(crate) use disabled::{Mount, backup, compact, has_backups, list_backups, open, restore, shared, verify};
 #[cfg(feature = "object")]
 pub(crate) use {
     backups::{backup, has_backups, list_backups, restore},
     maintenance::{compact, verify},
     mount::Mount,
-    open::open,
+    open::{open, shared},
 };

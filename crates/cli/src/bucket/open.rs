@@ -35,6 +35,11 @@ pub(crate) fn open(url: &str, access: Access) -> Result<Arc<dyn Keyspace>> {
     })
 }
 
+/// The store for `serve`, whose readers refresh every second.
+pub(crate) fn shared(url: &str, create: bool) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
+    Ok(options(url)?.refresh(Duration::from_secs(1)).create(create).shared(url)?)
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::Store(error.into())

@@ -81,6 +81,7 @@ impl Client {
                 };
                 let mut twin = Inner::new(self.inner.settings.clone(), known_nodes, Some(background))?;
                 twin.is_split = Arc::clone(&self.inner.is_split);
+                twin.serves_bucket = self.inner.serves_bucket.clone();
                 twin.seen = Arc::clone(&self.inner.seen);
                 self.inner.twin.get_or_init(|| Arc::new(twin))
             }

@@ -61,6 +61,7 @@ pub(super) async fn connect(
     }
     if let Some((link, status)) = found {
         let leader = LeaderHint { id: status.leader_id.unwrap_or(0), address: status.leader_address.clone() };
+        client.inner.serves_bucket.get_or_init(|| status.serves_bucket);
         client.inner.known_nodes.learn_leader(Some(&leader));
         client.inner.known_nodes.learn_cluster(&cluster_of(&status));
         // Knowing all members saves forwarding. A node without a cluster cannot list any.

@@ -59,6 +59,8 @@ pub(super) struct Inner {
     pub(super) is_searching: AtomicBool,
     /// Set if the given nodes turn out to belong to two clusters.
     pub(super) is_split: Arc<OnceLock<Failure>>,
+    /// Set when the client connects.
+    pub(super) serves_bucket: OnceLock<bool>,
     /// The highest sequence that a reply to the keyspace has named.
     pub(super) seen: Arc<AtomicU64>,
     pub(super) background: Option<AssertUnwindSafe<Background>>,
@@ -75,8 +77,19 @@ impl Inner {
         let permits = usize::try_from(settings.in_flight_bytes_max).unwrap_or(usize::MAX);
         let in_flight = Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
         let (session, background) = (Session::new()?, background.map(AssertUnwindSafe));
-        let (is_searching, is_split, seen, twin) = Default::default();
-        Ok(Self { known_nodes, session, in_flight, settings, is_searching, is_split, seen, background, twin })
+        let (is_searching, is_split, serves_bucket, seen, twin) = Default::default();
+        Ok(Self {
+            known_nodes,
+            session,
+            in_flight,
+            settings,
+            is_searching,
+            is_split,
+            serves_bucket,
+            seen,
+            background,
+            twin,
+        })
     }
 }
 
@@ -133,6 +146,10 @@ impl Client {
     /// Records a sequence that a node has named, and returns the highest one so far.
     pub(crate) fn see(&self, sequence: u64) -> u64 {
         self.inner.seen.fetch_max(sequence, Ordering::Relaxed).max(sequence)
+    }
+
+    pub(crate) fn serves_bucket(&self) -> bool {
+        self.inner.serves_bucket.get() == Some(&true)
     }
 
     pub(crate) fn cluster_id(&self) -> Bytes {

@@ -44,10 +44,16 @@ impl From<KeyRange> for Bounds {
 }
 
 /// The capabilities of a cluster, for a handle with these limits.
-pub fn capabilities(limits: InterfaceLimits) -> Capabilities {
+pub fn capabilities(limits: InterfaceLimits, serves_bucket: bool) -> Capabilities {
     let InterfaceLimits { key_bytes_max, kv_value_bytes_max, kv_keys_max } = limits;
     let kv_value_bytes_max = kv_value_bytes_max as u64;
-    Capabilities { key_bytes_max, kv_value_bytes_max, kv_keys_max, ..Capabilities::default() }
+    Capabilities {
+        key_bytes_max,
+        kv_value_bytes_max,
+        kv_keys_max,
+        history: !serves_bucket,
+        estimates: !serves_bucket,
+    }
 }
 
 /// [`Keyspace::status`](pentad_keyspace::Keyspace::status) of the namespace `name`.

@@ -87,7 +87,7 @@ impl Keyspace for Remote {
     }
 
     fn capabilities(&self) -> Capabilities {
-        calls::capabilities(self.origin.limits())
+        calls::capabilities(self.origin.limits(), self.origin.serves_bucket())
     }
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {

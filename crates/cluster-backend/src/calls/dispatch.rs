@@ -38,6 +38,9 @@ impl Shared {
 
     async fn answer_kind(self: &Arc<Self>, kind: call::Kind, deadline: Instant) -> Result<reply::Kind> {
         self.check_not_removed()?;
+        if let Some(server) = self.bucket() {
+            return Box::pin(self.answer_from_bucket(server, kind, deadline)).await;
+        }
         match kind {
             call::Kind::Write(_) | call::Kind::PruneBatches(_) => {
                 // Boxed, like every path that only some calls take: the future of each call is as large as
@@ -56,6 +59,11 @@ impl Shared {
     pub(crate) async fn answer_as_leader(self: &Arc<Self>, call: wire::Call) -> wire::Reply {
         let (number, deadline) = (call.number, deadline_of(&call));
         let Some(kind) = call.kind else { return unknown_kind(number) };
+        if let Some(server) = self.bucket() {
+            let answered = Box::pin(env::timeout_at(deadline, super::bucket::as_writer(server, kind))).await;
+            let answered = answered.unwrap_or_else(|_| Err(out_of_time(true)));
+            return reply_to(number, answered.unwrap_or_else(|error| reply::Kind::Failure(error.into())));
+        }
         if let call::Kind::Turn(request) = kind {
             let answered = Box::pin(self.turn_as_leader(request, deadline)).await;
             return reply_to(number, answered.unwrap_or_else(|error| reply::Kind::Failure(error.into())));

@@ -6,7 +6,9 @@
 //! | `read` | waits until the replica satisfies the consistency of a read |
 //! | `write` | proposes a write, or forwards it to the leader |
 //! | `turns` | lets a transaction that has lost a conflict commit next |
+//! | `bucket` | executes the calls of a node that serves a bucket |
 
+mod bucket;
 mod dispatch;
 mod read;
 mod turns;

@@ -21,6 +21,17 @@ use crate::telemetry::Timer;
 use crate::{env, reads};
 
 impl Shared {
+    /// Waits until this node knows every acknowledged commit, tokens included.
+    pub(crate) async fn refresh(&self, deadline: Instant) -> Result<()> {
+        let Some(server) = self.bucket() else {
+            return self.store_for(Consistency::Linearizable, deadline).await.map(drop);
+        };
+        let reloaded =
+            Box::pin(env::timeout_at(deadline, server.reload(pentad_keyspace::Consistency::Linearizable)))
+                .await;
+        reloaded.map_err(|_| out_of_time(false))?.map_err(|error| crate::error::failure_in(&error).into())
+    }
+
     /// The deadline of a read that begins now.
     pub(crate) fn read_deadline() -> Instant {
         env::now() + CALL_MAX

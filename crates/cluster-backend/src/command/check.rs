@@ -68,3 +68,27 @@ pub(crate) fn decode_part(part: &Bytes) -> Result<wire::Write> {
     let is_nested = part.kinds().any(|kind| matches!(kind, Kind::Stage(_) | Kind::StagedWrite(_)));
     if is_nested { Err(not_alone()) } else { Ok(part) }
 }
+
+/// Joins the parts of a staged write; `None` if there are none.
+pub(crate) fn join_parts(
+    mut parts: impl Iterator<Item = Result<wire::Write>>,
+) -> Result<Option<wire::Write>> {
+    let flags = |write: &wire::Write| (write.previous, write.always, write.keys_max);
+    let Some(mut whole) = parts.next().transpose()? else { return Ok(None) };
+    for part in parts {
+        let part = part?;
+        // The token of each part was checked against the flags of that part.
+        if flags(&part) != flags(&whole) {
+            return Err(Error::new(
+                ErrorKind::InvalidInput,
+                "the parts of a staged write differ in their flags",
+            ));
+        }
+        let default = wire::Namespace::default;
+        whole.conditions.push(wire::Condition { key: Bytes::new(), expect: Some(Expect::Within(default())) });
+        whole.conditions.extend(part.conditions);
+        whole.operations.push(Kind::Within(default()).into());
+        whole.operations.extend(part.operations);
+    }
+    Ok(Some(whole))
+}

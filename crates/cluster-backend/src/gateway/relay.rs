@@ -26,8 +26,27 @@ impl Gateway {
     ///
     /// The node belongs to no cluster, or has failed.
     pub fn other_members(&self) -> Result<Vec<u32>, Failure> {
-        let (me, members) = (self.shared.me.now().node_id, self.shared.group()?.state().members);
-        Ok(members.iter().map(|member| member.info.id).filter(|id| *id != me).collect())
+        let me = self.shared.me.now().node_id;
+        Ok(self.members()?.into_iter().map(|(id, _)| id).filter(|id| *id != me).collect())
+    }
+
+    /// The id and the address of each member.
+    fn members(&self) -> Result<Vec<(u32, String)>, Failure> {
+        if let Some(server) = self.shared.bucket() {
+            return Ok(server
+                .members
+                .load()
+                .iter()
+                .map(|member| (member.id, member.address.clone()))
+                .collect());
+        }
+        let group = self.shared.group()?;
+        Ok(group
+            .state()
+            .members
+            .iter()
+            .map(|it| (it.info.id, group.addresses().now(it.info.id, &it.info.address)))
+            .collect())
     }
 
     /// Sends a message to the receiver for `protocol` on a member, and returns its answer. `None` if that node
@@ -37,10 +56,9 @@ impl Gateway {
     ///
     /// The member is unreachable, or has refused the message.
     pub async fn relay(&self, member: u32, protocol: &str, payload: Bytes) -> Result<Option<Bytes>, Failure> {
-        let group = self.shared.group()?;
-        let state = group.state();
-        let Some(known) = state.member(member) else { return Ok(None) };
-        let address = group.addresses().now(member, &known.info.address);
+        let Some((_, address)) = self.members()?.into_iter().find(|(id, _)| *id == member) else {
+            return Ok(None);
+        };
         let header = Some(self.shared.me.header(member));
         let request = RelayRequest { header, protocol: protocol.to_owned(), payload };
         match peers::client(self.shared.channel(&address)?).relay(request).await {

@@ -5,19 +5,24 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
+use futures_util::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use pentad_client::Failure;
-use pentad_client::wire::complete::{Call, NewestFirstRequest, Reply, WatchRequest, WatchResponse};
+use pentad_client::wire::complete::{
+    Call, NewestFirstRequest, NewestFirstResponse, Reply, WatchRequest, WatchResponse,
+};
+use pentad_keyspace::Items;
 
 use super::call_handler::CallHandler;
-use crate::error::{Error, ErrorKind};
-use crate::reads::{NewestFirst, Watching, keyspace};
+use crate::bucket::streams;
+use crate::error::{Error, ErrorKind, failure_in};
+use crate::reads::{Watching, keyspace};
 use crate::state::{ServiceLimits, Shared};
 use crate::telemetry::OpenGuard;
 
 /// A watch that ends when the node is removed from its cluster, because a removed node receives no new
 /// commits.
 pub(crate) struct UntilRemoved {
-    watching: Option<Watching>,
+    watching: Option<BoxStream<'static, Result<WatchResponse, Failure>>>,
     removal: Pin<Box<dyn Future<Output = ()> + Send>>,
     shared: Arc<Shared>,
     _open: OpenGuard,
@@ -40,7 +45,7 @@ impl Stream for UntilRemoved {
 
 impl CallHandler for Arc<Shared> {
     type Watching = UntilRemoved;
-    type NewestFirst = NewestFirst;
+    type NewestFirst = BoxStream<'static, Result<NewestFirstResponse, Failure>>;
 
     fn call(&self, call: Call) -> impl Future<Output = Reply> + Send + 'static {
         let shared = Self::clone(self);
@@ -52,8 +57,10 @@ impl CallHandler for Arc<Shared> {
     /// another node.
     async fn watch(&self, namespace: String, request: WatchRequest) -> Result<UntilRemoved, Failure> {
         self.check_not_removed()?;
-        let store = keyspace(&self.group()?.view().store(), &namespace)?;
-        let watching = Watching::new(&store, request)?;
+        let watching = match self.bucket() {
+            Some(server) => with_failures(streams::watch(server, &namespace, request).await)?,
+            None => Watching::new(&keyspace(&self.group()?.view().store(), &namespace)?, request)?.boxed(),
+        };
         Ok(UntilRemoved {
             watching: Some(watching),
             removal: Box::pin(self.me.removal()),
@@ -62,8 +69,11 @@ impl CallHandler for Arc<Shared> {
         })
     }
 
-    async fn newest_first(&self, request: NewestFirstRequest) -> Result<NewestFirst, Failure> {
-        Shared::newest_first(self, request).await
+    async fn newest_first(&self, request: NewestFirstRequest) -> Result<Self::NewestFirst, Failure> {
+        match self.bucket() {
+            Some(server) => with_failures(streams::newest_first(server, request).await),
+            None => Ok(Shared::newest_first(self, request).await?.boxed()),
+        }
     }
 
     fn check_stream(&self, cluster_id: &[u8], group_id: u64) -> Result<(), Failure> {
@@ -89,4 +99,10 @@ impl CallHandler for Arc<Shared> {
     fn limits(&self) -> ServiceLimits {
         self.service_limits()
     }
+}
+
+fn with_failures<T: 'static>(
+    items: pentad_keyspace::Result<Items<T>>,
+) -> Result<BoxStream<'static, Result<T, Failure>>, Failure> {
+    Ok(items.map_err(|error| failure_in(&error))?.map_err(|error| failure_in(&error)).boxed())
 }

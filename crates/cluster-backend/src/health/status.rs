@@ -28,6 +28,9 @@ impl Shared {
             protocol_versions: VERSIONS.to_vec(),
             ..wire::StatusResponse::default()
         };
+        if let Some(server) = self.bucket() {
+            return super::bucket::status(server, status);
+        }
         let Ok(group) = self.group() else {
             return status;
         };
@@ -66,14 +69,17 @@ impl Shared {
         group: &Group,
         info: &wire::MemberInfo,
     ) -> Option<wire::StatusResponse> {
-        if info.id == self.me.now().node_id {
+        let status = self.status_at(info.id, &group.addresses().now(info.id, &info.address)).await?;
+        let is_me = info.id == self.me.now().node_id;
+        (is_me || status.node.as_ref().is_some_and(|node| node.store_id == info.store_id)).then_some(status)
+    }
+
+    pub(super) async fn status_at(&self, id: u32, address: &str) -> Option<wire::StatusResponse> {
+        if id == self.me.now().node_id {
             return Some(self.status());
         }
-        let address = group.addresses().now(info.id, &info.address);
-        let mut client = peers::cluster_client(self.channel(&address).ok()?);
-        let status =
-            env::timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?.ok()?.into_inner();
-        status.node.as_ref().is_some_and(|node| node.store_id == info.store_id).then_some(status)
+        let mut client = peers::cluster_client(self.channel(address).ok()?);
+        Some(env::timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?.ok()?.into_inner())
     }
 
     /// The present members. Asks each of the others for its status.
@@ -85,6 +91,9 @@ impl Shared {
     pub(crate) async fn members_and_answers(
         &self,
     ) -> Result<(wire::MembersResponse, Vec<Option<wire::StatusResponse>>)> {
+        if let Some(server) = self.bucket() {
+            return Ok(self.servers_of(server).await);
+        }
         let group = self.group()?;
         let state = group.state();
         let me = self.me.now();

@@ -26,7 +26,24 @@ pub(super) fn text(shared: &Shared) -> String {
     out.gauge("pentad_connections", "Open connections of clients and other nodes.", connections);
     out.gauge("pentad_watches", "Open change streams of clients.", telemetry.watches.count());
     let group = shared.group().ok();
-    out.gauge("pentad_is_member", "Whether the node belongs to a cluster.", u8::from(group.is_some()));
+    out.gauge(
+        "pentad_is_member",
+        "Whether the node belongs to a cluster.",
+        u8::from(group.is_some() || shared.bucket().is_some()),
+    );
+    if let Some(server) = shared.bucket() {
+        out.gauge(
+            "pentad_accepts_writes",
+            "1 on the writer of the bucket.",
+            u8::from(server.writer().is_some()),
+        );
+        out.gauge(
+            "pentad_bucket_sequence",
+            "The newest commit that this server has seen.",
+            server.sequence(),
+        );
+        out.gauge("pentad_bucket_keys", "Live keys of the main keyspace.", server.status.load().entries);
+    }
     if let Some(group) = group {
         let state = group.state();
         consensus(&mut out, shared, &group, &state);

@@ -64,8 +64,11 @@ async fn ready(shared: &Shared) -> Result<()> {
         ));
     }
     shared.check_not_removed()?;
-    let group = shared.group()?;
     let deadline = Instant::now() + READY_MAX;
+    if shared.bucket().is_some() {
+        return shared.refresh(deadline).await;
+    }
+    let group = shared.group()?;
     shared.catch_up(&group, Certainty::Confirmed, deadline).await?;
     shared.check_commits().await
 }

@@ -130,7 +130,8 @@ impl Identity {
 /// The identity of this node, shared by all its tasks.
 #[derive(Debug)]
 pub(crate) struct LocalNode {
-    path: DiskPath,
+    /// `None` in the server of a bucket.
+    path: Option<DiskPath>,
     current: ArcSwap<Identity>,
     /// Held during a change.
     changing: Mutex<()>,
@@ -161,19 +162,23 @@ impl LocalNode {
             );
             return Err(Error::new(ErrorKind::Damaged, text));
         };
-        Ok(Some(Self::of(path, identity)))
+        Ok(Some(Self::of(Some(path), identity)))
     }
 
     /// Stores a new identity at `path`. It is durable when this returns.
     pub(crate) fn create(path: &DiskPath, identity: Identity) -> Result<Arc<Self>> {
         path.replace(&identity.encode())?;
-        Ok(Self::of(path, identity))
+        Ok(Self::of(Some(path), identity))
     }
 
-    fn of(path: &DiskPath, identity: Identity) -> Arc<Self> {
+    pub(crate) fn in_memory(identity: Identity) -> Arc<Self> {
+        Self::of(None, identity)
+    }
+
+    fn of(path: Option<&DiskPath>, identity: Identity) -> Arc<Self> {
         let current = ArcSwap::from_pointee(identity);
         Arc::new(Self {
-            path: path.clone(),
+            path: path.cloned(),
             current,
             changing: Mutex::new(()),
             source_address: OnceLock::new(),
@@ -246,7 +251,7 @@ impl LocalNode {
         let mut identity = Identity::clone(&self.current.load());
         change(&mut identity)?;
         if identity != **self.current.load() {
-            self.path.replace(&identity.encode())?;
+            self.path.iter().try_for_each(|path| path.replace(&identity.encode()))?;
             self.current.store(Arc::new(identity));
         }
         Ok(self.now())

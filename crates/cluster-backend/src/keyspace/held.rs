@@ -21,6 +21,7 @@ use super::host::Host;
 use super::pages::Cursor;
 use super::view::ReplicaView;
 use crate::error::failure_in;
+use crate::reads::consistency_of;
 
 /// The most views of one stream. Reads that are in progress count too.
 const STREAM_VIEWS_MAX: usize = 8_192;
@@ -73,13 +74,7 @@ impl HeldViews {
         host: Host,
         call: ViewCall,
     ) -> BoxFuture<'static, Result<ViewResponse, Failure>> {
-        let consistency = match call.consistency() {
-            pentad_client::Consistency::Eventual => Consistency::Eventual,
-            pentad_client::Consistency::Lease => Consistency::Lease,
-            pentad_client::Consistency::Linearizable | pentad_client::Consistency::Unspecified => {
-                Consistency::Linearizable
-            }
-        };
+        let consistency = consistency_of(call.consistency());
         let request = call.request.unwrap_or_default();
         let (own, holder) = (self.slot(request.id), request.view.and_then(|view| self.slot(view.holder)));
         let (views, host) = (self.clone(), Arc::new(host));
@@ -117,7 +112,7 @@ impl HeldViews {
         };
         let held = |slot: Option<&Slot>| Some(locked(slot?).as_ref()?.view.clone()).filter(is_named);
         let view = match (held(own).or_else(|| held(holder)), request.view) {
-            (Some(view), _) => view.in_namespace(name)?,
+            (Some(view), _) => view.in_namespace(name).await?,
             (None, None) => ReplicaView::open(host, name, At::Now(consistency)).await?,
             (None, Some(named)) => match named.time_ns {
                 None => ReplicaView::open(host, name, At::Commit(named.sequence)).await?,

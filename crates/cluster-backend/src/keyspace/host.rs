@@ -17,18 +17,37 @@ use pentad_client::wire::complete::within_request::Kind as Read;
 use pentad_client::wire::complete::{call, reply};
 use pentad_client::{Caller, CompleteCaller, Failure, FailureKind, InterfaceLimits};
 use pentad_engine::Store;
-use pentad_keyspace::{Consistency, Items, KeyRange, Lookup};
+use pentad_keyspace::{Consistency, Items, KeyRange, Keyspace, Lookup};
+use pentad_local_backend::Directory;
 use tokio::runtime::Handle;
 use tokio::task::unconstrained;
 
 use crate::access::Access;
 use crate::error::failure_in;
 use crate::handler::{Authorized, CallHandler as _};
+use crate::reads::keyspace;
 use crate::state::Shared;
 use crate::telemetry::Timer;
 
 /// After this many reads that have not waited, a thread lets its other tasks run.
 const READS_PER_YIELD: u32 = 128;
+
+/// The data of a node. A read of the replica needs no allocation this way.
+pub(super) enum Source {
+    Replica(Directory),
+    Bucket(Arc<dyn Keyspace>),
+}
+
+impl std::ops::Deref for Source {
+    type Target = dyn Keyspace;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Replica(directory) => directory,
+            Self::Bucket(bucket) => &**bucket,
+        }
+    }
+}
 
 #[derive(Clone)]
 pub(crate) struct Host {
@@ -71,6 +90,17 @@ impl Host {
             shared.store_for(consistency, deadline).await
         }));
         Ok(waiting.await.ok_or_else(stopped)??)
+    }
+
+    /// A namespace of the replica or the bucket, whose eventual reads now satisfy `consistency`.
+    pub(super) async fn source(&self, name: &str, consistency: Consistency) -> Result<Source, Failure> {
+        match self.shared.bucket() {
+            Some(server) => Box::pin(server.keyspace(name, consistency))
+                .await
+                .map(Source::Bucket)
+                .map_err(|error| failure_in(&error)),
+            None => Ok(Source::Replica(Directory::new(keyspace(&*self.store(consistency).await?, name)?))),
+        }
     }
 
     /// Counts a read in the metrics, as a call of this kind.

@@ -11,8 +11,8 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_client::wire::complete::view_request::Kind;
 use pentad_client::wire::complete::{
-    Bounds, ViewAges, ViewEntry, ViewInfo, ViewLookup, ViewLookups, ViewRequest, ViewResponse, ViewScan,
-    ViewValues, view_lookup::By,
+    ViewAges, ViewEntry, ViewInfo, ViewLookup, ViewLookups, ViewRequest, ViewResponse, ViewScan, ViewValues,
+    view_lookup::By,
 };
 use pentad_client::{Failure, FailureKind, PAGE_BYTES_MAX};
 use pentad_keyspace::{
@@ -22,7 +22,7 @@ use prost::Message as _;
 use tokio::sync::Semaphore;
 
 use super::view::ReplicaView;
-use crate::reads::engine_bounds;
+use crate::reads::range_of;
 
 /// The position of a read between two pages.
 #[derive(Default)]
@@ -246,10 +246,6 @@ fn by_age(view: &ReplicaView, ages: &ViewAges, listings: &Arc<Semaphore>) -> Res
         Found::new(ViewEntry { key, hash, value, sequence, ..Default::default() }, values)
     };
     Ok(entries.map(|(_, entry)| entry).map_ok(found).boxed())
-}
-
-fn range_of(bounds: Option<&Bounds>) -> Result<KeyRange, Failure> {
-    engine_bounds(bounds).map(|(start, end)| KeyRange { start, end })
 }
 
 fn values_of(values: ViewValues) -> Values {

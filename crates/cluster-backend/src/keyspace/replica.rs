@@ -15,12 +15,10 @@ use pentad_keyspace::{
     At, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup, Members,
     Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest, async_trait,
 };
-use pentad_local_backend::Directory;
 
-use super::host::Host;
+use super::host::{Host, Source};
 use super::view::{ROWS_PER_CHECK, ReplicaView};
 use super::watch::ReplicaWatch;
-use crate::reads::keyspace;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
@@ -45,8 +43,8 @@ impl Replica {
         self.host.measured(call::Kind::View(Default::default()), view).await
     }
 
-    async fn directory(&self, consistency: Consistency) -> Result<Directory, Failure> {
-        Ok(Directory::new(keyspace(&*self.host.store(consistency).await?, &self.name)?))
+    async fn source(&self, consistency: Consistency) -> Result<Source, Failure> {
+        self.host.source(&self.name, consistency).await
     }
 }
 
@@ -66,7 +64,7 @@ impl Keyspace for Replica {
     }
 
     fn capabilities(&self) -> Capabilities {
-        calls::capabilities(self.host.limits)
+        calls::capabilities(self.host.limits, self.host.shared.bucket().is_some())
     }
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
@@ -78,14 +76,15 @@ impl Keyspace for Replica {
         let lookup = self.host.admit_value(&self.name, lookup)?;
         self.host
             .measured(call::Kind::Get(Default::default()), async {
-                self.directory(consistency).await?.get(lookup, consistency).await
+                self.source(consistency).await?.get(lookup, Consistency::Eventual).await
             })
             .await
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         let lookups = self.host.admit_values(&self.name, lookups)?;
-        let values = async { self.directory(consistency).await?.get_many(&lookups, consistency).await };
+        let values =
+            async { self.source(consistency).await?.get_many(&lookups, Consistency::Eventual).await };
         self.host.measured(call::Kind::GetMulti(Default::default()), values).await
     }
 
@@ -99,14 +98,14 @@ impl Keyspace for Replica {
 
     async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
         self.host.admit_range(&self.name, &scan.range)?;
-        let rows = async { self.directory(consistency).await?.scan(scan, consistency).await };
+        let rows = async { self.source(consistency).await?.scan(scan, Consistency::Eventual).await };
         let (sequence, rows) = self.host.measured(call::Kind::Range(Default::default()), rows).await?;
         Ok((sequence, self.host.checked(rows, ROWS_PER_CHECK)))
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
         self.host.admit_range(&self.name, &KeyRange::ALL)?;
-        self.directory(Consistency::Linearizable).await?.last_value().await
+        self.source(Consistency::Linearizable).await?.last_value().await
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
@@ -132,13 +131,13 @@ impl Keyspace for Replica {
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
         self.host.admit_range(&self.name, &KeyRange::ALL)?;
-        let commits = self.directory(Consistency::Linearizable).await?.commits(from).await?;
+        let commits = self.source(Consistency::Linearizable).await?.commits(from).await?;
         Ok(self.host.checked(commits, 1))
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
         self.host.admit_range(&self.name, &KeyRange::ALL)?;
-        let pairs = async { self.directory(Consistency::Linearizable).await?.pairs(sequence).await };
+        let pairs = async { self.source(Consistency::Linearizable).await?.pairs(sequence).await };
         self.host.measured(call::Kind::Batch(Default::default()), pairs).await
     }
 
@@ -148,7 +147,7 @@ impl Keyspace for Replica {
         let done =
             format!("the prune took place, of {dropped} batches, but this replica does not show it yet");
         self.host
-            .store(Consistency::Linearizable)
+            .source("", Consistency::Linearizable)
             .await
             .map_err(|failure| Error::from(failure).context(done))?;
         Ok(dropped)
@@ -166,7 +165,7 @@ impl Keyspace for Replica {
         // The size depends on all keys.
         self.host.access.check_scope((!self.host.access.covers_all_keys()).then_some(Scope::Admin))?;
         self.host.access.count()?;
-        Ok(self.host.store(Consistency::Linearizable).await?.disk_bytes())
+        self.host.source("", Consistency::Linearizable).await?.stored_bytes().await
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {

@@ -18,7 +18,7 @@ use pentad_local_backend::DirectoryView;
 use super::host::Host;
 use super::replica::Replica;
 use crate::access::Access;
-use crate::error::failure_of;
+use crate::error::{failure_in, failure_of};
 use crate::raft::{offset_of, offset_of_commits};
 use crate::reads::{keyspace, no_namespace};
 
@@ -31,16 +31,35 @@ const SAMPLE_ROWS: usize = 100;
 pub(super) struct ReplicaView {
     host: Arc<Host>,
     name: String,
-    /// The store of the snapshot. A snapshot from the leader may replace it in the replica.
-    store: Arc<Store>,
-    view: DirectoryView,
+    view: Held,
     /// Whether the view checks nothing, but serves a token that does not cover all keys.
     hides_offsets: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Held {
+    /// With its store, which a snapshot from the leader may replace.
+    Replica(Arc<Store>, DirectoryView),
+    Bucket(Arc<dyn View>),
+}
+
+impl std::ops::Deref for Held {
+    type Target = dyn View;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Replica(_, view) => view,
+            Self::Bucket(view) => &**view,
+        }
+    }
 }
 
 impl ReplicaView {
     /// Takes a view without a check of the token.
     pub(super) async fn open(host: &Arc<Host>, name: &str, at: At) -> Result<Self, Failure> {
+        if host.shared.bucket().is_some() {
+            return Box::pin(Self::of_bucket(host, name, at)).await;
+        }
         match at {
             At::Now(consistency) => {
                 Self::of(host, name, consistency, |store| {
@@ -64,7 +83,23 @@ impl ReplicaView {
         sequence: u64,
         time: u64,
     ) -> Result<Self, Failure> {
+        if host.shared.bucket().is_some() {
+            let text =
+                "the server that held this view is gone, and a bucket keeps no older states; read again";
+            return Err(Failure::new(FailureKind::Pruned, text));
+        }
         Self::of_history(host, name, |store| retained(store, Sequence(sequence), Timestamp(time))).await
+    }
+
+    async fn of_bucket(host: &Arc<Host>, name: &str, at: At) -> Result<Self, Failure> {
+        let (consistency, at) = match at {
+            At::Now(consistency) => (consistency, At::Now(Consistency::Eventual)),
+            At::Commit(_) => (Consistency::Linearizable, at),
+        };
+        let view = Held::Bucket(
+            host.source(name, consistency).await?.view(at).await.map_err(|error| failure_in(&error))?,
+        );
+        Ok(Self { host: Arc::clone(host), name: name.to_owned(), view, hides_offsets: false })
     }
 
     /// The history never changes, so the replica catches up only if it lacks the view.
@@ -87,18 +122,29 @@ impl ReplicaView {
     ) -> Result<Self, Failure> {
         let store = host.store(consistency).await?;
         let view = DirectoryView(take(&keyspace(&store, name)?)?);
-        Ok(Self { host: Arc::clone(host), name: name.to_owned(), store, view, hides_offsets: false })
+        Ok(Self {
+            host: Arc::clone(host),
+            name: name.to_owned(),
+            view: Held::Replica(store, view),
+            hides_offsets: false,
+        })
     }
 
     /// The same view of the namespace `name`, without a check of the token.
-    pub(super) fn in_namespace(&self, name: &str) -> Result<Self, Failure> {
+    pub(super) async fn in_namespace(&self, name: &str) -> Result<Self, Failure> {
         if name == self.name {
             return Ok(self.clone());
         }
-        let store = self.host.shared.group()?.view().store();
-        let found = self.current()?.0.in_namespace(name).map_err(|error| failure_of(&error))?;
-        let view = DirectoryView(found.ok_or_else(|| no_namespace(name))?);
-        Ok(Self { name: name.to_owned(), store, view, ..self.clone() })
+        let found = match &*self.current()? {
+            Held::Replica(store, view) => {
+                let found = view.0.in_namespace(name).map_err(|error| failure_of(&error))?;
+                found.map(|view| Held::Replica(Arc::clone(store), DirectoryView(view)))
+            }
+            Held::Bucket(view) => {
+                view.namespace(name).await.map_err(|error| failure_in(&error))?.map(Held::Bucket)
+            }
+        };
+        Ok(Self { name: name.to_owned(), view: found.ok_or_else(|| no_namespace(name))?, ..self.clone() })
     }
 
     /// The present keyspace, with the rights of this view.
@@ -134,6 +180,8 @@ impl ReplicaView {
     fn with_offset(&self, info: Info) -> Result<Info> {
         let offset = if self.hides_offsets || !self.host.access.covers_all_keys() {
             offset_of_commits(info.sequence.saturating_sub(1))
+        } else if matches!(self.view, Held::Bucket(_)) {
+            info.offset
         } else {
             let store = self.host.shared.group().map_err(Failure::from)?.view().store();
             offset_of(&store, info.sequence).map_err(|error| failure_of(&error))?
@@ -142,20 +190,19 @@ impl ReplicaView {
     }
 
     /// The snapshot, or the same view in the history of the store that has replaced its own.
-    fn current(&self) -> Result<Cow<'_, DirectoryView>, Failure> {
+    fn current(&self) -> Result<Cow<'_, Held>, Failure> {
+        let Held::Replica(old, DirectoryView(view)) = &self.view else {
+            return Ok(Cow::Borrowed(&self.view));
+        };
         let store = self.host.shared.group()?.view().store();
-        if Arc::ptr_eq(&store, &self.store) {
+        if Arc::ptr_eq(&store, old) {
             return Ok(Cow::Borrowed(&self.view));
         }
-        let snapshot = retained(&keyspace(&store, &self.name)?, self.view.0.sequence(), self.view.0.time())?;
-        Ok(Cow::Owned(DirectoryView(snapshot)))
+        let snapshot = retained(&keyspace(&store, &self.name)?, view.sequence(), view.time())?;
+        Ok(Cow::Owned(Held::Replica(store, DirectoryView(snapshot))))
     }
 
-    fn listing<T: Send + 'static>(
-        &self,
-        range: &KeyRange,
-        list: impl FnOnce(&DirectoryView) -> Items<T>,
-    ) -> Items<T> {
+    fn listing<T: Send + 'static>(&self, range: &KeyRange, list: impl FnOnce(&Held) -> Items<T>) -> Items<T> {
         match self.host.admit_range(&self.name, range).and_then(|()| self.current()) {
             Ok(view) => self.host.checked(list(&view), ROWS_PER_CHECK),
             Err(failure) => stream::iter([Err(failure.into())]).boxed(),
@@ -240,7 +287,7 @@ impl View for ReplicaView {
 
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
         self.host.admit_namespace(name)?;
-        match self.in_namespace(name) {
+        match self.in_namespace(name).await {
             Err(failure) if failure.kind() == FailureKind::KeyNotFound => Ok(None),
             view => Ok(Some(Arc::new(view?))),
         }

@@ -15,7 +15,7 @@ use pentad_keyspace::{Consistency, Event, Keyspace as _, Result, Watch, WatchFil
 use pentad_local_backend::Directory;
 use tokio::task::{JoinHandle, unconstrained};
 
-use super::host::Host;
+use super::host::{Host, Source};
 use crate::reads::keyspace;
 use crate::telemetry::OpenGuard;
 
@@ -26,7 +26,8 @@ pub(super) struct ReplicaWatch {
     host: Arc<Host>,
     name: String,
     request: WatchRequest,
-    store: Arc<Store>,
+    /// `None` in the server of a bucket.
+    store: Option<Arc<Store>>,
     watch: Box<dyn Watch>,
     /// A timer on the threads of the node; `None` after the end of the watch.
     tick: Option<JoinHandle<()>>,
@@ -41,8 +42,13 @@ impl ReplicaWatch {
         };
         host.access.check_stream_rights(name, prefix)?;
         host.access.count()?;
-        let store = host.store(Consistency::Linearizable).await?;
-        let watch = Directory::new(keyspace(&store, name)?).watch(request.clone()).await?;
+        let (store, source) = if host.shared.bucket().is_some() {
+            (None, host.source(name, Consistency::Linearizable).await?)
+        } else {
+            let store = host.store(Consistency::Linearizable).await?;
+            (Some(Arc::clone(&store)), Source::Replica(Directory::new(keyspace(&store, name)?)))
+        };
+        let watch = source.watch(request.clone()).await?;
         let (tick, _open) = (Some(tick(host)), host.shared.telemetry.watches.one());
         Ok(Self { host: Arc::clone(host), name: name.to_owned(), request, store, watch, tick, _open })
     }
@@ -52,14 +58,15 @@ impl ReplicaWatch {
         let event = match self.watch.poll_next_unpin(context) {
             Poll::Ready(Some(Ok(event))) => Some(event),
             Poll::Ready(end) => {
+                let Some(old) = &self.store else { return Poll::Ready(end.transpose()) };
                 let store = self.host.shared.group().map_err(Failure::from)?.view().store();
-                if Arc::ptr_eq(&store, &self.store) {
+                if Arc::ptr_eq(&store, old) {
                     return Poll::Ready(end.transpose());
                 }
                 let request = WatchRequest { from: Some(self.watch.resume_at()), ..self.request.clone() };
                 // The watch of a directory opens without a wait.
                 self.watch = wait(Directory::new(keyspace(&store, &self.name)?).watch(request))?;
-                self.store = store;
+                self.store = Some(store);
                 return self.poll_event(context);
             }
             Poll::Pending => match ready!(unconstrained(&mut *timer).poll_unpin(context)) {

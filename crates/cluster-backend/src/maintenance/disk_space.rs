@@ -171,7 +171,7 @@ impl SpaceManager {
         let store = group.view().store();
         let sealed = env::spawn_blocking(move || store.seal_segment()).await;
         sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
-        self.shared.directory.release_ballast();
+        self.shared.directory().into_iter().for_each(|directory| directory.release_ballast());
         let taken = group.force_snapshot().await;
         group.space().measure()?;
         self.reserve_ballast(group);
@@ -189,7 +189,9 @@ impl SpaceManager {
     fn reserve_ballast(&mut self, group: &Group) {
         self.ballast_at = Some(env::now());
         let node_bytes = group.view().store().stats().disk_bytes;
-        if let Err(error) = self.shared.directory.reserve_ballast_blocks(node_bytes) {
+        if let Ok(directory) = self.shared.directory()
+            && let Err(error) = directory.reserve_ballast_blocks(node_bytes)
+        {
             tracing::debug!(%error, "cannot reserve disk space for the next start");
         }
     }

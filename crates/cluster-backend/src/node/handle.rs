@@ -48,7 +48,7 @@ struct Running {
     interface: InterfaceLimits,
     path: PathBuf,
     /// Taken by the call that ends the node.
-    ends: Mutex<Option<(Runtime, DataDirectory)>>,
+    ends: Mutex<Option<(Runtime, Option<DataDirectory>)>>,
 }
 
 impl Node {
@@ -60,7 +60,7 @@ impl Node {
     pub(super) fn new(
         shared: Arc<Shared>,
         runtime: Runtime,
-        directory: DataDirectory,
+        directory: Option<DataDirectory>,
         bound: Bound,
         interface: InterfaceLimits,
     ) -> Self {
@@ -71,7 +71,7 @@ impl Node {
             limits: interface,
             runtime: handle.clone(),
         };
-        let path = directory.path().to_owned();
+        let path = directory.as_ref().map(|directory| directory.path().to_owned()).unwrap_or_default();
         let ends = Mutex::new(Some((runtime, directory)));
         let running = Arc::new(Running { shared, handle, bound, interface, path, ends });
         let interfaces = Interfaces(Arc::new(Replica::new(host, Some(Arc::clone(&running) as _))));
@@ -157,6 +157,12 @@ impl Node {
     pub async fn ready(&self, limit: Duration) -> Result<()> {
         let shared = Arc::clone(self.shared());
         let waiting = async move {
+            if let Some(server) = shared.bucket() {
+                while !server.is_read_only && server.leader().is_none() {
+                    env::sleep(Duration::from_millis(20)).await;
+                }
+                return Ok(());
+            }
             let mut group = shared.group.subscribe();
             let mut failed = shared.failed.subscribe();
             tokio::select! {
@@ -365,6 +371,13 @@ impl Shared {
     pub(crate) async fn stop(self: &Arc<Self>, limit: Duration) {
         let Ok(group) = self.group() else {
             self.begin_closing();
+            if let Some(server) = self.bucket()
+                && env::timeout(limit, server.has_ended.subscribe().wait_for(|has_ended| *has_ended))
+                    .await
+                    .is_err()
+            {
+                tracing::warn!("the bucket does not answer; a standby takes it after the lease");
+            }
             return;
         };
         let state = group.state();

@@ -8,7 +8,9 @@
 //! | `directory` | the data directory and its lock |
 //! | `restore` | creates the first node of a new cluster from a backup |
 //! | `survivor` | turns a stopped node into a new cluster |
+//! | `bucket` | starts a node that serves a bucket |
 
+mod bucket;
 mod builder;
 mod directory;
 mod handle;
@@ -18,6 +20,7 @@ mod simulated;
 mod start;
 mod survivor;
 
+pub use bucket::BucketRole;
 pub use builder::NodeBuilder;
 pub use handle::Node;
 pub use survivor::Survivor;

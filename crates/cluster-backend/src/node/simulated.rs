@@ -14,7 +14,7 @@ impl NodeBuilder {
         let dir = DiskPath::new(&self.dir);
         let group = GroupDirectory::open(dir.join("group"), self.retention)?;
         let me = self.identity(&dir.join("node"), address)?;
-        let shared = Shared::new(me, group, self.timing, self.limits)?;
+        let shared = Shared::new(me, crate::state::Storage::Directory(group), self.timing, self.limits)?;
         listen(Arc::clone(&shared));
         self.run(&shared, None, None, true).await
     }

@@ -17,8 +17,9 @@ use super::survivor::check_recovered;
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{Identity, LocalNode, Stage};
 use crate::maintenance::{replica_check, tasks};
+use crate::membership::takeover;
 use crate::raft::GroupDirectory;
-use crate::state::{ReadIndexes, Shared};
+use crate::state::{ReadIndexes, Shared, Storage};
 use crate::transport::{addresses_of, bind};
 use crate::{env, http, peers, server};
 
@@ -50,7 +51,7 @@ impl NodeBuilder {
             peers::check_address(address).map_err(|text| Error::new(ErrorKind::InvalidInput, text))?;
         }
         let has_own_port = addresses.iter().flatten().any(|address| address.port() != 0);
-        let directory = DataDirectory::open(&self.dir)?;
+        let directory = self.bucket.is_none().then(|| DataDirectory::open(&self.dir)).transpose()?;
         let listener = addresses.as_deref().map(bind).transpose()?;
         let http = self.http.as_deref().map(http::bind).transpose()?;
         let http_bound = http.as_ref().and_then(|listener| listener.local_addr().ok());
@@ -60,22 +61,21 @@ impl NodeBuilder {
             let checked = check_address(&credentials.directory().join(NODE), &address);
             checked.map_err(|text| Error::new(ErrorKind::InvalidInput, text))?;
         }
-        // This comes first, because it frees the disk space that is reserved for the start.
-        let mut options = Options::new().compression(self.compression);
-        options = options.whole_history(self.whole_history);
-        if let Some(bytes) = self.index_memory_bytes {
-            options = options.index_memory_bytes(bytes);
-        }
-        let group = GroupDirectory::open_with(directory.group(), self.retention, options)?;
-        let me = self.identity(&directory.identity(), &address)?;
+        let (shared, claim) = match (&self.bucket, &directory) {
+            (Some((bucket, role)), _) => {
+                self.open_bucket(bucket, *role, address).map(|(shared, claim)| (shared, Some(claim)))?
+            }
+            (None, directory) => {
+                (self.open_directory(directory.as_ref().expect("it was opened above"), &address)?, None)
+            }
+        };
         if let Some(credentials) = credentials {
-            me.set_credentials(credentials);
+            shared.me.set_credentials(credentials);
         }
         let runtime = self.runtime()?;
-        let mut limits = self.limits;
-        // A store that compresses writes other bytes than the log has.
-        limits.log.one_copy &= self.compression == Compression::None;
-        let shared = Shared::new(me, group, self.timing, limits)?;
+        if let Some((server, claim)) = shared.bucket().zip(claim) {
+            runtime.spawn(takeover::run(Arc::clone(&shared), Arc::clone(server), claim));
+        }
         let interface = self.interface;
         let bound = listener.as_ref().and_then(|listener| listener.local_addr().ok());
         if let Some(bound) = bound {
@@ -99,6 +99,22 @@ impl NodeBuilder {
         Ok(Node::new(shared, runtime, directory, Bound { listen: bound, http: http_bound }, interface))
     }
 
+    fn open_directory(&self, directory: &DataDirectory, address: &str) -> Result<Arc<Shared>> {
+        // This comes first, because it frees the disk space that is reserved for the start.
+        let mut options = Options::new().compression(self.compression);
+        options = options.whole_history(self.whole_history);
+        if let Some(bytes) = self.index_memory_bytes {
+            options = options.index_memory_bytes(bytes);
+        }
+        let group = GroupDirectory::open_with(directory.group(), self.retention, options)?;
+        let me = self.identity(&directory.identity(), address)?;
+
+        let mut limits = self.limits;
+        // A store that compresses writes other bytes than the log has.
+        limits.log.one_copy &= self.compression == Compression::None;
+        Shared::new(me, Storage::Directory(group), self.timing, limits)
+    }
+
     pub(super) async fn run(
         self,
         shared: &Arc<Shared>,
@@ -115,6 +131,9 @@ impl NodeBuilder {
         }
         if let Some(listener) = listener {
             server::serve(shared, listener)?;
+        }
+        if shared.bucket().is_some() {
+            return Ok(());
         }
         let stage = shared.me.now().stage;
         match stage {

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use pentad_client::Failure;
 use pentad_client::wire::Bounds;
+use pentad_keyspace::KeyRange;
 
 /// The bounds for the engine. `None` means all keys.
 pub(crate) fn engine_bounds(bounds: Option<&Bounds>) -> Result<(Bound<Bytes>, Bound<Bytes>), Failure> {
@@ -34,6 +35,11 @@ fn prefix_end(prefix: &[u8]) -> Bound<Bytes> {
         end[last] += 1;
         Bound::Excluded(end.into())
     })
+}
+
+/// The same as a range of a keyspace.
+pub(crate) fn range_of(bounds: Option<&Bounds>) -> Result<KeyRange, Failure> {
+    engine_bounds(bounds).map(|(start, end)| KeyRange { start, end })
 }
 
 #[cfg(test)]

@@ -26,8 +26,8 @@ mod view;
 pub(crate) mod watch;
 
 pub(crate) use answer::answer;
-pub(crate) use bounds::engine_bounds;
+pub(crate) use bounds::{engine_bounds, range_of};
 pub(crate) use namespaces::{keyspace, no_namespace};
 pub(crate) use newest_first::NewestFirst;
-pub(crate) use view::{ANSWER_BYTES_MAX, check_answer};
+pub(crate) use view::{ANSWER_BYTES_MAX, bytes_of, check_answer, consistency_of};
 pub(crate) use watch::Watching;

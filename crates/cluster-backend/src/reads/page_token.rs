@@ -9,12 +9,12 @@ use pentad_keyspace::{KeyRange, PageToken};
 use prost::Message as _;
 
 /// The token as a response has it.
-pub(super) fn encode(token: &PageToken, request: &RangeRequest) -> Bytes {
+pub(crate) fn encode(token: &PageToken, request: &RangeRequest) -> Bytes {
     token.encode(&listing_of(request))
 }
 
 /// The token of a request whose bounds are `range`; `None` for the first page.
-pub(super) fn decode(request: &RangeRequest, range: &KeyRange) -> Result<Option<PageToken>, Failure> {
+pub(crate) fn decode(request: &RangeRequest, range: &KeyRange) -> Result<Option<PageToken>, Failure> {
     if request.token.is_empty() {
         return Ok(None);
     }

@@ -2,6 +2,7 @@
 
 use pentad_client::Failure;
 use pentad_engine::{Sequence, Snapshot, Store};
+use pentad_keyspace::Consistency;
 use prost::{Message, length_delimiter_len};
 
 use crate::error::failure_of;
@@ -19,7 +20,7 @@ pub(super) fn view(store: &Store, at_sequence: Option<u64>) -> Result<Snapshot, 
 pub(crate) const ANSWER_BYTES_MAX: usize = pentad_client::MESSAGE_BYTES_MAX - (256 << 10);
 
 /// The bytes of a part of a response: the part itself, its tag and its length.
-pub(super) fn bytes_of(part: &impl Message) -> usize {
+pub(crate) fn bytes_of(part: &impl Message) -> usize {
     let length = part.encoded_len();
     1 + length_delimiter_len(length) + length
 }
@@ -32,4 +33,14 @@ pub(crate) fn check_answer(what: &str, bytes: usize) -> Result<(), Failure> {
     let text =
         format!("{what} of {bytes} bytes does not fit into a message: the limit is {ANSWER_BYTES_MAX}");
     Err(Failure::invalid(text))
+}
+
+pub(crate) fn consistency_of(consistency: pentad_client::Consistency) -> Consistency {
+    match consistency {
+        pentad_client::Consistency::Eventual => Consistency::Eventual,
+        pentad_client::Consistency::Lease => Consistency::Lease,
+        pentad_client::Consistency::Linearizable | pentad_client::Consistency::Unspecified => {
+            Consistency::Linearizable
+        }
+    }
 }

@@ -26,7 +26,7 @@ use crate::error::failure_of;
 use crate::planted::{Bug, planted};
 
 /// The interval of progress reports while there are no events.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// The messages of one watch. Poll it within a Tokio runtime.
 #[derive(Debug)]
@@ -92,22 +92,11 @@ impl Watching {
     fn push_event(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Commit(commit) => {
-                let (sequence, time_ns) = (commit.sequence.0, commit.time.0);
-                let part = |changes, is_continued| {
-                    Event::Commit(WatchedCommit { sequence, time_ns, changes, is_continued })
-                };
-                let (mut changes, mut bytes) = (Vec::new(), 0);
-                for change in commit.changes {
-                    let change = change_of(change);
-                    let length = bytes_of(&change);
-                    if !changes.is_empty() && bytes + length > PAGE_BYTES_MAX {
-                        self.due.push_back(part(std::mem::take(&mut changes), true));
-                        bytes = 0;
-                    }
-                    bytes += length;
-                    changes.push(change);
-                }
-                self.due.push_back(part(changes, false));
+                self.due.extend(in_parts(
+                    commit.sequence.0,
+                    commit.time.0,
+                    commit.changes.into_iter().map(change_of),
+                ));
             }
             WatchEvent::Expired { key, deadline, sequence } => {
                 let expired = WatchedExpiry { key, sequence: sequence.0, deadline_ns: deadline.0 };
@@ -208,6 +197,24 @@ impl WholeLog {
         *self = Self::new(&self.store, self.next.max(oldest))?;
         Ok(self.next)
     }
+}
+
+/// The messages of a commit.
+pub(crate) fn in_parts(sequence: u64, time_ns: u64, all: impl Iterator<Item = Change>) -> Vec<Event> {
+    let part =
+        |changes, is_continued| Event::Commit(WatchedCommit { sequence, time_ns, changes, is_continued });
+    let (mut parts, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for change in all {
+        let length = bytes_of(&change);
+        if !changes.is_empty() && bytes + length > PAGE_BYTES_MAX {
+            parts.push(part(std::mem::take(&mut changes), true));
+            bytes = 0;
+        }
+        bytes += length;
+        changes.push(change);
+    }
+    parts.push(part(changes, false));
+    parts
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use std::task::{Context, Poll};
 use http::{HeaderMap, Request, Response};
 use pentad_client::Failure;
 use pentad_client::security::{Identity, Scope, TOKENS, Token, TokenRecord};
-use pentad_client::wire::Consistency;
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
 use tonic::body::Body;
@@ -113,7 +112,7 @@ impl Guard {
         };
         if !bearer.is_known()? {
             let deadline = Instant::now() + LOOKUP_MAX;
-            self.shared.store_for(Consistency::Linearizable, deadline).await.map_err(status_of)?;
+            self.shared.refresh(deadline).await.map_err(status_of)?;
         }
         Access::Limited(bearer.clone())
             .check_scope(None)
@@ -146,9 +145,17 @@ struct Records {
 
 impl TokenStore for Records {
     fn find(&self, id: &str) -> Result<Option<TokenRecord>, Failure> {
-        let store = self.shared.group()?.view().store();
-        let Some(tokens) = store.find_namespace(TOKENS).map_err(Error::from)? else { return Ok(None) };
-        let Some(record) = tokens.get(id).map_err(Error::from)? else { return Ok(None) };
+        let record = match self.shared.bucket() {
+            Some(server) => server.token(id),
+            None => {
+                let store = self.shared.group()?.view().store();
+                let Some(tokens) = store.find_namespace(TOKENS).map_err(Error::from)? else {
+                    return Ok(None);
+                };
+                tokens.get(id).map_err(Error::from)?.map(Into::into)
+            }
+        };
+        let Some(record) = record else { return Ok(None) };
         let record = TokenRecord::decode(&record[..]).map_err(|_| {
             Error::new(ErrorKind::Damaged, format!("the record of the token {id} cannot be read; revoke it"))
         })?;
@@ -156,6 +163,9 @@ impl TokenStore for Records {
     }
 
     fn now_ns(&self) -> u64 {
+        if let Some(server) = self.shared.bucket() {
+            return server.time().unwrap_or_else(|_| crate::clock::Reading::now().wall_ns);
+        }
         self.shared.group().map_or(u64::MAX, |group| group.time_now())
     }
 

@@ -27,6 +27,21 @@ pub(super) struct PeerService {
 const FIRST_MAX: Duration = Duration::from_secs(1);
 
 impl PeerService {
+    /// Refuses a sender that is no member, or serves another bucket.
+    fn check_sender(&self, header: Option<&wire::PeerHeader>) -> Result<(), Status> {
+        if self.shared.bucket().is_none() {
+            return self.group_for(header)?.check(header).map(drop).map_err(status_of);
+        }
+        let is_ours = header
+            .and_then(|header| header.from.as_ref())
+            .is_some_and(|from| from.cluster_id == self.shared.me.now().cluster_id);
+        if is_ours {
+            Ok(())
+        } else {
+            Err(status_of(Error::new(ErrorKind::Mismatch, "this server serves another store")))
+        }
+    }
+
     /// Returns the Raft group of this node for a message with this header.
     fn group_for(&self, header: Option<&wire::PeerHeader>) -> Result<Group, Status> {
         self.shared.note_sender(header);
@@ -157,8 +172,7 @@ impl Peer for PeerService {
 
     async fn forward(&self, request: Request<wire::ForwardRequest>) -> Result<Response<wire::Reply>, Status> {
         let forwarded = request.into_inner();
-        let group = self.group_for(forwarded.header.as_ref())?;
-        group.check(forwarded.header.as_ref()).map_err(status_of)?;
+        self.check_sender(forwarded.header.as_ref())?;
         let reply = self.shared.answer_as_leader(forwarded.call.unwrap_or_default()).await;
         Ok(Response::new(reply))
     }
@@ -175,7 +189,7 @@ impl Peer for PeerService {
         request: Request<wire::RelayRequest>,
     ) -> Result<Response<wire::RelayResponse>, Status> {
         let request = request.into_inner();
-        self.group_for(request.header.as_ref())?.check(request.header.as_ref()).map_err(status_of)?;
+        self.check_sender(request.header.as_ref())?;
         let payload = match self.shared.protocols.find(&request.protocol) {
             Some(receiver) => Some(receiver.answer(request.payload).await?),
             None => None,

@@ -134,7 +134,8 @@ fn report_health(shared: &Arc<Shared>, health: &tonic_health::server::HealthRepo
     env::spawn(async move {
         loop {
             let has_leader = shared.group().is_ok_and(|group| group.state().leader.is_some());
-            let answers = has_leader && shared.check_not_removed().is_ok();
+            let answers = (has_leader && shared.check_not_removed().is_ok())
+                || shared.bucket().is_some_and(|server| server.is_open());
             for service in SERVICES {
                 let status = match answers || matches!(service, "pentad.v1.Cluster" | "pentad.v1.Peer") {
                     true => tonic_health::ServingStatus::Serving,

@@ -24,4 +24,4 @@ pub(crate) use key_set::KeySet;
 pub(crate) use limits::{Limits, ServiceLimits};
 pub use protocols::Relay;
 pub(crate) use read_index::ReadIndexes;
-pub(crate) use shared::Shared;
+pub(crate) use shared::{Shared, Storage};

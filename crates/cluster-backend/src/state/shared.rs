@@ -15,6 +15,7 @@ use super::protocols::Protocols;
 use super::read_index::ReadIndexes;
 use super::request_ids::RequestIds;
 use super::turn_queue::Queue;
+use crate::bucket::BucketServer;
 use crate::env::Channel;
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{LocalNode, Stage};
@@ -24,10 +25,16 @@ use crate::telemetry::Telemetry;
 /// The reason why the node has failed.
 pub(super) type Failed = watch::Sender<Option<Error>>;
 
+/// The place of a node's data.
+pub(crate) enum Storage {
+    Directory(Arc<GroupDirectory>),
+    Bucket(Arc<BucketServer>),
+}
+
 /// A node without its runtime and its directory.
 pub(crate) struct Shared {
     pub(crate) me: Arc<LocalNode>,
-    pub(crate) directory: Arc<GroupDirectory>,
+    storage: Storage,
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
     /// Set when the node belongs to a cluster.
@@ -53,13 +60,13 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(
         me: Arc<LocalNode>,
-        directory: Arc<GroupDirectory>,
+        storage: Storage,
         timing: Timing,
         limits: Limits,
     ) -> Result<Arc<Self>> {
         Ok(Arc::new(Self {
             me,
-            directory,
+            storage,
             timing,
             limits,
             group: watch::Sender::new(None),
@@ -77,6 +84,19 @@ impl Shared {
         }))
     }
 
+    pub(crate) fn bucket(&self) -> Option<&Arc<BucketServer>> {
+        if let Storage::Bucket(server) = &self.storage { Some(server) } else { None }
+    }
+
+    pub(crate) fn directory(&self) -> Result<&Arc<GroupDirectory>> {
+        let Storage::Directory(directory) = &self.storage else {
+            let text = "this call needs a Raft cluster, but the server serves a bucket; give `backup` and `verify` \
+                        the URL of the bucket";
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        };
+        Ok(directory)
+    }
+
     /// The Raft group.
     ///
     /// # Errors
@@ -87,6 +107,7 @@ impl Shared {
         if let Some(error) = &*self.failed.borrow() {
             return Err(error.clone());
         }
+        self.directory()?;
         self.group.borrow().clone().ok_or_else(|| {
             Error::new(
                 ErrorKind::Unavailable,
@@ -142,7 +163,7 @@ impl Shared {
     /// Starts the Raft group with the present id of the node.
     pub(crate) async fn start_group(&self) -> Result<Group> {
         let must_have_log = self.me.now().stage == Stage::Member;
-        let (directory, me) = (Arc::clone(&self.directory), Arc::clone(&self.me));
+        let (directory, me) = (Arc::clone(self.directory()?), Arc::clone(&self.me));
         let appends = Arc::clone(&self.telemetry.appends);
         let group = Group::start(directory, me, self.timing, self.limits.log, must_have_log, appends).await;
         let group = group.map_err(|error| {
@@ -185,6 +206,9 @@ impl Shared {
 
     /// The last commit of this replica, also after the node has failed or stopped.
     pub(crate) fn sequence(&self) -> u64 {
+        if let Some(server) = self.bucket() {
+            return server.sequence();
+        }
         self.group.borrow().as_ref().map_or(0, |group| group.view().store().sequence().0)
     }
 }

@@ -294,7 +294,7 @@ async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
             continue;
         }
         let (state, written) = (writer.state, writer.written);
-        match writer.apply(pending.space, &pending.batch).await {
+        match writer.apply_once(pending.space, &pending.batch).await {
             Ok(outcome) => pending.result = Some(Ok(outcome)),
             Err(error) if is_refusal(&error) => {
                 pending.result = Some(Err(error));

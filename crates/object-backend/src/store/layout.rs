@@ -16,6 +16,7 @@
 //! | `v` | id, number of the piece | a piece of a long value |
 //! | `c` | id | how many entries and commits refer to a long value |
 //! | `u` | id | nothing: the long value is being written and no commit refers to it |
+//! | `q` | request id | the outcome of that request, see `writer/receipts.rs` |
 //! | `m` | name | the number of the namespace, a [`Space`] |
 //! | `t` | number of a namespace | how many entries it has, including expired ones that are not removed yet |
 //! | `w` | number of a namespace, the key of a row `e`, `n`, `h` or `r` | as that row, for the namespace |
@@ -39,6 +40,7 @@ pub(super) const LOG: u8 = b'l';
 pub(super) const PIECE: u8 = b'v';
 pub(super) const REFERENCES: u8 = b'c';
 pub(super) const UNFINISHED: u8 = b'u';
+pub(super) const RECEIPT: u8 = b'q';
 pub(super) const NAME: u8 = b'm';
 pub(super) const TOTAL: u8 = b't';
 const WITHIN: u8 = b'w';

@@ -6,6 +6,7 @@
 mod conditions;
 mod lookups;
 mod namespaces;
+mod receipts;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

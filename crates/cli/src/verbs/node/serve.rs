@@ -2,9 +2,10 @@
 //!
 //! Invariant: standard output receives nothing before the node listens.
 
-use pentad_cluster_backend::{Node, Security};
+use pentad_cluster_backend::{BucketRole, Node, Security};
 use pentad_d_engine::DEngine;
 use pentad_etcd::Etcd;
+use pentad_keyspace::Address;
 use pentad_redis::Redis;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
@@ -19,7 +20,7 @@ use crate::output::Output;
 
 /// Runs a node.
 pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
-    global.store()?;
+    let bucket = bucket_of(global, arguments)?;
     let security = security(global, arguments)?;
     // A node runs for months, so it must return freed memory to the system.
     pentad_engine::give_back_freed_memory();
@@ -28,8 +29,12 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     if let Some(file) = &arguments.config {
         tracing::info!(file = %file.display(), "settings are read from a file");
     }
-    let mut builder =
-        Node::builder(global.store()?).listen(&arguments.listen).becomes_voter(!arguments.learner);
+    let role = if arguments.read_only { BucketRole::Reader } else { BucketRole::Writer };
+    let mut builder = match bucket {
+        Some(url) => Node::bucket_builder(crate::bucket::shared(&url, !arguments.read_only)?, role),
+        None => Node::builder(global.store()?),
+    };
+    builder = builder.listen(&arguments.listen).becomes_voter(!arguments.learner);
     builder = builder.snapshot_bytes(arguments.snapshot_bytes).log_entries_kept(arguments.log_entries_kept);
     builder = builder.log_bytes_kept(arguments.log_bytes_kept);
     builder = builder.one_copy(!arguments.two_copies).whole_history(arguments.etcd.is_some());
@@ -140,8 +145,32 @@ fn print_address(global: &Global, node: &Node) -> Result<()> {
 
 /// Refuses arguments with which no node would start.
 pub(crate) fn check(global: &Global, arguments: &ServeArgs) -> Result<()> {
-    global.store()?;
+    bucket_of(global, arguments)?;
     security(global, arguments).map(drop)
+}
+
+/// The URL, if the store is a bucket. Refuses the options that the place cannot honour.
+fn bucket_of(global: &Global, arguments: &ServeArgs) -> Result<Option<String>> {
+    let Address::Bucket(url) = global.address()? else {
+        global.store()?;
+        let text = "--read-only is for the server of a bucket; a node takes --learner";
+        return if arguments.read_only { Err(Failure::Usage(text.to_owned())) } else { Ok(None) };
+    };
+    let for_nodes = [
+        ("--join", !arguments.join.is_empty()),
+        ("--wait", arguments.wait),
+        ("--moved", arguments.moved),
+        ("--new-cluster", arguments.new_cluster),
+        ("--retention", arguments.limits.retention.is_some()),
+        ("--etcd", arguments.etcd.is_some()),
+        ("--d-engine", arguments.d_engine.is_some()),
+    ];
+    match for_nodes.iter().find(|(_, is_given)| *is_given) {
+        Some((flag, _)) => {
+            Err(Failure::Usage(format!("{flag} needs a node with a directory, and not a bucket")))
+        }
+        None => Ok(Some(url)),
+    }
 }
 
 /// The security settings. Unencrypted connections need `--insecure`, and the node then accepts them only from
@@ -167,8 +196,8 @@ fn security(global: &Global, arguments: &ServeArgs) -> Result<Security> {
 
 fn start_log(form: LogFormat) {
     // openraft logs errors whenever nodes come and go. The node itself reports an error that ends it.
-    let filter =
-        EnvFilter::try_from_env("PENTAD_LOG").unwrap_or_else(|_| EnvFilter::new("info,openraft=off"));
+    let filter = EnvFilter::try_from_env("PENTAD_LOG")
+        .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,slatedb=error"));
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // The report of a failed write would go to the same pipe, and panic there.
     let log = log.log_internal_errors(false);

@@ -4,7 +4,7 @@
 mod replica;
 
 mod maintenance;
-mod processes;
+pub(crate) mod processes;
 mod recovery;
 mod scenarios;
 mod secure;

@@ -5,6 +5,8 @@ mod backups;
 mod bucket;
 mod maintenance;
 #[cfg(feature = "s3")]
+mod served;
+#[cfg(feature = "s3")]
 #[path = "../../../../object-backend/tests/integration/server.rs"]
 mod server;
 mod shell;

@@ -14,7 +14,7 @@ use pentad_client::wire::complete::{self as wire, condition::Expect, operation::
 use pentad_engine::{BATCH_BYTES_MAX, Batch, StagedStream, Store, StreamWriter, VALUE_BYTES_MAX};
 
 use super::keys::{self, UploadRecord};
-use crate::command::{StagedValues, decode_part};
+use crate::command::{StagedValues, decode_part, join_parts};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The limits are part of the storage format: with other limits a node would give other results.
@@ -136,27 +136,7 @@ impl Uploads {
 
     /// Joins the parts of a staged write.
     pub(super) fn write(&self, staged: &wire::Staged) -> Result<wire::Write> {
-        let flags = |write: &wire::Write| (write.previous, write.always, write.keys_max);
-        let mut parts = self.pieces(staged, true)?.map(|part| decode_part(&part?));
-        let mut whole = parts.next().ok_or_else(missing)??;
-        for part in parts {
-            let part = part?;
-            // The token of each part was checked against the flags of that part.
-            if flags(&part) != flags(&whole) {
-                return Err(Error::new(
-                    ErrorKind::InvalidInput,
-                    "the parts of a staged write differ in their flags",
-                ));
-            }
-            let default = wire::Namespace::default;
-            whole
-                .conditions
-                .push(wire::Condition { key: Bytes::new(), expect: Some(Expect::Within(default())) });
-            whole.conditions.extend(part.conditions);
-            whole.operations.push(Kind::Within(default()).into());
-            whole.operations.extend(part.operations);
-        }
-        Ok(whole)
+        join_parts(self.pieces(staged, true)?.map(|part| decode_part(&part?)))?.ok_or_else(missing)
     }
 
     /// The staged values that `write` puts or expects.

@@ -1,0 +1,170 @@
+//! `BucketServer`: the store that a server has open, and its knowledge of the other servers.
+//!
+//! Invariant: the writer answers a linearizable read only while it has its lease. Its successor opens the store
+//! after that lease has ended. A reader refreshes from the bucket instead, so it needs no writer.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use pentad_client::security::TOKENS;
+use pentad_client::wire::complete as wire;
+use pentad_keyspace::{
+    At, Consistency, Error, ErrorKind, KeyRange, Keyspace, Result, Row, Scan, SharedBucket,
+};
+use tokio::sync::{Mutex, watch};
+
+use super::writes::Writes;
+use crate::reads::no_namespace;
+
+/// How long a writer relies on a check of the claims.
+pub(crate) const LEASE: Duration = Duration::from_secs(3);
+
+/// The start of a check that found no newer claim. The wall clock also counts the time of a suspend.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lease(Instant, SystemTime);
+
+impl Lease {
+    pub(crate) fn from_now() -> Self {
+        Self(Instant::now(), SystemTime::now())
+    }
+
+    fn is_valid(&self) -> bool {
+        self.0.elapsed().max(self.1.elapsed().unwrap_or_default()) < LEASE
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Open {
+    keyspace: Arc<dyn Keyspace>,
+    /// `None` in a reader.
+    lease: Option<Lease>,
+}
+
+pub(crate) struct BucketServer {
+    pub(crate) bucket: Arc<dyn SharedBucket>,
+    pub(crate) is_read_only: bool,
+    open: watch::Sender<Option<Open>>,
+    /// The running servers, as the writer has last listed them.
+    pub(crate) members: ArcSwap<Vec<wire::Member>>,
+    /// The sequence and the key count at the last [`Self::reload`].
+    pub(crate) status: ArcSwap<pentad_keyspace::Status>,
+    /// The check of a token cannot wait for the bucket, so all records are in memory.
+    tokens: ArcSwap<HashMap<Bytes, Bytes>>,
+    reloading: Mutex<()>,
+    pub(crate) writes: Writes,
+    /// True once the server has closed its store for good.
+    pub(crate) has_ended: watch::Sender<bool>,
+}
+
+impl BucketServer {
+    pub(crate) fn new(bucket: Arc<dyn SharedBucket>, is_read_only: bool) -> Self {
+        let (open, members, status, tokens, reloading, writes, has_ended) = Default::default();
+        Self { bucket, is_read_only, open, members, status, tokens, reloading, writes, has_ended }
+    }
+
+    /// Serves a reader, or a writer with a lease. Views of the replaced keyspace keep it open.
+    pub(crate) fn serve(&self, keyspace: Arc<dyn Keyspace>, lease: Option<Lease>) {
+        self.open.send_replace(Some(Open { keyspace, lease }));
+    }
+
+    /// Stops serving, and closes the store.
+    pub(crate) async fn close(&self) -> Result<()> {
+        let Some(Open { keyspace, .. }) = self.open.send_replace(None) else { return Ok(()) };
+        self.writes.forget();
+        blocking(move || keyspace.close()).await
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.borrow().is_some()
+    }
+
+    /// The store, if this server is the writer and has its lease.
+    pub(crate) fn writer(&self) -> Option<Arc<dyn Keyspace>> {
+        self.open
+            .borrow()
+            .clone()
+            .filter(|open| open.lease.is_some_and(|lease| lease.is_valid()))
+            .map(|open| open.keyspace)
+    }
+
+    pub(crate) fn leader(&self) -> Option<wire::LeaderHint> {
+        let members = self.members.load();
+        let leader = members.iter().find(|member| member.role() == wire::Role::Leader)?;
+        Some(wire::LeaderHint { id: leader.id, address: leader.address.clone() })
+    }
+
+    pub(crate) fn sequence(&self) -> u64 {
+        self.open
+            .borrow()
+            .as_ref()
+            .map_or(0, |open| open.keyspace.sequence_seen())
+            .max(self.status.load().sequence)
+    }
+
+    /// A keyspace whose eventual reads now satisfy `consistency`.
+    pub(crate) async fn keyspace(&self, name: &str, consistency: Consistency) -> Result<Arc<dyn Keyspace>> {
+        let is_current = |open: &Open| {
+            consistency == Consistency::Eventual || open.lease.is_none_or(|lease| lease.is_valid())
+        };
+        let open = self.open.borrow().clone().filter(is_current);
+        let text = "this server has lost its contact with the bucket, and opens the store again";
+        let main = open.ok_or_else(|| Error::new(ErrorKind::Unavailable, text))?.keyspace;
+        let mut found = main.find_namespace(name, consistency).await?;
+        if found.is_none() && consistency == Consistency::Eventual {
+            // The client may have just created the namespace through the writer.
+            found = main.find_namespace(name, Consistency::Linearizable).await?;
+        }
+        Ok(found.ok_or_else(|| no_namespace(name))?)
+    }
+
+    /// The time of the store, in nanoseconds since 1970. An eventual view of the main keyspace needs no request.
+    pub(crate) fn time(&self) -> Result<u64> {
+        pentad_keyspace::wait(async {
+            Ok(self
+                .keyspace("", Consistency::Eventual)
+                .await?
+                .view(At::Now(Consistency::Eventual))
+                .await?
+                .time())
+        })
+    }
+
+    pub(crate) fn token(&self, id: &str) -> Option<Bytes> {
+        self.tokens.load().get(id.as_bytes()).cloned()
+    }
+
+    /// Reads the tokens and the status again, if there is a new commit.
+    pub(crate) async fn reload(&self, consistency: Consistency) -> Result<()> {
+        let main = self.keyspace("", consistency).await?;
+        let _in_order = self.reloading.lock().await;
+        let status = main.status(Consistency::Eventual).await?;
+        if status.sequence > self.status.load().sequence {
+            let tokens = match main.view(At::Now(Consistency::Eventual)).await?.namespace(TOKENS).await? {
+                Some(tokens) => {
+                    tokens.scan(Scan::new(KeyRange::ALL)).map_ok(Row::into_pair).try_collect().await?
+                }
+                None => HashMap::new(),
+            };
+            self.tokens.store(Arc::new(tokens));
+            self.status.store(Arc::new(status));
+        }
+        Ok(())
+    }
+}
+
+/// A server stores nothing, so its address gives its id.
+pub(crate) fn node_id(address: &str) -> u32 {
+    crc32fast::hash(address.as_bytes()).max(1)
+}
+
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|error| Err(Error::new(ErrorKind::Closed, error.to_string())))
+}
