@@ -87,7 +87,8 @@ impl Member {
     pub(crate) async fn ask(&self, member: u32, leases: Option<Query>) -> Result<Option<Answer>, Failure> {
         let asking = self.gateway.relay(member, PROTOCOL, Question { leases }.encode_to_vec().into());
         let late = |_| Failure::new(FailureKind::TimedOut, format!("node {member} does not answer"));
-        let answer = timeout(ANSWER_MAX, asking).await.map_err(late)??.map(decode::<Answer>).transpose()?;
+        let answer = timeout(ANSWER_MAX, asking).await.map_err(late)??;
+        let answer = answer.map(Answer::decode).transpose().map_err(malformed)?;
         let url = answer.as_ref().map(|answer| answer.client_url.clone());
         self.client_urls.lock().unwrap_or_else(PoisonError::into_inner).insert(member, url);
         Ok(answer)
@@ -108,7 +109,7 @@ impl Member {
 impl Relay for Member {
     fn answer(self: Arc<Self>, message: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
         Box::pin(async move {
-            let leases = match decode::<Question>(message)?.leases {
+            let leases = match Question::decode(message).map_err(malformed)?.leases {
                 Some(query) => self.lessor.answer(query).await,
                 None => None,
             };
@@ -117,7 +118,6 @@ impl Relay for Member {
     }
 }
 
-fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Failure> {
-    M::decode(bytes)
-        .map_err(|error| Failure::invalid(format!("a message between etcd servers is malformed: {error}")))
+fn malformed(error: prost::DecodeError) -> Failure {
+    Failure::invalid(format!("a message between etcd servers is malformed: {error}"))
 }
