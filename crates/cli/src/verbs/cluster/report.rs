@@ -80,15 +80,17 @@ pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
         return output.finish();
     }
     output.line(&writability::of(Ok(answer.clone())).sentence())?;
+    let ids = answer.members.iter().map(|member| member.id.to_string().len()).fold(5, usize::max);
+    let addresses = answer.members.iter().map(|member| member.address.len()).fold(24, usize::max);
     output.line(&format!(
-        "{:<5} {:<24} {:<10} {:<11} {:<16} VERSION",
+        "{:<ids$} {:<addresses$} {:<10} {:<11} {:<16} VERSION",
         "ID", "ADDRESS", "ROLE", "STATUS", "APPLIED"
     ))?;
     for member in &answer.members {
         let applied =
             if member.reachable { or_dash(member.applied_index) } else { "does not answer".to_owned() };
         output.line(&format!(
-            "{:<5} {:<24} {:<10} {:<11} {applied:<16} {}",
+            "{:<ids$} {:<addresses$} {:<10} {:<11} {applied:<16} {}",
             member.id,
             member.address,
             role_word(member.role()),

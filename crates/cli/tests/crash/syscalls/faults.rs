@@ -125,6 +125,14 @@ fn hit(scenario: &Scenario, sandbox: &Sandbox, fault: Fault, nth: u64, seed: u64
     let command = scenario.command(sandbox, &path);
     let (output, calls) =
         strace::run(&command, &[fault.call], Some(injection), &sandbox.path(""), scenario.input.as_deref());
+    // Each thread counts its own calls, so the fault can also hit another file. And no kernel reports more written
+    // bytes than it got.
+    let is_beside = |call: &Call| {
+        !concerns_the_store(call, sandbox) || (fault.result == "retval=7" && call.line.contains("\", 1, "))
+    };
+    if calls.iter().any(|call| call.injected && is_beside(call)) {
+        return None;
+    }
     let call = calls.into_iter().find(|call| call.injected);
     let line = call.as_ref().map_or("not called", |call| &*call.line);
     let context =
@@ -136,10 +144,13 @@ fn hit(scenario: &Scenario, sandbox: &Sandbox, fault: Fault, nth: u64, seed: u64
 
 /// Checks that every failure without a consequence hit an optional call. Otherwise an error was swallowed.
 fn only_these_may_be_passed_over(hits: &[Hit], optional: &[&str]) {
-    for hit in hits.iter().filter(|hit| hit.end == End::Done && !hit.call.contains("EINTR")) {
-        let passed = optional.iter().any(|part| hit.call.contains(part));
-        assert!(passed, "{}: passed over without a word: {}", hit.scenario, hit.call);
-    }
+    // Without its head, a writer admits no readers. Its statistics say so, and its own results stay right.
+    let optional = [optional, &["EINTR", "/head>", "\"head\""]].concat();
+    let swallowed = hits
+        .iter()
+        .filter(|hit| hit.end == End::Done && !optional.iter().any(|part| hit.call.contains(part)));
+    let swallowed = Vec::from_iter(swallowed.map(|hit| format!("{}: {}", hit.scenario, hit.call)));
+    assert!(swallowed.is_empty(), "passed over without a word: {swallowed:#?}");
 }
 
 #[test]
