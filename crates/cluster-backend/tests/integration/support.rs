@@ -168,6 +168,8 @@ impl Trio {
             members.len() == 3 && members.iter().all(|member| member.role() != wire::Role::Learner)
         })
         .await;
+        // A voter is listed from the first step of its promotion. Another change waits for the second step.
+        trio.node(0).remove(u32::MAX).await.expect_err("there is no such member");
         trio
     }
 
