@@ -1,5 +1,6 @@
 """Measures the bytes, requests and time of a store in a bucket. The only argument is the path of `pentad`.
 
+The example `bare_slatedb` of the same build does the same work without Pentad.
 The bucket is a SeaweedFS on this machine, behind a proxy that counts and delays requests.
 """
 
@@ -22,6 +23,7 @@ from pathlib import Path
 
 ROWS, ROW_BYTES, OVERWRITES = 1_000_000, 110, 20_000
 PENTAD = str(Path(sys.argv[1]).resolve())
+BARE = str(Path(PENTAD).parent / "examples" / "bare_slatedb")
 SOCKETS = [socket.create_server(("127.0.0.1", 0)) for _ in range(10)]
 *WEED_PORTS, PROXY, REDIS = (it.getsockname()[1] for it in SOCKETS)
 FILER, S3 = WEED_PORTS[4], WEED_PORTS[6]
@@ -67,11 +69,23 @@ def _running(line: str) -> Iterator[None]:
             server.kill()
 
 
-def _pentad(store: str, line: str) -> tuple[float, float]:
+def _run(*line: str) -> tuple[float, float]:
     """Returns the seconds on the clock and on the processors."""
     start, used = time.monotonic(), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-    subprocess.run([PENTAD, "--store", store, *line.split()], env=ACCESS, check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(line, env=ACCESS, check=True, stdout=subprocess.DEVNULL)
     return time.monotonic() - start, sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - used
+
+
+def _pentad(store: str, verb: str, *rest: str) -> tuple[float, float]:
+    words = ["import", "--exact", "--no-header"] if verb in ("load", "overwrite") else [verb]
+    return _run(PENTAD, "--store", store, *words, *rest)
+
+
+def _bare(store: str, verb: str, *rest: str) -> tuple[float, float]:
+    return _run(BARE, store, verb, *rest)
+
+
+PROGRAMS = {"Pentad": _pentad, "SlateDB": _bare}
 
 
 def _row(work: str, figure: object) -> None:
@@ -79,41 +93,43 @@ def _row(work: str, figure: object) -> None:
 
 
 def _write_rows(name: str, keys: list[int]) -> None:
-    letters = bytes(range(48, 91)) + bytes(range(97, 118))
-    rows = (b"%010d\t%s\n" % (key, random.randbytes(100).translate(letters * 4)) for key in keys)
+    no_separators = bytes.maketrans(b"\t\n", b"tn")
+    rows = (b"%010d\t%s\n" % (key, random.randbytes(100).translate(no_separators)) for key in keys)
     Path(name).write_bytes(b"".join(rows))
 
 
-def _bytes_and_time() -> None:
+def _size(directory: Path) -> str:
+    return f"{sum(file.stat().st_size for file in directory.rglob('*')) / ROWS / ROW_BYTES:.2f}"
+
+
+def _bytes_and_time(order: str) -> None:
     """Uses objects in a directory, so that the proxy takes no time."""
-    store = Path("objects").resolve().as_uri()
-
-    def size() -> str:
-        return f"{sum(file.stat().st_size for file in Path('objects').rglob('*')) / ROWS / ROW_BYTES:.1f}"
-
-    _write_rows("all.tsv", list(range(ROWS)))
-    _write_rows("some.tsv", random.sample(range(ROWS), OVERWRITES))
-    (_, directory), (load, bucket) = _pentad("directory", "import all.tsv"), _pentad(store, "import all.tsv")
-    _row("bytes ÷ data after `import`", size())
-    _row("processor time of the import ÷ a directory", f"{bucket / directory:.0f}")
-    _row(
-        "scattered overwrites ÷ the import, time per row",
-        f"{_pentad(store, 'import some.tsv')[0] / OVERWRITES / (load / ROWS):.1f}",
-    )
-    for verb in ("compact", "compact --prune"):
-        _pentad(store, verb)
-        _row(f"bytes ÷ data after `{verb}`", size())
+    _, directory = _pentad(order, "load", f"{order}.tsv")
+    for name, program in PROGRAMS.items():
+        objects, who = Path(f"{name}-{order}").resolve(), f"{name}, {order} keys"
+        load, processor = program(objects.as_uri(), "load", f"{order}.tsv")
+        _row(f"{who}: bytes ÷ data after the import", _size(objects))
+        _row(f"{who}: processor time of the import ÷ a directory", f"{processor / directory:.1f}")
+        overwrite = program(objects.as_uri(), "overwrite", "some.tsv")[0] / OVERWRITES
+        _row(
+            f"{who}: scattered overwrites ÷ the import, time per row",
+            f"{overwrite / load * ROWS:.1f} ({overwrite * 1e6:.0f} µs)",
+        )
+        if program is _pentad:
+            program(objects.as_uri(), "compact")
+            _row(f"{who}: bytes ÷ data after `compact`", _size(objects))
 
 
-def _requests(store: str) -> None:
-    _pentad(store, "import some.tsv")
-    counts: dict[str, list[int]] = {"put k v": [], "get k": []}
-    for line in list(counts) * 8:
-        COUNTS.clear()
-        _pentad(store, line)
-        counts[line].append(COUNTS["gets"] + COUNTS["puts"])
-    for line, each in counts.items():
-        _row(f"requests of `pentad {line[:3]}`", f"{min(each)} to {max(each)}, mean {sum(each) / len(each):.0f}")
+def _requests() -> None:
+    for name, program in PROGRAMS.items():
+        program(store := f"s3://bucket/{name}", "load", "sorted.tsv")
+        counts: dict[str, list[int]] = {"put": [], "get": []}
+        for verb, *value in [("put", "v"), ("get",)] * 16:
+            COUNTS.clear()
+            program(store, verb, f"{random.randrange(ROWS):010}", *value)
+            counts[verb].append(COUNTS["gets"] + COUNTS["puts"])
+        for verb, each in counts.items():
+            _row(f"{name}: requests of a `{verb}`", f"{min(each)} to {max(each)}, mean {sum(each) / len(each):.0f}")
 
 
 def _sets(count: int, interval: float = 0) -> None:
@@ -163,7 +179,11 @@ def _make_bucket() -> None:
 
 def _main() -> None:
     print("| work | result |\n| --- | --- |")
-    _bytes_and_time()
+    _write_rows("sorted.tsv", list(range(ROWS)))
+    _write_rows("shuffled.tsv", random.sample(range(ROWS), ROWS))
+    _write_rows("some.tsv", random.sample(range(ROWS), OVERWRITES))
+    _bytes_and_time("sorted")
+    _bytes_and_time("shuffled")
     for it in SOCKETS:
         it.close()
     ThreadingHTTPServer.request_queue_size = 128
@@ -175,7 +195,8 @@ def _main() -> None:
     )
     with _running(f"{weed} -volume.max=100 -master.volumeSizeLimitMB=64 {ports}"):
         _make_bucket()
-        _requests(store := "s3://bucket/store")
+        _requests()
+        store = "s3://bucket/Pentad"
         with _running(f"{PENTAD} serve --store {store} --insecure --listen 127.0.0.1:0 --redis 127.0.0.1:{REDIS}"):
             _served()
 

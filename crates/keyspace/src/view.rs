@@ -177,6 +177,11 @@ pub trait View: Debug + Send + Sync + 'static {
     /// At most `limit` entries, newest first, prehashed ones included.
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged>;
 
+    /// False if the view knows, without a listing, that every entry has a key.
+    fn may_have_prehashed(&self) -> bool {
+        true
+    }
+
     /// The same view of the namespace `name`, or of the main keyspace if the name is empty. `None` if there
     /// is no such namespace.
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>>;

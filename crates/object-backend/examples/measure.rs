@@ -121,10 +121,10 @@ fn key(kind: &str, number: u64) -> Bytes {
     format!("{kind}-{number:012}").into()
 }
 
-/// Bytes that depend only on `number`. They repeat, but the store compresses nothing.
+/// Bytes that depend only on `number`, and do not compress.
 fn value(number: u64) -> Bytes {
-    let page: Vec<u8> = (0..512).flat_map(|at| mixed(number << 20 | at).to_le_bytes()).collect();
-    page.repeat(VALUE_BYTES / page.len()).into()
+    let words = (0..VALUE_BYTES as u64 / 8).map(|at| mixed(number << 20 | at).to_le_bytes());
+    words.collect::<Vec<_>>().into_flattened().into()
 }
 
 /// The generator `SplitMix64` (G. Steele and others, 2014).

@@ -144,7 +144,7 @@ impl Keyspace for Bucket {
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
         let is_ensured = batch.is_ensured;
-        self.writer()?.submit_in(self.space, batch).await?.ensured(is_ensured)
+        self.writer()?.commit_in(self.space, batch).await?.ensured(is_ensured)
     }
 
     async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {

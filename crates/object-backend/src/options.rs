@@ -78,6 +78,7 @@ pub struct ObjectOptions {
     /// Whether a reader refreshes at all.
     pub(crate) follows: bool,
     pub(crate) create: bool,
+    pub(crate) reclaim_after_first_load: bool,
     pub(crate) clock: Source,
     pub(crate) limits: Limits,
 }
@@ -121,6 +122,7 @@ impl Default for ObjectOptions {
             refresh: Duration::from_secs(1),
             follows: true,
             create: true,
+            reclaim_after_first_load: false,
             clock: clock::of_the_machine(),
             limits: Limits {
                 key_bytes_max: KEY_BYTES_MAX,
@@ -217,6 +219,15 @@ impl ObjectOptions {
         self
     }
 
+    /// Whether a writer that has filled a new store deletes its replaced tables when it closes. Off by default.
+    ///
+    /// An [`open_snapshot`](Self::open_snapshot) of the unfinished load can fail from then on. Other readers keep their
+    /// tables.
+    pub fn reclaim_after_first_load(mut self, reclaim: bool) -> Self {
+        self.reclaim_after_first_load = reclaim;
+        self
+    }
+
     /// Replaces the clock of the machine, for tests. The clock returns nanoseconds since 1970.
     pub fn clock(mut self, now_ns: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         self.clock = Arc::new(now_ns);
@@ -296,7 +307,8 @@ impl ObjectOptions {
     /// reading are enough.
     ///
     /// The writer does not know of this snapshot, and removes replaced tables 15 minutes after a
-    /// compaction at the earliest. Reads of those tables then fail.
+    /// compaction at the earliest. Reads of those tables then fail. [`Store::compact`] and
+    /// [`reclaim_after_first_load`](Self::reclaim_after_first_load) remove them at once.
     ///
     /// # Errors
     ///

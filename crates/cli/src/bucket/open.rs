@@ -29,9 +29,11 @@ pub(super) fn options(url: &str) -> Result<ObjectOptions> {
 pub(crate) fn open(url: &str, access: Access) -> Result<Arc<dyn Keyspace>> {
     Ok(match access {
         Access::Read | Access::History | Access::Damaged => options(url)?.open_snapshot(url)?.keyspace(),
-        Access::Write | Access::Create => {
-            options(url)?.create(access == Access::Create).open(url)?.keyspace()
-        }
+        Access::Write | Access::Create => options(url)?
+            .create(access == Access::Create)
+            .reclaim_after_first_load(true)
+            .open(url)?
+            .keyspace(),
     })
 }
 

@@ -13,8 +13,6 @@ use pentad_keyspace::{
 use super::unsupported;
 use crate::store::{Entry, Owner, Store, View};
 
-/// How many keys are looked up at the same time.
-const LOOKUPS_AT_ONCE: usize = 32;
 /// A scan for more rows than this reads ahead.
 const FEW_ROWS: usize = 100;
 
@@ -75,8 +73,7 @@ impl pentad_keyspace::View for BucketView {
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
-        let reads: Vec<_> = lookups.iter().map(|lookup| self.get(*lookup)).collect();
-        stream::iter(reads).buffered(LOOKUPS_AT_ONCE).try_collect().await
+        Ok(self.store.around(self.view.get_many(lookups)).await?)
     }
 
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
@@ -126,6 +123,10 @@ impl pentad_keyspace::View for BucketView {
             }))
         };
         items(&self.store, stream::once(entries).try_flatten().take(limit))
+    }
+
+    fn may_have_prehashed(&self) -> bool {
+        self.view.may_have_prehashed()
     }
 
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn pentad_keyspace::View>>> {

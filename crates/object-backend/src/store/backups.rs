@@ -130,7 +130,15 @@ impl Backups {
     /// [`ErrorKind::InvalidInput`] if the earlier backups are of another store, and the errors of
     /// [`ObjectOptions::open_snapshot`] and [`Archive::publish`].
     pub fn take(&self, url: impl AsRef<str>) -> Result<Backup> {
-        let from = Location::of_url(url.as_ref(), &self.options, false)?;
+        match self.try_take(url.as_ref()) {
+            // The writer may have deleted objects during the first attempt.
+            Err(error) if error.kind() == ErrorKind::Damaged => self.try_take(url.as_ref()),
+            taken => taken,
+        }
+    }
+
+    fn try_take(&self, url: &str) -> Result<Backup> {
+        let from = Location::of_url(url, &self.options, false)?;
         let source = format!("{} {}", from.objects, from.prefix);
         let newest = self.numbers().pop().map(|number| self.record(number)).transpose()?;
         if newest.as_ref().is_some_and(|newest| newest.source != source) {
@@ -275,9 +283,10 @@ impl Backups {
 
 /// The objects of the last durable commit, the short-lived ones first, and the counters of this commit.
 async fn survey(from: &Location) -> Result<(Vec<Path>, Backup)> {
-    marker::read(from).await?;
+    let format = marker::read(from).await?;
     let replica = Opener::fixed(from).open().await?;
-    let (manifest, state, wal) = (replica.rows.manifest(), replica.state, replica.wal.clone());
+    let (manifest, state, wal) =
+        (replica.rows.manifest(), replica.state.raised_to(format), replica.wal.clone());
     replica.close().await?;
     let tables = PathResolver::new(from.prefix.clone(), &manifest);
     let mut paths =

@@ -252,9 +252,15 @@ pub(super) fn check(batch: &keyspace::Batch, limits: &Limits) -> Result<()> {
 
 /// The approximate number of bytes of a batch in memory.
 pub(super) fn weight(batch: &keyspace::Batch) -> u64 {
-    let stored =
-        batch.steps.iter().filter_map(stored_by).map(|(key, value)| key.len() as u64 + held_bytes(value));
-    64 * batch.steps.len() as u64 + stored.sum::<u64>()
+    let held = batch.steps.iter().map(|step| match step {
+        Step::When { key, expect: keyspace::Expect::Value(value) } => (key.len() + value.len()) as u64,
+        Step::When { key, .. }
+        | Step::Delete { key }
+        | Step::DeleteWithHashed { key }
+        | Step::SetExpiry { key, .. } => key.len() as u64,
+        step => stored_by(step).map_or(0, |(key, value)| key.len() as u64 + held_bytes(value)),
+    });
+    64 * batch.steps.len() as u64 + held.sum::<u64>()
 }
 
 fn copied(bytes: impl AsRef<[u8]>) -> Bytes {

@@ -7,18 +7,19 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
 
 use pentad_keyspace::{self as keyspace, Batch, Content, Outcome, Step};
 use slatedb::{Db, DbTransaction, IsolationLevel};
 use tokio::sync::{mpsc, watch};
 
 use super::batch::stored_by;
-use super::layout::{self, FORMAT_WITH_NAMESPACES, Space, State};
+use super::layout::{self, FORMAT, Indexes, Space, State};
 use super::maintenance::Maintenance;
 use super::queue::{Answer, Job, Queue, Request, Submitted, reply};
 use super::source::{Published, Source};
 use super::stream::Staged;
-use super::writer::{Purge, Writer, rows_of};
+use super::writer::{INDEXED_ROWS_MAX, KeyFilter, Purge, Writer};
 use super::{marker, reading};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -33,12 +34,19 @@ const PRUNED_MAX: u64 = 1_024;
 /// The most entries of a dropped namespace that one write removes.
 const PURGED_MAX: usize = 256;
 
+/// How long the build of the indexes rests after a failure.
+const INDEXING_PAUSE: Duration = Duration::from_secs(300);
+
+/// A writer that has committed this much deletes unused objects when it closes.
+const LOAD_BYTES_MIN: u64 = 4 << 20;
+
 /// The writing side of a store.
 pub(super) struct Committer {
     pub(super) db: Db,
     pub(super) location: Location,
     pub(super) maintenance: Arc<Maintenance>,
     pub(super) ids: Arc<AtomicU64>,
+    pub(super) filter: KeyFilter,
     pub(super) clock: Clock,
     pub(super) durability: Durability,
     pub(super) retention: Retention,
@@ -46,6 +54,10 @@ pub(super) struct Committer {
     pub(super) published: watch::Sender<Published>,
     /// `None` if no dropped namespace has rows left.
     pub(super) purge: Option<Purge>,
+    /// When the last step of the build of the indexes began, if it has failed.
+    pub(super) indexing_failed: Option<Instant>,
+    /// Whether the close after a load deletes the replaced tables too.
+    pub(super) reclaims_at_close: bool,
     /// The error after which the committer writes nothing more.
     pub(super) failed: Option<Error>,
 }
@@ -75,23 +87,30 @@ impl Committer {
 
     /// Serves requests until the store is closed or all handles are gone.
     pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
-        let mut queue = Queue::default();
+        let (mut queue, first_tail) = (Queue::default(), self.state.tail);
         loop {
             // Every commit so far is visible, so the holder of a turn reads the newest values.
             queue.begin_turns();
-            if !queue.receive(&mut requests, self.purge.is_none()).await {
+            if !queue.receive(&mut requests, self.purge.is_none() && !self.is_indexing()).await {
                 return;
             }
+            let mut steps = 0;
             match queue.pop() {
-                Some(Job::Commit(first)) => self.commit(queue.group(first)).await,
+                Some(Job::Commit(first)) => {
+                    let group = queue.group(first);
+                    steps = group.iter().map(|commit| commit.batch.steps.len()).sum();
+                    self.commit(group).await;
+                }
                 Some(Job::CreateNamespace(name, answer)) => reply(answer, self.create_namespace(&name).await),
                 Some(Job::Prune(before, answer)) => reply(answer, self.prune(before).await),
                 Some(Job::Sweep(answer)) => reply(answer, self.sweep().await),
+                Some(Job::Index(answer)) => reply(answer, self.index().await),
+                Some(Job::Upgrade(answer)) => reply(answer, self.upgrade().await),
                 Some(Job::Sync(answer)) => reply(answer, self.sync().await),
                 Some(Job::Close(answer)) => {
                     // Later requests get the error that the store is closed.
                     requests.close();
-                    reply(answer, self.maintenance.close(&self.db).await);
+                    reply(answer, self.close(self.state.tail - first_tail).await);
                     return;
                 }
                 None => {}
@@ -99,11 +118,19 @@ impl Committer {
             if let Err(error) = self.purge().await {
                 tracing::warn!("the rows of a dropped namespace stay until the next open: {error}");
             }
+            // The build must outrun a load.
+            for _ in 0..=2 * steps / INDEXED_ROWS_MAX {
+                if self.is_indexing()
+                    && let Err(error) = self.index().await
+                {
+                    tracing::warn!("the build of the indexes pauses: {error}");
+                }
+            }
         }
     }
 
     async fn commit(&mut self, group: Vec<Submitted>) {
-        let pending = |Submitted { space, batch, answer }| Pending { space, batch, answer, result: None };
+        let pending = |Submitted { space, batch, answer, .. }| Pending { space, batch, answer, result: None };
         let mut group: Vec<_> = group.into_iter().map(pending).collect();
         if group
             .iter()
@@ -142,7 +169,7 @@ impl Committer {
         let now_ns = self.clock.now_ns();
         loop {
             let rows = self.begin()?;
-            let mut writer = Writer::new(&rows, &self.ids, self.state, now_ns);
+            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, now_ns);
             if !apply(&mut writer, group).await? {
                 continue;
             }
@@ -176,6 +203,10 @@ impl Committer {
 
     /// Commits the transaction, waits until it is durable, and publishes it.
     async fn settle(&mut self, rows: DbTransaction, state: State, durability: Durability) -> Result<()> {
+        if state.format > self.state.format {
+            // An older program reads the marker first, so it gives up before it fences off this writer.
+            marker::raise(&self.location, state.format).await?;
+        }
         let settled = async {
             let handle = rows.commit().await?;
             if durability == Durability::Disk {
@@ -209,22 +240,78 @@ impl Committer {
         if let Some(space) = reading::namespace(&rows, name).await? {
             return Ok(space);
         }
-        let mut writer = Writer::new(&rows, &self.ids, self.state, self.state.time_ns);
+        let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.state.time_ns);
         let space = writer.create_namespace(name)?;
         let state = writer.seal()?;
-        if self.state.format != state.format {
-            // An older program reads the marker first, so it gives up before it fences off this writer.
-            marker::raise(&self.location, FORMAT_WITH_NAMESPACES).await?;
-        }
         self.settle(rows, state, self.durability).await?;
         Ok(space)
+    }
+
+    /// Writes nothing but the counters, durably.
+    async fn write_state(&mut self, state: State) -> Result<()> {
+        let rows = self.begin()?;
+        let state = Writer::new(&rows, &self.ids, &mut self.filter, state, state.time_ns).seal()?;
+        self.settle(rows, state, Durability::Disk).await
+    }
+
+    /// Closes the database. `committed` is the length of the commits since the open.
+    async fn close(&mut self, committed: u64) -> Result<()> {
+        let has_loaded =
+            committed >= LOAD_BYTES_MIN && self.failed.is_none() && self.db.status().close_reason.is_none();
+        let synced = if has_loaded { self.sync().await } else { Ok(()) };
+        if has_loaded
+            && synced.is_ok()
+            && let Err(error) = self.clean_up().await
+        {
+            tracing::warn!("unused objects stay until a later writer deletes them: {error}");
+        }
+        synced.and(self.maintenance.close(&self.db).await)
+    }
+
+    /// Deletes the objects that a load has left.
+    async fn clean_up(&mut self) -> Result<()> {
+        // SlateDB keeps the last object of its log, so a tiny one comes last.
+        self.write_state(self.state).await?;
+        self.maintenance.flush(&self.db).await?;
+        if self.reclaims_at_close {
+            self.maintenance.reclaim(&self.db).await
+        } else {
+            self.maintenance.delete_log().await
+        }
+    }
+
+    async fn upgrade(&mut self) -> Result<()> {
+        if self.state.format < FORMAT {
+            self.write_state(self.state.raised_to(FORMAT)).await?;
+        }
+        self.maintenance.use_format(FORMAT);
+        Ok(())
+    }
+
+    fn is_indexing(&self) -> bool {
+        self.state.indexes == Indexes::Partial
+            && self.indexing_failed.is_none_or(|at| at.elapsed() > INDEXING_PAUSE)
+    }
+
+    /// Indexes some entries.
+    async fn index(&mut self) -> Result<()> {
+        if self.state.indexes != Indexes::Complete {
+            self.indexing_failed = Some(Instant::now());
+            let rows = self.begin()?;
+            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.state.time_ns);
+            writer.build_indexes().await?;
+            let state = writer.seal()?;
+            self.settle(rows, state, Durability::Memory).await?;
+            self.indexing_failed = None;
+        }
+        Ok(())
     }
 
     /// Removes some rows of dropped namespaces. No view shows them, so the write need not be durable.
     async fn purge(&mut self) -> Result<()> {
         let Some(purge) = self.purge.take() else { return Ok(()) };
         let rows = self.begin()?;
-        let mut writer = Writer::new(&rows, &self.ids, self.state, self.state.time_ns);
+        let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.state.time_ns);
         let Some(rest) = writer.purge(purge, PURGED_MAX).await? else { return Ok(()) };
         let state = writer.seal()?;
         self.settle(rows, state, Durability::Memory).await?;
@@ -240,7 +327,7 @@ impl Committer {
         let now_ns = self.clock.now_ns();
         loop {
             let rows = self.begin()?;
-            let mut writer = Writer::new(&rows, &self.ids, self.state, now_ns);
+            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, now_ns);
             writer.sweep(64 * SWEPT_MAX).await?;
             let is_done = writer.written == 0;
             let state = writer.seal()?;
@@ -256,7 +343,7 @@ impl Committer {
         let mut pruned = 0;
         while self.state.oldest < end {
             let rows = self.begin()?;
-            let mut writer = Writer::new(&rows, &self.ids, self.state, self.clock.now_ns());
+            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.clock.now_ns());
             let count = (end - self.state.oldest).min(PRUNED_MAX);
             for _ in 0..count {
                 writer.drop_oldest().await?;
@@ -284,7 +371,7 @@ impl Committer {
 /// applied again without this commit.
 async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
     // Each batch prefetches the steps in other namespaces itself.
-    let rows = rows_of(group.iter().flat_map(|Pending { batch, space, .. }| {
+    let rows = writer.rows_of(group.iter().flat_map(|Pending { batch, space, .. }| {
         let at_home = batch.steps.iter().take_while(|step| !matches!(step, Step::InNamespace(_)));
         at_home.map(move |step| (step, space))
     }));

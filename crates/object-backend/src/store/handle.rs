@@ -8,16 +8,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::{self as keyspace, KeyRange, Turn};
-use tokio::sync::{mpsc, oneshot, watch};
+use pentad_keyspace::{self as keyspace, KeyRange, Step, Turn};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::batch::{self, Batch, Outcome};
-use super::layout::{Space, State};
-use super::queue::{Answer, Job, Request, Submitted, TurnGuard};
+use super::layout::{Indexes, Space, State};
+use super::queue::{Answer, Job, Request, Submitted, TurnGuard, WAITING_BYTES_MAX};
 use super::refresher;
 use super::snapshot::Snapshot;
 use super::source::Published;
 use super::stream::{Pieces, Stream};
+use super::unindexed::Unindexed;
 use super::view::View;
 use crate::background::{Around, Background, Threads};
 use crate::clock::Clock;
@@ -57,6 +58,9 @@ struct Shared {
     side: Side,
     published: watch::Receiver<Published>,
     clock: Clock,
+    unindexed: Arc<Unindexed>,
+    /// The free bytes of the committer's queue.
+    room: Arc<Semaphore>,
     is_closed: AtomicBool,
     background: Background,
     _threads: Threads,
@@ -91,8 +95,23 @@ impl Store {
     ) -> Self {
         let Opened { side, published, clock } = opened;
         let (background, is_closed) = (threads.background.clone(), AtomicBool::new(false));
-        let shared =
-            Shared { location, id, limits, side, published, clock, is_closed, background, _threads: threads };
+        let unindexed = Arc::new(Unindexed::new(match &side {
+            Side::Writer { requests, .. } => Some(requests.downgrade()),
+            Side::Reader { .. } => None,
+        }));
+        let shared = Shared {
+            location,
+            id,
+            limits,
+            side,
+            published,
+            clock,
+            unindexed,
+            room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
+            is_closed,
+            background,
+            _threads: threads,
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -141,7 +160,8 @@ impl Store {
         self.check_open()?;
         let Published { rows, state, failure } = self.shared.published.borrow().clone();
         let now_ns = self.shared.clock.now_ns().max(state.time_ns);
-        failure.map_or(Ok(View { rows, state, now_ns, space: Space::OWN }), Err)
+        let unindexed = Arc::clone(&self.shared.unindexed);
+        failure.map_or(Ok(View { rows, state, now_ns, space: Space::OWN, unindexed }), Err)
     }
 
     /// Makes every commit visible that is in the object store now. A writer is never behind.
@@ -182,21 +202,41 @@ impl Store {
     }
 
     /// Sends a batch immediately. The future returns the outcome. The store commits the batch even if the future is
-    /// dropped.
+    /// dropped. Nothing but the caller limits the number of such batches.
     pub fn submit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send + use<> {
-        let outcome = self.submit_in(Space::OWN, batch.inner);
+        let outcome = self.submit_in(Space::OWN, batch.inner, None);
         async move { outcome.await.map(Outcome::of) }
     }
 
+    /// Waits for room in the queue, and commits a batch that begins in `space`. So callers that give up on a slow
+    /// service leave a bounded amount of memory behind.
+    pub(crate) async fn commit_in(&self, space: Space, batch: keyspace::Batch) -> Result<keyspace::Outcome> {
+        if batch.steps.iter().any(|step| matches!(step, Step::DeleteHashed { .. })) {
+            self.await_indexes().await?;
+        }
+        let bytes = u32::try_from(batch::weight(&batch)).unwrap_or(u32::MAX).min(WAITING_BYTES_MAX);
+        // The whole queue may be waiting for the commit that ends a turn.
+        let room = match batch.turn {
+            Some(_) => None,
+            None => Some(
+                self.around(Arc::clone(&self.shared.room).acquire_many_owned(bytes))
+                    .await
+                    .map_err(|_| self.closed())?,
+            ),
+        };
+        self.submit_in(space, batch, room).await
+    }
+
     /// Like [`Store::submit`], for a batch that begins in `space`.
-    pub(crate) fn submit_in(
+    pub(super) fn submit_in(
         &self,
         space: Space,
         batch: keyspace::Batch,
+        room: Option<OwnedSemaphorePermit>,
     ) -> impl Future<Output = Result<keyspace::Outcome>> + Send + use<> {
         let checked = if self.is_writer() { batch::check(&batch, &self.shared.limits) } else { Ok(()) };
-        let sent =
-            checked.map(|()| self.order(move |answer| Job::Commit(Submitted { space, batch, answer })));
+        let sent = checked
+            .map(|()| self.order(move |answer| Job::Commit(Submitted { space, batch, answer, _room: room })));
         async move { sent?.await }
     }
 
@@ -280,7 +320,28 @@ impl Store {
         self.order(Job::Sync).await
     }
 
+    /// Builds the indexes by hash and by age, unless the store has them. Commits continue meanwhile.
+    ///
+    /// The writer builds them by itself when it first needs them. Call this if only readers look up hashes: without the
+    /// indexes, each reader scans the keys, and keeps them in memory.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::commit`]. No error changes an entry.
+    pub fn build_indexes(&self) -> Result<()> {
+        self.wait(self.await_indexes())?;
+        self.sync()
+    }
+
+    async fn await_indexes(&self) -> Result<()> {
+        while self.view()?.state.indexes != Indexes::Complete {
+            self.order(Job::Index).await?;
+        }
+        Ok(())
+    }
+
     /// Rewrites all tables without overwritten, deleted and expired entries, and deletes the unused objects at once.
+    /// Raises the store to the newest format, which older versions refuse.
     ///
     /// Commits continue meanwhile. A running read of the writer can fail, and so can the reads of an
     /// [`open_snapshot`](crate::ObjectOptions::open_snapshot). Other readers keep their tables.
@@ -295,14 +356,14 @@ impl Store {
         let tables = || db.manifest().all_sst_views().count() as u64;
         self.wait(async {
             let (tables_before, bytes_before) = (tables(), self.object_bytes().await?);
-            // SlateDB never collects the table and the log object of the last flush. The second round makes them tiny.
-            for _ in 0..2 {
-                self.order(Job::Sweep).await?;
-                maintenance.flush(db).await?;
-            }
+            self.order(Job::Upgrade).await?;
+            self.order(Job::Sweep).await?;
+            maintenance.flush(db).await?;
             maintenance.merge_all(db).await?;
-            // A running commit may still read the replaced tables.
-            self.order(Job::Sync).await?;
+            // SlateDB collects only objects that are older than the last flush, so a tiny one follows. The sweep also
+            // waits for a running commit, which may still read the replaced tables.
+            self.order(Job::Sweep).await?;
+            maintenance.flush(db).await?;
             maintenance.reclaim(db).await?;
             let bytes_after = self.object_bytes().await?;
             Ok(Compacted { tables_before, tables_after: tables(), bytes_before, bytes_after })

@@ -11,8 +11,10 @@
 //! | `n` | key hash | the [`Entry`] that has no key |
 //! | `h` | key hash, [`Position`] | the [`Owner`] of an entry with that hash |
 //! | `r` | [`Position`] | the [`Owner`] of the entry written there |
+//! | `i` | | the last row that the build of the [`Indexes`] has passed |
 //! | `x` | deadline, [`Position`] | the [`Owner`] of the entry that expires then, in any namespace |
 //! | `l` | sequence, number of the part | a part of the commit in the batch log, see `log.rs` |
+//! | `o` | [`Position`] | the value of a removed entry, to which the batch log refers |
 //! | `v` | id, number of the piece | a piece of a long value |
 //! | `c` | id | how many entries and commits refer to a long value |
 //! | `u` | id | nothing: the long value is being written and no commit refers to it |
@@ -22,7 +24,7 @@
 //! | `w` | number of a namespace, the key of a row `e`, `n`, `h` or `r` | as that row, for the namespace |
 //! | `g` | number of a namespace | nothing: it was dropped, and its rows `w` are not all removed yet |
 //!
-//! The last four kinds exist only in [`FORMAT_WITH_NAMESPACES`]. `docs/reference/bucket-format.md` has the bytes of each row.
+//! `docs/reference/bucket-format.md` has the bytes of each row, and the kinds of each format.
 
 use bytes::{BufMut as _, Bytes};
 
@@ -35,21 +37,25 @@ pub(super) const ENTRY: u8 = b'e';
 pub(super) const BARE: u8 = b'n';
 pub(super) const HASHED: u8 = b'h';
 pub(super) const RECENT: u8 = b'r';
+pub(super) const INDEXED: u8 = b'i';
 pub(super) const EXPIRING: u8 = b'x';
 pub(super) const LOG: u8 = b'l';
+pub(super) const OLD_VALUE: u8 = b'o';
 pub(super) const PIECE: u8 = b'v';
 pub(super) const REFERENCES: u8 = b'c';
 pub(super) const UNFINISHED: u8 = b'u';
 pub(super) const RECEIPT: u8 = b'q';
 pub(super) const NAME: u8 = b'm';
 pub(super) const TOTAL: u8 = b't';
-const WITHIN: u8 = b'w';
+pub(super) const WITHIN: u8 = b'w';
 pub(super) const GARBAGE: u8 = b'g';
 
-/// The version of the layout of a new store. [`State`] and the marker of a store contain it.
-pub(super) const FORMAT: u8 = 1;
-/// The version from the first namespace on. Programs that know no namespaces refuse it.
+/// The first version of the layout. [`State`] and the marker of a store contain its version.
+pub(super) const FIRST_FORMAT: u8 = 1;
+/// The first version with namespaces.
 pub(super) const FORMAT_WITH_NAMESPACES: u8 = 2;
+/// The version of a new store: it has compressed tables, optional [`Indexes`], and references in the batch log.
+pub(super) const FORMAT: u8 = 3;
 
 /// The key of a row: its kind, then numbers or bytes.
 pub(super) fn row(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -65,7 +71,7 @@ pub(super) fn numbered(kind: u8, number: u64) -> Vec<u8> {
 }
 
 /// The number of a namespace. It comes from the ids of long values, so it is never used again.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Space(pub(super) u64);
 
 impl Space {
@@ -131,13 +137,10 @@ impl Owner {
         }
     }
 
-    /// The keys of the rows that index `entry`. Each has the owner as its value.
-    pub(super) fn index_rows(&self, entry: &Entry) -> impl Iterator<Item = Vec<u8>> + use<> {
+    /// The keys of the rows that index `entry` by hash and by age. Each has the owner as its value.
+    pub(super) fn index_rows(&self, entry: &Entry) -> [Vec<u8>; 2] {
         let (space, at) = (self.space(), entry.position.to_bytes());
-        let expiring = entry.deadline().map(|deadline_ns| row(EXPIRING, &[&deadline_ns.to_be_bytes(), &at]));
         [space.row(HASHED, &[&self.key_hash().to_be_bytes(), &at]), space.row(RECENT, &[&at])]
-            .into_iter()
-            .chain(expiring)
     }
 
     /// The same bytes as the key of the row.
@@ -158,6 +161,18 @@ impl Owner {
 /// The hash of a key: XXH3 with 64 bits. It never changes, because entries can be stored under it.
 pub fn key_hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
+}
+
+/// The state of the indexes by hash and by age, in all namespaces. It only advances.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Indexes {
+    /// There are no index rows, and every entry has a key.
+    Absent = 0,
+    /// Writes maintain the index rows, but older entries can lack them.
+    Partial = 1,
+    /// Every entry has its index rows, as in all stores before [`FORMAT`].
+    #[default]
+    Complete = 2,
 }
 
 /// The counters of the store. Every commit writes them in the same atomic write.
@@ -181,11 +196,18 @@ pub(crate) struct State {
     pub(crate) next_id: u64,
     /// The number of writes, so that no two states are equal.
     pub(crate) writes: u64,
+    pub(crate) indexes: Indexes,
 }
 
 impl State {
     pub(super) fn empty() -> Self {
-        Self { format: FORMAT, oldest: 1, next_id: 1, ..Self::default() }
+        Self { format: FIRST_FORMAT, oldest: 1, next_id: 1, ..Self::default() }
+    }
+
+    /// The same state in `format`, unless it has a later one. Only a store without writes can do without indexes.
+    pub(super) fn raised_to(self, format: u8) -> Self {
+        let indexes = if format == FORMAT && self.writes == 0 { Indexes::Absent } else { self.indexes };
+        Self { format: format.max(self.format), indexes, ..self }
     }
 
     pub(super) fn to_bytes(self) -> Vec<u8> {
@@ -202,16 +224,16 @@ impl State {
         ] {
             bytes.put_u64_le(number);
         }
+        bytes.extend((self.format == FORMAT).then_some(self.indexes as u8));
         bytes
     }
 
     pub(super) fn from_bytes(bytes: Bytes) -> Result<Self> {
         let mut fields = Fields(bytes);
         let format = fields.u8()?;
-        if !matches!(format, FORMAT | FORMAT_WITH_NAMESPACES) {
-            let text = format!(
-                "the store has format {format}, and this version reads formats up to {FORMAT_WITH_NAMESPACES}"
-            );
+        if !matches!(format, FIRST_FORMAT..=FORMAT) {
+            let text =
+                format!("the store has format {format}, and this version reads formats up to {FORMAT}");
             return Err(Error::new(ErrorKind::NotAStore, text));
         }
         Ok(Self {
@@ -224,6 +246,12 @@ impl State {
             time_ns: fields.u64()?,
             next_id: fields.u64()?,
             writes: fields.u64()?,
+            indexes: match (format == FORMAT).then(|| fields.u8()).transpose()? {
+                Some(0) => Indexes::Absent,
+                Some(1) => Indexes::Partial,
+                Some(2) | None => Indexes::Complete,
+                Some(state) => return Err(damaged(format!("the indexes have the unknown state {state}"))),
+            },
         })
     }
 }
@@ -265,34 +293,32 @@ pub(crate) struct Long {
     pub(crate) length: u64,
 }
 
+/// The first byte of a value in an entry, and in the batch log.
+pub(super) const INLINE: u8 = 0;
+const LONG: u8 = 1;
+pub(super) const REFERENCE: u8 = 2;
+
+impl Long {
+    pub(super) fn write(self, bytes: &mut Vec<u8>) {
+        bytes.put_u8(LONG);
+        bytes.put_u64_le(self.id);
+        bytes.put_u64_le(self.length);
+    }
+
+    /// Reads the fields after the byte `encoding`.
+    pub(super) fn read(encoding: u8, fields: &mut Fields) -> Result<Self> {
+        if encoding != LONG {
+            return Err(damaged(format!("a value has the unknown encoding {encoding}")));
+        }
+        Ok(Self { id: fields.u64()?, length: fields.u64()? })
+    }
+}
+
 impl Stored {
     pub(crate) fn length(&self) -> u64 {
         match self {
             Self::Inline(bytes) => bytes.len() as u64,
             Self::Long(long) => long.length,
-        }
-    }
-
-    /// Writes a value at the end of a row.
-    pub(super) fn write_last(&self, bytes: &mut Vec<u8>) {
-        match self {
-            Self::Inline(value) => {
-                bytes.put_u8(0);
-                bytes.extend_from_slice(value);
-            }
-            Self::Long(long) => {
-                bytes.put_u8(1);
-                bytes.put_u64_le(long.id);
-                bytes.put_u64_le(long.length);
-            }
-        }
-    }
-
-    pub(super) fn read_last(mut fields: Fields) -> Result<Self> {
-        match fields.u8()? {
-            0 => Ok(Self::Inline(fields.0)),
-            1 => Ok(Self::Long(Long { id: fields.u64()?, length: fields.u64()? })),
-            kind => Err(damaged(format!("a value has the unknown encoding {kind}"))),
         }
     }
 }
@@ -312,6 +338,8 @@ pub(crate) struct Entry {
     /// The deadline in nanoseconds since 1970; [`NEVER`] if there is none.
     pub(crate) deadline_ns: u64,
     pub(crate) value: Stored,
+    /// Whether its commit in the batch log refers to this short value, and has no copy.
+    pub(crate) is_referenced: bool,
 }
 
 /// A deadline that never comes.
@@ -321,6 +349,11 @@ impl Entry {
     /// The deadline in nanoseconds since 1970, if there is one.
     pub(crate) fn deadline(&self) -> Option<u64> {
         Some(self.deadline_ns).filter(|deadline_ns| *deadline_ns != NEVER)
+    }
+
+    /// The key of the row that indexes the deadline. It has the owner as its value.
+    pub(super) fn deadline_row(&self) -> Option<Vec<u8>> {
+        Some(row(EXPIRING, &[&self.deadline()?.to_be_bytes(), &self.position.to_bytes()]))
     }
 
     pub(crate) fn is_live(&self, now_ns: u64) -> bool {
@@ -337,12 +370,19 @@ impl Entry {
         bytes.put_u32_le(self.versions);
         bytes.put_u32_le(self.checksum);
         bytes.put_u64_le(self.deadline_ns);
-        self.value.write_last(&mut bytes);
+        match &self.value {
+            Stored::Inline(value) => {
+                bytes.put_u8(if self.is_referenced { REFERENCE } else { INLINE });
+                bytes.extend_from_slice(value);
+            }
+            Stored::Long(long) => long.write(&mut bytes),
+        }
         bytes
     }
 
     pub(super) fn from_bytes(bytes: Bytes) -> Result<Self> {
         let mut fields = Fields(bytes);
+        let encoding;
         Ok(Self {
             position: Position { sequence: fields.u64()?, ordinal: fields.u32()? },
             offset: fields.u64()?,
@@ -350,7 +390,14 @@ impl Entry {
             versions: fields.u32()?,
             checksum: fields.u32()?,
             deadline_ns: fields.u64()?,
-            value: Stored::read_last(fields)?,
+            is_referenced: {
+                encoding = fields.u8()?;
+                encoding == REFERENCE
+            },
+            value: match encoding {
+                INLINE | REFERENCE => Stored::Inline(fields.0),
+                _ => Stored::Long(Long::read(encoding, &mut fields)?),
+            },
         })
     }
 }
@@ -397,7 +444,7 @@ mod tests {
     #[test]
     fn rows_are_read_as_they_were_written() {
         let state = State {
-            format: FORMAT_WITH_NAMESPACES,
+            format: FORMAT,
             sequence: 1,
             oldest: 2,
             oldest_end: 3,
@@ -406,12 +453,22 @@ mod tests {
             time_ns: 6,
             next_id: 7,
             writes: 8,
+            indexes: Indexes::Partial,
         };
         assert_eq!(State::from_bytes(state.to_bytes().into()), Ok(state));
         for value in [Stored::Inline(Bytes::from("v")), Stored::Long(Long { id: 3, length: 1 << 40 })] {
             let position = Position { sequence: 9, ordinal: 8 };
-            let entry =
-                Entry { position, offset: 7, created: 6, versions: 5, checksum: 4, deadline_ns: 3, value };
+            let is_referenced = value.length() == 1;
+            let entry = Entry {
+                position,
+                offset: 7,
+                created: 6,
+                versions: 5,
+                checksum: 4,
+                deadline_ns: 3,
+                value,
+                is_referenced,
+            };
             assert_eq!(Entry::from_bytes(entry.to_bytes().into()), Ok(entry));
         }
         for space in [Space::OWN, Space(7)] {
@@ -425,12 +482,12 @@ mod tests {
 
     #[test]
     fn a_row_that_ends_early_is_damage_and_a_later_format_is_refused() {
-        let state = State::empty().to_bytes();
+        let state = State::empty().raised_to(FORMAT).to_bytes();
         for length in 0..state.len() {
             let cut = Bytes::copy_from_slice(&state[..length]);
             assert_eq!(State::from_bytes(cut).map_err(|error| error.kind()), Err(ErrorKind::Damaged));
         }
-        let later = [&[FORMAT_WITH_NAMESPACES + 1], &state[1..]].concat();
+        let later = [&[FORMAT + 1], &state[1..]].concat();
         assert_eq!(State::from_bytes(later.into()).map_err(|error| error.kind()), Err(ErrorKind::NotAStore));
     }
 

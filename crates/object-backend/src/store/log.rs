@@ -2,15 +2,11 @@
 //!
 //! Invariant: the rows of a commit are written in the same atomic write as its entries, and are removed together.
 //!
-//! The first row of a commit begins with its time and with the length of the log after it, 8 bytes each.
-//! Then, in every row, come changes: a byte (0 delete, 1 put), the length of the key (4 bytes) and the key; a
-//! put continues with its deadline (8 bytes), a byte that says where the value is, and its length and bytes
-//! (0) or its id and length (1). A byte 2 and the number of a namespace (8 bytes) put the following changes
-//! of the commit into that namespace.
+//! A put has a copy of its value, or refers to the value in its entry. `docs/reference/bucket-format.md` has the bytes.
 
 use bytes::{BufMut as _, Bytes};
 
-use super::layout::{Fields, Long, Space, Stored, damaged};
+use super::layout::{Entry, Fields, INLINE, Long, REFERENCE, Space, Stored, damaged};
 use crate::error::Result;
 
 /// A row that is this long takes no further change.
@@ -25,6 +21,7 @@ const IN_NAMESPACE: u8 = 2;
 /// A commit of the batch log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Logged {
+    pub(crate) sequence: u64,
     pub(crate) time_ns: u64,
     /// Length of the log after it.
     pub(crate) end: u64,
@@ -37,7 +34,15 @@ pub(crate) struct LoggedChange {
     pub(crate) space: Space,
     pub(crate) key: Bytes,
     /// `None` for a delete; else the value with its deadline.
-    pub(crate) put: Option<(Stored, u64)>,
+    pub(crate) put: Option<(LoggedValue, u64)>,
+}
+
+/// The value of a put.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LoggedValue {
+    Stored(Stored),
+    /// The value is in the entry with this ordinal of the commit, or in a row `o` after the removal of that entry.
+    Reference(u32),
 }
 
 /// The rows of a commit under construction.
@@ -53,21 +58,21 @@ impl LogWriter {
         Self { parts: vec![vec![0; HEAD_BYTES]], space: Space::OWN }
     }
 
-    pub(super) fn put(&mut self, space: Space, key: &[u8], value: &Stored, deadline_ns: u64) {
+    pub(super) fn put(&mut self, space: Space, key: &[u8], entry: &Entry) {
         let part = self.part(space);
         part.put_u8(PUT);
         write_bytes(part, key);
-        part.put_u64_le(deadline_ns);
-        match value {
+        part.put_u64_le(entry.deadline_ns);
+        match &entry.value {
+            Stored::Inline(_) if entry.is_referenced => {
+                part.put_u8(REFERENCE);
+                part.put_u32_le(entry.position.ordinal);
+            }
             Stored::Inline(value) => {
-                part.put_u8(0);
+                part.put_u8(INLINE);
                 write_bytes(part, value);
             }
-            Stored::Long(long) => {
-                part.put_u8(1);
-                part.put_u64_le(long.id);
-                part.put_u64_le(long.length);
-            }
+            Stored::Long(long) => long.write(part),
         }
     }
 
@@ -114,12 +119,12 @@ impl Logged {
     }
 
     /// Reads the rows of a commit.
-    pub(super) fn from_parts(parts: &[Bytes]) -> Result<Self> {
+    pub(super) fn from_parts(sequence: u64, parts: &[Bytes]) -> Result<Self> {
         let Some((first, rest)) = parts.split_first() else {
             return Err(damaged("a commit of the batch log has no rows"));
         };
         let mut fields = Fields(first.clone());
-        let mut logged = Self { time_ns: fields.u64()?, end: fields.u64()?, changes: Vec::new() };
+        let mut logged = Self { sequence, time_ns: fields.u64()?, end: fields.u64()?, changes: Vec::new() };
         let mut space = Space::OWN;
         read_changes(fields, &mut space, &mut logged.changes)?;
         for part in rest {
@@ -127,6 +132,15 @@ impl Logged {
         }
         Ok(logged)
     }
+}
+
+/// The number of references in one row of a commit.
+pub(super) fn references_in(part: Bytes, is_first: bool) -> Result<u64> {
+    let (mut fields, mut changes) = (Fields(part), Vec::new());
+    fields.take(if is_first { HEAD_BYTES } else { 0 })?;
+    read_changes(fields, &mut Space::default(), &mut changes)?;
+    Ok(changes.iter().filter(|change| matches!(change.put, Some((LoggedValue::Reference(_), _)))).count()
+        as u64)
 }
 
 fn read_changes(mut fields: Fields, space: &mut Space, changes: &mut Vec<LoggedChange>) -> Result<()> {
@@ -140,8 +154,9 @@ fn read_changes(mut fields: Fields, space: &mut Space, changes: &mut Vec<LoggedC
         let put = if kind == PUT {
             let deadline_ns = fields.u64()?;
             let value = match fields.u8()? {
-                0 => Stored::Inline(read_bytes(&mut fields)?),
-                _ => Stored::Long(Long { id: fields.u64()?, length: fields.u64()? }),
+                INLINE => LoggedValue::Stored(Stored::Inline(read_bytes(&mut fields)?)),
+                REFERENCE => LoggedValue::Reference(fields.u32()?),
+                encoding => LoggedValue::Stored(Stored::Long(Long::read(encoding, &mut fields)?)),
             };
             Some((value, deadline_ns))
         } else {
@@ -160,7 +175,7 @@ fn read_bytes(fields: &mut Fields) -> Result<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::layout::NEVER;
+    use crate::store::layout::{NEVER, Position};
 
     #[test]
     fn changes_are_read_as_they_were_written_across_rows() {
@@ -176,21 +191,37 @@ mod tests {
             (Space(4), "c", Some((long, NEVER))),
         ] {
             match &put {
-                Some((value, deadline)) => writer.put(space, key.as_bytes(), value, *deadline),
+                Some((value, deadline_ns)) => {
+                    let entry = Entry {
+                        position: Position { sequence: 9, ordinal: 0 },
+                        offset: 0,
+                        created: 9,
+                        versions: 1,
+                        checksum: 0,
+                        deadline_ns: *deadline_ns,
+                        value: value.clone(),
+                        is_referenced: false,
+                    };
+                    writer.put(space, key.as_bytes(), &entry);
+                }
                 None => writer.delete(space, key.as_bytes()),
             }
+            let put = put.map(|(value, deadline_ns)| (LoggedValue::Stored(value), deadline_ns));
             changes.push(LoggedChange { space, key: key.into(), put });
         }
         let parts: Vec<Bytes> = writer.finish(3, 4).into_iter().map(Bytes::from).collect();
         assert_eq!(parts.len(), 3);
-        assert_eq!(Logged::from_parts(&parts), Ok(Logged { time_ns: 3, end: 4, changes }));
+        assert_eq!(Logged::from_parts(9, &parts), Ok(Logged { sequence: 9, time_ns: 3, end: 4, changes }));
         let cut = parts[0].slice(..parts[0].len() - 1);
-        assert!(Logged::from_parts(&[cut]).is_err());
+        assert!(Logged::from_parts(9, &[cut]).is_err());
     }
 
     #[test]
     fn a_commit_without_changes_has_one_row() {
         let parts: Vec<Bytes> = LogWriter::new().finish(1, 2).into_iter().map(Bytes::from).collect();
-        assert_eq!(Logged::from_parts(&parts), Ok(Logged { time_ns: 1, end: 2, changes: Vec::new() }));
+        assert_eq!(
+            Logged::from_parts(9, &parts),
+            Ok(Logged { sequence: 9, time_ns: 1, end: 2, changes: Vec::new() })
+        );
     }
 }

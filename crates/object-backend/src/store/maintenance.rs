@@ -12,13 +12,15 @@ use std::time::Duration;
 
 use slatedb::admin::Admin;
 use slatedb::config::{
-    CompactionWorkerOptions, CompactorOptions, FlushOptions, FlushType, GarbageCollectorDirectoryOptions,
-    GarbageCollectorOptions, SizeTieredCompactionSchedulerOptions,
+    CompactionWorkerOptions, CompactorOptions, CompressionCodec, FlushOptions, FlushType,
+    GarbageCollectorDirectoryOptions, GarbageCollectorOptions, SizeTieredCompactionSchedulerOptions,
 };
 use slatedb::{CompactorBuilder, Db, DbStatus, GarbageCollectorBuilder, VersionedManifest};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
+use super::compression::BoundedRatio;
+use super::layout::FORMAT;
 use super::scheduler::{Merge, Scheduler};
 use super::table_clock::TableClock;
 use super::watchdog::{RETRIES, Watchdog};
@@ -28,12 +30,16 @@ use crate::options::ObjectOptions;
 
 /// The log is flushed to a table at this length. Each object costs an opening reader two requests.
 const LOG_OBJECTS_MAX: u32 = 64;
+/// Every table has a filter. Then a lookup of another key costs one request for that table, not two.
+pub(super) const FILTER_KEYS_MIN: u32 = 1;
 /// The size of a table that compaction writes.
 const COMPACTED_TABLE_BYTES: usize = 32 << 20;
 /// With two compactions, a long one does not hold up new tables. Each further one costs memory.
 const COMPACTIONS_MAX: usize = 2;
 /// How long the checkpoint of a compaction keeps the replaced tables. The checkpoints of readers live longer.
 const REPLACED_LIFETIME: Duration = Duration::from_secs(900);
+/// The age at which unused objects may go.
+const UNUSED_AGE: Duration = Duration::from_secs(300);
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(600);
 /// One of this many writers collects garbage at once, for stores that have only short-lived writers.
 const WRITERS_PER_COLLECTION: u64 = 16;
@@ -48,6 +54,7 @@ pub(super) struct Maintenance {
     pub(super) watchdog: Watchdog,
     pub(super) clock: Arc<TableClock>,
     poll_interval: Duration,
+    codec: OnceLock<CompressionCodec>,
     db: OnceLock<Db>,
     compacting: Mutex<()>,
     collecting: Mutex<()>,
@@ -62,11 +69,23 @@ impl Maintenance {
             watchdog,
             clock: Arc::default(),
             poll_interval: options.refresh,
+            codec: OnceLock::new(),
             db: OnceLock::new(),
             compacting: Mutex::default(),
             collecting: Mutex::default(),
             is_stopped: watch::Sender::default(),
         })
+    }
+
+    /// Compresses later tables if `format` allows it.
+    pub(super) fn use_format(&self, format: u8) {
+        if format == FORMAT {
+            self.codec.get_or_init(|| CompressionCodec::Lz4);
+        }
+    }
+
+    pub(super) fn codec(&self) -> Option<CompressionCodec> {
+        self.codec.get().copied()
     }
 
     /// It retries without end, so its calls need the watchdog.
@@ -173,7 +192,7 @@ impl Maintenance {
             sleep(COLLECTION_INTERVAL).await;
         }
         while db.status().close_reason.is_none() {
-            self.report(self.collect(GarbageCollectorDirectoryOptions::default()).await);
+            self.report(self.collect(UNUSED_AGE, UNUSED_AGE).await);
             sleep(COLLECTION_INTERVAL).await;
         }
     }
@@ -197,14 +216,18 @@ impl Maintenance {
     /// Runs a compactor until it is idle. Dropping the future would leave the compactor running.
     async fn merge(&self, merge: Merge) -> Result<()> {
         let _compacting = self.compacting.lock().await;
-        let options = compactor_options(self.poll_interval);
+        let codec = self.codec();
+        let options = compactor_options(self.poll_interval, codec);
         let scheduler = Scheduler::new(merge, &options, Arc::clone(&self.clock));
-        let compactor =
+        let mut builder =
             CompactorBuilder::new(self.location.prefix.clone(), Arc::clone(&self.location.objects))
                 .with_options(options)
                 .with_system_clock(self.clock.clone())
-                .with_scheduler_supplier(Arc::new(scheduler.clone()))
-                .build();
+                .with_scheduler_supplier(Arc::new(scheduler.clone()));
+        if codec.is_some() {
+            builder = builder.with_block_transformer(Arc::new(BoundedRatio));
+        }
+        let compactor = builder.build();
         let follow = async {
             while timeout(self.poll_interval, scheduler.idle.notified()).await.is_err() {
                 self.refresh().await?;
@@ -221,12 +244,13 @@ impl Maintenance {
         merged.and(self.watchdog.call(&doing, compactor.stop()).await)
     }
 
-    /// Deletes unused objects. `data` has the age at which tables and objects of the log may go.
-    async fn collect(&self, data: GarbageCollectorDirectoryOptions) -> Result<()> {
+    /// Deletes the unused objects of the log and the unused tables that have reached these ages.
+    async fn collect(&self, log_age: Duration, table_age: Duration) -> Result<()> {
+        let older_than = |min_age| Some(GarbageCollectorDirectoryOptions { min_age, ..Default::default() });
         let _collecting = self.collecting.lock().await;
         let options = GarbageCollectorOptions {
-            wal_options: Some(data),
-            compacted_options: Some(data),
+            wal_options: older_than(log_age),
+            compacted_options: older_than(table_age),
             wal_fence_options: None,
             detach_options: None,
             boundary_files_enabled: self.location.replaces_conditionally,
@@ -245,6 +269,11 @@ impl Maintenance {
             () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
             collected = self.watchdog.bound(&doing, collect) => collected,
         }
+    }
+
+    /// Deletes the objects of the log whose rows are in tables, whatever their age.
+    pub(super) async fn delete_log(&self) -> Result<()> {
+        self.collect(Duration::ZERO, UNUSED_AGE).await
     }
 
     /// Merges all tables.
@@ -272,7 +301,7 @@ impl Maintenance {
                 self.watchdog.call(&doing, admin.delete_checkpoint(checkpoint.id)).await?;
             }
         }
-        self.collect(GarbageCollectorDirectoryOptions { min_age: Duration::ZERO, ..Default::default() }).await
+        self.collect(Duration::ZERO, Duration::ZERO).await
     }
 }
 
@@ -281,7 +310,7 @@ fn is_compaction_due(manifest: &VersionedManifest) -> bool {
 }
 
 /// Compaction in bounded memory. Its parts poll at `interval`.
-fn compactor_options(interval: Duration) -> CompactorOptions {
+fn compactor_options(interval: Duration, compression_codec: Option<CompressionCodec>) -> CompactorOptions {
     let worker = CompactionWorkerOptions {
         max_concurrent_compactions: COMPACTIONS_MAX,
         compactions_poll_interval: interval,
@@ -289,6 +318,8 @@ fn compactor_options(interval: Duration) -> CompactorOptions {
         max_fetch_tasks: 2,
         bytes_to_fetch: 1 << 20,
         max_subcompactions: 1,
+        min_filter_keys: FILTER_KEYS_MIN,
+        compression_codec,
         ..CompactionWorkerOptions::default()
     };
     CompactorOptions {

@@ -2,22 +2,21 @@
 //!
 //! Invariant: a location with other objects is refused before anything is written there.
 
-use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use object_store::{ObjectStoreExt as _, PutMode};
 
-use super::layout::{FORMAT, FORMAT_WITH_NAMESPACES};
+use super::layout::{FIRST_FORMAT, FORMAT};
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
 /// The name of the marker below the store's prefix.
 const MARKER: &str = "pentad-store";
 
-/// Checks the marker, and returns its text.
-pub(super) async fn read(location: &Location) -> Result<Bytes> {
+/// Checks the marker, and returns its format.
+pub(super) async fn read(location: &Location) -> Result<u8> {
     let Location { objects, prefix, name, .. } = location;
-    if let Some(text) = get(location).await? {
-        return Ok(text);
+    if let Some(format) = get(location).await? {
+        return Ok(format);
     }
     let first = objects.list(Some(prefix)).try_next().await.map_err(|error| unopened(name, &error))?;
     let Some(other) = first.map(|object| object.location) else {
@@ -34,17 +33,16 @@ pub(super) async fn read(location: &Location) -> Result<Bytes> {
 }
 
 /// Checks the marker for a writer, or creates it in an empty location. Refuses a service that lets the marker be
-/// created twice.
-pub(super) async fn claim(location: &Location, may_create: bool) -> Result<()> {
-    let text = match read(location).await {
+/// created twice. Returns the format.
+pub(super) async fn claim(location: &Location, may_create: bool) -> Result<u8> {
+    let format = match read(location).await {
         Err(error) if may_create && error.kind() == ErrorKind::StoreNotFound => {
-            let text = Bytes::from(marker_text(FORMAT));
-            create(location, text.clone()).await?;
-            text
+            // Another creator can be an older program.
+            if create(location, FORMAT).await? { FORMAT } else { read(location).await? }
         }
-        text => text?,
+        format => format?,
     };
-    if create(location, text).await? {
+    if create(location, format).await? {
         let text = format!(
             "cannot write to {}: the service ignores conditional puts (If-None-Match), so two writers would lose \
              each other's commits; use another service",
@@ -52,20 +50,23 @@ pub(super) async fn claim(location: &Location, may_create: bool) -> Result<()> {
         );
         return Err(Error::new(ErrorKind::InvalidInput, text));
     }
-    Ok(())
+    Ok(format)
 }
 
-async fn get(Location { objects, prefix, name, .. }: &Location) -> Result<Option<Bytes>> {
+async fn get(Location { objects, prefix, name, .. }: &Location) -> Result<Option<u8>> {
     match async { objects.get(&prefix.clone().join(MARKER)).await?.bytes().await }.await {
-        Ok(text) => check_marker(name, &text).map(|()| Some(text)),
+        Ok(text) => check_marker(name, &text).map(Some),
         Err(object_store::Error::NotFound { .. }) => Ok(None),
         Err(error) => Err(unopened(name, &error)),
     }
 }
 
 /// Returns false if the marker exists.
-async fn create(Location { objects, prefix, name, .. }: &Location, text: Bytes) -> Result<bool> {
-    match objects.put_opts(&prefix.clone().join(MARKER), text.into(), PutMode::Create.into()).await {
+async fn create(Location { objects, prefix, name, .. }: &Location, format: u8) -> Result<bool> {
+    match objects
+        .put_opts(&prefix.clone().join(MARKER), marker_text(format).into(), PutMode::Create.into())
+        .await
+    {
         Ok(_) => Ok(true),
         Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
         Err(error) => Err(unopened(name, &error)),
@@ -78,6 +79,10 @@ fn unopened(name: &str, error: &object_store::Error) -> Error {
 
 /// Replaces the marker, so that programs refuse the store unless they know `format`.
 pub(super) async fn raise(location: &Location, format: u8) -> Result<()> {
+    // This writer may be fenced off, and its successor may have raised the format further.
+    if get(location).await? >= Some(format) {
+        return Ok(());
+    }
     let Location { objects, prefix, name, .. } = location;
     let put = objects.put(&prefix.clone().join(MARKER), marker_text(format).into()).await;
     put.map(drop).map_err(|error| Error::object(format!("cannot upgrade {name} to format {format}"), &error))
@@ -87,14 +92,14 @@ fn marker_text(format: u8) -> String {
     format!("Pentad store on object storage, format {format}\n")
 }
 
-fn check_marker(name: &str, text: &[u8]) -> Result<()> {
+fn check_marker(name: &str, text: &[u8]) -> Result<u8> {
     let format = str::from_utf8(text).ok().and_then(|text| text.trim_end().rsplit(' ').next());
     match format.and_then(|format| format.parse::<u8>().ok()) {
-        Some(FORMAT | FORMAT_WITH_NAMESPACES) => Ok(()),
+        Some(format @ FIRST_FORMAT..=FORMAT) => Ok(format),
         found => {
             let found = found.map_or("an unknown format".to_owned(), |format| format!("format {format}"));
             let text = format!(
-                "{name} has {found}, and this version reads formats up to {FORMAT_WITH_NAMESPACES}; nothing was changed"
+                "{name} has {found}, and this version reads formats up to {FORMAT}; nothing was changed"
             );
             Err(Error::new(ErrorKind::NotAStore, text))
         }
@@ -109,9 +114,9 @@ mod tests {
     #[test]
     fn a_marker_of_another_format_is_refused_by_its_number() {
         assert!(check_marker("s", b"Pentad store on object storage, format 1\n").is_ok());
-        let later = check_marker("s", b"Pentad store on object storage, format 3\n").unwrap_err();
+        let later = check_marker("s", b"Pentad store on object storage, format 4\n").unwrap_err();
         assert_eq!(later.kind(), ErrorKind::NotAStore);
-        assert!(later.to_string().contains("format 3"), "{later}");
+        assert!(later.to_string().contains("format 4"), "{later}");
         assert!(check_marker("s", b"\xff").is_err());
     }
 }

@@ -4,11 +4,12 @@
 //! | --- | --- |
 //! | `layout.rs`, `log.rs` | the rows: entries, indexes, counters, the batch log |
 //! | `source.rs`, `reading.rs`, `view.rs` | reads of one consistent state |
+//! | `unindexed.rs` | reads by hash and by age before their indexes exist |
 //! | `batch.rs`, `writer.rs`, `committer.rs` | from operations to rows, and from many commits to one write |
 //! | `queue.rs` | the order of the writes, and the turns of transactions |
 //! | `stream.rs` | values that are longer than memory |
 //! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the public interface |
-//! | `block_cache.rs` | the in-memory block cache |
+//! | `block_cache.rs`, `compression.rs` | the cache of blocks, and the limit on their compression |
 //! | `refresher.rs`, `replica.rs` | the states of a reader |
 //! | `marker.rs`, `wal.rs`, `table_clock.rs`, `watchdog.rs` | the checks for faults that SlateDB does not handle |
 //! | `maintenance.rs`, `scheduler.rs` | flushes, compaction and garbage collection |
@@ -18,6 +19,7 @@ mod backups;
 mod batch;
 mod block_cache;
 mod committer;
+mod compression;
 mod handle;
 mod layout;
 mod log;
@@ -35,6 +37,7 @@ mod stream;
 mod table_clock;
 #[cfg(test)]
 mod tests;
+mod unindexed;
 mod verify;
 mod view;
 mod wal;

@@ -14,16 +14,17 @@ use tokio::sync::{mpsc, watch};
 
 use super::block_cache::BlockCache;
 use super::committer::Committer;
+use super::compression::BoundedRatio;
 use super::handle::{Opened, Side, Store};
-use super::layout::{FORMAT_WITH_NAMESPACES, STATE};
-use super::maintenance::Maintenance;
+use super::layout::STATE;
+use super::maintenance::{FILTER_KEYS_MIN, Maintenance};
 use super::refresher::Refresher;
 use super::replica::Opener;
 use super::source::{Published, Source};
 use super::stream::{self, Pieces};
 use super::wal::Wal;
 use super::watchdog::RETRIES;
-use super::writer::Purge;
+use super::writer::{KeyFilter, Purge};
 use super::{marker, reading};
 use crate::background::{Background, Threads};
 use crate::clock::Clock;
@@ -90,9 +91,10 @@ async fn writing_side(
     options: &ObjectOptions,
     background: &Background,
 ) -> Result<Opened> {
-    marker::claim(location, options.create).await?;
+    let format = marker::claim(location, options.create).await?;
     let (maintenance, doing) =
         (Maintenance::new(location, options), format!("cannot open {}", location.name));
+    maintenance.use_format(format);
     let db = match open_database(&maintenance, options, &doing).await {
         // Another process may have created the first manifest, or collected the log after a flush.
         Err(error) if error.kind() == ErrorKind::Damaged => {
@@ -106,7 +108,12 @@ async fn writing_side(
     if let Some(last) = db.get_key_value([STATE]).await.map_err(failed)? {
         maintenance.clock.reach(last.create_ts);
     }
-    let state = reading::state(&db).await?;
+    let state = reading::state(&db).await?.raised_to(format);
+    if state.format > format {
+        // Two writers may have raised the marker at the same time.
+        marker::raise(location, state.format).await?;
+        maintenance.use_format(state.format);
+    }
     let unused_id = maintenance.watchdog.bound(&doing, stream::recover(&db)).await?;
     let ids = Arc::new(AtomicU64::new(state.next_id.max(unused_id)));
     let clock = Clock::new(Arc::clone(&options.clock), state.time_ns);
@@ -117,12 +124,16 @@ async fn writing_side(
         location: location.clone(),
         maintenance: Arc::clone(&maintenance),
         ids: Arc::clone(&ids),
+        filter: KeyFilter::new(state),
         clock: clock.clone(),
         durability: options.durability,
         retention: Retention::default(),
         state,
         published: publisher,
-        purge: (state.format == FORMAT_WITH_NAMESPACES).then(Purge::default),
+        // Each namespace has taken an id.
+        purge: (state.next_id > 1).then(Purge::default),
+        indexing_failed: None,
+        reclaims_at_close: options.reclaim_after_first_load && state.sequence == 0,
         failed: None,
     };
     committer.load_retention(options.retention).await?;
@@ -144,6 +155,8 @@ async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, 
     }
     let settings = Settings {
         manifest_poll_interval: IDLE_POLL.max(options.refresh),
+        compression_codec: maintenance.codec(),
+        min_filter_keys: FILTER_KEYS_MIN,
         compactor_options: None,
         garbage_collector_options: None,
         // Each upload holds a second copy of its table.
@@ -154,10 +167,13 @@ async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, 
         object_store_max_retries: Some(RETRIES),
         ..Settings::default()
     };
-    let builder = Db::builder(location.prefix.clone(), Arc::clone(&location.objects))
+    let mut builder = Db::builder(location.prefix.clone(), Arc::clone(&location.objects))
         .with_settings(settings)
         .with_system_clock(clock.clone())
         .with_db_cache(Arc::new(BlockCache::new(options.cache_bytes)), 0);
+    if maintenance.codec().is_some() {
+        builder = builder.with_block_transformer(Arc::new(BoundedRatio));
+    }
     maintenance.start(watchdog.call(doing, builder.build())).await
 }
 

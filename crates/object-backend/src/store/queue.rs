@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use pentad_keyspace::{Batch, KeyRange, Outcome, Step};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::batch::weight;
@@ -19,6 +19,8 @@ use crate::error::Result;
 /// The most commits and bytes of a group.
 const GROUP_COMMITS_MAX: usize = 4_096;
 const GROUP_BYTES_MAX: u64 = 32 << 20;
+/// The most bytes of the commits in the queue. A larger commit waits alone.
+pub(super) const WAITING_BYTES_MAX: u32 = 128 << 20;
 /// The longest turn. It allows for several reads from the object store.
 const TURN_MAX: Duration = Duration::from_secs(1);
 
@@ -47,6 +49,10 @@ pub(super) enum Job {
     Sync(Answer<()>),
     /// Removes the entries that no view shows.
     Sweep(Answer<()>),
+    /// Takes one step of the build of the indexes, which then continues between commits.
+    Index(Answer<()>),
+    /// Raises the store to the newest format.
+    Upgrade(Answer<()>),
     Close(Answer<()>),
 }
 
@@ -55,6 +61,8 @@ pub(super) struct Submitted {
     pub(super) space: Space,
     pub(super) batch: Batch,
     pub(super) answer: Answer<Outcome>,
+    /// Its share of [`WAITING_BYTES_MAX`].
+    pub(super) _room: Option<OwnedSemaphorePermit>,
 }
 
 /// Ends a turn, or the wait for it, when it is dropped.

@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::try_join_all;
 use pentad_keyspace::KeyRange;
 use slatedb::config::ScanOptions;
 use slatedb::{DbIterator, DbReadOps, IterationOrder};
@@ -12,6 +13,9 @@ use crate::error::{Error, Result};
 
 /// How far a scan of many rows reads ahead.
 const READ_AHEAD_BYTES: usize = 1 << 20;
+
+/// The most concurrent lookups of one call.
+pub(super) const LANES: usize = 32;
 
 /// Bounds of rows.
 pub(super) type RowBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -95,6 +99,27 @@ pub(super) async fn get<R: DbReadOps + Sync>(rows: &R, key: &[u8]) -> Result<Opt
     rows.get(key).await.map_err(|error| unread(&error))
 }
 
+/// The rows `keys`, which are in order. Neighbours share a lane, so they fetch their block once.
+pub(super) async fn get_sorted<R: DbReadOps + Sync>(
+    rows: &R,
+    keys: &[Vec<u8>],
+) -> Result<Vec<Option<Bytes>>> {
+    let Some((first, rest)) = keys.split_first() else { return Ok(Vec::new()) };
+    // The first lookup caches filters and indexes for all lanes.
+    let first = get(rows, first).await?;
+    let lanes: Vec<_> = rest.chunks(keys.len().div_ceil(LANES)).map(|lane| get_each(rows, lane)).collect();
+    let rest = try_join_all(lanes).await?;
+    Ok([first].into_iter().chain(rest.into_iter().flatten()).collect())
+}
+
+async fn get_each<R: DbReadOps + Sync>(rows: &R, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>> {
+    let mut found = Vec::with_capacity(keys.len());
+    for key in keys {
+        found.push(get(rows, key).await?);
+    }
+    Ok(found)
+}
+
 /// The next row of a scan: its key without the kind, and its value.
 pub(super) async fn next(scan: &mut DbIterator) -> Result<Option<(Bytes, Bytes)>> {
     let row = scan.next().await.map_err(|error| unread(&error))?;
@@ -106,7 +131,29 @@ pub(super) async fn entry<R: DbReadOps + Sync>(rows: &R, owner: &Owner) -> Resul
     get(rows, &owner.row()).await?.map(Entry::from_bytes).transpose()
 }
 
-/// All entries with the hash, expired ones too, the newest first.
+/// The entries in the first `count` rows within `bounds`, expired ones too. Also returns the key of the last of these
+/// rows, unless the bounds end earlier.
+pub(super) async fn some_entries<R: DbReadOps + Sync>(
+    rows: &R,
+    bounds: RowBounds,
+    count: usize,
+) -> Result<(Vec<(Owner, Entry)>, Option<Bytes>)> {
+    let mut found = scan(rows, bounds, IterationOrder::Ascending, false).await?;
+    let (mut entries, mut last) = (Vec::new(), None);
+    for _ in 0..count {
+        let Some(row) = found.next().await.map_err(|error| unread(&error))? else {
+            return Ok((entries, None));
+        };
+        // Only the rows of entries have an owner as their key.
+        if let Ok(owner) = Owner::from_bytes(&row.key) {
+            entries.push((owner, Entry::from_bytes(row.value)?));
+        }
+        last = Some(row.key);
+    }
+    Ok((entries, last))
+}
+
+/// All entries with the hash, expired ones too, the newest first. The indexes must be complete.
 pub(super) async fn owners_of_hash<R: DbReadOps + Sync>(
     rows: &R,
     space: Space,

@@ -1,6 +1,8 @@
 //! Tests that unused rows are removed: the pieces of long values, unfinished streams, expired entries, dropped
 //! namespaces. Also fixes the bytes of the rows.
 
+mod model;
+
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
 use std::ops::Bound;
@@ -8,12 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
 use pentad_traits::conformance::block_on;
 use pentad_traits::{AsyncDataStoreReader as _, AsyncDataStoreWriter as _, StoreEngine as _};
 use slatedb::{IterationOrder, KeyValue};
 
-use super::{Batch, Expiry, Space, reading};
+use super::layout::Indexes;
+use super::{Batch, Expiry, Space, key_hash, reading};
 use crate::backend::ObjectBackend;
 
 fn all_rows(backend: &ObjectBackend) -> Vec<KeyValue> {
@@ -45,7 +49,7 @@ fn pieces_live_as_long_as_something_refers_to_them() {
     let store = ObjectBackend::open("memory:///").unwrap();
     let value = long((3 << 20) + 5);
     block_on(store.write_stream(b"a", &mut &value[..])).unwrap();
-    assert_eq!(rows(&store), "cehlrsvvvv");
+    assert_eq!(rows(&store), "celsvvvv");
     block_on(store.rename(b"a", b"b")).unwrap();
     let mut batch = Batch::new();
     batch.set_expiry("b", Expiry::After(Duration::from_secs(60)));
@@ -116,7 +120,7 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
         batch.in_namespace("").drop_namespace("a").drop_namespace("b");
         let keyspace = store.keyspace();
         let (dropped, closed) =
-            (store.store.submit_in(Space::OWN, batch), restarts.then(|| keyspace.close()));
+            (store.store.submit_in(Space::OWN, batch, None), restarts.then(|| keyspace.close()));
         assert_eq!(block_on(dropped).unwrap().deleted, 2);
         if let Some(closed) = closed {
             closed.unwrap();
@@ -134,20 +138,124 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
 /// Stores exist with these bytes. If this test fails, the layout needs a new format.
 #[test]
 fn the_rows_have_the_bytes_of_their_format() {
-    let store = ObjectBackend::options().clock(|| 0x10).open("memory:///").unwrap();
+    let objects = Arc::new(InMemory::new());
+    block_on(objects.put(&"s/pentad-store".into(), "Pentad store on object storage, format 1\n".into()))
+        .unwrap();
+    let options = ObjectBackend::options().clock(|| 0x10);
+    let store = options.open_on(objects, "s").unwrap();
     let keyspace = store.keyspace();
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut text = String::new();
+    let mut print = |store: &ObjectBackend| {
+        writeln!(text, "format {}", store.store.view().unwrap().state.format).unwrap();
+        for KeyValue { key, value, .. } in all_rows(store) {
+            writeln!(text, "{}{} = {}", char::from(key[0]), hex(&key[1..]), hex(&value)).unwrap();
+        }
+    };
     for name in ["", "n"] {
         let namespace = block_on(keyspace.namespace(name, true)).unwrap().unwrap();
         let mut batch = pentad_keyspace::Batch::new();
         batch.put_expiring("a", "1", Duration::from_nanos(0x20)).put_hashed(7, b"2".to_vec());
         batch.in_namespace("").put("b", "3").delete("b");
         block_on(namespace.commit(batch)).unwrap();
-        writeln!(text, "format {}", store.store.view().unwrap().state.format).unwrap();
-        for KeyValue { key, value, .. } in all_rows(&store) {
-            writeln!(text, "{}{} = {}", char::from(key[0]), hex(&key[1..]), hex(&value)).unwrap();
-        }
+        print(&store);
     }
+    let (store, mut batch) = (options.open("memory:///").unwrap(), Batch::new());
+    batch.put("a", vec![1; 32]).put("b", vec![2; 32]);
+    (0..14).for_each(|_| _ = batch.delete("b"));
+    store.store.commit(batch).unwrap();
+    print(&store);
     assert!(text == include_str!("rows.txt"), "the rows are now:\n{text}");
+}
+
+fn load(store: &ObjectBackend, count: u32) {
+    let mut batch = Batch::new();
+    (0..count).for_each(|number| _ = batch.put(format!("{number:05}"), long(40)));
+    store.store.commit(batch).unwrap();
+}
+
+fn await_indexes(store: &ObjectBackend) {
+    store.store.wait(async {
+        while let state = store.store.view().unwrap().state
+            && state.indexes != Indexes::Complete
+        {
+            tokio::time::timeout(Duration::from_secs(60), store.store.changed(state)).await.unwrap().unwrap();
+        }
+    });
+}
+
+#[test]
+fn the_first_use_builds_the_indexes() {
+    let uses: [fn(&ObjectBackend); 4] = [
+        |store| assert!(block_on(store.read_with_key_hash(key_hash(b"00001"))).unwrap().is_some()),
+        |store| _ = block_on(store.write_with_key_hash(7, b"v")).unwrap(),
+        |store| {
+            block_on(store.batch_delete_key_hashes(&[key_hash(b"00001")])).unwrap();
+            assert_eq!(block_on(store.read(b"00001")).unwrap(), None);
+        },
+        |store| {
+            store.prune_batch_log(u64::MAX).unwrap();
+            assert!(block_on(store.read_last_entry()).unwrap().is_some());
+        },
+    ];
+    for first_use in uses {
+        let store = ObjectBackend::open("memory:///").unwrap();
+        load(&store, 3);
+        // The batch log answers these.
+        assert_eq!(store.store.snapshot().unwrap().newest_first().unwrap().count(), 3);
+        store.store.sync().unwrap();
+        assert_eq!(rows(&store), "eeels");
+        first_use(&store);
+        await_indexes(&store);
+    }
+}
+
+#[test]
+fn the_next_writer_finishes_the_indexes_beside_its_commits() {
+    let objects = Arc::new(InMemory::new());
+    let open = || ObjectBackend::options().open_on(objects.clone(), "s").unwrap();
+    let store = open();
+    let mut batch = pentad_keyspace::Batch::new();
+    for name in ["", "a", "b"] {
+        block_on(store.keyspace().namespace(name, true)).unwrap();
+        (0..400).for_each(|number| _ = batch.in_namespace(name).put(format!("{number:03}"), "v"));
+    }
+    block_on(store.keyspace().commit(batch)).unwrap();
+    // The turn holds the committer back until the commit and the close are both in its queue.
+    let turn = block_on(store.store.turn(vec![pentad_keyspace::KeyRange::ALL])).unwrap();
+    let mut batch = pentad_keyspace::Batch::new();
+    batch.delete("000").put_hashed(key_hash(b"300"), b"newer".to_vec());
+    let committed = store.store.submit_in(Space::OWN, batch, None);
+    store.close().unwrap();
+    block_on(committed).unwrap();
+    drop(turn);
+    let reader = ObjectBackend::options().open_reader_on(objects.clone(), "s").unwrap();
+    assert_eq!(reader.store.view().unwrap().state.indexes, Indexes::Partial);
+    for read in [reader.read_with_key_hash(key_hash(b"300")), reader.read_last_entry()] {
+        assert_eq!(block_on(read).unwrap().as_deref(), Some(&b"newer"[..]));
+    }
+
+    let store = open();
+    store.delete_batch(&[b"001", b"399"]).unwrap();
+    store.put_batch(&["002", "398", "", "last", "new"].map(|key| (key.into(), "v".into()))).unwrap();
+    await_indexes(&store);
+    let rows = rows(&store);
+    assert_eq!(
+        ['e', 'n', 'h', 'r', 'i', 'w'].map(|kind| rows.matches(kind).count()),
+        [400, 1, 401, 401, 0, 2_400]
+    );
+}
+
+#[test]
+fn the_log_copies_a_value_only_while_it_needs_it() {
+    let store = ObjectBackend::open("memory:///").unwrap();
+    let copies = || rows(&store).matches('o').count();
+    load(&store, 30);
+    assert_eq!(copies(), 0);
+    load(&store, 20);
+    load(&store, 20);
+    assert_eq!(copies(), 20);
+    store.prune_batch_log(2).unwrap();
+    load(&store, 30);
+    assert_eq!(copies(), 0);
 }

@@ -7,7 +7,8 @@ use std::ops::Bound;
 use object_store::ObjectStoreExt as _;
 use slatedb::{DbReader, IterationOrder, PathResolver};
 
-use super::layout::{Entry, Owner, Space, Stored, damaged};
+use super::layout::{self, Entry, Owner, Space, Stored, damaged};
+use super::log::references_in;
 use super::reading::{self, unread};
 use super::replica::Opener;
 use crate::background::Threads;
@@ -49,12 +50,17 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
     let replica = Opener::fixed(location).open().await?;
     let tables = check_filters(location, &replica.rows).await?;
     let mut verified = Verified { sequence: replica.state.sequence, tables, ..Verified::default() };
-    let mut own = 0;
+    let (mut own, mut references, mut referenced) = (0, 0, 0);
     // The scan merges all tables, so it reads every index and every block.
     let all = (Bound::Unbounded, Bound::Unbounded);
     let mut rows = reading::scan(&*replica.rows, all, IterationOrder::Ascending, false).await?;
     while let Some(row) = rows.next().await.map_err(|error| unread(&error))? {
         verified.bytes += (row.key.len() + row.value.len()) as u64;
+        match row.key.first() {
+            Some(&layout::LOG) => references += references_in(row.value.clone(), row.key.ends_with(&[0; 4]))?,
+            Some(&layout::OLD_VALUE) => referenced += 1,
+            _ => {}
+        }
         // Only the rows of entries have an owner as their key.
         let Ok(owner) = Owner::from_bytes(&row.key) else { continue };
         let entry = Entry::from_bytes(row.value)?;
@@ -63,7 +69,11 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
             return Err(damaged(format!("a value of commit {sequence} does not match its checksum")));
         }
         verified.entries += 1;
+        referenced += u64::from(entry.is_referenced && entry.position.sequence >= replica.state.oldest);
         own += u64::from(owner.space() == Space::OWN);
+    }
+    if references != referenced {
+        return Err(damaged(format!("the batch log refers to {references} values, but {referenced} exist")));
     }
     if own != replica.state.entries {
         return Err(damaged(format!("the store has {own} entries, but counts {}", replica.state.entries)));

@@ -3,16 +3,22 @@
 //! Invariant: all reads of a view see the same commit, and none sees an entry that has expired by the time of the view.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_keyspace::{Change, KeyRange, Lookup};
 use slatedb::{DbIterator, IterationOrder};
 
-use super::layout::{self, Entry, Fields, NEVER, Owner, Space, State, Stored, damaged};
-use super::log::Logged;
+use super::layout::{self, Entry, Fields, Indexes, NEVER, Owner, Position, Space, State, Stored, damaged};
+use super::log::{Logged, LoggedValue};
 use super::reading;
 use super::source::Source;
+use super::unindexed::{ByAge, Owners, Unindexed};
 use crate::error::Result;
+
+/// The most entries that a commit of the batch log looks up at once. Each can keep a block in memory.
+const LOOKUPS_MAX: usize = 1_024;
 
 /// A range of keys.
 pub type KeyBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -24,6 +30,7 @@ pub(crate) struct View {
     pub(crate) state: State,
     pub(crate) now_ns: u64,
     pub(super) space: Space,
+    pub(super) unindexed: Arc<Unindexed>,
 }
 
 impl View {
@@ -66,7 +73,13 @@ impl View {
         let owners = match lookup {
             Lookup::Key(key) => vec![keyed(key)],
             Lookup::KeyOrHash(key) => vec![keyed(key), Owner::Hash(self.space, layout::key_hash(key))],
-            Lookup::Hash(hash) => reading::owners_of_hash(&self.rows, self.space, hash).await?,
+            Lookup::Hash(hash) if self.state.indexes == Indexes::Complete => {
+                self.unindexed.forget_keys();
+                reading::owners_of_hash(&self.rows, self.space, hash).await?
+            }
+            Lookup::Hash(hash) => {
+                return self.newest_of(&Box::pin(self.unindexed.owners(self, &[hash])).await?[&hash]).await;
+            }
         };
         for owner in owners {
             if let Some(entry) = self.entry(&owner).await? {
@@ -76,10 +89,27 @@ impl View {
         Ok(None)
     }
 
+    async fn newest_of(&self, owners: &[Owner]) -> Result<Option<Entry>> {
+        let mut entries = Vec::new();
+        for owner in owners {
+            entries.extend(self.entry(owner).await?);
+        }
+        Ok(entries.into_iter().max_by_key(|entry| entry.position))
+    }
+
+    pub(crate) fn may_have_prehashed(&self) -> bool {
+        self.state.indexes != Indexes::Absent
+    }
+
     /// All entries, the one written last first.
     pub(crate) async fn newest_first(&self) -> Result<Newest> {
+        if self.state.indexes != Indexes::Complete {
+            return Ok(Newest::Unindexed(ByAge::new(self).await?));
+        }
         let bounds = reading::beginning_with(self.space.row(layout::RECENT, &[]));
-        Ok(Newest(reading::scan(&self.rows, bounds, IterationOrder::Descending, true).await?))
+        Ok(Newest::Indexed(Box::new(
+            reading::scan(&self.rows, bounds, IterationOrder::Descending, true).await?,
+        )))
     }
 
     /// The value of an entry.
@@ -93,6 +123,23 @@ impl View {
             Some(entry) => self.value(&entry).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// The values of several entries. Without the indexes, all hashes share one scan.
+    pub(crate) async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
+        let unindexed = |lookup: &Lookup<'_>| match lookup {
+            Lookup::Hash(hash) if self.state.indexes != Indexes::Complete => Some(*hash),
+            Lookup::Hash(_) | Lookup::Key(_) | Lookup::KeyOrHash(_) => None,
+        };
+        let hashes = Vec::from_iter(lookups.iter().filter_map(unindexed));
+        let owners =
+            &if hashes.is_empty() { Owners::new() } else { self.unindexed.owners(self, &hashes).await? };
+        let reads = Vec::from_iter(lookups.iter().map(|lookup| async move {
+            let Some(hash) = unindexed(lookup) else { return Box::pin(self.get(*lookup)).await };
+            let Some(entry) = Box::pin(self.newest_of(&owners[&hash])).await? else { return Ok(None) };
+            Box::pin(self.value(&entry)).await.map(Some)
+        }));
+        stream::iter(reads).buffered(reading::LANES).try_collect().await
     }
 
     /// How many live entries there are.
@@ -138,7 +185,7 @@ impl View {
         while let Some((_, part)) = reading::next(&mut found).await? {
             parts.push(part);
         }
-        Logged::from_parts(&parts).map(Some)
+        Logged::from_parts(sequence, &parts).map(Some)
     }
 
     /// The changes of a commit to the keys in `space` that `is_wanted` selects, with their values.
@@ -148,19 +195,58 @@ impl View {
         space: Space,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Change>> {
-        let mut changes = Vec::new();
+        let (mut changes, mut references) = (Vec::new(), Vec::new());
         for change in logged.changes {
             if change.space != space || !is_wanted(&change.key) {
                 continue;
             }
             let (value, deadline_ns) = match change.put {
-                Some((value, deadline_ns)) => (Some(reading::value(&self.rows, &value).await?), deadline_ns),
+                Some((LoggedValue::Stored(value), deadline_ns)) => {
+                    (Some(reading::value(&self.rows, &value).await?), deadline_ns)
+                }
+                Some((LoggedValue::Reference(ordinal), deadline_ns)) => {
+                    references.push((changes.len(), Position { sequence: logged.sequence, ordinal }));
+                    (None, deadline_ns)
+                }
                 None => (None, NEVER),
             };
             let deadline = (deadline_ns != NEVER).then_some(deadline_ns);
             changes.push(Change { key: change.key, value, deadline, previous: None });
         }
+        self.resolve(space, &mut changes, references).await?;
         Ok(changes)
+    }
+
+    /// Fills in the values that the batch log refers to. A reference has the index of a change, and its position.
+    async fn resolve(
+        &self,
+        space: Space,
+        changes: &mut [Change],
+        mut references: Vec<(usize, Position)>,
+    ) -> Result<()> {
+        references.sort_unstable_by_key(|(at, _)| &changes[*at].key);
+        let keys =
+            Vec::from_iter(references.iter().map(|(at, _)| space.row(layout::ENTRY, &[&changes[*at].key])));
+        let mut removed = Vec::new();
+        for (keys, references) in keys.chunks(LOOKUPS_MAX).zip(references.chunks(LOOKUPS_MAX)) {
+            for (row, &(at, wanted)) in
+                reading::get_sorted(&self.rows, keys).await?.into_iter().zip(references)
+            {
+                match row.map(Entry::from_bytes).transpose()? {
+                    Some(Entry { position, value: Stored::Inline(value), .. }) if position == wanted => {
+                        // A copy, because the value is part of a whole block.
+                        changes[at].value = Some(Bytes::copy_from_slice(&value));
+                    }
+                    _ => removed.push((layout::row(layout::OLD_VALUE, &[&wanted.to_bytes()]), at)),
+                }
+            }
+        }
+        removed.sort_unstable();
+        let (keys, indexes): (Vec<_>, Vec<_>) = removed.into_iter().unzip();
+        for (value, at) in reading::get_sorted(&self.rows, &keys).await?.into_iter().zip(indexes) {
+            changes[at].value = Some(value.ok_or_else(|| damaged("a value of the batch log is missing"))?);
+        }
+        Ok(())
     }
 
     /// The value of an entry, piece by piece.
@@ -216,12 +302,19 @@ impl Range {
 }
 
 /// Entries by age.
-pub(crate) struct Newest(DbIterator);
+pub(crate) enum Newest {
+    Indexed(Box<DbIterator>),
+    Unindexed(ByAge),
+}
 
 impl Newest {
     /// The next older live entry.
     pub(crate) async fn next(&mut self, view: &View) -> Result<Option<(Owner, Entry)>> {
-        while let Some((_, owner)) = reading::next(&mut self.0).await? {
+        let rows = match self {
+            Self::Indexed(rows) => rows,
+            Self::Unindexed(entries) => return entries.next(view).await,
+        };
+        while let Some((_, owner)) = reading::next(rows).await? {
             let owner = Owner::from_bytes(&owner)?;
             if let Some(entry) = view.entry(&owner).await? {
                 return Ok(Some((owner, entry)));

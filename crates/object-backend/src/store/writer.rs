@@ -4,32 +4,31 @@
 //! [`Writer::written`] shows whether a refused batch has written rows.
 
 mod conditions;
+mod indexes;
+mod key_filter;
 mod lookups;
 mod namespaces;
 mod receipts;
+mod retention;
+mod values;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use pentad_keyspace::{Batch, Content, Expiry, KeyRange, Outcome, Step, escape_key};
+use pentad_keyspace::{Batch, Expiry, KeyRange, Outcome, Step, escape_key};
 use slatedb::{DbTransaction, IterationOrder};
 
-pub(super) use self::lookups::rows_of;
+pub(super) use self::indexes::INDEXED_ROWS_MAX;
+pub(super) use self::key_filter::KeyFilter;
 pub(super) use self::namespaces::Purge;
+pub(super) use self::values::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
 use super::batch::BATCH_OPERATIONS_MAX;
-use super::layout::{self, Entry, Long, NEVER, Owner, Position, Space, State, Stored};
-use super::log::{LogWriter, Logged};
-use super::reading::{self, beginning_with, unread};
-use super::stream::Staged;
+use super::layout::{self, Entry, Indexes, NEVER, Owner, Position, Space, State, Stored};
+use super::log::LogWriter;
+use super::reading::{self, unread};
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::Retention;
 
-/// The row of an entry contains a value of up to this length, and so does the batch log. Longer values are stored once, in
-/// pieces, and both refer to them.
-pub(super) const INLINE_BYTES_MAX: usize = 16 << 10;
-/// Length of a piece of a long value.
-pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// The length of an operation in the log, without its key and value.
 const OPERATION_BYTES: u64 = 16;
 
@@ -38,6 +37,7 @@ pub(super) struct Writer<'t> {
     rows: &'t DbTransaction,
     /// The next id for long values, shared with streams.
     ids: &'t AtomicU64,
+    filter: &'t mut KeyFilter,
     pub(super) state: State,
     now_ns: u64,
     /// How many rows were written or deleted.
@@ -49,6 +49,8 @@ pub(super) struct Writer<'t> {
 struct Commit {
     sequence: u64,
     ordinal: u32,
+    /// The length of the batch.
+    steps: usize,
     log: LogWriter,
     changed: bool,
     /// The namespace of the current step.
@@ -65,10 +67,17 @@ impl Commit {
 }
 
 impl<'t> Writer<'t> {
-    pub(super) fn new(rows: &'t DbTransaction, ids: &'t AtomicU64, state: State, now_ns: u64) -> Self {
+    pub(super) fn new(
+        rows: &'t DbTransaction,
+        ids: &'t AtomicU64,
+        filter: &'t mut KeyFilter,
+        state: State,
+        now_ns: u64,
+    ) -> Self {
         Self {
             rows,
             ids,
+            filter,
             state: State { time_ns: now_ns, ..state },
             now_ns,
             written: 0,
@@ -108,6 +117,7 @@ impl<'t> Writer<'t> {
         let mut commit = Commit {
             sequence: self.state.sequence + 1,
             ordinal: 0,
+            steps: batch.steps.len(),
             log: LogWriter::new(),
             changed: batch.always,
             space: home,
@@ -116,7 +126,7 @@ impl<'t> Writer<'t> {
         };
         for (at, (step, space)) in batch.steps.iter().zip(&spaces).enumerate() {
             if at.is_multiple_of(lookups::STEPS_MAX) {
-                self.prefetch(rows_of(batch.steps[at..].iter().zip(&spaces[at..]))).await?;
+                self.prefetch(self.rows_of(batch.steps[at..].iter().zip(&spaces[at..]))).await?;
             }
             commit.enter(*space, step)?;
             if batch.previous
@@ -164,10 +174,10 @@ impl<'t> Writer<'t> {
                 let old = self.entry(&owner).await?;
                 let (value, checksum) = self.keep(value, 2).await?;
                 let deadline_ns = self.deadline(*expiry);
-                commit.log.put(space, key, &value, deadline_ns);
                 self.insert(commit, &owner, old, value, checksum, deadline_ns).await
             }
             Step::PutHashed { hash, value } => {
+                self.state.indexes = self.state.indexes.max(Indexes::Partial);
                 let owner = Owner::Hash(space, *hash);
                 let old = self.entry(&owner).await?;
                 let (value, checksum) = self.keep(value, 1).await?;
@@ -179,6 +189,11 @@ impl<'t> Writer<'t> {
                 self.delete(commit, Owner::Hash(space, layout::key_hash(key))).await
             }
             Step::DeleteHashed { hash } => {
+                debug_assert_eq!(
+                    self.state.indexes,
+                    Indexes::Complete,
+                    "`Store::commit_in` builds them first"
+                );
                 for owner in reading::owners_of_hash(self.rows, space, *hash).await? {
                     self.delete(commit, owner).await?;
                 }
@@ -203,84 +218,7 @@ impl<'t> Writer<'t> {
         }
     }
 
-    /// Writes the pieces of a long value, with this number of references. Returns the value and its checksum.
-    async fn keep(&mut self, content: &Content, references: u32) -> Result<(Stored, u32)> {
-        let bytes = match content {
-            Content::Staged(staged) => {
-                let staged = Staged::of_receipt(staged, self.ids)?;
-                return Ok((self.adopt(staged, references).await?, staged.checksum));
-            }
-            Content::Bytes(bytes) => bytes,
-        };
-        let checksum = crc32fast::hash(bytes);
-        if bytes.len() <= INLINE_BYTES_MAX {
-            return Ok((Stored::Inline(bytes.clone()), checksum));
-        }
-        let long = Long { id: self.ids.fetch_add(1, Ordering::Relaxed), length: bytes.len() as u64 };
-        for (number, piece) in (0_u32..).zip(bytes.chunks(PIECE_BYTES)) {
-            self.put_row(&piece_row(long.id, number), piece)?;
-        }
-        self.refer(long, references)?;
-        Ok((Stored::Long(long), checksum))
-    }
-
-    /// Adds references to a staged value. Its clones can be put more than once.
-    async fn adopt(&mut self, staged: &Staged, references: u32) -> Result<Stored> {
-        if let Some(short) = &staged.short {
-            return Ok(Stored::Inline(short.clone()));
-        }
-        let (value, unfinished) =
-            (Stored::Long(staged.long), layout::numbered(layout::UNFINISHED, staged.long.id));
-        if reading::get(self.rows, &unfinished).await?.is_some() {
-            self.refer(staged.long, references)?;
-            self.delete_row(&unfinished)?;
-        } else if reading::get(self.rows, &layout::numbered(layout::REFERENCES, staged.long.id))
-            .await?
-            .is_some()
-        {
-            self.share(&value, references).await?;
-        } else {
-            let text = "the staged value was put before and has been removed since; nothing was written";
-            return Err(Error::new(ErrorKind::InvalidInput, text));
-        }
-        Ok(value)
-    }
-
-    /// Records how many entries and commits refer to a long value.
-    fn refer(&mut self, long: Long, references: u32) -> Result<()> {
-        self.put_row(&layout::numbered(layout::REFERENCES, long.id), &references.to_le_bytes())
-    }
-
-    async fn references(&self, long: Long) -> Result<u32> {
-        let row = reading::get(self.rows, &layout::numbered(layout::REFERENCES, long.id)).await?;
-        let row =
-            row.ok_or_else(|| layout::damaged(format!("nothing refers to the long value {}", long.id)))?;
-        layout::Fields(row).u32()
-    }
-
-    /// Removes a reference to a value, and its pieces with the last one.
-    async fn release(&mut self, value: &Stored) -> Result<()> {
-        let Stored::Long(long) = value else { return Ok(()) };
-        match self.references(*long).await? {
-            0 | 1 => {
-                self.delete_row(&layout::numbered(layout::REFERENCES, long.id))?;
-                for number in 0..pieces_of(long.length) {
-                    self.delete_row(&piece_row(long.id, number))?;
-                }
-                Ok(())
-            }
-            references => self.refer(*long, references - 1),
-        }
-    }
-
-    /// Adds references to a stored value.
-    async fn share(&mut self, value: &Stored, references: u32) -> Result<()> {
-        let Stored::Long(long) = value else { return Ok(()) };
-        let there = self.references(*long).await?;
-        self.refer(*long, there + references)
-    }
-
-    /// Writes an entry, and removes the old one.
+    /// Writes and logs an entry, and removes the old one.
     async fn insert(
         &mut self,
         commit: &mut Commit,
@@ -300,10 +238,17 @@ impl<'t> Writer<'t> {
         let position = Position { sequence: commit.sequence, ordinal: commit.ordinal };
         let length = value.length();
         let offset = self.state.tail;
-        let entry = Entry { position, offset, created, versions, checksum, deadline_ns, value };
+        let is_referenced =
+            matches!(owner, Owner::Key(..)) && self.logs_reference(commit, old.as_ref(), &value);
+        let entry =
+            Entry { position, offset, created, versions, checksum, deadline_ns, value, is_referenced };
+        if let Owner::Key(space, key) = owner {
+            commit.log.put(*space, key, &entry);
+        }
+        self.filter.add(owner);
         let row = owner.row();
         self.put_row(&row, &entry.to_bytes())?;
-        for index in owner.index_rows(&entry) {
+        for index in self.index_rows(owner, &entry) {
             self.put_row(&index, &row)?;
         }
         self.count(owner.space(), 1).await?;
@@ -316,10 +261,11 @@ impl<'t> Writer<'t> {
     /// Removes an entry and its index rows.
     async fn remove(&mut self, owner: &Owner, entry: &Entry) -> Result<()> {
         self.delete_row(&owner.row())?;
-        for index in owner.index_rows(entry) {
+        for index in self.index_rows(owner, entry) {
             self.delete_row(&index)?;
         }
         self.count(owner.space(), -1).await?;
+        self.keep_for_log(entry)?;
         self.release(&entry.value).await
     }
 
@@ -373,9 +319,9 @@ impl<'t> Writer<'t> {
         let old = self.entry(&target).await?;
         self.share(&entry.value, 2).await?;
         self.remove(&source, &entry).await?;
-        commit.log.put(commit.space, to, &entry.value, entry.deadline_ns);
+        self.insert(commit, &target, old, entry.value, entry.checksum, entry.deadline_ns).await?;
         commit.log.delete(commit.space, from);
-        self.insert(commit, &target, old, entry.value, entry.checksum, entry.deadline_ns).await
+        Ok(())
     }
 
     async fn increment(&mut self, commit: &mut Commit, key: &Bytes, by: i64) -> Result<()> {
@@ -389,7 +335,6 @@ impl<'t> Writer<'t> {
         let value = Stored::Inline(sum.to_string().into());
         let Stored::Inline(bytes) = &value else { unreachable!("it was just made") };
         let checksum = crc32fast::hash(bytes);
-        commit.log.put(commit.space, key, &value, NEVER);
         commit.outcome.counter = Some(sum);
         self.insert(commit, &owner, old, value, checksum, NEVER).await
     }
@@ -399,7 +344,6 @@ impl<'t> Writer<'t> {
         let Some(entry) = self.live(&owner).await? else { return Ok(()) };
         let (value, deadline_ns) = (entry.value.clone(), self.deadline(expiry));
         self.share(&value, 2).await?;
-        commit.log.put(commit.space, key, &value, deadline_ns);
         commit.outcome.renewed += 1;
         let checksum = entry.checksum;
         self.insert(commit, &owner, Some(entry), value, checksum, deadline_ns).await
@@ -415,62 +359,11 @@ impl<'t> Writer<'t> {
         {
             owners.push(Owner::from_bytes(&owner)?);
         }
-        self.remove_all(owners).await
-    }
-
-    /// Removes entries that no view shows, without a commit.
-    async fn remove_all(&mut self, owners: Vec<Owner>) -> Result<()> {
         for owner in owners {
             if let Some(entry) = self.entry(&owner).await? {
                 self.remove(&owner, &entry).await?;
             }
         }
-        Ok(())
-    }
-
-    /// Drops up to `count` commits that are outside the window of `retention` from the batch log.
-    pub(super) async fn retain(&mut self, retention: Retention, count: u64) -> Result<()> {
-        for _ in 0..count {
-            let State { sequence, oldest, oldest_end, tail, .. } = self.state;
-            let is_kept = match retention {
-                Retention::All => true,
-                Retention::Commits(commits) => sequence - (oldest - 1) <= commits,
-                Retention::Bytes(bytes) => tail - oldest_end < bytes,
-            };
-            if is_kept || oldest > sequence {
-                break;
-            }
-            self.drop_oldest().await?;
-        }
-        Ok(())
-    }
-
-    /// Drops the oldest commit of the batch log, which must have one.
-    pub(super) async fn drop_oldest(&mut self) -> Result<()> {
-        let bounds = beginning_with(layout::numbered(layout::LOG, self.state.oldest));
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, true).await?;
-        let (mut keys, mut parts) = (Vec::new(), Vec::new());
-        while let Some((key, part)) = reading::next(&mut found).await? {
-            keys.push(key);
-            parts.push(part);
-        }
-        for change in Logged::from_parts(&parts)?.changes {
-            if let Some((value, _)) = change.put {
-                self.release(&value).await?;
-            }
-        }
-        for key in keys {
-            self.delete_row(&layout::row(layout::LOG, &[&key]))?;
-        }
-        self.state.oldest += 1;
-        self.state.oldest_end = if self.state.oldest > self.state.sequence {
-            0
-        } else {
-            let first = layout::row(layout::LOG, &[&self.state.oldest.to_be_bytes(), &0_u32.to_be_bytes()]);
-            let head = reading::get(self.rows, &first).await?;
-            let head = head.ok_or_else(|| layout::damaged("a commit of the batch log is missing"))?;
-            Logged::end_of(head)?
-        };
         Ok(())
     }
 
@@ -482,15 +375,6 @@ impl<'t> Writer<'t> {
         self.put_row(&[layout::STATE], &state.to_bytes())?;
         Ok(state)
     }
-}
-
-/// The row of a piece of a long value.
-pub(super) fn piece_row(id: u64, number: u32) -> Vec<u8> {
-    layout::row(layout::PIECE, &[&id.to_be_bytes(), &number.to_be_bytes()])
-}
-
-fn pieces_of(length: u64) -> u32 {
-    u32::try_from(length.div_ceil(PIECE_BYTES as u64)).unwrap_or(u32::MAX)
 }
 
 /// Parses a value as a number.

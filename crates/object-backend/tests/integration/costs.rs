@@ -1,17 +1,20 @@
 //! Counts the requests and the bytes of a store.
 
 use std::sync::atomic::Ordering;
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
+use pentad_keyspace::{Bytes, Expect, wait};
 use pentad_object_backend::{Batch, Expiry, ObjectBackend};
 
-use crate::service::{Service, put};
+use crate::service::{Service, noise, options, put};
 
 fn put_all(store: &ObjectBackend, keys: impl Iterator<Item = u32>, expiry: Expiry) {
     let mut batch = Batch::new();
     for key in keys {
-        batch.put_expiring(format!("{key:05}"), vec![1; 1_000], expiry);
+        batch.put_expiring(format!("{key:05}"), noise(key, 1_000), expiry);
     }
     store.store().commit(batch).unwrap();
 }
@@ -70,7 +73,7 @@ fn compact_frees_all_space_that_no_reader_holds() {
     reader.close().unwrap();
     let done = writer.store().compact().unwrap();
     assert!(
-        done.tables_after == 1 && done.bytes_after < 750_000 && done.bytes_before > 1_500_000,
+        done.tables_after == 2 && done.bytes_after < 750_000 && done.bytes_before > 1_000_000,
         "{done:?}"
     );
     let snapshot = service.fork().writer().unwrap().store().snapshot().unwrap();
@@ -93,4 +96,88 @@ fn commits_and_linearizable_reads_continue_during_compactions() {
     });
     let snapshot = service.fork().writer().unwrap().store().snapshot().unwrap();
     assert_eq!(snapshot.newest_first().unwrap().map(Result::unwrap).count(), commits);
+}
+
+#[test]
+fn a_load_takes_little_more_space_than_its_data() {
+    let service = Service::new();
+    let writer = service.writer().unwrap();
+    let mut batch = Batch::new();
+    (0..36_000).for_each(|key| _ = batch.put(format!("{key:010}"), noise(key, 100)));
+    writer.store().commit(batch).unwrap();
+    writer.close().unwrap();
+    let reader = service.reader().unwrap().keyspace();
+    let bytes = wait(reader.stored_bytes()).unwrap();
+    assert!(bytes < 36_000 * 110 * 3 / 2, "{bytes}");
+    assert_eq!(crate::stores::get(&*reader, "0000035999").unwrap(), noise(35_999, 100));
+}
+
+/// The flush of `compact` can start another compaction, whose tables `compact` then replaces.
+#[test]
+fn compact_frees_its_space_with_any_number_of_tables() {
+    let service = Service::new();
+    for tables in 1..=4 {
+        put_all(&service.writer().unwrap(), tables * 500..(tables + 1) * 500, Expiry::Never);
+        let done = service.fork().writer().unwrap().store().compact().unwrap();
+        assert!(done.bytes_after < u64::from(tables) * 600_000, "{done:?}");
+    }
+}
+
+#[test]
+fn commits_wait_outside_a_full_queue() {
+    let service = Service::new();
+    let keyspace = service.writer().unwrap().keyspace();
+    let ((arrive, arrived), (release, released)) = (mpsc::channel(), mpsc::channel());
+    service.before("put s/wal", move || arrive.send(()).map(|()| released.recv().unwrap()).unwrap());
+    // Gives up on a commit, and returns whether the store holds its value.
+    let is_queued = |length: usize| {
+        let (value, mut batch) = (Bytes::from(vec![0; length]), pentad_keyspace::Batch::new());
+        batch.when("k", Expect::Absent).put_content("k", value.clone(), pentad_keyspace::Expiry::Never);
+        assert!(keyspace.commit(batch).now_or_never().is_none());
+        !value.is_unique()
+    };
+    is_queued(1);
+    arrived.recv().unwrap();
+    let are_queued = [50 << 20; 3].map(is_queued);
+    release.send(()).unwrap();
+    assert_eq!(are_queued, [true, true, false]);
+    assert_eq!(crate::stores::commit(&*keyspace, |batch| batch.put("k", "v")).sequence, Some(2));
+}
+
+/// Scans and compactions read ahead by compressed bytes, so this ratio bounds their memory.
+#[test]
+fn zeros_shrink_to_a_quarter() {
+    let (service, zeros) = (Service::new(), Bytes::from(vec![0; 5_000_000]));
+    let writer = service.writer().unwrap();
+    crate::stores::commit(&*writer.keyspace(), |batch| batch.put("k", &zeros));
+    writer.close().unwrap();
+    let writer = service.writer().unwrap();
+    let done = writer.store().compact().unwrap();
+    assert!(
+        [done.bytes_before, done.bytes_after].iter().all(|bytes| (1_250_000..1_400_000).contains(bytes)),
+        "{done:?}"
+    );
+    assert!(crate::stores::get(&*writer.keyspace(), "k") == Some(zeros));
+}
+
+#[test]
+fn only_a_first_load_deletes_its_replaced_tables_at_the_close() {
+    let service = Service::new();
+    for is_first in [true, false] {
+        let earlier = service.paths("s/compacted");
+        let writer = options().reclaim_after_first_load(true).open_on(service.clone(), "s").unwrap();
+        let new_tables =
+            || Vec::from_iter(service.paths("s/compacted").into_iter().filter(|it| !earlier.contains(it)));
+        // The ninth table needs a compaction first.
+        while new_tables().len() < 12 {
+            put(&writer, "k", 1).unwrap();
+        }
+        put(&writer, "k", 5 << 20).unwrap();
+        let oldest = new_tables().remove(0);
+        writer.close().unwrap();
+        assert_eq!(new_tables().contains(&oldest), !is_first);
+        assert!(
+            crate::stores::get(&*service.reader().unwrap().keyspace(), "k").unwrap() == noise(0, 5 << 20)
+        );
+    }
 }

@@ -11,6 +11,7 @@ mod conformance;
 mod costs;
 mod example;
 mod faults;
+mod formats;
 mod keyspace;
 mod namespaces;
 mod readers;

@@ -93,20 +93,3 @@ fn a_dropped_namespace_is_empty_for_its_handles_and_whole_for_older_views() {
     assert_eq!(wait(before.get(Lookup::Key(b"k"))).unwrap(), Some("old".into()));
     assert_eq!(get(&*own, "k"), None);
 }
-
-/// Programs without namespaces accept only a marker of format 1.
-#[test]
-fn only_the_first_namespace_raises_the_format() {
-    let directory = tempfile::tempdir().unwrap();
-    let (stores, url) = (Stores::in_a_directory(), format!("file://{}", directory.path().display()));
-    let marker = || std::fs::read_to_string(directory.path().join("pentad-store")).unwrap();
-    let own = stores.open(&url).keyspace();
-    commit(&*own, |batch| batch.put("k", "v").drop_namespace("n"));
-    assert_eq!(wait(own.namespace(&"n".repeat(256), true)).unwrap_err().kind(), ErrorKind::InvalidInput);
-    let reader = stores.open_reader(&url).keyspace();
-    assert_eq!(wait(reader.namespace("n", true)).unwrap_err().kind(), ErrorKind::ReadOnly);
-    assert_eq!(marker(), "Pentad store on object storage, format 1\n");
-    namespace(&*own, "n");
-    assert_eq!(marker(), "Pentad store on object storage, format 2\n");
-    assert_eq!(wait(reader.namespaces(Consistency::Linearizable)).unwrap().names, ["n"]);
-}

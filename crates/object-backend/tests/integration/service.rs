@@ -15,7 +15,7 @@ use pentad_object_backend::object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt as _, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
-use pentad_object_backend::{self as backend, Batch, ObjectBackend, ObjectOptions};
+use pentad_object_backend::{self as backend, Batch, ObjectBackend, ObjectOptions, key_hash};
 
 const REFUSAL: &str = "403 Forbidden: <?xml version=\"1.0\"?>\n<Error><Code>AccessDenied</Code>\
                        <Message>Not today</Message><RequestId>7</RequestId></Error>";
@@ -39,9 +39,15 @@ pub(crate) fn options() -> ObjectOptions {
     ObjectOptions::new().patience(Duration::from_millis(1)).refresh(Duration::from_millis(10))
 }
 
+/// Bytes that do not compress.
+pub(crate) fn noise(seed: u32, length: usize) -> Vec<u8> {
+    let words = (u64::from(seed) << 32..).map(|at| key_hash(&at.to_le_bytes()));
+    words.flat_map(u64::to_le_bytes).take(length).collect()
+}
+
 pub(crate) fn put(store: &ObjectBackend, key: impl ToString, length: usize) -> backend::Result<()> {
     let mut batch = Batch::new();
-    batch.put(key.to_string(), vec![7; length]);
+    batch.put(key.to_string(), noise(0, length));
     store.store().commit(batch).map(drop)
 }
 

@@ -25,7 +25,8 @@ pub(crate) fn copy_entries(
     let by_age = |values, limit| Ok::<_, Failure>(Blocking(from.held()?.newest_first(values, limit)));
     // `newer` has the prehashed entries that shadow a keyed one. The oldest entry is at `end`.
     let (mut prehashed, mut newer, mut end) = (HashSet::new(), HashSet::new(), 0);
-    for (entry, rank) in by_age(Values::None, usize::MAX)?.zip(1..) {
+    let entries = from.held()?.may_have_prehashed().then(|| by_age(Values::None, usize::MAX)).transpose()?;
+    for (entry, rank) in entries.into_iter().flatten().zip(1..) {
         interrupt::check()?;
         let Aged { key, hash, .. } = entry?;
         if key.is_none() {

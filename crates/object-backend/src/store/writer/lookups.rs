@@ -2,7 +2,6 @@
 //!
 //! Invariant: a write to a row forgets the prefetched entry of this row.
 
-use futures_util::future::try_join_all;
 use pentad_keyspace::Step;
 
 use super::Writer;
@@ -12,8 +11,6 @@ use crate::store::reading;
 
 /// The most steps of one prefetch. This bounds its memory.
 pub(super) const STEPS_MAX: usize = 1_024;
-/// The most concurrent lookups.
-const LANES: usize = 32;
 
 /// The entry that `step` reads first.
 fn owner_of(step: &Step, space: Space) -> Option<Owner> {
@@ -34,14 +31,21 @@ fn owner_of(step: &Step, space: Space) -> Option<Owner> {
     }
 }
 
-/// The rows that the first of these steps read.
-pub(in crate::store) fn rows_of<'s>(steps: impl Iterator<Item = (&'s Step, &'s Space)>) -> Vec<Vec<u8>> {
-    steps.take(STEPS_MAX).filter_map(|(step, space)| Some(owner_of(step, *space)?.row())).collect()
-}
-
 impl Writer<'_> {
+    /// The rows that the first of these steps read.
+    pub(in crate::store) fn rows_of<'s>(
+        &self,
+        steps: impl Iterator<Item = (&'s Step, &'s Space)>,
+    ) -> Vec<Vec<u8>> {
+        let owners = steps.take(STEPS_MAX).filter_map(|(step, space)| owner_of(step, *space));
+        owners.filter(|owner| self.filter.may_exist(owner)).map(|owner| owner.row()).collect()
+    }
+
     /// The entry of `owner`, expired or not.
     pub(super) async fn entry(&self, owner: &Owner) -> Result<Option<Entry>> {
+        if !self.filter.may_exist(owner) {
+            return Ok(None);
+        }
         match self.prefetched.get(&owner.row()) {
             Some(row) => row.clone().map(Entry::from_bytes).transpose(),
             None => reading::entry(self.rows, owner).await,
@@ -54,24 +58,10 @@ impl Writer<'_> {
             self.prefetched.clear();
         }
         keys.retain(|key| !self.prefetched.contains_key(key));
-        // Neighbours share a lane, so they fetch their block once.
         keys.sort_unstable();
         keys.dedup();
-        let Some((first, rest)) = keys.split_first() else { return Ok(()) };
-        // The first lookup caches filters and indexes for all lanes.
-        let first = reading::get(self.rows, first).await?;
-        let lanes: Vec<_> =
-            rest.chunks(keys.len().div_ceil(LANES)).map(|lane| self.read_lane(lane)).collect();
-        let rest = try_join_all(lanes).await?;
-        self.prefetched.extend(keys.into_iter().zip([first].into_iter().chain(rest.into_iter().flatten())));
+        let rows = reading::get_sorted(self.rows, &keys).await?;
+        self.prefetched.extend(keys.into_iter().zip(rows));
         Ok(())
-    }
-
-    async fn read_lane(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<bytes::Bytes>>> {
-        let mut rows = Vec::with_capacity(keys.len());
-        for key in keys {
-            rows.push(reading::get(self.rows, key).await?);
-        }
-        Ok(rows)
     }
 }

@@ -13,7 +13,7 @@ use slatedb::IterationOrder;
 
 use super::{Commit, Writer};
 use crate::error::{Error, ErrorKind, Result};
-use crate::store::layout::{self, FORMAT_WITH_NAMESPACES, Fields, Owner, Space};
+use crate::store::layout::{self, FORMAT_WITH_NAMESPACES, Fields, Space};
 use crate::store::reading::{self, beginning_with};
 
 /// The longest name of a namespace, in bytes.
@@ -86,7 +86,7 @@ impl Writer<'_> {
         let number = self.ids.fetch_add(1, Ordering::Relaxed);
         self.put_row(&layout::row(layout::NAME, &[name.as_bytes()]), &number.to_le_bytes())?;
         self.put_row(&layout::numbered(layout::TOTAL, number), &0_u64.to_le_bytes())?;
-        self.state.format = FORMAT_WITH_NAMESPACES;
+        self.state = self.state.raised_to(FORMAT_WITH_NAMESPACES);
         Ok(Space(number))
     }
 
@@ -109,22 +109,17 @@ impl Writer<'_> {
         let mut marks = reading::scan(self.rows, marks, IterationOrder::Ascending, true).await?;
         let Some((number, _)) = reading::next(&mut marks).await? else { return Ok(None) };
         let space = Space(u64::from_be_bytes(Fields(number).array()?));
-        let mut bounds = beginning_with(space.row(layout::RECENT, &[]));
-        if let Some((_, position)) = purge.last.filter(|(last, _)| *last == space) {
-            bounds.0 = Bound::Excluded(space.row(layout::RECENT, &[&position]));
+        let mut bounds = beginning_with(layout::numbered(layout::WITHIN, space.0));
+        if let Some((_, row)) = purge.last.filter(|(last, _)| *last == space) {
+            bounds.0 = Bound::Excluded(row.into());
         }
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, true).await?;
-        let (mut owners, mut last) = (Vec::new(), None);
-        while owners.len() < count
-            && let Some((position, owner)) = reading::next(&mut found).await?
-        {
-            owners.push(Owner::from_bytes(&owner)?);
-            last = Some((space, space.parts(position)));
+        let (entries, last) = reading::some_entries(self.rows, bounds, count).await?;
+        for (owner, entry) in entries {
+            self.remove(&owner, &entry).await?;
         }
-        if owners.len() < count {
+        if last.is_none() {
             self.delete_row(&layout::numbered(layout::GARBAGE, space.0))?;
         }
-        self.remove_all(owners).await?;
-        Ok(Some(Purge { last }))
+        Ok(Some(Purge { last: last.map(|row| (space, row)) }))
     }
 }
