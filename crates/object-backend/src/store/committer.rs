@@ -104,7 +104,10 @@ impl Committer {
                 Some(Job::CreateNamespace(name, answer)) => reply(answer, self.create_namespace(&name).await),
                 Some(Job::Prune(before, answer)) => reply(answer, self.prune(before).await),
                 Some(Job::Sweep(answer)) => reply(answer, self.sweep().await),
-                Some(Job::Index(answer)) => reply(answer, self.index().await),
+                Some(Job::Index(answer)) => {
+                    // A read that starts the build does not wait for the answer.
+                    reply(answer, self.index().await.inspect_err(report_indexing));
+                }
                 Some(Job::Upgrade(answer)) => reply(answer, self.upgrade().await),
                 Some(Job::Sync(answer)) => reply(answer, self.sync().await),
                 Some(Job::Close(answer)) => {
@@ -123,7 +126,7 @@ impl Committer {
                 if self.is_indexing()
                     && let Err(error) = self.index().await
                 {
-                    tracing::warn!("the build of the indexes pauses: {error}");
+                    report_indexing(&error);
                 }
             }
         }
@@ -394,6 +397,10 @@ async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
         }
     }
     Ok(true)
+}
+
+fn report_indexing(error: &Error) {
+    tracing::warn!("the build of the indexes pauses: {error}");
 }
 
 /// Whether an error concerns only one batch.

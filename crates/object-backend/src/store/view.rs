@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_keyspace::{Change, KeyRange, Lookup};
+use pentad_keyspace::{Change, KeyRange, Lookup, escape_key};
 use slatedb::{DbIterator, IterationOrder};
 
 use super::layout::{self, Entry, Fields, Indexes, NEVER, Owner, Position, Space, State, Stored, damaged};
@@ -244,7 +244,9 @@ impl View {
         removed.sort_unstable();
         let (keys, indexes): (Vec<_>, Vec<_>) = removed.into_iter().unzip();
         for (value, at) in reading::get_sorted(&self.rows, &keys).await?.into_iter().zip(indexes) {
-            changes[at].value = Some(value.ok_or_else(|| damaged("a value of the batch log is missing"))?);
+            let missing =
+                || damaged(format!("the batch log lacks a value of {}", escape_key(&changes[at].key)));
+            changes[at].value = Some(value.ok_or_else(missing)?);
         }
         Ok(())
     }
