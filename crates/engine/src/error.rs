@@ -102,8 +102,12 @@ impl Error {
 
     /// The same error, with the key of the entry added to the message.
     pub(crate) fn reading(&self, key: &[u8]) -> Self {
-        let text = format!("the value of {} cannot be read: {}", escape_key(key), self.inner.text);
-        Self::of(self.inner.kind, text, self.inner.io)
+        self.with_context(&format!("the value of {} cannot be read", escape_key(key)))
+    }
+
+    /// The same error, with `context` before its message.
+    pub(crate) fn with_context(&self, context: &str) -> Self {
+        Self::of(self.inner.kind, format!("{context}: {}", self.inner.text), self.inner.io)
     }
 
     /// The error for bytes of a file that fail their checksum or make no sense.

@@ -82,6 +82,10 @@ impl Store {
         self.in_keyspace(Keyspace::OWN)
     }
 
+    pub(super) fn place(&self) -> StoreKeyspace {
+        StoreKeyspace { incarnation: self.state().log.identity.incarnation, keyspace: self.keyspace() }
+    }
+
     /// Whether both handles belong to the same open store and the same keyspace.
     pub fn same_keyspace(&self, other: &Self) -> bool {
         self.same_store(other) && self.keyspace() == other.keyspace()
@@ -122,8 +126,7 @@ impl Batch {
     /// to another store, and with [`ErrorKind::KeyNotFound`](crate::ErrorKind::KeyNotFound) if the namespace
     /// was dropped.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
-        let incarnation = handle.state().log.identity.incarnation;
-        self.contents.enter(StoreKeyspace { incarnation, keyspace: handle.keyspace() });
+        self.contents.enter(handle.place());
         self
     }
 

@@ -53,6 +53,10 @@ impl KeySpan {
         Self { space, lower, upper }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.upper.as_ref().is_some_and(|upper| *upper <= self.lower)
+    }
+
     /// Whether the range contains a key.
     #[inline]
     pub(crate) fn holds(&self, space: Space, key: &[u8]) -> bool {

@@ -181,26 +181,8 @@ impl InOrder {
 }
 
 fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -> Vec<(u64, usize)> {
-    let of_space = || changes.iter().enumerate().filter(|(_, change)| change.space == space);
-    let Some((_, first)) = of_space().next() else { return Vec::new() };
-    // The common prefix does not distinguish the keys.
-    let shared = of_space().try_fold(first.key.len(), |shared, (_, change)| {
-        let ours = &first.key[..shared];
-        Some(if change.key.starts_with(ours) { shared } else { common(ours, change.key) })
-            .filter(|left| *left > 0)
-    });
-    let shared = shared.unwrap_or(0);
-    let mut order = Vec::with_capacity(changes.len());
-    order.extend(of_space().map(|(at, change)| (key_word(&change.key[shared..]), at)));
-    // Sorting numbers is fast. The whole keys are compared only where the numbers tie, which is rare.
-    distribution::sort(&mut order);
-    for ties in order.chunk_by_mut(|(key_word, _), (next, _)| key_word == next).filter(|ties| ties.len() > 1)
-    {
-        ties.sort_unstable_by(|(_, at), (_, other)| {
-            let by_key = changes[*at].key[shared..].cmp(&changes[*other].key[shared..]);
-            by_key.then(other.cmp(at))
-        });
-    }
+    let positions = (0..changes.len()).filter(|at| changes[*at].space == space);
+    let mut order = sort_positions(positions, |at| changes[at].key);
     order.dedup_by(|(key_word, at), (newer_word, newer)| {
         let name = |at: usize| (changes[at].rank.0, changes[at].key);
         let is_hidden = key_word == newer_word && name(*at) == name(*newer);
@@ -209,6 +191,30 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
         }
         is_hidden
     });
+    order
+}
+
+/// Sorts positions by their keys; of equal keys the last position comes first. Each position is returned with eight
+/// bytes of its key.
+pub(crate) fn sort_positions<'k>(
+    positions: impl Iterator<Item = usize> + Clone,
+    key: impl Fn(usize) -> &'k [u8],
+) -> Vec<(u64, usize)> {
+    let Some(first) = positions.clone().next().map(&key) else { return Vec::new() };
+    // The common prefix does not distinguish the keys.
+    let shared = positions.clone().map(&key).try_fold(first.len(), |shared, key| {
+        let ours = &first[..shared];
+        Some(if key.starts_with(ours) { shared } else { common(ours, key) }).filter(|left| *left > 0)
+    });
+    let rest = |at| &key(at)[shared.unwrap_or(0)..];
+    let mut order = Vec::with_capacity(positions.size_hint().1.unwrap_or(0));
+    order.extend(positions.map(|at| (key_word(rest(at)), at)));
+    // Sorting numbers is fast. The whole keys are compared only where the numbers tie, which is rare.
+    distribution::sort(&mut order);
+    for ties in order.chunk_by_mut(|(key_word, _), (next, _)| key_word == next).filter(|ties| ties.len() > 1)
+    {
+        ties.sort_unstable_by(|(_, at), (_, other)| rest(*at).cmp(rest(*other)).then(other.cmp(at)));
+    }
     order
 }
 

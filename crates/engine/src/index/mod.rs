@@ -59,6 +59,7 @@ mod tests;
 mod version;
 mod visibility;
 
+pub(crate) use apply::sort_positions;
 pub(crate) use checkpoint::{FrozenIndex, IndexParts, SlotGroups, groups_of};
 pub(crate) use entries::{Entries, Entry, LogReader, Rank};
 pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};

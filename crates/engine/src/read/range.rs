@@ -142,8 +142,32 @@ impl Range {
         }
     }
 
+    /// Moves one end past the half-open range that contains its last key. Costs at most one seek.
+    pub(crate) fn skip_gap(&mut self, (lower, upper): (&[u8], Option<&[u8]>), direction: Direction) {
+        let keyspace = self.pinned.keyspace;
+        let is_skipped = |row: &mut Row| {
+            let key = keyspace.strip(&row.key);
+            row.version.is_readable() && lower <= key && upper.is_none_or(|upper| key < upper)
+        };
+        let (near, far) = match direction {
+            Direction::Forward => (&mut self.front, &mut self.back),
+            Direction::Backward => (&mut self.back, &mut self.front),
+        };
+        while near.pop_front_if(is_skipped).is_some() {}
+        if !near.is_empty() {
+            return;
+        }
+        while far.pop_back_if(is_skipped).is_some() {}
+        (self.fast, self.page) = (None, PAGE_FIRST);
+        match (direction, upper) {
+            (Direction::Forward, None) => self.exhausted = true,
+            (Direction::Forward, Some(upper)) => self.lower = Bound::Included(keyspace.full(upper).into()),
+            (Direction::Backward, _) => self.upper = Bound::Excluded(keyspace.full(lower).into()),
+        }
+    }
+
     #[inline(always)]
-    fn next_from(&mut self, direction: Direction) -> Option<Result<(Bytes, Value)>> {
+    pub(crate) fn next_from(&mut self, direction: Direction) -> Option<Result<(Bytes, Value)>> {
         if self.fast.is_none() {
             self.start_fast_path(direction);
         }

@@ -1,12 +1,13 @@
 //! Batches: the operations of one commit, their conditions, and their durability.
 //!
 //! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
-//! values, and [`reads`] holds the read set of a transaction.
+//! values, and [`reads`] and [`writes`] serve transactions.
 
 mod encoding;
 mod operation;
 mod payload;
 mod reads;
+mod writes;
 
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::options::Durability;
 
 pub(crate) use self::operation::{Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue};
 pub use self::payload::Payload;
-pub(crate) use self::reads::{RangeCondition, Reads, is_between};
+pub(crate) use self::reads::{RangeCondition, Reads};
+pub(crate) use self::writes::Write;
 
 /// When an entry expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,7 +89,9 @@ pub struct Batch {
     /// Whether the caller wants the previous values.
     pub(crate) previous: bool,
     /// The reads of a transaction, which must still hold at the commit.
-    pub(crate) reads: Option<Box<Reads>>,
+    pub(crate) reads: Option<Arc<[Reads]>>,
+    /// Whether it is known that no two operations touch the same key.
+    pub(crate) has_distinct_keys: bool,
     /// Set by the leader of a shared store for the batch of a member.
     pub(crate) receipt: Option<Box<super::receipt::Receipt>>,
 }
@@ -263,10 +267,10 @@ impl Batch {
     }
 
     /// Makes the batch fail unless the reads of a transaction still hold.
-    pub(crate) fn require_unchanged(&mut self, reads: Reads) -> &mut Self {
+    pub(crate) fn require_unchanged(&mut self, reads: Arc<[Reads]>) -> &mut Self {
         self.contents.summary.reads_state = true;
-        self.contents.summary.condition_bytes += reads.bytes();
-        self.reads = Some(Box::new(reads));
+        self.contents.summary.condition_bytes += reads.iter().map(Reads::bytes).sum::<u64>();
+        self.reads = Some(reads);
         self
     }
 

@@ -73,10 +73,10 @@ impl<'g> Evaluation<'g> {
         mut batches: impl Iterator<Item = &'g Batch> + Clone,
     ) -> Self {
         let counts_keys = batches.clone().any(|batch| batch.keys_max.is_some());
-        let operations: usize = batches.clone().map(|batch| batch.contents.operations.len()).sum();
         let is_alone = batches.clone().count() == 1;
-        // A single operation has no successor that could read its changes.
-        let has_successors = !is_alone || operations > 1;
+        // Only a later operation on the same key could read the changes of an operation.
+        let has_successors = !is_alone
+            || batches.clone().any(|batch| batch.contents.operations.len() > 1 && !batch.has_distinct_keys);
         let (sequence, tail) = state.published.both();
         Self {
             state,
@@ -158,10 +158,13 @@ impl<'g> Evaluation<'g> {
                 return Ok(Plan::default());
             }
         }
-        self.enter(batch, None, &[])?;
-        if batch.reads.as_ref().is_some_and(|reads| !self.is_unchanged(reads)) {
-            return Ok(Plan::default());
+        for reads in batch.reads.as_deref().unwrap_or_default() {
+            self.enter(batch, Some(reads.place), &[])?;
+            if !self.is_unchanged(reads) {
+                return Ok(Plan::default());
+            }
         }
+        self.enter(batch, None, &[])?;
         let before = self.added_to(batch.keyspace);
         let mut plan = Plan { applied: true, time: self.view.time, ..Plan::default() };
         match contents.plain_puts() {

@@ -3,13 +3,12 @@
 //! Invariant: the changes of a refused commit are undone, in reverse order.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
-use std::ops::Bound;
+use std::collections::{BTreeSet, HashMap};
 
-use super::batch::is_between;
 use super::item::{Item, ItemKey, ItemValue};
 use crate::format::entry::Subject;
 use crate::format::keyspace::Keyspace;
+use crate::format::range::KeySpan;
 use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
 
@@ -27,10 +26,14 @@ pub(crate) struct Overlay<'g> {
     keys: HashMap<Cow<'g, [u8]>, Pending<'g>>,
     named: HashMap<Cow<'g, [u8]>, Pending<'g>>,
     hashes: HashMap<(Keyspace, u64), Pending<'g>>,
-    /// The subjects in these maps, including former ones, with the hashes that the index uses. Few groups
-    /// delete by hash, so the subjects wait in `unsorted` until one does.
+    /// The subjects in these maps, including former ones, with the hashes that the index uses.
+    subjects: Vec<(u64, PendingKey<'g>)>,
+    /// The first `hashed` subjects by hash. Few groups need them, so each lookup adds the missing ones.
     by_hash: HashMap<u64, Vec<PendingKey<'g>>>,
-    unsorted: Vec<(u64, PendingKey<'g>)>,
+    hashed: usize,
+    /// Likewise the first `sorted` subjects in key order: those of `keys`, and those of `named`.
+    in_order: [BTreeSet<Cow<'g, [u8]>>; 2],
+    sorted: usize,
     undo: Vec<(PendingKey<'g>, Option<Pending<'g>>)>,
 }
 
@@ -60,7 +63,10 @@ impl<'g> Overlay<'g> {
         keyspace: Keyspace,
         hash: u64,
     ) -> impl Iterator<Item = &PendingKey<'g>> {
-        self.unsorted.drain(..).for_each(|(hash, owner)| self.by_hash.entry(hash).or_default().push(owner));
+        for (hash, owner) in &self.subjects[self.hashed..] {
+            self.by_hash.entry(*hash).or_default().push(owner.clone());
+        }
+        self.hashed = self.subjects.len();
         let held = self.by_hash.get(&hash).map_or(&[][..], Vec::as_slice);
         held.iter().filter(move |owner| match owner {
             PendingKey::Key(space, key) => space.keyspace(key) == keyspace,
@@ -68,15 +74,19 @@ impl<'g> Overlay<'g> {
         })
     }
 
-    /// The keys between the bounds that the group has written, as the index names them.
-    pub(crate) fn keys_between<'o>(
-        &'o self,
-        space: Space,
-        lower: Bound<&'o [u8]>,
-        upper: Bound<&'o [u8]>,
-    ) -> impl Iterator<Item = &'o [u8]> {
-        let keys = if space == Space::Named { &self.named } else { &self.keys };
-        keys.keys().map(|key| &**key).filter(move |key| is_between(key, lower, upper))
+    /// The keys of a range that the group has written, ascending and as the index names them.
+    pub(crate) fn keys_between(&mut self, span: &KeySpan) -> impl Iterator<Item = &[u8]> {
+        for (_, owner) in &self.subjects[self.sorted..] {
+            if let PendingKey::Key(space, key) = owner {
+                self.in_order[usize::from(*space == Space::Named)].insert(key.clone());
+            }
+        }
+        self.sorted = self.subjects.len();
+        let is_named = span.space == Space::Named;
+        let current = if is_named { &self.named } else { &self.keys };
+        let in_order = &self.in_order[usize::from(is_named)];
+        let keys = (!span.is_empty()).then(|| in_order.range::<[u8], _>(span.bounds()));
+        keys.into_iter().flatten().map(|key| &**key).filter(|key| current.contains_key(*key))
     }
 
     /// Reserves capacity for `count` more keys of a keyspace.
@@ -102,7 +112,7 @@ impl<'g> Overlay<'g> {
         };
         let before = self.set(owner.clone(), pending);
         if before.is_none() {
-            self.unsorted.push((item.hash, owner.clone()));
+            self.subjects.push((item.hash, owner.clone()));
         }
         self.undo.push((owner, before));
     }

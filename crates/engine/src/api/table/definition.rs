@@ -73,7 +73,7 @@ impl<K, V> TableDefinition<K, V> {
     }
 
     /// The common prefix of all keys of the table.
-    fn start(self) -> Vec<u8> {
+    pub(super) fn start(self) -> Vec<u8> {
         let mut start = Vec::with_capacity(self.name.len() + 16);
         start.extend_from_slice(self.name.as_bytes());
         start.push(0);

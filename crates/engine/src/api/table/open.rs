@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::ops::RangeBounds;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -165,11 +166,62 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     pub fn get(&mut self, key: K::Given<'_>) -> Result<Option<V>> {
         let key = self.definition.key(&key);
         let value = self.target.get(&key)?;
-        value.map(|value| self.definition.read_value(&key, &value)).transpose()
+        self.decode_value(&key, value)
     }
 
-    /// All rows in key order; see [`Transaction::range`].
-    pub fn iter(&mut self) -> impl Iterator<Item = Result<(K::Read, V)>> + use<K, V> {
+    /// The values of `keys`, in their order; see [`Transaction::get_many`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Table::get`].
+    pub fn get_many(&mut self, keys: &[K::Given<'_>]) -> Result<Vec<Option<V>>> {
+        let keys: Vec<_> = keys.iter().map(|key| self.definition.key(key)).collect();
+        let values = self.target.get_many(&keys)?;
+        keys.iter().zip(values).map(|(key, value)| self.decode_value(key, value)).collect()
+    }
+
+    /// The first row; see [`Transaction::first`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Table::get`].
+    pub fn first(&mut self) -> Result<Option<(K::Read, V)>> {
+        let row = self.target.first(self.definition.start())?;
+        row.map(self.decoder()).transpose()
+    }
+
+    /// The last row; see [`Transaction::last`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Table::get`].
+    pub fn last(&mut self) -> Result<Option<(K::Read, V)>> {
+        let row = self.target.last(self.definition.start())?;
+        row.map(self.decoder()).transpose()
+    }
+
+    /// Deletes and returns the first row; see [`Transaction::pop_first`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Table::get`].
+    pub fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
+        let row = self.target.pop_first(self.definition.start())?;
+        row.map(self.decoder()).transpose()
+    }
+
+    /// Deletes and returns the last row; see [`Transaction::pop_last`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Table::get`].
+    pub fn pop_last(&mut self) -> Result<Option<(K::Read, V)>> {
+        let row = self.target.pop_last(self.definition.start())?;
+        row.map(self.decoder()).transpose()
+    }
+
+    /// All rows in key order, from either end; see [`Transaction::range`].
+    pub fn iter(&mut self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
         let rows = self.target.range(self.definition.all());
         self.rows(rows)
     }
@@ -178,20 +230,30 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     pub fn range<'k>(
         &mut self,
         bounds: impl RangeBounds<K::Given<'k>>,
-    ) -> impl Iterator<Item = Result<(K::Read, V)>> {
+    ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
         let rows = self.target.range(self.definition.range(&bounds));
         self.rows(rows)
     }
 
     /// The rows whose keys begin with `head`; see [`Table::prefix`].
-    pub fn prefix(&mut self, head: K::Head<'_>) -> impl Iterator<Item = Result<(K::Read, V)>> {
+    pub fn prefix(&mut self, head: K::Head<'_>) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
         let rows = self.target.range(self.definition.prefix(&head));
         self.rows(rows)
     }
 
-    fn rows(&self, rows: Rows) -> impl Iterator<Item = Result<(K::Read, V)>> + use<K, V> {
-        let definition = self.definition;
-        rows.map(move |row| row.and_then(|(key, value)| definition.read_row(&key, &value)))
+    fn rows(&self, rows: Rows) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
+        let decode = self.decoder();
+        rows.map(move |row| decode(row?))
+    }
+
+    /// A row of another type is a failed read, so the transaction does not commit.
+    fn decoder(&self) -> impl Fn((Bytes, Bytes)) -> Result<(K::Read, V)> + use<K, V> {
+        let (definition, reports) = (self.definition, self.target.reports().clone());
+        move |(key, value)| reports.check(definition.read_row(&key, &value))
+    }
+
+    fn decode_value(&self, key: &[u8], value: Option<Bytes>) -> Result<Option<V>> {
+        self.target.reports().check(value.map(|value| self.definition.read_value(key, &value)).transpose())
     }
 }
 
@@ -231,6 +293,18 @@ macro_rules! writing {
             /// Deletes the row of `key`, if it exists, with the commit.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
                 self.target.delete(self.definition.key(&key));
+                self
+            }
+
+            /// Deletes the rows with keys in `bounds` with the commit, without reading them.
+            pub fn delete_range<'k>(&mut self, bounds: impl RangeBounds<K::Given<'k>>) -> &mut Self {
+                self.target.delete_range(self.definition.range(&bounds));
+                self
+            }
+
+            /// Deletes the rows whose keys begin with `head` with the commit, without reading them.
+            pub fn delete_prefix(&mut self, head: K::Head<'_>) -> &mut Self {
+                self.target.delete_range(self.definition.prefix(&head));
                 self
             }
         }

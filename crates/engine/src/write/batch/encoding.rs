@@ -49,6 +49,7 @@ impl Batch {
             limits_ranges,
             previous,
             reads,
+            has_distinct_keys: _,
             receipt,
         } = self;
         assert!(reads.is_none() && receipt.is_none(), "only the leader's own batches have these");

@@ -113,7 +113,7 @@ pub(crate) enum Operation {
 }
 
 /// A keyspace of a particular store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StoreKeyspace {
     /// The incarnation of the store.
     pub(crate) incarnation: [u8; 16],
@@ -203,6 +203,12 @@ impl Contents {
             operations: Vec::with_capacity(operations),
             ..Self::default()
         }
+    }
+
+    /// Reserves capacity for the operations of `other`.
+    pub(super) fn reserve_for(&mut self, other: &Self) {
+        self.buffer.reserve(other.buffer.len());
+        self.operations.reserve(other.operations.len());
     }
 
     /// The bytes of a span.

@@ -8,20 +8,17 @@ use crate::format::keyspace::Bounds;
 use crate::index::View;
 use crate::numbers::Sequence;
 
-/// The keys and ranges that a transaction read, and their view. The view stays pinned until the commit is
-/// decided, so that newer versions and tombstones are not dropped before they are checked.
+/// The keys and ranges that a transaction read in one keyspace, and their view. The view stays pinned until
+/// the commit is decided, so that newer versions and tombstones are not dropped before they are checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Reads {
+    pub(crate) place: StoreKeyspace,
     pub(crate) view: View,
     pub(crate) keys: BTreeSet<Vec<u8>>,
     pub(crate) ranges: Vec<Bounds>,
 }
 
 impl Reads {
-    pub(crate) fn new(view: View) -> Self {
-        Self { view, keys: BTreeSet::new(), ranges: Vec::new() }
-    }
-
     /// The approximate memory of the reads in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         let keys: u64 = self.keys.iter().map(|key| key.len() as u64 + 32).sum();
@@ -45,19 +42,4 @@ pub(super) fn bytes_of((lower, upper): &Bounds) -> u64 {
         Bound::Unbounded => 32,
     };
     of_bound(lower) + of_bound(upper)
-}
-
-/// Whether a key lies between the bounds.
-pub(crate) fn is_between(key: &[u8], lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
-    let above = match lower {
-        Bound::Unbounded => true,
-        Bound::Included(lower) => key >= lower,
-        Bound::Excluded(lower) => key > lower,
-    };
-    above
-        && match upper {
-            Bound::Unbounded => true,
-            Bound::Included(upper) => key <= upper,
-            Bound::Excluded(upper) => key < upper,
-        }
 }

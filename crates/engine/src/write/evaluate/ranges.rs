@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
-use crate::index::{DeletedTotals, Direction, Entry, Version};
+use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, Version};
 use crate::planted::{Bug, planted};
 use crate::write::batch::{RangeCondition, Reads};
 use crate::write::item::ItemKey;
@@ -53,10 +53,7 @@ impl<'g> Evaluation<'g> {
             drop(keys);
             return self.delete_large_range(plan, span);
         }
-        let held = keys.len();
         keys.extend(self.own_between(&span));
-        // The group's own keys come from a hash map. Sorting them makes the log the same in every run.
-        keys[held..].sort_unstable();
         for key in keys {
             let hash = space.hash(&key);
             self.delete(plan, ItemKey::Found(space, key), hash);
@@ -70,8 +67,7 @@ impl<'g> Evaluation<'g> {
         let (space, keyspace) = (span.space, self.keyspace);
         let (mut list, mut losses) = (KeyList::default(), DeletedTotals::default());
         let position = u32::try_from(plan.items.len()).expect("a commit has fewer entries");
-        let mut own: Vec<Bytes> = self.own_between(&span).collect();
-        own.sort_unstable();
+        let own = self.own_between(&span);
         let is_readable = self.each_between(&span, |address, entry| {
             losses.note(space, entry.key, Version::of(address, entry));
             if own.binary_search_by(|own| (**own).cmp(entry.key)).is_err() {
@@ -137,38 +133,55 @@ impl<'g> Evaluation<'g> {
         Err(Error::new(ErrorKind::Damaged, text))
     }
 
-    /// The keys of a range that the group has written.
-    fn own_between<'e>(&'e self, span: &'e KeySpan) -> impl Iterator<Item = Bytes> + 'e {
-        let (lower, upper) = span.bounds();
-        self.overlay.keys_between(span.space, lower, upper).map(Bytes::copy_from_slice)
+    /// The keys of a range that the group has written, ascending.
+    fn own_between(&mut self, span: &KeySpan) -> Vec<Bytes> {
+        self.overlay.keys_between(span).map(Bytes::copy_from_slice).collect()
     }
 
     /// Whether a range has as many live keys as the condition says, and none that was written later.
-    pub(super) fn range_holds(&self, condition: &RangeCondition) -> Result<bool> {
+    pub(super) fn range_holds(&mut self, condition: &RangeCondition) -> Result<bool> {
         let span = KeySpan::new(self.keyspace.keys(), self.keyspace.bounds(condition.bounds.clone()));
-        let mut keys: Vec<Bytes> = self.own_between(&span).collect();
-        // Each key of the group is listed at most twice, and may be dead.
-        let enough = condition.keys.saturating_add(2 * keys.len() as u64);
+        let own = self.own_between(&span);
+        let (mut live, mut holds) = (0, true);
+        // The log is in commit order, so only the entry with the greatest offset needs a lookup of its commit.
+        let (mut newest_offset, mut newest_key) = (None, Vec::new());
         let is_readable = self.each_between(&span, |_, entry| {
-            keys.push(Bytes::copy_from_slice(entry.key));
-            if keys.len() as u64 > enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        });
-        self.check_readable(is_readable)?;
-        keys.sort_unstable();
-        keys.dedup();
-        let mut live = 0;
-        for key in keys.iter().map(|key| self.keyspace.strip(key)) {
-            let Some(found) = self.find_key(key) else { continue };
-            if self.sequence_of(key, &found)? > condition.since {
-                return Ok(false);
+            if own.binary_search_by(|own| (**own).cmp(entry.key)).is_ok() {
+                return ControlFlow::Continue(());
             }
             live += 1;
+            holds = live <= condition.keys;
+            match entry.commit_position {
+                CommitPosition::Sequence(sequence) => holds &= sequence <= condition.since,
+                CommitPosition::Offset(offset) if Some(offset) > newest_offset => {
+                    newest_offset = Some(offset);
+                    entry.key.clone_into(&mut newest_key);
+                }
+                CommitPosition::Offset(_) => {}
+            }
+            if holds { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        self.check_readable(is_readable)?;
+        let is_old = |key: &[u8]| {
+            let key = self.keyspace.strip(key);
+            self.find_key(key).map(|found| Ok(self.sequence_of(key, &found)? <= condition.since))
+        };
+        for is_old in own.iter().filter_map(|key| is_old(key)) {
+            holds &= is_old?;
+            live += 1;
         }
-        Ok(live == condition.keys)
+        if holds && newest_offset.is_some() {
+            holds = is_old(&newest_key).unwrap_or(Ok::<_, Error>(false))?;
+        }
+        Ok(holds && live == condition.keys)
     }
 
     /// Whether nothing that a transaction read has changed.
-    pub(super) fn is_unchanged(&self, reads: &Reads) -> bool {
+    pub(super) fn is_unchanged(&mut self, reads: &Reads) -> bool {
+        // Without a commit since the snapshot, a transaction of any size needs no check.
+        if self.last_sequence == reads.view.sequence {
+            return true;
+        }
         let index = &self.state.index;
         let (keyspace, space) = (self.keyspace, self.keyspace.keys());
         let is_same = |key: &Vec<u8>| {
@@ -179,11 +192,9 @@ impl<'g> Evaluation<'g> {
         reads.keys.iter().all(is_same)
             && (planted(Bug::PhantomMissed)
                 || reads.ranges.iter().all(|bounds| {
-                    let (lower, upper) = keyspace.bounds(bounds.clone());
-                    let (lower, upper) =
-                        (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-                    self.overlay.keys_between(space, lower, upper).next().is_none()
-                        && index.is_unchanged_between(space, (lower, upper), reads.view)
+                    let span = KeySpan::new(space, keyspace.bounds(bounds.clone()));
+                    self.overlay.keys_between(&span).next().is_none()
+                        && index.is_unchanged_between(space, span.bounds(), reads.view)
                 }))
     }
 }

@@ -17,5 +17,6 @@ mod ranges;
 mod settings;
 mod system_entries;
 mod tables;
+mod transaction_reads;
 mod transactions;
 mod watching;

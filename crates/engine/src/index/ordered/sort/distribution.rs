@@ -13,6 +13,9 @@ const BIN_MAX: u32 = 12;
 
 /// Sorts by number. Items with equal numbers keep their order.
 pub(crate) fn sort<T: Copy>(items: &mut Vec<(u64, T)>) {
+    if items.is_sorted_by_key(|(number, _)| *number) {
+        return;
+    }
     if items.len() < LENGTH_MIN || !distribute(items) {
         items.sort_by_key(|(number, _)| *number);
     }
