@@ -107,6 +107,7 @@ Formats. Without --format, the extension of PATH decides:
          be read, the import names it, continues, and ends with exit code 3.
   lines  .lines, .txt: one entry for each line. The key is the line number in 12 digits, from 000000000001 on.
   tsv    .tsv: key, tab, value. The first tab ends the key, the end of the line ends the value.
+         Under a header, tsv is read like csv. A note says whether quotes were removed or kept as text.
   csv    .csv: two columns, quoted as usual. A first row with the names `key` and `value`, in any letter case and order, is
          the header. Further columns under a header are skipped with a note.
   jsonl  .jsonl, .ndjson: one object for each line, with \"key\" and \"value\" as strings or numbers, or \"key_base64\" and

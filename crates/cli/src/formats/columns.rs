@@ -146,7 +146,7 @@ impl Layout {
 }
 
 /// Whether a row is a header as pandas and R write it: a nameless index, then the names.
-fn is_frame_header(first: &[Field<'_>]) -> bool {
+pub(crate) fn is_frame_header(first: &[Field<'_>]) -> bool {
     let [index, names @ ..] = first else { return false };
     // In a row of two, `""` is the empty key of an entry.
     let names_min = if index.quoted { 2 } else { 1 };

@@ -13,13 +13,15 @@ use crate::formats::records::{Field, Records};
 use crate::formats::rows::{check_text, shown};
 use crate::formats::separator::declared;
 use crate::formats::table::{NO_KEY, Table, columns};
-use crate::formats::{Choice, Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
+use crate::formats::{Choice, Dialect, Entry, Quoting, ReadRows, Row, RowError, WriteError, WriteRows};
 use crate::text::escape::escape;
 use crate::text::human::count;
 
 const HEADER: [&str; 2] = ["key", "value"];
 /// The search for a header covers this many rows, because titles can precede it.
-const HEADER_ROWS: u64 = 20;
+pub(crate) const HEADER_ROWS: u64 = 20;
+const TO_KEEP_QUOTES: &str = "--exact reads quotes as text";
+const TO_REMOVE_QUOTES: &str = "--format csv --separator tab reads quoted fields";
 
 /// Reads a key and a value from each record.
 #[derive(Debug)]
@@ -35,6 +37,11 @@ pub(crate) struct Reader<R> {
     table: Table,
     /// The first line that repeats the header.
     second_header: Option<u64>,
+    /// `None` unless the meaning of quotes is a guess.
+    quoting: Option<Quoting>,
+    /// With such a guess: the width of the first row, and the first line on which a field begins with a quote.
+    first_width: Option<usize>,
+    first_quote: Option<u64>,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -49,17 +56,54 @@ impl<R: BufRead> Reader<R> {
             rows: 0,
             table: Table::default(),
             second_header: None,
+            quoting: None,
+            first_width: None,
+            first_quote: None,
         }
     }
 
     /// Reads tsv as a table of any width. Only text without escapes can have quotes around its fields.
     pub(crate) fn of_tabs(input: R, dialect: Dialect, choice: Choice) -> Self {
         let reader = Self::new(input, Dialect { separator: b'\t', ..dialect }, choice);
-        if dialect.text && !dialect.escaped {
-            reader
-        } else {
-            Self { records: reader.records.verbatim(), ..reader }
+        let quoting = (dialect.text && !dialect.escaped).then_some(dialect.quoting);
+        let records = match quoting {
+            None | Some(Quoting::Literal) => reader.records.without_quoting(!dialect.text),
+            Some(Quoting::WithoutTabs | Quoting::WithTabs) => {
+                reader.records.with_quote_advice(TO_KEEP_QUOTES)
+            }
+        };
+        Self { records, quoting, ..reader }
+    }
+
+    /// Reads the next record, and refuses one that contradicts the guess about quotes.
+    fn advance(&mut self) -> Result<bool, RowError> {
+        let Some(quoting) = self.quoting else { return self.records.advance() };
+        let has_record = self.records.advance()?;
+        if !has_record || self.is_empty_row() {
+            return Ok(has_record);
         }
+        let (line, width) = (self.records.line(), self.records.width());
+        if self
+            .records
+            .fields()
+            .any(|field| field.quoted || field.bytes.trim_ascii_start().starts_with(b"\""))
+        {
+            self.first_quote.get_or_insert(line);
+        }
+        let fits = match quoting {
+            Quoting::WithoutTabs => {
+                !self.records.fields().any(|field| field.quoted && field.bytes.contains(&b'\t'))
+            }
+            Quoting::Literal | Quoting::WithTabs => *self.first_width.get_or_insert(width) == width,
+        };
+        if !fits {
+            let what = format!(
+                "the text between two quotes may be one field, or several columns or rows; {TO_KEEP_QUOTES}, and \
+                 {TO_REMOVE_QUOTES}"
+            );
+            return Err(RowError::Malformed { line, what });
+        }
+        Ok(true)
     }
 
     /// Refuses a record with too many or too few columns.
@@ -151,7 +195,7 @@ impl<R: BufRead> Reader<R> {
 
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
-        while self.records.advance()? {
+        while self.advance()? {
             let line = self.records.line();
             let malformed = |what| RowError::Malformed { line, what };
             if self.dialect.text {
@@ -198,7 +242,14 @@ impl<R: BufRead> ReadRows for Reader<R> {
     fn notes(&self) -> Vec<String> {
         let second = |line| format!("line {} repeats the header and was imported as an entry", count(line));
         let choice = self.layout.as_ref().and_then(|layout| layout.note(&self.choice));
-        choice.into_iter().chain(self.second_header.map(second)).collect()
+        let quotes = self.first_quote.map(count).map(|line| match self.quoting {
+            Some(Quoting::Literal) => format!(
+                "quotes were kept as text, first on line {line}, because all lines have the same number of tabs; \
+                 {TO_REMOVE_QUOTES}"
+            ),
+            _ => format!("quotes around fields were removed, first on line {line}; {TO_KEEP_QUOTES}"),
+        });
+        choice.into_iter().chain(self.second_header.map(second)).chain(quotes).collect()
     }
 
     fn has_header(&self) -> bool {

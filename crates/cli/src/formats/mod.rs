@@ -27,8 +27,8 @@ pub(crate) use format::Format;
 pub(crate) use formulas::Formulas;
 pub(crate) use members::is_object_of_entries;
 pub(crate) use rows::{
-    Dialect, Entry, ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError, WriteError, WriteRows, reader, shown,
-    writer,
+    Dialect, Entry, Quoting, ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError, WriteError, WriteRows, reader,
+    shown, writer,
 };
 pub(crate) use separator::separator;
-pub(crate) use tsv::is_enclosed;
+pub(crate) use tsv::{begins_with_header, is_enclosed};

@@ -38,8 +38,12 @@ pub(crate) struct Records<R> {
     fields: Vec<(usize, bool)>,
     /// The last record ended with a carriage return, so a newline that follows belongs to it.
     returned: bool,
-    /// Quotes and carriage returns are ordinary bytes.
-    is_verbatim: bool,
+    /// Quotes are ordinary bytes.
+    keeps_quotes: bool,
+    /// Carriage returns are ordinary bytes.
+    keeps_returns: bool,
+    /// The end of an error about quotes.
+    quote_advice: String,
 }
 
 /// The position of the reader in a field.
@@ -66,13 +70,20 @@ impl<R: BufRead> Records<R> {
             bytes: Vec::new(),
             fields: Vec::new(),
             returned: false,
-            is_verbatim: false,
+            keeps_quotes: false,
+            keeps_returns: false,
+            quote_advice: String::new(),
         }
     }
 
-    /// Makes quotes and carriage returns ordinary bytes.
-    pub(crate) fn verbatim(self) -> Self {
-        Self { is_verbatim: true, ..self }
+    /// Makes quotes ordinary bytes, and optionally carriage returns.
+    pub(crate) fn without_quoting(self, keeps_returns: bool) -> Self {
+        Self { keeps_quotes: true, keeps_returns, ..self }
+    }
+
+    /// Adds `advice` to the errors about quotes.
+    pub(crate) fn with_quote_advice(self, advice: &str) -> Self {
+        Self { quote_advice: format!("; {advice}"), ..self }
     }
 
     /// Reads the next record and skips blank lines. Returns false at the end.
@@ -94,7 +105,7 @@ impl<R: BufRead> Records<R> {
                 if std::mem::take(&mut self.returned) && byte == b'\n' {
                     continue;
                 }
-                let ends_line = byte == b'\n' || byte == b'\r' && !self.is_verbatim;
+                let ends_line = byte == b'\n' || byte == b'\r' && !self.keeps_returns;
                 if byte == b'\n' || ends_line && !matches!(state, State::Quoted(_)) {
                     self.reached += 1;
                 }
@@ -124,7 +135,7 @@ impl<R: BufRead> Records<R> {
                         close(&mut self.bytes, &mut self.fields, state);
                         State::Start(0)
                     }
-                    (State::Start(_), b'"') if !self.is_verbatim => State::Quoted(self.reached),
+                    (State::Start(_), b'"') if !self.keeps_quotes => State::Quoted(self.reached),
                     (State::Start(spaces), b' ') => State::Start(spaces + 1),
                     (State::Start(spaces), _) => {
                         self.bytes.resize(self.bytes.len() + spaces, b' ');
@@ -186,16 +197,18 @@ impl<R: BufRead> Records<R> {
     fn unclosed(&self, line: u64) -> RowError {
         let what = format!(
             "the quote before {} is never closed, so the rest of the input would be one value; close it, \
-             or, if it is part of the text, quote the field and double this quote",
-            self.shown()
+             or, if it is part of the text, quote the field and double this quote{}",
+            self.shown(),
+            self.quote_advice
         );
         RowError::Malformed { line, what }
     }
 
     fn stray(&self, line: u64) -> RowError {
         let what = format!(
-            "the quotes around {} close before the field ends; a quote within quotes is written twice",
-            self.shown()
+            "the quotes around {} close before the field ends; a quote within quotes is written twice{}",
+            self.shown(),
+            self.quote_advice
         );
         RowError::Malformed { line, what }
     }

@@ -130,6 +130,18 @@ pub(crate) trait WriteRows {
     fn write_row(&mut self, entry: Entry<'_>, out: &mut dyn Write) -> Result<(), WriteError>;
 }
 
+/// The meaning of quotes in a table of tsv. Spreadsheets enclose fields in them, and other programs write them as
+/// text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Quoting {
+    /// Quotes enclose fields. A tab between them is refused, because two unrelated quotes would hide columns or rows.
+    WithoutTabs,
+    /// Quotes are text. All rows must have the same width.
+    Literal,
+    /// Quotes enclose any fields. All rows must have the same width.
+    WithTabs,
+}
+
 /// The variations of a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Dialect {
@@ -141,6 +153,7 @@ pub(crate) struct Dialect {
     pub(crate) drop_keys: bool,
     /// The separator of csv fields.
     pub(crate) separator: u8,
+    pub(crate) quoting: Quoting,
     /// Rows are text from people, spreadsheets and other programs: carriage returns before newlines, empty
     /// rows and empty columns are ignored, and bytes that are not UTF-8 are refused. Otherwise all bytes are
     /// taken unchanged.
@@ -160,6 +173,7 @@ impl Dialect {
         header: None,
         drop_keys: false,
         separator: b',',
+        quoting: Quoting::WithoutTabs,
         text: false,
         marked_formulas: None,
         members: false,

@@ -6,9 +6,11 @@
 
 use std::io::{BufRead, Write};
 
-use crate::formats::records::Field;
+use crate::formats::columns::is_frame_header;
+use crate::formats::csv::HEADER_ROWS;
+use crate::formats::records::{Field, Records};
 use crate::formats::rows::{Lines, shown};
-use crate::formats::table::Table;
+use crate::formats::table::{Table, columns};
 use crate::formats::{Dialect, Entry, ReadRows, Row, RowError, WriteError, WriteRows};
 use crate::text::escape::escape;
 
@@ -19,12 +21,20 @@ pub(crate) struct Reader<R> {
     dialect: Dialect,
     table: Table,
     has_header: bool,
+    /// The line of an entry that csv would take for a header.
+    header_as_entry: Option<u64>,
 }
 
 impl<R: BufRead> Reader<R> {
     /// Reads the rows of `input`.
     pub(crate) fn new(input: R, dialect: Dialect) -> Self {
-        Self { lines: Lines::new(input, dialect.text), dialect, table: Table::default(), has_header: false }
+        Self {
+            lines: Lines::new(input, dialect.text),
+            dialect,
+            table: Table::default(),
+            has_header: false,
+            header_as_entry: None,
+        }
     }
 }
 
@@ -50,6 +60,10 @@ impl<R: BufRead> ReadRows for Reader<R> {
                 self.has_header = true;
                 continue;
             }
+            if is_text && header.is_none() && line <= HEADER_ROWS {
+                let fields = text.split(|byte| *byte == b'\t').map(|bytes| Field { bytes, quoted: false });
+                self.header_as_entry = self.header_as_entry.or(columns(fields).map(|_| line));
+            }
             // An export begins with the empty key, if that exists.
             if is_text && !(line == 1 && key.is_empty()) {
                 let [key, value] = [key, value].map(|bytes| Field { bytes, quoted: false });
@@ -70,9 +84,30 @@ impl<R: BufRead> ReadRows for Reader<R> {
         (!parts.is_empty()).then(|| parts.join(" and "))
     }
 
+    fn notes(&self) -> Vec<String> {
+        let note = |line| {
+            format!(
+                "line {line} names the columns and was imported as an entry; --no-header suppresses this note"
+            )
+        };
+        self.header_as_entry.map(note).into_iter().collect()
+    }
+
     fn has_header(&self) -> bool {
         self.has_header
     }
+}
+
+/// Whether `start` has a row that csv takes for a header, and further rows. `is_whole` says that no text follows.
+pub(crate) fn begins_with_header(start: &[u8], is_whole: bool) -> bool {
+    let mut records = Records::new(start, b'\t', false);
+    if !matches!(records.advance(), Ok(true)) {
+        return false;
+    }
+    let first: Vec<_> = records.fields().collect();
+    // With two fields, a nameless first column is the empty key of an export.
+    let is_header = columns(records.fields()).is_some() || first.len() > 2 && is_frame_header(&first);
+    is_header && !(is_whole && matches!(records.advance(), Ok(false)))
 }
 
 /// Whether a row has quotes that only a spreadsheet writes.

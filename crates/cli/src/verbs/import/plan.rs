@@ -14,7 +14,8 @@ use encoding_rs::Encoding;
 use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
 use crate::formats::{
-    Choice, Dialect, Format, ReadRows, RowError, is_enclosed, is_object_of_entries, reader, separator,
+    Choice, Dialect, Format, Quoting, ReadRows, RowError, begins_with_header, is_enclosed,
+    is_object_of_entries, reader, separator,
 };
 use crate::input;
 use crate::interrupt;
@@ -47,6 +48,14 @@ pub(crate) struct Plan {
     is_header_settled: bool,
     /// A note to print after the import.
     pub(crate) note: Option<String>,
+}
+
+/// The result of reading all rows by one plan.
+#[derive(Default)]
+struct Survey {
+    rows: u64,
+    /// Some rows have the quotes of a spreadsheet.
+    has_enclosed: bool,
 }
 
 impl Wanted {
@@ -89,7 +98,18 @@ impl Wanted {
         dialect.members = format == Format::Json && !choice.is_made() && is_object_of_entries(&text());
         let note =
             dialect.members.then(|| "the input is one object, so each member became an entry".to_owned());
-        Ok(Plan { format, dialect, choice, coding, is_header_settled: dialect.header.is_some(), note })
+        let mut plan =
+            Plan { format, dialect, choice, coding, is_header_settled: dialect.header.is_some(), note };
+        if plan.has_raw_tabs()
+            && plan.guesses_quotes()
+            && !plan.is_header_settled
+            && begins_with_header(&text(), is_whole)
+        {
+            plan.dialect.header = Some(true);
+            plan.note =
+                Some("left out the column names in the first row; --no-header imports them".to_owned());
+        }
+        Ok(plan)
     }
 
     /// Tries this plan on all rows, and then the plans that its errors suggest.
@@ -102,11 +122,20 @@ impl Wanted {
     ) -> Result<Plan> {
         let plan = self.plan(name, start, is_whole)?;
         let checked = plan.check(again());
-        let may_be_enclosed = plan.has_raw_tabs() && plan.dialect.text && !plan.dialect.escaped;
-        if may_be_enclosed && !matches!(checked, Ok(false)) {
-            let enclosed = plan.enclosed();
-            if enclosed.check(again()).is_ok() {
-                return Ok(enclosed);
+        if let Some(better) = plan.with_other_quoting(&checked, again) {
+            return Ok(better);
+        }
+        // Below a header that was only guessed, the rows may still be keys and values with tabs.
+        if plan.dialect.header != self.dialect.header
+            && let Err(RowError::Malformed { line, what }) = &checked
+        {
+            let note = format!(
+                "line {} does not fit a table ({what}), so the first tab ended each key",
+                count(*line)
+            );
+            let raw = Plan { dialect: self.dialect, note: Some(note), ..plan.clone() };
+            if raw.check(again()).is_ok() {
+                return Ok(raw);
             }
         }
         match checked.err() {
@@ -114,7 +143,8 @@ impl Wanted {
             Some(RowError::NotText { line, .. })
                 if self.may_be_bytes() && has_control_bytes(again(), name)? =>
             {
-                let exact = plan.exact(line);
+                let dialect = Dialect { header: self.dialect.header, ..plan.dialect };
+                let exact = Plan { dialect, ..plan }.exact(line);
                 exact.check(again()).map_err(|error| failure(name, error))?;
                 Ok(exact)
             }
@@ -147,20 +177,51 @@ impl Plan {
         self.format == Format::Tsv && !self.choice.is_made() && self.dialect.header != Some(true)
     }
 
-    /// Reads all rows without storing them. Returns whether some have the quotes of a spreadsheet.
-    fn check<R: BufRead>(&self, input: R) -> Result<bool, RowError> {
+    /// Whether quotes may either enclose fields or be text.
+    fn guesses_quotes(&self) -> bool {
+        self.format == Format::Tsv && self.dialect.text && !self.dialect.escaped
+    }
+
+    /// A plan whose meaning of quotes fits the input better. `checked` is the result of this plan.
+    fn with_other_quoting<R: BufRead>(
+        &self,
+        checked: &Result<Survey, RowError>,
+        again: &dyn Fn() -> R,
+    ) -> Option<Self> {
+        if !self.guesses_quotes() {
+            return None;
+        }
+        let rows_min = match (checked, self.has_raw_tabs()) {
+            (Err(RowError::Malformed { .. }), false) => {
+                let with = |quoting| Self { dialect: Dialect { quoting, ..self.dialect }, ..self.clone() };
+                return [Quoting::Literal, Quoting::WithTabs]
+                    .into_iter()
+                    .map(with)
+                    .find(|plan| plan.check(again()).is_ok());
+            }
+            (Err(RowError::Malformed { .. }), true) => 0,
+            // Every line is a valid row, so quotes must not join lines.
+            (Ok(Survey { rows, has_enclosed: true }), true) => *rows,
+            _ => return None,
+        };
+        Some(self.enclosed()).filter(|plan| plan.check(again()).is_ok_and(|survey| survey.rows >= rows_min))
+    }
+
+    /// Reads all rows without storing them.
+    fn check<R: BufRead>(&self, input: R) -> Result<Survey, RowError> {
         let mut rows =
             self.reader(input).map_err(|failure| RowError::Io(io::Error::other(failure.to_string())))?;
-        let mut has_enclosed = false;
+        let mut survey = Survey::default();
         while let Some(row) = rows.next_row()? {
             if interrupt::requested() {
                 return Err(RowError::Io(io::Error::other("interrupted")));
             }
             check_lengths(row.key.len(), row.value.len())
                 .map_err(|what| RowError::Malformed { line: row.line, what })?;
-            has_enclosed |= is_enclosed(&row.key, &row.value);
+            survey.rows += 1;
+            survey.has_enclosed |= is_enclosed(&row.key, &row.value);
         }
-        Ok(has_enclosed)
+        Ok(survey)
     }
 
     /// The plan for tab-separated fields that a spreadsheet has quoted.

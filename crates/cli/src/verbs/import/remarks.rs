@@ -20,6 +20,7 @@ pub(crate) struct Remarks {
     first: FirstEntry,
     repeats: Repeats,
     spaced: Seen,
+    quoted_keys: Seen,
     quoted: Seen,
     with_tabs: Seen,
     with_semicolons: Seen,
@@ -65,6 +66,7 @@ impl Remarks {
             first: FirstEntry::default(),
             repeats: Repeats::new(),
             spaced: Seen::default(),
+            quoted_keys: Seen::default(),
             quoted: Seen::default(),
             with_tabs: Seen::default(),
             with_semicolons: Seen::default(),
@@ -102,7 +104,7 @@ impl Remarks {
     fn see_text(&mut self, Row { key, value, line, .. }: &Row) {
         match self.format {
             Format::Lines => self.empty = if value.trim_ascii().is_empty() { self.empty + 1 } else { 0 },
-            Format::Tsv => self.see_tabs(value, *line),
+            Format::Tsv => self.see_tabs(key, value, *line),
             Format::Csv if key.contains(&b';') => self.with_semicolons.note(*line, key),
             _ => {}
         }
@@ -123,11 +125,18 @@ impl Remarks {
         }
     }
 
-    fn see_tabs(&mut self, value: &[u8], line: u64) {
+    fn see_tabs(&mut self, key: &[u8], value: &[u8], line: u64) {
         if value.contains(&b'\t') {
             self.with_tabs.note(line, value);
         }
-        if let [b'"', .., b'"'] = value {
+        // A quote that stays open may begin a field of several lines.
+        let is_quoted = |field: &[u8]| {
+            field.strip_prefix(b"\"").is_some_and(|rest| rest.ends_with(b"\"") || !rest.contains(&b'"'))
+        };
+        if is_quoted(key) {
+            self.quoted_keys.note(line, key);
+        }
+        if is_quoted(value) {
             self.quoted.note(line, value);
         }
     }
@@ -162,9 +171,12 @@ impl Remarks {
         if let Some(keys) = self.spaced.summary("key", "keys") {
             notes.push(format!("{keys} began or ended with a space, which was kept"));
         }
-        if let Some(values) = self.quoted.summary("value", "values") {
+        for fields in [self.quoted_keys.summary("key", "keys"), self.quoted.summary("value", "values")]
+            .into_iter()
+            .flatten()
+        {
             notes.push(format!(
-                "{values} kept the quotes around them; --format csv --separator tab removes such quotes"
+                "{fields} kept the quotes around them; --format csv --separator tab removes such quotes"
             ));
         }
         if self.rows > 0 && self.with_tabs.count == self.rows {

@@ -146,7 +146,8 @@ fn every_guess_gets_a_note_and_changes_no_entry() {
         ),
         ("in.csv", "sku,price\ntea,3\n", &[], 2, "looks like a header"),
         ("in.tsv", "user_id\tName\nada\tAda\n", &[], 2, "looks like a header"),
-        ("in.tsv", "Key\tValue\n\"a\"\tb\n", &[], 2, "looks like a header"),
+        ("in.tsv", "Key\tValue\n\"a\"\tb\n", &[], 1, "quotes around fields were removed"),
+        ("in.tsv", "Key\tValue\na\tb\tc\n", &[], 1, "line 2 does not fit a table"),
         (
             "in.csv",
             "key,value\nstring,string\ntea,green\n",
@@ -156,7 +157,8 @@ fn every_guess_gets_a_note_and_changes_no_entry() {
         ),
         ("in.csv", "Ware,Preis\nEinheit,EUR\ntea,3\nsalt,9\n", &["--header"], 3, "second header"),
         ("in.csv", "key,value\na,b\nkey,value\nc,d\n", &[], 3, "line 3 repeats the header"),
-        ("in.tsv", "value\tkey\ngreen\ttea\n", &[], 2, "swapped"),
+        ("in.tsv", "value\tkey\ngreen\ttea\n", &[], 1, "--no-header"),
+        ("in.tsv", "Stock\t\nkey\tvalue\na\tb\n", &[], 3, "line 2 names the columns"),
         ("in.csv", "name,id\nAda,1\n", &["--header"], 1, "--key 2 --value 1"),
         ("in.tsv", "green\ttea\ngreen\tlime\n", &[], 1, "--key 2 --value 1"),
         (
@@ -189,5 +191,39 @@ fn every_guess_gets_a_note_and_changes_no_entry() {
         ("in.tsv", "name\tAda\ntown\tLondon\n", &[]),
     ] {
         assert_eq!(import(name, contents, options).1, "", "{contents}");
+    }
+}
+
+/// Two quotes in a file without quoting made one field of all rows between them.
+#[test]
+fn f31_quotes_in_tsv_hide_no_row_and_no_column() {
+    let chosen = ["--key", "1", "--value", "2"];
+    for (contents, options, expected) in [
+        ("1\t\"\tx\r\n2\tb\tx\r\n3\t\"\tx\r\n", &chosen[..], "1\t\"\n2\tb\n3\t\"\n"),
+        ("1\ta\ta\tx\n2\t\"\t\"\tx\n", &chosen, "1\ta\n2\t\"\n"),
+        ("1\t\"Heroes\" live\r\n", &chosen, "1\t\"Heroes\" live\n"),
+        ("\"a\t1\nb\t2\nc\"\t3\n", &[], "\"a\t1\nb\t2\nc\"\t3\n"),
+    ] {
+        let (entries, notes) = import("in.tsv", contents, options);
+        assert_eq!(entries, expected);
+        assert!(notes.contains("kept") && notes.contains("--separator tab"), "{contents}: {notes}");
+    }
+    for uneven in ["1\t\"\tx\n2\t\"\tx\n3\tc\n", "1\t\"\tx\n2\tb\n"] {
+        assert!(refusal("in.tsv", uneven.as_bytes(), &chosen).contains("--exact"));
+    }
+}
+
+/// In tsv, a header became an entry, and values kept their quotes, further columns or a carriage return.
+#[test]
+fn f31_a_table_gives_the_same_entries_as_tsv_and_as_csv() {
+    for (table, options) in [
+        ("key|value\na|\"x, y\"\n", &[][..]),
+        ("\"value\"|\"note\"|\"key\"\n1|x|a\n", &[]),
+        ("|name|kind\n0|tea|green\n", &[]),
+        ("id|text|note\n1|\"a\tb\n\"\"c\"\"\"|\n2|d|e\n", &["--key", "id", "--row-as-json"]),
+        ("id|text\r\n1|\\x41\r\n", &["--header", "--escaped"]),
+    ] {
+        let entries = |name, separator| import(name, &table.replace('|', separator), options).0;
+        assert_eq!(entries("in.tsv", "\t"), entries("in.csv", ","), "{table}");
     }
 }
