@@ -135,7 +135,7 @@ pub(crate) fn open(
     deadline: Option<f64>,
 ) -> PyResult<Py<Store>> {
     let address = match path.is_instance_of::<PyString>() {
-        true => Address::parse(path.extract::<OsString>()?).map_err(of_keyspace)?,
+        true => Address::resolve(path.extract::<OsString>()?).map_err(of_keyspace)?,
         false => Address::Directory(path.extract()?),
     };
     let durability_os = match durability {

@@ -32,6 +32,18 @@ def test_a_path_object_is_always_a_directory(tmp_path: Path, monkeypatch: pytest
     assert sorted(path.name for path in (tmp_path / "pentad:").iterdir()) == ["first", "second"]
 
 
+def test_nodes_without_a_scheme_open_only_an_existing_directory(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(pentad.InputError, match="pentad://HOST:PORT"):
+        pentad.open("a:7420,b:7420")
+    assert not list(tmp_path.iterdir())
+    pentad.open("./a:7420,b:7420").close()
+    pentad.open("a:7420,b:7420").close()
+
+
 @pytest.mark.parametrize("nodes", ["", "127.0.0.1:0", "secret@127.0.0.1", "127.0.0.1/secret"])
 def test_a_wrong_address_of_a_cluster_is_refused(nodes: str) -> None:
     with pytest.raises(pentad.InputError, match="pentad://HOST:PORT") as caught:

@@ -62,10 +62,11 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// The errors of the backend. [`ErrorKind::InvalidInput`](crate::ErrorKind) for a malformed address.
+    /// The errors of the backend. [`ErrorKind::InvalidInput`](crate::ErrorKind) for a malformed address,
+    /// which includes `a:7420,b:7420` without `pentad://`, unless that directory exists.
     /// [`ErrorKind::Unsupported`](crate::ErrorKind) if the feature for the address is off.
     pub fn open(&self, address: impl AsRef<OsStr>) -> Result<Database> {
-        match Address::parse(address)? {
+        match Address::resolve(address)? {
             #[cfg(feature = "directory")]
             Address::Directory(path) => {
                 let backend = self.directory.open(path).map_err(pentad_local_backend::keyspace_error)?;

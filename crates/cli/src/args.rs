@@ -298,7 +298,7 @@ impl Global {
     /// [`Failure::Usage`] when it was not named.
     pub(crate) fn store(&self) -> Result<&Path> {
         if let Some(store) = &self.store
-            && !matches!(Address::parse(store)?, Address::Directory(_))
+            && !matches!(Address::resolve(store)?, Address::Directory(_))
         {
             // The rest of a URL can hold a secret.
             let scheme = store.to_string_lossy().split(':').next().unwrap_or_default().to_owned();
@@ -323,7 +323,7 @@ impl Global {
     pub(crate) fn address(&self) -> Result<Address> {
         let address = match (self.endpoints(), &self.store) {
             (Some(endpoints), _) => Address::Cluster(endpoints.to_vec()),
-            (None, Some(store)) => Address::parse(store)?,
+            (None, Some(store)) => Address::resolve(store)?,
             (None, None) => Address::Directory(self.store()?.into()),
         };
         if !matches!(address, Address::Directory(_)) && (self.compress || self.index_memory_bytes.is_some()) {

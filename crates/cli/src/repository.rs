@@ -22,7 +22,7 @@ pub(crate) struct Repository<'a> {
 impl<'a> Repository<'a> {
     /// The repository at a path or URL. `create` allows a new one.
     pub(crate) fn at(global: &Global, path: &'a Path, create: bool) -> Result<Self> {
-        let mount = match Address::parse(path)? {
+        let mount = match Address::resolve(path)? {
             Address::Directory(_) => None,
             Address::Bucket(url) => Some(Mount::open(&url, create)?),
             Address::Cluster(_) => return Err(in_a_cluster()),

@@ -1,12 +1,15 @@
 //! `Address`: the location of a store, as users write it.
 
 use std::ffi::OsStr;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use crate::error::{Error, ErrorKind, Result};
 
 /// The port of a node whose address names none.
 const PORT: u16 = 7420;
+/// A name with a lower number, such as `shard:3` or `backup-12:30`, is more likely a directory than a node.
+const LIKELY_PORT_MIN: u16 = 1024;
 
 /// The location of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +23,32 @@ pub enum Address {
 }
 
 impl Address {
-    /// Parses an address.
+    /// Parses the address of a store to open or create, so that a mistyped URL does not become a directory.
+    ///
+    /// # Errors
+    ///
+    /// As [`Address::parse`]. Also [`ErrorKind::InvalidInput`] for a path that does not exist and looks like
+    /// nodes or a URL, such as `a:7420,b:7420` or `s3:/bucket`. With `./` in front, every path is accepted.
+    pub fn resolve(address: impl AsRef<OsStr>) -> Result<Self> {
+        let address = Self::parse(address)?;
+        let Self::Directory(path) = &address else { return Ok(address) };
+        // The text may hold a secret, so the message does not repeat it.
+        let advice = match path.to_str() {
+            Some(text) if is_mistyped_url(text) => {
+                "a mistyped URL; write pentad://HOST:PORT,HOST:PORT or, for a bucket, SCHEME://BUCKET/PREFIX"
+            }
+            Some(text) if names_nodes(text) => "the nodes of a cluster; write pentad://HOST:PORT,HOST:PORT",
+            _ => return Ok(address),
+        };
+        if path.exists() {
+            return Ok(address);
+        }
+        let text =
+            format!("the address looks like {advice}; for a new directory of that name, put ./ before it");
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    }
+
+    /// Parses an address, without a look at the file system.
     ///
     /// # Errors
     ///
@@ -38,6 +66,30 @@ impl Address {
             Some(_) => Ok(Self::Bucket(address.to_string_lossy().into_owned())),
         }
     }
+}
+
+/// Whether a path is a URL with a missing slash or colon, or with other text before its scheme.
+fn is_mistyped_url(path: &str) -> bool {
+    let Some((scheme, rest)) = path.find([':', '/']).map(|end| path.split_at(end)) else { return false };
+    let is_known =
+        ["pentad", "s3", "gs", "az", "file", "http", "https"].contains(&&*scheme.to_ascii_lowercase());
+    let lacks_a_part = [":/", ":\\", "//"].iter().any(|start| rest.starts_with(start))
+        || rest.strip_prefix(':').is_some_and(names_nodes);
+    is_known && lacks_a_part
+        || path.split_once("://").is_some_and(|(start, _)| start.len() > 1 && !start.contains('/'))
+}
+
+/// Whether a path begins with one node or a list of nodes.
+fn names_nodes(path: &str) -> bool {
+    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
+    let nodes = first.rsplit_once('@').map_or(first, |(_, nodes)| nodes);
+    let is_ip = |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    let is_node = |node: &str| {
+        let Some((host, port)) = node.rsplit_once(':') else { return false };
+        let is_host = is_ip(host) || host == "localhost" || nodes.contains(',');
+        port.parse::<u16>().is_ok_and(|port| is_host || port >= LIKELY_PORT_MIN)
+    };
+    nodes.split([',', ';', ' ']).any(|node| is_node(node) || rest.is_empty() && is_ip(node))
 }
 
 fn endpoint(node: &str) -> Result<String> {
@@ -77,6 +129,22 @@ mod tests {
         }
         for path in ["s3", "s3:/bucket", "./s3://bucket", "a/b://c", "://a", "C://data"] {
             assert_eq!(Address::parse(path).unwrap(), Address::Directory(path.into()));
+        }
+    }
+
+    #[test]
+    fn f31_nodes_and_mistyped_urls_are_not_new_directories() {
+        let refused = "a:1,b:2|a:7420, b|a:7420;b:7420|db.example:7420/|localhost:80|:7420|[::1]:1|10.0.0.1,10.0.0.2|\
+                       secret@a:7420|a:7420/orders|pentad:/a|pentad:a:7420|pentad//a| pentad://a|S3:/bucket|a,pentad://b";
+        for text in refused.split('|') {
+            let message = Address::resolve(text).expect_err(text).to_string();
+            assert!(message.contains("pentad://") && !message.contains("secret"), "{text}: {message}");
+            Address::resolve(format!("./{text}")).unwrap();
+        }
+        for path in
+            ["a,b", "shard:3", "2026-01-31T12:30:00", "/srv/a:7420", "s3/a", "pentad", "10.0.0.1/data"]
+        {
+            assert_eq!(Address::resolve(path).unwrap(), Address::Directory(path.into()));
         }
     }
 

@@ -55,10 +55,10 @@ async fn blocking_calls_work_on_the_only_thread_of_a_runtime() {
 
 #[test]
 fn an_address_without_a_place_is_refused_and_creates_nothing() {
-    for address in ["pentad://", "pentad://host:port", "ftp://host/store"] {
+    for address in ["pentad://", "pentad://host:port", "ftp://host/store", "a:7420,b:7420"] {
         assert_eq!(pentad_any::open(address).unwrap_err().kind(), ErrorKind::InvalidInput, "{address}");
     }
-    assert!(["pentad:", "ftp:"].iter().all(|path| !std::path::Path::new(path).exists()));
+    assert!(["pentad:", "ftp:", "a:7420,b:7420"].iter().all(|path| !std::path::Path::new(path).exists()));
     #[cfg(not(feature = "object"))]
     assert!(pentad_any::open("s3://bucket/prefix").unwrap_err().to_string().contains("the feature `s3`"));
 }

@@ -213,7 +213,7 @@ pub(crate) enum ClusterVerb {
 impl Global {
     /// Lets `--store pentad://…` stand for `--endpoints` in every verb.
     pub(crate) fn find_endpoints(&mut self) -> Result<()> {
-        if let Some(Address::Cluster(endpoints)) = self.store.as_ref().map(Address::parse).transpose()?
+        if let Some(Address::Cluster(endpoints)) = self.store.as_ref().map(Address::resolve).transpose()?
             && self.endpoints.is_empty()
         {
             self.endpoints = endpoints;

@@ -58,7 +58,7 @@ impl CopyArgs {
             return Err(Failure::Usage(text.to_owned()));
         }
         let session = |address: &PathBuf, certs: &Option<PathBuf>, token_file: &Option<PathBuf>| {
-            let session = Session::new(global, Address::parse(address)?);
+            let session = Session::new(global, Address::resolve(address)?);
             let security = certs.as_ref().map_or(session.security, |certs| Security::new().certs(certs));
             let security = token_file.iter().fold(security, Security::token_file);
             Ok::<_, Failure>(Session { security, ..session })

@@ -110,7 +110,7 @@ fn open(place: &Path) -> Result<Backups> {
 
 fn find(place: &Path) -> Result<Option<Backups>> {
     // The open would list every file below any directory.
-    if !matches!(Address::parse(place)?, Address::Bucket(_)) && !place.join("chunks").is_dir() {
+    if !matches!(Address::resolve(place)?, Address::Bucket(_)) && !place.join("chunks").is_dir() {
         return Ok(None);
     }
     let url = url_of(place)?;
@@ -125,7 +125,7 @@ fn url_of(place: &Path) -> Result<String> {
         b'/' | b'-' | b'.' | b'_' | b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' => char::from(*byte).to_string(),
         _ => format!("%{byte:02X}"),
     };
-    match Address::parse(place)? {
+    match Address::resolve(place)? {
         Address::Bucket(url) => Ok(url),
         Address::Directory(path) => {
             let path: String = real_path(&path)?.as_os_str().as_encoded_bytes().iter().map(escape).collect();

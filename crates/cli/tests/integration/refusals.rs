@@ -33,3 +33,27 @@ fn a_store_must_be_named() {
         @"pentad: no store was given; name a directory with --store DIR, or a cluster with --endpoints HOST:PORT,…"
     );
 }
+
+/// A list of nodes without `pentad://` became a local directory, and the write reported success.
+#[test]
+fn f31_a_list_of_nodes_opens_only_an_existing_directory() {
+    let (sandbox, nodes) = (Sandbox::new(), "a:7420,b:7420");
+    sandbox.done(&["put", "k", "v"]);
+    let run = |arguments: &[&str]| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pentad"));
+        command.current_dir(sandbox.path("")).args(arguments).output().unwrap()
+    };
+    for arguments in [
+        &["--store", nodes, "put", "k", "v"][..],
+        &["copy", "store", nodes],
+        &["--store", "store", "export", nodes],
+        &["--store", "store", "backup", nodes],
+    ] {
+        let ran = run(arguments);
+        assert_eq!(ran.status.code(), Some(2), "{arguments:?}: {ran:?}");
+        assert!(String::from_utf8_lossy(&ran.stderr).contains("pentad://"), "{ran:?}");
+        assert!(!sandbox.path(nodes).exists(), "{arguments:?}");
+    }
+    assert!(run(&["copy", "store", &format!("./{nodes}")]).status.success());
+    assert_eq!(run(&["--store", nodes, "get", "k"]).stdout.trim_ascii(), b"v");
+}

@@ -29,7 +29,7 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
     if arguments.all_namespaces && global.namespace().is_some() {
         return Err(Failure::Usage("--all-namespaces and --namespace cannot be used together".to_owned()));
     }
-    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::parse(&arguments.path)? {
+    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
         let target = Session { namespace: None, ..Session::new(global, address) };
         return export(global, arguments, |place| write_store(place, &target, arguments));
     }

@@ -31,7 +31,7 @@ const LOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
 
 /// Imports a path.
 pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
-    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::parse(&arguments.path)? {
+    if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
         return from_store(global, arguments, address);
     }
     let mut source = Source::find(global, arguments)?;
