@@ -7,6 +7,7 @@ use tonic::{Request, Response, Status};
 
 use crate::errors;
 use crate::session::{Session, header_now, is_undecided};
+use crate::wire::alarm_request::AlarmAction;
 use crate::wire::{
     AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, DefragmentRequest, DefragmentResponse, Member, MemberListRequest,
@@ -55,6 +56,9 @@ impl Maintenance for Session {
 
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
         let caller = self.caller(&request).await?;
+        if request.get_ref().action() == AlarmAction::Activate {
+            return Err(Status::unimplemented("a node of Pentad has no alarms to activate"));
+        }
         Ok(Response::new(AlarmResponse { header: header_now(&caller), alarms: Vec::new() }))
     }
 

@@ -21,6 +21,9 @@ pub(crate) enum Reply {
     Simple(Cow<'static, str>),
     Error(String),
     Integer(i64),
+    /// A double or a big number, with its type byte; RESP2 encodes it as a bulk string.
+    #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "only scripts return it"))]
+    Number(u8, String),
     Bulk(Bytes),
     Null,
     /// The null array of RESP2, which is a plain null in RESP3.
@@ -54,7 +57,7 @@ impl Reply {
         let contents = match self {
             Self::Bulk(value) => value.len() as u64,
             Self::Simple(text) => text.len() as u64,
-            Self::Error(text) | Self::Verbatim(text) => text.len() as u64,
+            Self::Error(text) | Self::Verbatim(text) | Self::Number(_, text) => text.len() as u64,
             Self::Array(parts) | Self::Set(parts) | Self::Push(parts) => parts.iter().map(Self::bytes).sum(),
             Self::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
             Self::Integer(_) | Self::Null | Self::NullArray => 0,
@@ -86,7 +89,8 @@ impl Reply {
             Self::Integer(integer) => number(out, b':', integer),
             Self::Bulk(bytes) => string(out, b'$', bytes),
             Self::Verbatim(text) if is_new => string(out, b'=', format!("txt:{text}").as_bytes()),
-            Self::Verbatim(text) => string(out, b'$', text.as_bytes()),
+            Self::Number(mark, text) if is_new => line(out, *mark, text),
+            Self::Verbatim(text) | Self::Number(_, text) => string(out, b'$', text.as_bytes()),
             Self::Set(parts) => list(out, if is_new { b'~' } else { b'*' }, parts, version),
             Self::Null | Self::NullArray if is_new => out.put_slice(b"_\r\n"),
             Self::Null => out.put_slice(b"$-1\r\n"),

@@ -25,7 +25,7 @@ use crate::server::Shared;
 
 mod block;
 mod connection;
-mod info;
+pub(crate) mod info;
 mod subscriptions;
 
 /// The most requests that are answered as one group.

@@ -12,15 +12,13 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use prost::Message as _;
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
-};
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
 use serde_json::{Value, json};
 use tonic::body::Body;
 use tonic::codec::{DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
-use super::grpc;
+use super::{grpc, json_request};
 use crate::kv::LongRange;
 use crate::session::{REQUIRE_LEADER, Session};
 
@@ -49,6 +47,7 @@ fn method_of(path: &str) -> Option<MethodDescriptor> {
         "maintenance/status" => "Status",
         "maintenance/alarm" => "Alarm",
         "maintenance/defragment" => "Defragment",
+        "maintenance/snapshot" => "Snapshot",
         "auth/authenticate" => "Authenticate",
         "auth/status" => "AuthStatus",
         _ => return None,
@@ -57,16 +56,18 @@ fn method_of(path: &str) -> Option<MethodDescriptor> {
 }
 
 pub(super) async fn call(session: Session, request: Request<Incoming>) -> Response<Body> {
-    translate(session, request).await.unwrap_or_else(|status| {
-        let (code, text) = (i32::from(status.code()), status.message());
-        response(http_status(status.code()), &json!({ "error": text, "message": text, "code": code }))
-    })
+    translate(session, request).await.unwrap_or_else(|status| refusal(http_status(status.code()), &status))
+}
+
+fn refusal(http_status: StatusCode, status: &Status) -> Response<Body> {
+    let (code, text) = (i32::from(status.code()), status.message());
+    response(http_status, &json!({ "error": text, "message": text, "code": code }))
 }
 
 async fn translate(session: Session, request: Request<Incoming>) -> Result<Response<Body>, Status> {
     let method = method_of(request.uri().path()).ok_or_else(|| Status::not_found("Not Found"))?;
     if request.method() != Method::POST {
-        return Err(Status::unimplemented("Method Not Allowed"));
+        return Ok(refusal(StatusCode::METHOD_NOT_ALLOWED, &Status::unimplemented("Method Not Allowed")));
     }
     // Otherwise any web page could write to a node without tokens on its visitor's machine.
     if request.headers().contains_key(ORIGIN) {
@@ -102,17 +103,9 @@ async fn to_grpc(method: &MethodDescriptor, request: Request<Incoming>) -> Resul
             "cannot read a request of at most {REQUEST_BYTES_MAX} bytes: {error}"
         ))
     })?;
-    let (text, mut messages) = (text.to_bytes(), Vec::new());
-    let options = DeserializeOptions::new().deny_unknown_fields(false);
-    for value in serde_json::Deserializer::from_slice(&text).into_iter::<Value>() {
-        let message =
-            value.and_then(|value| DynamicMessage::deserialize_with_options(method.input(), value, &options));
-        let message = message.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        messages.extend(grpc::framed(&message.encode_to_vec(), 0));
-    }
-    if messages.is_empty() {
-        messages = grpc::framed(&[], 0);
-    }
+    let messages = json_request::messages(method, &text.to_bytes()).map_err(Status::invalid_argument)?;
+    let messages =
+        messages.iter().map(|message| grpc::framed(&message.encode_to_vec(), 0)).collect::<Vec<_>>().concat();
     let mut request = Request::post(format!("/{}/{}", method.parent_service().full_name(), method.name()));
     for (name, metadata) in [(AUTHORIZATION.as_str(), "token"), ("grpc-metadata-hasleader", REQUIRE_LEADER)] {
         if let Some(value) = head.headers.get(name) {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tonic::Status;
 
 use crate::errors;
+use crate::wire::compare::{CompareResult, CompareTarget};
 use crate::wire::{DeleteRangeRequest, RequestOp, TxnRequest, request_op::Request as Op};
 
 /// The most comparisons, and the most operations in a branch. Nested transactions share it with their parents.
@@ -20,7 +21,11 @@ fn check_parts(request: &TxnRequest, operations_max: usize) -> Result<(), Status
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = operations_max.checked_sub(longest).ok_or_else(errors::too_many_operations)?;
     let has_key = |key: &Bytes| if key.is_empty() { Err(errors::no_key()) } else { Ok(()) };
-    request.compare.iter().try_for_each(|compare| has_key(&compare.key))?;
+    request.compare.iter().try_for_each(|compare| {
+        has_key(&compare.key)?;
+        check_enum::<CompareResult>("result", compare.result)?;
+        check_enum::<CompareTarget>("target", compare.target)
+    })?;
     request.success.iter().chain(&request.failure).try_for_each(|operation| match &operation.request {
         Some(Op::RequestRange(range)) => has_key(&range.key),
         Some(Op::RequestDeleteRange(delete)) => has_key(&delete.key),
@@ -33,6 +38,13 @@ fn check_parts(request: &TxnRequest, operations_max: usize) -> Result<(), Status
         Some(Op::RequestTxn(inner)) => check_parts(inner, left),
         None => Err(errors::key_not_found()),
     })
+}
+
+/// etcd accepts an unknown number and then compares nothing, so the condition would guard no write.
+fn check_enum<E: TryFrom<i32>>(field: &str, number: i32) -> Result<(), Status> {
+    E::try_from(number)
+        .map(drop)
+        .map_err(|_| Status::invalid_argument(format!("a comparison has the unknown {field} {number}")))
 }
 
 /// The keys that a part of a transaction may write.

@@ -9,17 +9,16 @@ use serde_json::Value;
 use crate::real_etcd::RealEtcd;
 use crate::support::{PATIENCE, Served, prefix, put};
 
-/// The status and the body of a response.
+/// The status and the body of a response. A stream of several messages, or of none, becomes an array.
 pub(crate) fn http(address: &str, line: &str, headers: &str, body: &str) -> (u16, Value) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let request = format!("{line} HTTP/1.0\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).unwrap();
     let response = std::io::read_to_string(stream).unwrap();
-    (
-        response[9..12].parse().unwrap(),
-        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap(),
-    )
+    let body = serde_json::Deserializer::from_str(response.split_once("\r\n\r\n").unwrap().1);
+    let mut values: Vec<Value> = body.into_iter().map(Result::unwrap).collect();
+    (response[9..12].parse().unwrap(), if values.len() == 1 { values.remove(0) } else { values.into() })
 }
 
 /// Leases take revisions only in Pentad, so the headers differ.
@@ -35,32 +34,23 @@ fn without_headers(value: Value) -> Value {
     }
 }
 
+/// The gateway took plain text for base64 and a misspelled enum for its default, and refused wrapped base64.
 #[tokio::test]
 async fn the_gateway_answers_like_etcd() {
     let Some(etcd) = RealEtcd::start("the_gateway_answers_like_etcd").await else { return };
     let served = Served::start().await;
-    for (path, body) in [
-        ("kv/put", r#"{"key": "YQ==", "value": "/+8=", "unknown": null}"#),
-        ("kv/put", r#"{"key": "YQ==", "prevKv": true}"#),
-        ("kv/put", ""),
-        ("kv/range", r#"{"key": "AA==", "range_end": "AA==", "revision": 2, "sort_order": "DESCEND"}"#),
-        ("kv/range", r#"{"key": "YQ==", "revision": "99"}"#),
-        (
-            "kv/txn",
-            r#"{"compare": [{"key": "YQ==", "target": "MOD", "mod_revision": "3"}],
-                "success": [{"request_delete_range": {"key": "YQ==", "prev_kv": true}}]}"#,
-        ),
-        ("lease/grant", r#"{"TTL": 600, "ID": "9007199254740993"}"#),
-        ("lease/keepalive", r#"{"ID": 9007199254740993}"#),
-        ("lease/leases", "{}"),
-        ("kv/lease/revoke", r#"{"ID": "9007199254740993"}"#),
-        ("lease/revoke", r#"{"ID": 1}"#),
-        ("lease/keepalive", r#"{"ID": 1}"#),
-        ("lease/timetolive", r#"{"ID": 1}"#),
-    ] {
+    for request in include_str!("gateway_requests.txt").lines() {
+        let (path, body) = request.split_once(' ').unwrap_or((request, ""));
         let [theirs, ours] = [&etcd.address, &served.address].map(|address| {
             let (status, value) = http(address, &format!("POST /v3/{path}"), "", body);
-            (status, without_headers(value))
+            let is_malformed = value["message"].as_str().is_some_and(|text| !text.starts_with("etcdserver:"));
+            match status {
+                // The parsers word their errors differently, and etcd answers 500 in a stream.
+                400 | 500 if is_malformed => (400, Value::Null),
+                // The status for a failed precondition depends on the build of etcd.
+                412 => (400, value),
+                _ => (status, without_headers(value)),
+            }
         });
         assert_eq!(ours, theirs, "{path} {body}");
     }
@@ -72,7 +62,11 @@ async fn the_gateway_refuses_web_pages_and_malformed_requests() {
     let (served, valid) = (Served::start().await, r#"{"key": "YQ=="}"#);
     for (line, headers, body, status) in [
         ("POST /v3/kv/put", "Origin: null\r\n", valid, 403),
-        ("GET /v3/kv/put", "", valid, 501),
+        ("GET /v3/kv/put", "", valid, 405),
+        ("POST /v3/kv/txn", "", r#"{"compare": [{"key": "YQ==", "result": 9}]}"#, 400),
+        ("POST /v3/kv/txn", "", r#"{"compare": [{"key": "YQ==", "version": 1, "lease": 2}]}"#, 400),
+        ("POST /v3/lease/keepalive", "", r#"{"ID": 1} {"ID": "x"}"#, 400),
+        ("POST /v3/maintenance/alarm", "", r#"{"action": "ACTIVATE"}"#, 501),
         ("POST /v2/keys", "", valid, 404),
         ("POST /v3/kv/put", "", r#"{"key": "no base64"}"#, 400),
         ("POST /v3/kv/put", "", "{", 400),

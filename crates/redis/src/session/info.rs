@@ -16,7 +16,7 @@ use crate::refusal::Outcome;
 use crate::reply::Reply;
 
 /// The Redis version that the server reports. The supported commands follow this version.
-pub(super) const REDIS_VERSION: &str = "7.2.0";
+pub(crate) const REDIS_VERSION: &str = "7.2.0";
 const SECTIONS: [&str; 8] =
     ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "Cluster", "Keyspace"];
 /// The number of keys whose deadlines stand for a database.

@@ -6,6 +6,7 @@ mod skip;
 use std::process::{Child, Command, Stdio};
 
 use crate::random_commands::{Numbers, packet};
+use crate::scripts::eval;
 use crate::support::{Client, Served, shut_down, until};
 
 /// A Redis server on a free port, without persistence.
@@ -125,6 +126,30 @@ async fn rare_commands_and_errors_are_those_of_redis() {
         let mut pair = Pair::connect(&redis, &served, version).await;
         for commands in include_str!("rare_commands.txt").lines() {
             pair.compare(commands).await;
+        }
+    }
+    served.node.shutdown().await;
+}
+
+/// `cjson` changed fractions, made objects of arrays with gaps, and raised errors that became successful replies.
+#[tokio::test]
+async fn f31_scripts_convert_values_as_in_redis() {
+    let Some(redis) = Redis::start().await else {
+        return skip::skip("f31_scripts_convert_values_as_in_redis", "redis-server is not installed");
+    };
+    let served = Served::start().await;
+    for version in [2, 3] {
+        let Pair { mut theirs, mut ours } = Pair::connect(&redis, &served, version).await;
+        for script in include_str!("scripts.txt").lines() {
+            let ask = async |client: &mut Client| {
+                let reply = eval(client, script).await;
+                // Only Redis ends an error with its line.
+                (
+                    reply.split(", on @user_script").next().unwrap().to_owned(),
+                    std::mem::take(&mut client.marks),
+                )
+            };
+            assert_eq!(ask(&mut ours).await, ask(&mut theirs).await, "{script}");
         }
     }
     served.node.shutdown().await;

@@ -2,7 +2,7 @@
 
 use crate::support::{Client, Served, shut_down};
 
-async fn eval(client: &mut Client, script: &str) -> String {
+pub(crate) async fn eval(client: &mut Client, script: &str) -> String {
     client.send_words(&["EVAL", script, "0"].map(str::to_owned)).await;
     client.reply().await
 }
@@ -53,6 +53,12 @@ async fn f24_a_script_at_a_limit_writes_nothing_and_fails_alone() {
         ("while true do pcall(function() while true do end end) end", "longer than"),
         ("string.find(('a'):rep(999), ('a*'):rep(40) .. 'b')", "longer than"),
         ("return #('x'):rep(1e8)", "needs more than"),
+        ("pcall(string.rep, 'x', 1e8)", "needs more than"),
+        ("xpcall(string.rep, type, 'x', 1e8)", "needs more than"),
+        (
+            "redis.call('setrange', 'v', 2e6, 'x') local t = {} while pcall(function() t[#t + 1] = redis.call('getrange', 'v', #t, -1) end) do end",
+            "needs more than",
+        ),
         ("local t = {} t[1] = t return t", "levels"),
         ("return table.create(99, ('x'):rep(1e6))", "bytes"),
     ];
@@ -69,4 +75,22 @@ async fn a_loaded_script_runs_on_every_node_until_a_flush() {
     assert_eq!(nodes[0].client().await.ask("SCRIPT FLUSH").await, "OK");
     assert!(other.pipeline(&command).await.starts_with("!NOSCRIPT"));
     shut_down(nodes).await;
+}
+
+#[tokio::test]
+async fn a_script_rounds_no_number_and_names_a_missing_feature() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    for (script, part) in [
+        ("return cjson.encode({2^53, 0.1 + 0.2})", "[9007199254740992,0.30000000000000004]"),
+        ("cjson.encode_sparse_array(true)", "cjson.encode_sparse_array is not supported"),
+        ("redis.setresp(3)", "redis.setresp supports only"),
+        ("redis.set_repl(redis.REPL_NONE)", "redis.set_repl supports only"),
+        ("return {verbatim_string = {format = 'mkd', string = ''}}", "verbatim_string supports only"),
+        ("#!lua flags=no-writes\nreturn 1", "flags is not supported"),
+    ] {
+        let reply = eval(&mut client, script).await;
+        assert!(reply.contains(part), "{script}: {reply}");
+    }
+    served.node.shutdown().await;
 }

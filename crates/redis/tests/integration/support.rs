@@ -152,7 +152,7 @@ impl Client {
         match mark {
             '+' => rest.to_owned(),
             '-' => format!("!{rest}"),
-            ':' => format!("({rest})"),
+            ':' | ',' | '(' => format!("({rest})"),
             '_' => "nil".to_owned(),
             '$' | '*' if rest == "-1" => "nil".to_owned(),
             '$' | '=' => {

@@ -1,7 +1,7 @@
 //! A Lua state with the globals and the limits of scripts.
 //!
 //! Invariants: a script reaches no file, process or network, and loads no code. It cannot catch the end of its
-//! time or an error of the store. A script that ends at a limit writes nothing.
+//! time or memory, or an error of the store. A script that ends at a limit writes nothing.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -19,6 +19,7 @@ use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
 use crate::request::Request;
 use crate::scripts::cache::{Script, digest_of};
+use crate::session::info::REDIS_VERSION;
 
 /// How long a script may run. Redis calls a script busy after the same time.
 const TIME_MAX: Duration = Duration::from_secs(5);
@@ -44,7 +45,8 @@ impl Sandbox {
             Ok(())
         })?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=redis");
-        let (globals, runner) = prelude.call((sha1hex, log, json::library(&lua)?))?;
+        let (encode, decode) = (fallible(&lua, json::encode)?, fallible(&lua, json::decode)?);
+        let (globals, runner) = prelude.call((sha1hex, log, encode, decode, Value::NULL, REDIS_VERSION))?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         let deadline = Rc::new(Cell::new(Instant::now()));
         let end = Rc::clone(&deadline);
@@ -63,6 +65,11 @@ impl Sandbox {
     pub(super) fn compile(&mut self, Script { digest, source }: &Script) -> Result<Function, Refusal> {
         if let Some(function) = self.compiled.get(digest) {
             return Ok(function.clone());
+        }
+        if source.starts_with(b"#!") {
+            return wrong(
+                "Error compiling script (new function): a first line with #! and its flags is not supported",
+            );
         }
         // Luau trusts bytecode, so only text may come from a client.
         let chunk = self.lua.load(&source[..]).set_mode(ChunkMode::Text).set_name("=user_script");
@@ -116,6 +123,15 @@ impl Sandbox {
     }
 }
 
+/// A function that returns a value and a message, which the prelude raises. An error of Rust would reach a script
+/// as userdata instead of a string.
+fn fallible(lua: &Lua, convert: fn(&Lua, Value) -> mlua::Result<Value>) -> mlua::Result<Function> {
+    lua.create_function(move |lua, value| match convert(lua, value) {
+        Err(mlua::Error::RuntimeError(message)) => Ok((Value::Nil, Some(message))),
+        result => Ok((result?, None)),
+    })
+}
+
 /// The message for the error that has ended a script. Fails if the script has run out of memory.
 fn text_of(problem: &Value) -> mlua::Result<String> {
     match problem {
@@ -127,6 +143,9 @@ fn text_of(problem: &Value) -> mlua::Result<String> {
             cause @ mlua::Error::MemoryError(_) => Err(cause.clone()),
             cause => Ok(format!("ERR {cause}")),
         },
+        Value::Nil | Value::Boolean(_) | Value::Integer(_) | Value::Number(_) => {
+            Ok(format!("ERR {}", problem.to_string()?))
+        }
         other => match reply_of(other, &mut Budget::default(), 0)? {
             Reply::Error(text) => Ok(text),
             _ => Ok("ERR unknown error".to_owned()),
@@ -136,4 +155,31 @@ fn text_of(problem: &Value) -> mlua::Result<String> {
 
 fn cause_of(error: &mlua::Error) -> &mlua::Error {
     if let mlua::Error::CallbackError { cause, .. } = error { cause_of(cause) } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The caller drops the attempt only after `Refusal::Store`. Any other outcome would commit the writes.
+    #[test]
+    fn f31_a_script_cannot_catch_a_failed_read() {
+        let mut sandbox = Sandbox::new().unwrap();
+        for read in [
+            "redis.pcall('get', 'a')",
+            "pcall(redis.call, 'get', 'a')",
+            "xpcall(redis.call, type, 'get', 'a')",
+        ] {
+            let source = Bytes::from(format!("{read} return redis.pcall('set', 'a', 1)"));
+            let function = sandbox.compile(&Script { digest: digest_of(&source), source }).unwrap();
+            let outcome = sandbox.run(&function, "", (&[], &[]), |request| match &*request[0] {
+                b"get" => Err(Error::new(ErrorKind::Unavailable, "no answer").into()),
+                _ => Ok(Reply::OK),
+            });
+            assert!(
+                matches!(&outcome, Err(Refusal::Store(error)) if error.kind() == ErrorKind::Unavailable),
+                "{read}: {outcome:?}"
+            );
+        }
+    }
 }
