@@ -8,10 +8,11 @@ mod watch;
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{TryStreamExt as _, stream};
 use pentad_keyspace::{
-    At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Items, KeyRange, Keyspace,
-    Members, Namespaces, Outcome, Result, Status, Turn, Upload, Values, Watch, WatchRequest, async_trait,
+    At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Info, Items, KeyRange, Keyspace,
+    Lookup, Members, Namespaces, Outcome, Result, Status, Turn, Upload, Values, View as _, Watch,
+    WatchRequest, async_trait, escape_key,
 };
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
 
@@ -21,9 +22,9 @@ use crate::store::{Space, Store, View};
 /// The state that the reads of a keyspace see.
 #[derive(Clone, Debug)]
 pub(crate) enum Reads {
-    /// A reader catches up first, unless the read is eventual.
+    /// The store catches up first, unless the read is eventual.
     AsRequested,
-    /// A reader never catches up.
+    /// The store never catches up.
     Eventual,
     /// The state of a snapshot. The keyspace refuses writes.
     Fixed(View),
@@ -45,10 +46,15 @@ impl Bucket {
 
     /// A view of the main keyspace.
     async fn root(&self, consistency: Consistency) -> crate::Result<View> {
+        self.root_for(None, consistency).await
+    }
+
+    /// The same. With `only`, the consistency holds just for the namespaces and for these entries.
+    async fn root_for(&self, only: Option<&[Lookup<'_>]>, consistency: Consistency) -> crate::Result<View> {
         match (&self.reads, consistency) {
             (Reads::Fixed(view), _) => return self.store.check_open().map(|()| view.clone()),
             (Reads::AsRequested, Consistency::Linearizable | Consistency::Lease) => {
-                self.store.catch_up().await?
+                self.store.catch_up(only).await?
             }
             (Reads::AsRequested, Consistency::Eventual) | (Reads::Eventual, _) => {}
         }
@@ -57,7 +63,23 @@ impl Bucket {
 
     /// A view of this keyspace.
     async fn now(&self, consistency: Consistency) -> Result<View> {
-        Ok(self.store.around(self.root(consistency).await?.enter(self.space)).await?)
+        self.enter(self.root(consistency).await?).await
+    }
+
+    /// The same view of this keyspace. Fails after its drop, because a new namespace may have taken its name.
+    async fn enter(&self, view: View) -> Result<View> {
+        let view = self.store.around(view.enter(self.space)).await?;
+        if view.is_dropped() {
+            let text = format!("the namespace {} was dropped", escape_key(self.name.as_bytes()));
+            return Err(Error::new(ErrorKind::KeyNotFound, text));
+        }
+        Ok(view)
+    }
+
+    /// A view of this keyspace that serves only `lookups`.
+    async fn now_for(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<BucketView> {
+        let root = self.root_for(Some(lookups), consistency).await?;
+        Ok(BucketView { view: self.enter(root).await?, store: self.store.clone() })
     }
 
     /// A view of the newest commit at its own time, if `sequence` is that commit.
@@ -137,6 +159,18 @@ impl Keyspace for Bucket {
         Ok(Arc::new(BucketView { view, store: self.store.clone() }))
     }
 
+    async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
+        self.now_for(&[lookup], consistency).await?.get(lookup).await
+    }
+
+    async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
+        self.now_for(lookups, consistency).await?.get_many(lookups).await
+    }
+
+    async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
+        self.now_for(&[lookup], consistency).await?.info(lookup).await
+    }
+
     async fn last_value(&self) -> Result<Option<Bytes>> {
         let last = self.view(At::NOW).await?.newest_first(Values::All, 1).try_next().await?;
         Ok(last.and_then(|last| last.value))
@@ -164,17 +198,17 @@ impl Keyspace for Bucket {
     }
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
-        let (view, space) = (self.root(Consistency::Linearizable).await?, self.space);
-        let sequences = stream::iter(from.max(view.state.oldest)..=view.state.sequence);
-        let commits = sequences.filter_map(move |sequence| {
-            let view = view.clone();
-            async move { commit_in(&view, space, sequence).await.transpose() }
+        let (view, space) = (self.now(Consistency::Linearizable).await?, self.space);
+        let commits = stream::unfold((from.max(view.state.oldest), view), move |(next, view)| async move {
+            let commit = commit_in(&view, space, next).await.transpose()?;
+            let is_repeated = commit.as_ref().is_err_and(|error| error.kind() != crate::ErrorKind::Damaged);
+            Some((commit, (next + u64::from(!is_repeated), view)))
         });
-        Ok(view::items(&self.store, commits))
+        Ok(view::listing(&self.store, usize::MAX, commits))
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
-        let view = self.root(Consistency::Linearizable).await?;
+        let view = self.now(Consistency::Linearizable).await?;
         let commit = self.store.around(commit_in(&view, self.space, sequence)).await?;
         let puts = |commit: Commit| {
             commit.changes.into_iter().filter_map(|put| Some((put.key, put.value?))).collect()
@@ -204,7 +238,7 @@ impl Keyspace for Bucket {
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        let view = self.root(Consistency::Linearizable).await?;
+        let view = self.root_for(Some(&[]), Consistency::Linearizable).await?;
         let mut found = self.store.around(view.namespace(name)).await?;
         if found.is_none() && create {
             found = Some(self.writer()?.create_namespace(name.to_owned()).await?);

@@ -7,6 +7,7 @@
 mod azure;
 #[cfg(feature = "cloud")]
 mod cloud;
+mod conflicts;
 #[cfg(feature = "gcs")]
 mod gcs;
 #[cfg(feature = "s3")]
@@ -23,6 +24,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use url::Url;
 
+use self::conflicts::RetryConflicts;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::ObjectOptions;
 
@@ -43,10 +45,11 @@ pub(crate) struct Location {
 
 impl Location {
     /// The location below `prefix` of an object store.
-    pub(crate) fn on(objects: Arc<dyn ObjectStore>, prefix: &str) -> Result<Self> {
+    pub(crate) fn on(objects: Arc<dyn ObjectStore>, prefix: &str, options: &ObjectOptions) -> Result<Self> {
         let name = format!("{prefix:?} of {objects}").into();
         let prefix = Path::parse(prefix)
             .map_err(|error| invalid(&format!("{prefix:?} is not a valid prefix: {error}")))?;
+        let objects = Arc::new(RetryConflicts { objects, patience: options.patience });
         Ok(Self { objects, prefix, name, replaces_conditionally: true })
     }
 

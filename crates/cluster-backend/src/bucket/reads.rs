@@ -2,15 +2,19 @@
 
 use std::sync::Arc;
 
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_client::PAGE_BYTES_MAX;
 use pentad_client::wire::complete::{self as wire, call, reply::Kind as Reply, within_request::Kind as Read};
 use pentad_keyspace::{
-    At, Consistency, Error, ErrorKind, Estimate, Keyspace, Lookup, PageToken, Result, Row, Scan, Values, View,
+    At, Bytes, Consistency, Error, ErrorKind, Estimate, Keyspace, Lookup, PageToken, Result, Row, Scan,
+    Values, View,
 };
 
 use super::server::BucketServer;
 use crate::reads::{bytes_of, check_answer, consistency_of, page_token, range_of};
+
+/// The most concurrent lookups of one call.
+pub(crate) const LANES: usize = 32;
 
 pub(crate) async fn answer(server: &BucketServer, kind: call::Kind) -> Result<Reply> {
     let consistency = consistency_of(kind.consistency());
@@ -40,7 +44,13 @@ pub(crate) async fn answer(server: &BucketServer, kind: call::Kind) -> Result<Re
     let read = read.ok_or_else(|| {
         Error::new(ErrorKind::Unsupported, "this server does not know the read; is the client newer?")
     })?;
-    let reply = read_from(&*server.keyspace(&name, consistency).await?, read).await?;
+    let keyspace = match &read {
+        Read::Get(wire::GetRequest { key, .. }) | Read::Describe(wire::DescribeRequest { key, .. }) => {
+            server.keyspace_for_key(&name, key, consistency).await?
+        }
+        _ => server.keyspace(&name, consistency).await?,
+    };
+    let reply = read_from(&*keyspace, read).await?;
     check_answer("an answer", reply.encoded_len())?;
     Ok(reply)
 }
@@ -59,12 +69,8 @@ async fn read_from(keyspace: &dyn Keyspace, read: Read) -> Result<Reply> {
             })
         }
         Read::GetMulti(request) => {
-            let (view, mut values, mut bytes) = (view(keyspace, request.at_sequence).await?, Vec::new(), 0);
-            for key in &request.keys {
-                bytes +=
-                    bytes_of(&*values.push_mut(wire::Previous { value: view.get(Lookup::Key(key)).await? }));
-                check_answer("an answer", bytes)?;
-            }
+            let view = view(keyspace, request.at_sequence).await?;
+            let values = values_of(&*view, &request.keys).await?;
             Reply::GetMulti(wire::GetMultiResponse { values, applied_sequence: view.sequence() })
         }
         Read::Describe(request) => {
@@ -111,6 +117,24 @@ async fn read_from(keyspace: &dyn Keyspace, read: Read) -> Result<Reply> {
     })
 }
 
+/// Looks the keys up concurrently. The lengths come first, so values that exceed a message are never read.
+async fn values_of(view: &dyn View, keys: &[Bytes]) -> Result<Vec<wire::Previous>> {
+    let (mut values, mut bytes) = (Vec::new(), 0_usize);
+    // The blocks of one chunk stay in the cache between the two reads.
+    for keys in keys.chunks(8 * LANES) {
+        let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
+        let infos = Vec::from_iter(lookups.iter().map(|lookup| view.info(*lookup)));
+        let mut infos = stream::iter(infos).buffer_unordered(LANES);
+        while let Some(info) = infos.try_next().await? {
+            bytes = bytes
+                .saturating_add(info.map_or(0, |info| usize::try_from(info.length).unwrap_or(usize::MAX)));
+            check_answer("an answer", bytes)?;
+        }
+        values.extend(view.get_many(&lookups).await?.into_iter().map(|value| wire::Previous { value }));
+    }
+    Ok(values)
+}
+
 async fn page(keyspace: &dyn Keyspace, request: &wire::RangeRequest) -> Result<wire::RangeResponse> {
     let mut range = range_of(request.bounds.as_ref())?;
     let token = page_token::decode(request, &range)?;
@@ -137,7 +161,9 @@ async fn page(keyspace: &dyn Keyspace, request: &wire::RangeRequest) -> Result<w
             reverse: request.descending,
             values,
             deadlines: request.deadlines,
-            ..Scan::new(range)
+            // One more row shows whether another page follows.
+            limit: if request.limit == 0 { usize::MAX } else { (request.limit as usize).saturating_add(1) },
+            range,
         }),
         0,
     );

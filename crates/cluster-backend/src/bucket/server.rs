@@ -13,7 +13,7 @@ use futures_util::TryStreamExt as _;
 use pentad_client::security::TOKENS;
 use pentad_client::wire::complete as wire;
 use pentad_keyspace::{
-    At, Consistency, Error, ErrorKind, KeyRange, Keyspace, Result, Row, Scan, SharedBucket,
+    At, Consistency, Error, ErrorKind, KeyRange, Keyspace, Lookup, Result, Row, Scan, SharedBucket,
 };
 use tokio::sync::{Mutex, watch};
 
@@ -113,12 +113,28 @@ impl BucketServer {
         let open = self.open.borrow().clone().filter(is_current);
         let text = "this server has lost its contact with the bucket, and opens the store again";
         let main = open.ok_or_else(|| Error::new(ErrorKind::Unavailable, text))?.keyspace;
+        // This also waits for the running commit of a writer, which other servers may have seen already.
         let mut found = main.find_namespace(name, consistency).await?;
         if found.is_none() && consistency == Consistency::Eventual {
             // The client may have just created the namespace through the writer.
             found = main.find_namespace(name, Consistency::Linearizable).await?;
         }
         Ok(found.ok_or_else(|| no_namespace(name))?)
+    }
+
+    /// The same for reads of `key` alone. The writer then does not wait for a running commit of other keys.
+    pub(crate) async fn keyspace_for_key(
+        &self,
+        name: &str,
+        key: &[u8],
+        consistency: Consistency,
+    ) -> Result<Arc<dyn Keyspace>> {
+        let Some(main) = self.writer().filter(|_| consistency != Consistency::Eventual) else {
+            return self.keyspace(name, consistency).await;
+        };
+        let keyspace = main.namespace(name, false).await?.ok_or_else(|| no_namespace(name))?;
+        keyspace.info(Lookup::Key(key), consistency).await?;
+        Ok(keyspace)
     }
 
     /// The time of the store, in nanoseconds since 1970. An eventual view of the main keyspace needs no request.

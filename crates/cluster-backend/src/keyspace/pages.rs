@@ -16,12 +16,14 @@ use pentad_client::wire::complete::{
 };
 use pentad_client::{Failure, FailureKind, PAGE_BYTES_MAX};
 use pentad_keyspace::{
-    Aged, Estimate, Items, KeyRange, Keyspace as _, Lookup, Result, Row, SHORT_BYTES_MAX, Scan, Values, View,
+    Aged, Estimate, Info, Items, KeyRange, Keyspace as _, Lookup, Result, Row, SHORT_BYTES_MAX, Scan, Values,
+    View,
 };
 use prost::Message as _;
 use tokio::sync::Semaphore;
 
 use super::view::ReplicaView;
+use crate::bucket::reads::LANES;
 use crate::reads::range_of;
 
 /// The position of a read between two pages.
@@ -176,15 +178,26 @@ fn lookups<'r>(view: &ReplicaView, wanted: &'r ViewLookups) -> Result<BoxStream<
     };
     let lookups = wanted.lookups.iter().map(lookup_of).collect::<Result<Vec<_>, _>>()?;
     let (view, lookups) = view.admitted(&lookups, wanted.values)?;
-    let entries = stream::unfold((view, lookups.into_iter()), move |(view, mut lookups)| async move {
-        Some((look_up(&view, lookups.next()?, wanted).await, (view, lookups)))
+    // In a bucket each lookup can take a request. Only the values that fit into the page are read.
+    let view = Arc::new(view);
+    let infos = stream::iter(0..lookups.len()).map(move |at| {
+        let (view, lookup) = (Arc::clone(&view), lookups[at]);
+        async move { (view.info(lookup).await, view, lookup) }
     });
+    let entries = infos
+        .buffered(LANES)
+        .then(move |(info, view, lookup)| async move { look_up(&view, lookup, info?, wanted).await });
     Ok(entries.boxed())
 }
 
-async fn look_up(view: &ReplicaView, mut lookup: Lookup<'_>, wanted: &ViewLookups) -> Result<Found> {
+async fn look_up(
+    view: &ReplicaView,
+    mut lookup: Lookup<'_>,
+    info: Option<Info>,
+    wanted: &ViewLookups,
+) -> Result<Found> {
     let mut found = Found { entry: ViewEntry::default(), pieces: None };
-    let Some(info) = view.info(lookup).await? else { return Ok(found) };
+    let Some(info) = info else { return Ok(found) };
     if wanted.infos {
         let (created_sequence, versions, offset) = (info.created, info.versions, info.offset);
         let rest = ViewInfo {

@@ -1,20 +1,19 @@
 //! `BucketView`: a view of the store as a view of the keyspace.
 //!
-//! Invariant: a view and its streams keep the store open.
+//! Invariant: a view and its streams keep the store open. After an error a stream repeats the failed read.
 
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use pentad_keyspace::{
-    Aged, Bytes, Estimate, Info, Items, KeyRange, Lookup, Result, Row, SHORT_BYTES_MAX, Scan, Values,
-    async_trait,
+    Aged, Bytes, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values, async_trait,
 };
 
 use super::unsupported;
-use crate::store::{Entry, Owner, Store, View};
+use crate::store::{Entry, Newest, Owner, Range, Store, View};
 
-/// A scan for more rows than this reads ahead.
-const FEW_ROWS: usize = 100;
+/// A listing ends after this many errors in a row, so a loop that ignores errors ends too.
+pub(super) const ERRORS_MAX: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct BucketView {
@@ -23,7 +22,7 @@ pub(super) struct BucketView {
 }
 
 /// A stream of `store` that any executor can poll.
-pub(super) fn items<T: 'static>(
+fn items<T: 'static>(
     store: &Store,
     items: impl Stream<Item = crate::Result<T>> + Send + 'static,
 ) -> Items<T> {
@@ -36,6 +35,28 @@ pub(super) fn items<T: 'static>(
     items.boxed()
 }
 
+/// The same for at most `limit` items. Errors do not count toward the limit.
+pub(super) fn listing<T: Send + 'static>(
+    store: &Store,
+    limit: usize,
+    all: impl Stream<Item = crate::Result<T>> + Send + 'static,
+) -> Items<T> {
+    let limited = stream::unfold((all.boxed(), limit, 0), |(mut all, left, errors)| async move {
+        if left == 0 {
+            return None;
+        }
+        Some(match all.next().await? {
+            Ok(item) => (Ok(item), (all, left - 1, 0)),
+            Err(error) if errors + 1 < ERRORS_MAX => (Err(error), (all, left, errors + 1)),
+            Err(error) => {
+                let text = format!("{error}; the listing ends here, and is incomplete");
+                (Err(crate::Error::new(error.kind(), text)), (all, 0, errors))
+            }
+        })
+    });
+    items(store, limited)
+}
+
 fn info_of(entry: &Entry) -> Info {
     Info {
         sequence: entry.position.sequence,
@@ -46,16 +67,6 @@ fn info_of(entry: &Entry) -> Info {
         deadline: entry.deadline(),
         offset: entry.offset,
     }
-}
-
-/// The value of `entry`, if a listing with `values` has it.
-async fn listed(view: &View, entry: &Entry, values: Values) -> crate::Result<Option<Bytes>> {
-    let is_listed = match values {
-        Values::All => true,
-        Values::Short => entry.value.length() <= SHORT_BYTES_MAX,
-        Values::None => false,
-    };
-    if is_listed { view.value(entry).await.map(Some) } else { Ok(None) }
 }
 
 #[async_trait]
@@ -88,23 +99,25 @@ impl pentad_keyspace::View for BucketView {
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
         let Some(entry) = self.store.around(self.view.find(lookup)).await? else { return Ok(None) };
         let pieces = self.store.around(self.view.pieces(entry)).await?;
-        let pieces = stream::try_unfold((pieces, self.view.clone()), |(mut pieces, view)| async move {
-            Ok(pieces.next().await?.map(|piece| (piece, (pieces, view))))
+        let pieces = stream::unfold((pieces, self.view.clone()), |(mut pieces, view)| async move {
+            Some((pieces.next().await.transpose()?, (pieces, view)))
         });
         Ok(Some(items(&self.store, pieces)))
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {
         let (view, Scan { range, reverse, values, deadlines, limit }) = (self.view.clone(), scan);
-        let rows = async move {
-            let rows = view.range(&range, reverse, limit <= FEW_ROWS).await?;
-            crate::Result::Ok(stream::try_unfold((rows, view), move |(mut rows, view)| async move {
-                let Some((key, entry)) = rows.next(&view).await? else { return Ok(None) };
-                let value = listed(&view, &entry, values).await?;
-                Ok(Some((Row { key, value, deadline: entry.deadline().filter(|_| deadlines) }, (rows, view))))
-            }))
-        };
-        items(&self.store, stream::once(rows).try_flatten().take(limit))
+        let rows = Range::new(&view, &range, reverse, limit);
+        let rows = stream::unfold((rows, view), move |(mut rows, view)| async move {
+            let row = rows.next(&view, values).await.transpose()?;
+            let row = row.map(|(key, entry, value)| Row {
+                key,
+                value,
+                deadline: entry.deadline().filter(|_| deadlines),
+            });
+            Some((row, (rows, view)))
+        });
+        listing(&self.store, limit, rows)
     }
 
     async fn estimate(&self, _: KeyRange) -> Result<Estimate> {
@@ -112,17 +125,16 @@ impl pentad_keyspace::View for BucketView {
     }
 
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
-        let view = self.view.clone();
-        let entries = async move {
-            let entries = view.newest_first().await?;
-            crate::Result::Ok(stream::try_unfold((entries, view), move |(mut entries, view)| async move {
-                let Some((owner, entry)) = entries.next(&view).await? else { return Ok(None) };
-                let (hash, value) = (owner.key_hash(), listed(&view, &entry, values).await?);
+        let start = (Newest::default(), self.view.clone());
+        let entries = stream::unfold(start, move |(mut entries, view)| async move {
+            let aged = entries.next(&view, values).await.transpose()?.map(|(owner, entry, value)| {
+                let hash = owner.key_hash();
                 let key = if let Owner::Key(_, key) = owner { Some(key) } else { None };
-                Ok(Some((Aged { key, hash, value, sequence: entry.position.sequence }, (entries, view))))
-            }))
-        };
-        items(&self.store, stream::once(entries).try_flatten().take(limit))
+                Aged { key, hash, value, sequence: entry.position.sequence }
+            });
+            Some((aged, (entries, view)))
+        });
+        listing(&self.store, limit, entries)
     }
 
     fn may_have_prehashed(&self) -> bool {

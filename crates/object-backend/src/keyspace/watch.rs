@@ -16,6 +16,7 @@ use pentad_keyspace::{
     WatchRequest,
 };
 
+use super::view::ERRORS_MAX;
 use super::{Bucket, unsupported};
 use crate::store::View;
 
@@ -42,8 +43,15 @@ pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dy
     let mut watcher =
         Watcher { bucket, filter, skip_lost, next: Arc::clone(&next), deadlines: Deadlines::default() };
     watcher.load_deadlines(&view).await?;
-    let events = stream::try_unfold(watcher, |mut watcher| async move {
-        Ok(watcher.event().await?.map(|event| (event, watcher)))
+    let events = stream::unfold(Some((watcher, 0)), |state| async move {
+        let (mut watcher, errors) = state?;
+        let event = watcher.event().await.transpose()?;
+        let errors = match &event {
+            Ok(_) => 0,
+            Err(error) if error.kind() == ErrorKind::Unavailable => errors + 1,
+            Err(_) => ERRORS_MAX,
+        };
+        Some((event, (errors < ERRORS_MAX).then_some((watcher, errors))))
     });
     Ok(Box::new(BucketWatch { events: store.around(events.fuse()).boxed(), next }))
 }
@@ -82,7 +90,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// The next event; `None` after the last commit of a snapshot.
+    /// The next event; `None` after the last commit of a snapshot. A failed call can be repeated.
     async fn event(&mut self) -> Result<Option<Event>> {
         loop {
             let next = self.next.load(Ordering::Relaxed);
@@ -103,6 +111,8 @@ impl Watcher {
                 if self.bucket.is_fixed() {
                     return Ok(None);
                 }
+                // The watch of a dropped namespace fails here, after the last changes of that namespace.
+                let view = self.bucket.enter(view).await?;
                 self.wait(view).await?;
                 continue;
             };

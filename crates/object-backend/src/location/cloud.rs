@@ -7,6 +7,7 @@ use object_store::path::Path;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use url::Url;
 
+use super::conflicts::RetryConflicts;
 use super::{Location, check_no_secret, invalid};
 use crate::error::Result;
 use crate::options::ObjectOptions;
@@ -34,6 +35,7 @@ pub(super) fn locate(
     // Fails if the program has chosen a provider already. That one is used then.
     let _chosen_before = provider.install_default();
     let objects = connect(bucket, options).map_err(|why| invalid(&format!("cannot open {text}: {why}")))?;
+    let objects = Arc::new(RetryConflicts { objects, patience: options.patience });
     Ok(Location { objects, prefix, name: text.into(), replaces_conditionally: true })
 }
 

@@ -187,8 +187,14 @@ impl Backups {
         let mut old = self.numbers();
         old.truncate(old.len().saturating_sub(count));
         if !old.is_empty() {
+            let names = self.archive.names().into_iter();
+            let files = Vec::from_iter(names.filter_map(|name| Some((self.archive.file(&name)?, name))));
             old.iter().for_each(|number| self.remove(*number));
-            self.archive.publish()?;
+            if let Err(error) = self.archive.publish() {
+                // The next call must find these backups again.
+                files.iter().try_for_each(|(file, name)| file.link(name))?;
+                return Err(error);
+            }
         }
         self.archive.remove_unused()?;
         Ok(old.len())

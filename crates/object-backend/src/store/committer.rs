@@ -14,6 +14,7 @@ use slatedb::{Db, DbTransaction, IsolationLevel};
 use tokio::sync::{mpsc, watch};
 
 use super::batch::stored_by;
+use super::in_flight::InFlight;
 use super::layout::{self, FORMAT, Indexes, Space, State};
 use super::maintenance::Maintenance;
 use super::queue::{Answer, Job, Queue, Request, Submitted, reply};
@@ -58,6 +59,8 @@ pub(super) struct Committer {
     pub(super) indexing_failed: Option<Instant>,
     /// Whether the close after a load deletes the replaced tables too.
     pub(super) reclaims_at_close: bool,
+    /// SlateDB's sequence number of the last acknowledged commit.
+    pub(super) acknowledged_seq: u64,
     /// The error after which the committer writes nothing more.
     pub(super) failed: Option<Error>,
 }
@@ -189,7 +192,8 @@ impl Committer {
                 keyspace::Durability::Deferred => Durability::Memory,
             });
             let durability = durability.max();
-            return self.settle(rows, state, durability.unwrap_or(self.durability)).await;
+            let write = InFlight::of(group.iter().flat_map(|pending| &pending.batch.steps));
+            return self.settle_as(write, rows, state, durability.unwrap_or(self.durability)).await;
         }
     }
 
@@ -206,24 +210,48 @@ impl Committer {
 
     /// Commits the transaction, waits until it is durable, and publishes it.
     async fn settle(&mut self, rows: DbTransaction, state: State, durability: Durability) -> Result<()> {
+        self.settle_as(InFlight::default(), rows, state, durability).await
+    }
+
+    /// The same for a transaction that changes only the keys of `write`.
+    async fn settle_as(
+        &mut self,
+        write: InFlight,
+        rows: DbTransaction,
+        state: State,
+        durability: Durability,
+    ) -> Result<()> {
         if state.format > self.state.format {
             // An older program reads the marker first, so it gives up before it fences off this writer.
             marker::raise(&self.location, state.format).await?;
         }
+        // The visible state stays the same, so no watch needs to wake.
+        self.published.send_if_modified(|published| {
+            published.in_flight = Some(write);
+            false
+        });
         let settled = async {
             let handle = rows.commit().await?;
             if durability == Durability::Disk {
                 self.db.flush().await?;
-                if let Some(handle) = handle {
+                if let Some(handle) = &handle {
                     handle.await_durable().await?;
                 }
             }
-            self.db.snapshot()
+            Ok((self.db.snapshot()?, handle))
         };
         match self.maintenance.watchdog.call(&self.doing(), settled).await {
-            Ok(rows) => {
+            Ok((rows, handle)) => {
+                if let Some(handle) = handle.filter(|_| state.sequence > self.state.sequence) {
+                    self.acknowledged_seq = handle.seqnum();
+                }
                 self.state = state;
-                self.published.send_replace(Published { rows: Source::Snapshot(rows), state, failure: None });
+                self.published.send_replace(Published {
+                    rows: Source::Snapshot(rows),
+                    state,
+                    failure: None,
+                    in_flight: None,
+                });
                 Ok(())
             }
             Err(error) => {
@@ -232,6 +260,14 @@ impl Committer {
                     error.kind(),
                     format!("{error}; the store takes no more writes until it is opened again"),
                 ));
+                self.published.send_modify(|published| match &mut published.in_flight {
+                    Some(write) if error.kind() != ErrorKind::Fenced => {
+                        let text = format!("cannot read after a write with an unknown outcome: {text}");
+                        write.failure = Some(Error::new(error.kind(), text));
+                    }
+                    // A replaced writer is behind in any case, and its reads go on.
+                    write => *write = None,
+                });
                 Err(Error::new(error.kind(), text).with_unknown_outcome())
             }
         }
@@ -251,7 +287,7 @@ impl Committer {
     }
 
     /// Writes nothing but the counters, durably.
-    async fn write_state(&mut self, state: State) -> Result<()> {
+    pub(super) async fn write_state(&mut self, state: State) -> Result<()> {
         let rows = self.begin()?;
         let state = Writer::new(&rows, &self.ids, &mut self.filter, state, state.time_ns).seal()?;
         self.settle(rows, state, Durability::Disk).await
@@ -261,7 +297,9 @@ impl Committer {
     async fn close(&mut self, committed: u64) -> Result<()> {
         let has_loaded =
             committed >= LOAD_BYTES_MIN && self.failed.is_none() && self.db.status().close_reason.is_none();
-        let synced = if has_loaded { self.sync().await } else { Ok(()) };
+        // SlateDB closes a failed database without an error, even if it loses deferred commits.
+        let has_deferred = self.db.status().durable_seq < self.acknowledged_seq;
+        let synced = if has_loaded || has_deferred { self.sync().await } else { Ok(()) };
         if has_loaded
             && synced.is_ok()
             && let Err(error) = self.clean_up().await

@@ -3,12 +3,12 @@
 //! Invariant: dropping the last handle closes the store and ends its threads.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::{self as keyspace, KeyRange, Step, Turn};
+use pentad_keyspace::{self as keyspace, KeyRange, Lookup, Step, Turn};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::batch::{self, Batch, Outcome};
@@ -62,6 +62,7 @@ struct Shared {
     /// The free bytes of the committer's queue.
     room: Arc<Semaphore>,
     is_closed: AtomicBool,
+    close_result: OnceLock<Result<()>>,
     background: Background,
     _threads: Threads,
 }
@@ -109,6 +110,7 @@ impl Store {
             unindexed,
             room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
             is_closed,
+            close_result: OnceLock::new(),
             background,
             _threads: threads,
         };
@@ -158,17 +160,38 @@ impl Store {
     /// The main keyspace at the last visible commit.
     pub(crate) fn view(&self) -> Result<View> {
         self.check_open()?;
-        let Published { rows, state, failure } = self.shared.published.borrow().clone();
+        let Published { rows, state, failure, .. } = self.shared.published.borrow().clone();
         let now_ns = self.shared.clock.now_ns().max(state.time_ns);
         let unindexed = Arc::clone(&self.shared.unindexed);
         failure.map_or(Ok(View { rows, state, now_ns, space: Space::OWN, unindexed }), Err)
     }
 
-    /// Makes every commit visible that is in the object store now. A writer is never behind.
-    pub(crate) async fn catch_up(&self) -> Result<()> {
-        match &self.shared.side {
-            Side::Writer { .. } => Ok(()),
-            Side::Reader { requests } => self.ask(requests, refresher::Request::CatchUp).await,
+    /// Makes every commit visible that is in the object store now. With `only`, a writer can leave out a commit that
+    /// changes no namespace and none of these entries.
+    pub(crate) async fn catch_up(&self, only: Option<&[Lookup<'_>]>) -> Result<()> {
+        if let Side::Reader { requests } = &self.shared.side {
+            return self.ask(requests, refresher::Request::CatchUp).await;
+        }
+        self.check_open()?;
+        let writes = match &*self.shared.published.borrow() {
+            Published { in_flight: Some(write), state, .. }
+                if only.is_none_or(|only| write.affects(only)) =>
+            {
+                state.writes
+            }
+            _ => return Ok(()),
+        };
+        let mut published = self.shared.published.clone();
+        loop {
+            let write = {
+                let now = published.borrow_and_update();
+                now.in_flight.clone().filter(|_| now.state.writes == writes)
+            };
+            match write.map(|write| write.failure) {
+                None => return Ok(()),
+                Some(Some(error)) => return Err(error),
+                Some(None) => self.around(published.changed()).await.map_err(|_| self.closed())?,
+            }
         }
     }
 
@@ -211,6 +234,8 @@ impl Store {
     /// Waits for room in the queue, and commits a batch that begins in `space`. So callers that give up on a slow
     /// service leave a bounded amount of memory behind.
     pub(crate) async fn commit_in(&self, space: Space, batch: keyspace::Batch) -> Result<keyspace::Outcome> {
+        // A batch beyond a limit must not wait for room first.
+        batch::check(&batch, &self.shared.limits)?;
         if batch.steps.iter().any(|step| matches!(step, Step::DeleteHashed { .. })) {
             self.await_indexes().await?;
         }
@@ -379,19 +404,19 @@ impl Store {
 
     /// Finishes pending commits, writes everything to the object store, and closes the store.
     ///
-    /// Later calls through any handle fail. Values that were read remain valid. Closing twice is no error.
+    /// Later calls through any handle fail. Values that were read remain valid. A second call returns the result
+    /// of the first.
     ///
     /// # Errors
     ///
     /// If something could not be written. Commits with [`Durability::Disk`](crate::Durability::Disk) are not affected.
     pub fn close(&self) -> Result<()> {
-        if self.shared.is_closed.swap(true, Ordering::AcqRel) {
-            return Ok(());
-        }
-        match &self.shared.side {
+        self.shared.is_closed.store(true, Ordering::Release);
+        let close = || match &self.shared.side {
             Side::Writer { .. } => self.wait(self.order(Job::Close)),
             Side::Reader { requests } => self.wait(self.ask(requests, refresher::Request::Close)),
-        }
+        };
+        self.shared.close_result.get_or_init(close).clone()
     }
 }
 

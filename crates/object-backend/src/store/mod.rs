@@ -3,10 +3,11 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `layout.rs`, `log.rs` | the rows: entries, indexes, counters, the batch log |
-//! | `source.rs`, `reading.rs`, `view.rs` | reads of one consistent state |
+//! | `source.rs`, `reading.rs`, `view.rs`, `listing.rs` | reads of one consistent state |
 //! | `unindexed.rs` | reads by hash and by age before their indexes exist |
 //! | `batch.rs`, `writer.rs`, `committer.rs` | from operations to rows, and from many commits to one write |
 //! | `queue.rs` | the order of the writes, and the turns of transactions |
+//! | `in_flight.rs` | the write that linearizable reads of the writer wait for |
 //! | `stream.rs` | values that are longer than memory |
 //! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the public interface |
 //! | `block_cache.rs`, `compression.rs` | the cache of blocks, and the limit on their compression |
@@ -21,7 +22,9 @@ mod block_cache;
 mod committer;
 mod compression;
 mod handle;
+mod in_flight;
 mod layout;
+mod listing;
 mod log;
 mod maintenance;
 mod marker;
@@ -49,6 +52,7 @@ pub use batch::{Batch, Expect, Expiry, Outcome};
 pub use handle::{Compacted, Store};
 pub use layout::key_hash;
 pub(crate) use layout::{Entry, Owner, Space};
+pub(crate) use listing::{Newest, Range};
 pub use snapshot::{Commit, CommitChange, EntryInfo, NewestFirst, Row, Rows, Snapshot, ValueReader};
 pub use stream::{Staged, Stream};
 pub use verify::Verified;

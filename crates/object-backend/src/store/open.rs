@@ -73,11 +73,11 @@ fn locate(
 ) -> Result<(Location, String)> {
     // Object stores in memory all have one name, and the caller's can have any.
     let is_named = objects.is_none() && !place.trim_start().to_ascii_lowercase().starts_with("memory:");
-    let location = match objects {
-        Some(objects) => Location::on(objects, place)?,
+    let location = match &objects {
+        Some(objects) => Location::on(Arc::clone(objects), place, options)?,
         None => Location::of_url(place, options, create)?,
     };
-    let Location { objects, prefix, .. } = &location;
+    let (objects, prefix) = (objects.as_ref().unwrap_or(&location.objects), &location.prefix);
     let id = if is_named {
         format!("{objects} {:?} {prefix}", options.endpoint)
     } else {
@@ -105,7 +105,8 @@ async fn writing_side(
     let failed = |error| Error::slate(&doing, &error);
     // The previous writer may have written until the fence.
     maintenance.clock.reach_manifest(&db.manifest());
-    if let Some(last) = db.get_key_value([STATE]).await.map_err(failed)? {
+    let last = db.get_key_value([STATE]).await.map_err(failed)?;
+    if let Some(last) = &last {
         maintenance.clock.reach(last.create_ts);
     }
     let state = reading::state(&db).await?.raised_to(format);
@@ -118,7 +119,7 @@ async fn writing_side(
     let ids = Arc::new(AtomicU64::new(state.next_id.max(unused_id)));
     let clock = Clock::new(Arc::clone(&options.clock), state.time_ns);
     let rows = Source::Snapshot(db.snapshot().map_err(failed)?);
-    let (publisher, published) = watch::channel(Published { rows, state, failure: None });
+    let (publisher, published) = watch::channel(Published { rows, state, failure: None, in_flight: None });
     let mut committer = Committer {
         db: db.clone(),
         location: location.clone(),
@@ -134,8 +135,13 @@ async fn writing_side(
         purge: (state.next_id > 1).then(Purge::default),
         indexing_failed: None,
         reclaims_at_close: options.reclaim_after_first_load && state.sequence == 0,
+        acknowledged_seq: 0,
         failed: None,
     };
+    if last.is_some_and(|last| last.seq > db.manifest().last_l0_seq()) {
+        // Only the log has these commits. A row behind the fence makes their loss a gap that `Wal` reports.
+        committer.write_state(state).await?;
+    }
     committer.load_retention(options.retention).await?;
     let (requests, received) = mpsc::unbounded_channel();
     background.spawn(committer.run(received));
@@ -149,7 +155,7 @@ async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, 
     clock.reach(((options.clock)() / 1_000_000).cast_signed());
     if let Some(manifest) = watchdog.call(doing, maintenance.admin().read_manifest(None)).await? {
         clock.reach_manifest(&manifest);
-        clock.reach(wal.check(manifest.replay_after_wal_id()).await?.unwrap_or(0));
+        clock.reach(wal.prepare(manifest.replay_after_wal_id()).await?.unwrap_or(0));
     } else {
         wal.check_manifest().await?;
     }

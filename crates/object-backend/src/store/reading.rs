@@ -13,6 +13,8 @@ use crate::error::{Error, Result};
 
 /// How far a scan of many rows reads ahead.
 const READ_AHEAD_BYTES: usize = 1 << 20;
+/// How far a scan reads ahead for each row that it expects.
+const ROW_BYTES: usize = 1 << 10;
 
 /// The most concurrent lookups of one call.
 pub(super) const LANES: usize = 32;
@@ -88,9 +90,23 @@ pub(super) async fn scan<R: DbReadOps + Sync>(
     order: IterationOrder,
     few: bool,
 ) -> Result<DbIterator> {
+    scan_for(rows, bounds, order, if few { 1 } else { usize::MAX }).await
+}
+
+/// The rows within `bounds`. The scan reads ahead for about `expected` rows, and never beyond the bounds.
+pub(super) async fn scan_for<R: DbReadOps + Sync>(
+    rows: &R,
+    bounds: RowBounds,
+    order: IterationOrder,
+    expected: usize,
+) -> Result<DbIterator> {
+    let bytes = expected.saturating_mul(ROW_BYTES).clamp(1, READ_AHEAD_BYTES);
     let options = ScanOptions::default().with_order(order).with_cache_blocks(true);
-    let options =
-        if few { options } else { options.with_read_ahead_bytes(READ_AHEAD_BYTES).with_max_fetch_tasks(2) };
+    let options = options.with_read_ahead_bytes(bytes).with_max_fetch_tasks(if bytes < READ_AHEAD_BYTES {
+        1
+    } else {
+        2
+    });
     rows.scan_with_options(bounds, &options).await.map_err(|error| unread(&error))
 }
 

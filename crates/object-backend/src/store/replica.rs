@@ -107,7 +107,12 @@ pub(super) struct Replica {
 impl Replica {
     /// Its rows and counters, for views.
     pub(super) fn published(&self) -> Published {
-        Published { rows: Source::Reader(Arc::clone(&self.rows)), state: self.state, failure: None }
+        Published {
+            rows: Source::Reader(Arc::clone(&self.rows)),
+            state: self.state,
+            failure: None,
+            in_flight: None,
+        }
     }
 
     /// Whether no view refers to its rows.

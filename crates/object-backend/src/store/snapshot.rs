@@ -7,12 +7,13 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_keyspace::{Change, KeyRange, Keyspace, Lookup};
+use pentad_keyspace::{Change, KeyRange, Keyspace, Lookup, Values};
 
 use super::handle::Store;
 use super::layout::{Entry, Owner, Space};
-use super::view::{KeyBounds, Newest, Range, ValuePieces, View};
-use crate::error::Result;
+use super::listing::{Newest, Range};
+use super::view::{KeyBounds, ValuePieces, View};
+use crate::error::{ErrorKind, Result};
 use crate::keyspace::{Bucket, Reads};
 
 /// A store as it was at one moment.
@@ -169,7 +170,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn range(&self, bounds: &KeyBounds, reverse: bool, with_values: bool) -> Result<Rows> {
-        let range = self.store.wait(self.view.range(&KeyRange::new(bounds.clone()), reverse, false))?;
+        self.store.check_open()?;
+        let range = Range::new(&self.view, &KeyRange::new(bounds.clone()), reverse, usize::MAX);
         Ok(Rows { snapshot: self.clone(), range, with_values })
     }
 
@@ -179,8 +181,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn newest_first(&self) -> Result<NewestFirst> {
-        let newest = self.store.wait(self.view.newest_first())?;
-        Ok(NewestFirst { snapshot: self.clone(), newest })
+        self.store.check_open()?;
+        Ok(NewestFirst { snapshot: self.clone(), newest: Newest::default() })
     }
 
     /// A commit of the batch log; `None` if it does not exist, or is no longer retained.
@@ -204,7 +206,7 @@ impl Snapshot {
     }
 }
 
-/// Rows in ascending or descending order.
+/// Rows in ascending or descending order. The call after an error repeats the failed read, unless a value is damaged.
 pub struct Rows {
     snapshot: Snapshot,
     range: Range,
@@ -220,9 +222,15 @@ impl Rows {
     pub fn next_reader(&mut self) -> Result<Option<(Row, ValueReader)>> {
         let Self { snapshot, range, .. } = self;
         snapshot.store.wait(async {
-            let Some((key, entry)) = range.next(&snapshot.view).await? else { return Ok(None) };
+            let Some((key, entry, _)) = range.next(&snapshot.view, Values::None).await? else {
+                return Ok(None);
+            };
             let row = Row { key, value: Bytes::new(), info: EntryInfo::from(&entry) };
-            Ok(Some((row, snapshot.reader_of(entry).await?)))
+            let reader = snapshot.reader_of(entry.clone()).await;
+            if reader.as_ref().is_err_and(|error| error.kind() != ErrorKind::Damaged) {
+                range.pending = Some((row.key.clone(), entry));
+            }
+            Ok(Some((row, reader?)))
         })
     }
 }
@@ -233,9 +241,9 @@ impl Iterator for Rows {
     fn next(&mut self) -> Option<Result<Row>> {
         let Self { snapshot: Snapshot { store, view }, range, with_values } = self;
         let next = async {
-            let Some((key, entry)) = range.next(view).await? else { return Ok(None) };
-            let value = if *with_values { view.value(&entry).await? } else { Bytes::new() };
-            Ok(Some(Row { key, value, info: EntryInfo::from(&entry) }))
+            let values = if *with_values { Values::All } else { Values::None };
+            let Some((key, entry, value)) = range.next(view, values).await? else { return Ok(None) };
+            Ok(Some(Row { key, value: value.unwrap_or_default(), info: EntryInfo::from(&entry) }))
         };
         store.wait(next).transpose()
     }
@@ -253,18 +261,18 @@ impl Iterator for NewestFirst {
     fn next(&mut self) -> Option<Self::Item> {
         let Self { snapshot: Snapshot { store, view }, newest } = self;
         let next = async {
-            let Some((owner, entry)) = newest.next(view).await? else { return Ok(None) };
+            let Some((owner, _, value)) = newest.next(view, Values::All).await? else { return Ok(None) };
             let owner = match owner {
                 Owner::Key(_, key) => Ok(key),
                 Owner::Hash(_, hash) => Err(hash),
             };
-            Ok(Some((owner, view.value(&entry).await?)))
+            Ok(Some((owner, value.unwrap_or_default())))
         };
         store.wait(next).transpose()
     }
 }
 
-/// Reads a value piece by piece, in bounded memory.
+/// Reads a value piece by piece, in bounded memory. After a failed read, every read fails.
 pub struct ValueReader {
     store: Store,
     piece: Bytes,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use slatedb::config::{ReadOptions, ScanOptions};
 use slatedb::{ByteRangeBounds, DbIterator, DbReadOps, DbReader, DbSnapshot, KeyValue};
 
+use super::in_flight::InFlight;
 use super::layout::State;
 use crate::error::Error;
 
@@ -18,6 +19,8 @@ pub(super) struct Published {
     pub(super) state: State,
     /// The error of a reader's last refresh.
     pub(super) failure: Option<Error>,
+    /// The writer's next write, which readers may see already.
+    pub(super) in_flight: Option<InFlight>,
 }
 
 /// The rows of a store. They never change.

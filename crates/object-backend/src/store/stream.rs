@@ -32,12 +32,14 @@ pub(super) struct Pieces {
 
 /// A writer for a long value. If it is dropped before the commit, it leaves nothing behind.
 ///
-/// It sends pieces of 1 MiB, so its memory is bounded. Writes block while the object store is too slow.
+/// It sends pieces of 1 MiB, so its memory is bounded. Writes block while the object store is too slow. After an
+/// error every call fails, because the value lacks some bytes.
 pub struct Stream {
     pieces: Pieces,
     piece: Vec<u8>,
     checksum: crc32fast::Hasher,
     staged: Staged,
+    failure: Option<Error>,
 }
 
 /// A complete long value without an entry. [`Batch::put_staged`](crate::Batch::put_staged) stores it under a key.
@@ -68,7 +70,13 @@ impl Stream {
         let long = Long { id: pieces.ids.fetch_add(1, Ordering::Relaxed), length: 0 };
         let is_left_over = AtomicBool::new(false);
         let staged = Staged { long, checksum: 0, short: None, pieces: pieces.clone(), is_left_over };
-        Self { pieces, piece: Vec::with_capacity(PIECE_BYTES), checksum: crc32fast::Hasher::new(), staged }
+        Self {
+            pieces,
+            piece: Vec::with_capacity(PIECE_BYTES),
+            checksum: crc32fast::Hasher::new(),
+            staged,
+            failure: None,
+        }
     }
 
     /// Writes the last piece.
@@ -77,6 +85,7 @@ impl Stream {
     ///
     /// If the object store does not accept the piece, or if the store was closed.
     pub fn finish(mut self) -> Result<Staged> {
+        self.check()?;
         if self.staged.long.length == 0 && self.piece.len() <= INLINE_BYTES_MAX {
             self.staged.long.length = self.piece.len() as u64;
             self.staged.short = Some(Bytes::copy_from_slice(&self.piece));
@@ -87,11 +96,16 @@ impl Stream {
         Ok(self.staged)
     }
 
+    fn check(&self) -> Result<()> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
     /// Adds bytes to the end.
     fn add(&mut self, mut bytes: &[u8]) -> Result<()> {
+        self.check()?;
         while !bytes.is_empty() {
             if self.piece.len() == PIECE_BYTES {
-                self.send()?;
+                self.send().inspect_err(|error| self.failure = Some(error.clone()))?;
             }
             let (now, later) = bytes.split_at(bytes.len().min(PIECE_BYTES - self.piece.len()));
             self.piece.extend_from_slice(now);
@@ -125,7 +139,7 @@ impl Write for Stream {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        Ok(self.check()?)
     }
 }
 

@@ -173,10 +173,10 @@ impl ByAge {
 
     pub(super) async fn next(&mut self, view: &View) -> Result<Option<(Owner, Entry)>> {
         loop {
-            while let Some((sequence, owner)) = self.page.pop() {
-                if let Some(entry) =
-                    view.entry(&owner).await?.filter(|entry| entry.position.sequence == sequence)
-                {
+            while let Some((sequence, owner)) = self.page.last() {
+                // The owner stays in the page if its lookup fails.
+                let entry = view.entry(owner).await?.filter(|entry| entry.position.sequence == *sequence);
+                if let Some(((_, owner), entry)) = self.page.pop().zip(entry) {
                     self.has_found_any = true;
                     return Ok(Some((owner, entry)));
                 }

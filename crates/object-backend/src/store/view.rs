@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_keyspace::{Change, KeyRange, Lookup, escape_key};
+use pentad_keyspace::{Change, Lookup, escape_key};
 use slatedb::{DbIterator, IterationOrder};
 
 use super::layout::{self, Entry, Fields, Indexes, NEVER, Owner, Position, Space, State, Stored, damaged};
 use super::log::{Logged, LoggedValue};
 use super::reading;
 use super::source::Source;
-use super::unindexed::{ByAge, Owners, Unindexed};
+use super::unindexed::{Owners, Unindexed};
 use crate::error::Result;
 
 /// The most entries that a commit of the batch log looks up at once. Each can keep a block in memory.
@@ -101,17 +101,6 @@ impl View {
         self.state.indexes != Indexes::Absent
     }
 
-    /// All entries, the one written last first.
-    pub(crate) async fn newest_first(&self) -> Result<Newest> {
-        if self.state.indexes != Indexes::Complete {
-            return Ok(Newest::Unindexed(ByAge::new(self).await?));
-        }
-        let bounds = reading::beginning_with(self.space.row(layout::RECENT, &[]));
-        Ok(Newest::Indexed(Box::new(
-            reading::scan(&self.rows, bounds, IterationOrder::Descending, true).await?,
-        )))
-    }
-
     /// The value of an entry.
     pub(crate) async fn value(&self, entry: &Entry) -> Result<Bytes> {
         reading::value(&self.rows, &entry.value).await
@@ -145,13 +134,6 @@ impl View {
     /// How many live entries there are.
     pub(crate) async fn len(&self) -> Result<u64> {
         reading::live(&self.rows, &self.state, self.space, self.now_ns).await
-    }
-
-    /// The entries in a range of keys. With `few`, the scan does not read ahead.
-    pub(crate) async fn range(&self, range: &KeyRange, reverse: bool, few: bool) -> Result<Range> {
-        let order = if reverse { IterationOrder::Descending } else { IterationOrder::Ascending };
-        let Some(bounds) = reading::rows_of_keys(self.space, range) else { return Ok(Range(None)) };
-        Ok(Range(Some(reading::scan(&self.rows, bounds, order, few).await?)))
     }
 
     /// Calls `each` with every live key that has a deadline.
@@ -283,45 +265,5 @@ impl ValuePieces {
             None => {}
         }
         Ok(piece)
-    }
-}
-
-/// Entries in ascending or descending order of their keys.
-pub(crate) struct Range(Option<DbIterator>);
-
-impl Range {
-    /// The next live entry.
-    pub(crate) async fn next(&mut self, view: &View) -> Result<Option<(Bytes, Entry)>> {
-        let Some(rows) = &mut self.0 else { return Ok(None) };
-        while let Some((key, entry)) = reading::next(rows).await? {
-            let entry = Entry::from_bytes(entry)?;
-            if entry.is_live(view.now_ns) {
-                return Ok(Some((view.space.parts(key), entry)));
-            }
-        }
-        Ok(None)
-    }
-}
-
-/// Entries by age.
-pub(crate) enum Newest {
-    Indexed(Box<DbIterator>),
-    Unindexed(ByAge),
-}
-
-impl Newest {
-    /// The next older live entry.
-    pub(crate) async fn next(&mut self, view: &View) -> Result<Option<(Owner, Entry)>> {
-        let rows = match self {
-            Self::Indexed(rows) => rows,
-            Self::Unindexed(entries) => return entries.next(view).await,
-        };
-        while let Some((_, owner)) = reading::next(rows).await? {
-            let owner = Owner::from_bytes(&owner)?;
-            if let Some(entry) = view.entry(&owner).await? {
-                return Ok(Some((owner, entry)));
-            }
-        }
-        Ok(None)
     }
 }

@@ -105,10 +105,8 @@ impl<'t> Writer<'t> {
     /// Applies a batch that begins in `home`, or refuses it.
     pub(super) async fn apply(&mut self, home: Space, batch: &Batch) -> Result<Outcome> {
         let spaces = self.spaces_of(home, batch).await?;
-        for (step, space) in batch.steps.iter().zip(&spaces) {
-            if !self.holds(*space, step).await? {
-                return Ok(Outcome { tail: self.state.tail, ..Outcome::default() });
-            }
+        if !self.all_hold(&batch.steps, &spaces).await? {
+            return Ok(Outcome { tail: self.state.tail, ..Outcome::default() });
         }
         let quota = match batch.keys_max {
             Some(keys_max) => Some((keys_max, self.live_entries(home).await?)),

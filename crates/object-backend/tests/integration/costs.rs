@@ -5,8 +5,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt as _;
-use pentad_keyspace::{Bytes, Expect, wait};
+use futures_util::{FutureExt as _, TryStreamExt as _};
+use pentad_keyspace::{At, Bytes, Expect, KeyRange, Scan, wait};
 use pentad_object_backend::{Batch, Expiry, ObjectBackend};
 
 use crate::service::{Service, noise, options, put};
@@ -58,6 +58,45 @@ fn a_batch_looks_up_its_keys_concurrently() {
     assert!(service.concurrent_gets_max.load(Ordering::SeqCst) >= 8);
     let snapshot = writer.store().snapshot().unwrap();
     assert_eq!((snapshot.len(), snapshot.entry_info("00004").unwrap().unwrap().versions), (Ok(2_100), 3));
+}
+
+/// Conditions in another namespace, or behind the first 1,024, each waited for a request.
+#[test]
+fn a_batch_checks_its_conditions_concurrently() {
+    let service = Service::new();
+    put_all(&service.writer().unwrap(), 0..2_000, Expiry::Never);
+    let (writer, mut batch) = (service.writer().unwrap().keyspace(), pentad_keyspace::Batch::new());
+    batch.in_namespace("");
+    (0..2_000).for_each(|key| _ = batch.when(format!("{key:05}"), Expect::Present));
+    batch.when("00000", Expect::Absent).put("k", "v");
+    service.round_trips.store(0, Ordering::SeqCst);
+    assert!(!wait(writer.commit(batch)).unwrap().applied);
+    let round_trips = service.round_trips.load(Ordering::SeqCst);
+    assert!(round_trips < 100, "{round_trips}");
+}
+
+/// A scan for 101 rows read 2 MiB.
+#[test]
+fn narrow_ranges_and_short_scans_read_few_blocks() {
+    let service = Service::new();
+    put_all(&service.writer().unwrap(), 0..3_000, Expiry::Never);
+    let writer = service.writer().unwrap().keyspace();
+    let view = wait(writer.view(At::NOW)).unwrap();
+    let assert_read = |rows: usize| {
+        let bytes = service.read_bytes.swap(0, Ordering::SeqCst);
+        assert!((1..30_000 + 3_000 * rows as u64).contains(&bytes), "{bytes} bytes for {rows} rows");
+    };
+    service.read_bytes.store(0, Ordering::SeqCst);
+    assert_eq!(wait(view.count(KeyRange::prefix("0100"))).unwrap(), 10);
+    assert_read(10);
+    let range = KeyRange::prefix("0200");
+    assert!(crate::stores::commit(&*writer, |batch| batch.when_range(range, 10, 1).put("", "v")).applied);
+    assert_read(10);
+    for (limit, reverse) in [(1, false), (1, true), (101, false), (101, true)] {
+        let rows = view.scan(Scan { limit, reverse, ..Scan::new(KeyRange::prefix("0")) });
+        assert_eq!(wait(rows.try_collect::<Vec<_>>()).unwrap().len(), limit);
+        assert_read(limit);
+    }
 }
 
 #[test]
@@ -139,7 +178,12 @@ fn commits_wait_outside_a_full_queue() {
     is_queued(1);
     arrived.recv().unwrap();
     let are_queued = [50 << 20; 3].map(is_queued);
+    // A batch beyond the limit once waited for room too.
+    let mut large = pentad_keyspace::Batch::new();
+    large.steps = vec![pentad_keyspace::Step::Delete { key: Bytes::new() }; (1 << 20) + 1];
+    let refused = keyspace.commit(large).now_or_never();
     release.send(()).unwrap();
+    assert!(refused.unwrap().unwrap_err().to_string().contains("the limit is 1048576"));
     assert_eq!(are_queued, [true, true, false]);
     assert_eq!(crate::stores::commit(&*keyspace, |batch| batch.put("k", "v")).sequence, Some(2));
 }

@@ -2,17 +2,20 @@
 
 #![forbid(unsafe_code)]
 
+mod after_errors;
 mod archive;
 #[cfg(feature = "s3")]
 mod bucket;
 #[cfg(all(feature = "s3", feature = "gcs", feature = "azure"))]
 mod clouds;
+mod conflicts;
 mod conformance;
 mod costs;
 mod example;
 mod faults;
 mod formats;
 mod keyspace;
+mod late_answers;
 mod namespaces;
 mod readers;
 mod runtimes;

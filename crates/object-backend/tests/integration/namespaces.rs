@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::{
-    At, Batch, Bytes, Consistency, ErrorKind, Expect, KeyRange, Keyspace, Lookup, Row, Scan, Values, wait,
+    At, Batch, Bytes, Consistency, ErrorKind, Expect, KeyRange, Keyspace, Lookup, Row, Scan, Values,
+    WatchRequest, wait, wait_for,
 };
 
 use crate::stores::{Stores, commit, get};
@@ -72,10 +73,12 @@ fn one_batch_writes_to_namespaces_that_stay_apart_after_a_restart() {
     assert_eq!([&writer, &a, &b].map(|keyspace| entries(&**keyspace)), [1, 0, 0]);
 }
 
+/// An old handle reported the new keys as absent, and its watch stayed silent.
 #[test]
-fn a_dropped_namespace_is_empty_for_its_handles_and_whole_for_older_views() {
+fn f31_a_dropped_namespace_fails_its_handles_and_stays_whole_for_older_views() {
     let own = Stores::in_memory().new_store().keyspace();
     let old = namespace(&*own, "n");
+    let mut watch = wait(old.watch(WatchRequest::default())).unwrap();
     commit(&*old, |batch| batch.put("k", "old"));
     let before = wait(old.view(At::NOW)).unwrap();
     assert_eq!(refusal(&*old, |batch| batch.drop_namespace("n").put("l", "lost")), ErrorKind::KeyNotFound);
@@ -88,7 +91,15 @@ fn a_dropped_namespace_is_empty_for_its_handles_and_whole_for_older_views() {
     let new = namespace(&*own, "n");
     assert_eq!(rows(&*new, false), []);
     commit(&*new, |batch| batch.put("k", "new"));
-    assert_eq!((get(&*old, "k"), entries(&*old)), (None, 0));
+    let mut event = || wait_for(watch.try_next(), Duration::from_secs(60)).unwrap();
+    assert!(event().unwrap().is_some());
+    let errors = [
+        wait(old.get(Lookup::Key(b"k"), Consistency::Eventual)).unwrap_err(),
+        wait(old.view(At::NOW)).unwrap_err(),
+        wait(old.pairs(3)).unwrap_err(),
+        event().unwrap_err(),
+    ];
+    assert_eq!(errors.map(|error| error.kind()), [ErrorKind::KeyNotFound; 4]);
     assert_eq!(refusal(&*old, |batch| batch.put("k", "late")), ErrorKind::KeyNotFound);
     assert_eq!(wait(before.get(Lookup::Key(b"k"))).unwrap(), Some("old".into()));
     assert_eq!(get(&*own, "k"), None);

@@ -1,7 +1,8 @@
 //! `Service`: an object store in memory that records its requests, and refuses some on demand.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,12 +24,17 @@ const REFUSAL: &str = "403 Forbidden: <?xml version=\"1.0\"?>\n<Error><Code>Acce
 /// Runs once, before the first request that begins with the text.
 type Hook = (&'static str, Box<dyn FnOnce() + Send>);
 
-/// A request is a text like `put s/wal/1.sst`. The store has the prefix `s`.
+/// A request is a text like `put s/wal/1.sst`. The store has the prefix `s`. Hooks and refusals also see
+/// `answer s/wal/1.sst`, when a put has stored its object.
 #[derive(Default)]
 pub(crate) struct Service {
     pub(crate) objects: InMemory,
     pub(crate) ignores_conditions: AtomicBool,
     pub(crate) concurrent_gets_max: AtomicUsize,
+    /// The gets that began while no other one was running.
+    pub(crate) round_trips: AtomicUsize,
+    pub(crate) read_bytes: AtomicU64,
+    conflicts: Mutex<(&'static str, Range<usize>)>,
     concurrent_gets: AtomicUsize,
     requests: Mutex<Vec<String>>,
     refused: Mutex<Option<&'static str>>,
@@ -75,6 +81,25 @@ impl Service {
         *self.refused.lock().unwrap() = Some(request);
     }
 
+    pub(crate) fn recover(&self) {
+        *self.refused.lock().unwrap() = None;
+    }
+
+    /// Numbers the next puts that begin with `request` from 0, and answers those in `numbers` with 409.
+    pub(crate) fn conflict(&self, request: &'static str, numbers: Range<usize>) {
+        *self.conflicts.lock().unwrap() = (request, numbers);
+    }
+
+    pub(crate) fn has_sent_its_conflicts(&self) -> bool {
+        self.conflicts.lock().unwrap().1.is_empty()
+    }
+
+    fn is_conflict(&self, path: &Path) -> bool {
+        let (request, numbers) = &mut *self.conflicts.lock().unwrap();
+        let rest = numbers.start.saturating_sub(1)..numbers.end.saturating_sub(1);
+        format!("put {path}").starts_with(*request) && std::mem::replace(numbers, rest).contains(&0)
+    }
+
     pub(crate) fn before(&self, request: &'static str, hook: impl FnOnce() + Send + 'static) {
         *self.hook.lock().unwrap() = Some((request, Box::new(hook)));
     }
@@ -101,7 +126,7 @@ impl Service {
         if self.refused.lock().unwrap().is_some_and(|start| request.starts_with(start)) {
             return Err(Error::PermissionDenied { path: path.to_string(), source: REFUSAL.into() });
         }
-        self.requests.lock().unwrap().push(request);
+        self.requests.lock().unwrap().extend((verb != "answer").then_some(request));
         Ok(())
     }
 }
@@ -122,10 +147,14 @@ impl fmt::Display for Service {
 impl ObjectStore for Service {
     async fn put_opts(&self, path: &Path, payload: PutPayload, mut options: PutOptions) -> Result<PutResult> {
         self.request("put", path)?;
+        if self.is_conflict(path) {
+            return Err(Error::AlreadyExists { path: path.to_string(), source: "409 Conflict".into() });
+        }
         if self.ignores_conditions.load(SeqCst) {
             options.mode = PutMode::Overwrite;
         }
-        self.objects.put_opts(path, payload, options).await
+        let stored = self.objects.put_opts(path, payload, options).await?;
+        self.request("answer", path).map(|()| stored)
     }
 
     async fn put_multipart_opts(
@@ -139,10 +168,14 @@ impl ObjectStore for Service {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.request("get", path)?;
-        self.concurrent_gets_max.fetch_max(self.concurrent_gets.fetch_add(1, SeqCst) + 1, SeqCst);
+        let others = self.concurrent_gets.fetch_add(1, SeqCst);
+        self.concurrent_gets_max.fetch_max(others + 1, SeqCst);
+        self.round_trips.fetch_add(usize::from(others == 0), SeqCst);
         tokio::task::yield_now().await;
         self.concurrent_gets.fetch_sub(1, SeqCst);
-        self.objects.get_opts(path, options).await
+        let found = self.objects.get_opts(path, options).await?;
+        self.read_bytes.fetch_add(found.range.end - found.range.start, SeqCst);
+        Ok(found)
     }
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {

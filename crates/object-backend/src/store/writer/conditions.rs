@@ -2,17 +2,33 @@
 //!
 //! Invariant: a condition sees the earlier commits of its group, and no operation of its own batch.
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_keyspace::{Expect, KeyRange, Step};
 use slatedb::IterationOrder;
 
 use super::Writer;
+use super::lookups::STEPS_MAX;
 use crate::error::{Error, ErrorKind, Result};
 use crate::store::layout::{Entry, Owner, Space};
 use crate::store::reading;
 
 impl Writer<'_> {
+    /// Whether all conditions among `steps` hold, each in its namespace. Their requests run concurrently.
+    pub(super) async fn all_hold(&mut self, steps: &[Step], spaces: &[Space]) -> Result<bool> {
+        let is_condition = |step: &Step| matches!(step, Step::When { .. } | Step::WhenRange { .. });
+        let conditions = Vec::from_iter(steps.iter().zip(spaces).filter(|(step, _)| is_condition(step)));
+        for conditions in conditions.chunks(STEPS_MAX) {
+            self.prefetch(self.rows_of(conditions.iter().copied())).await?;
+            let checks = Vec::from_iter(conditions.iter().map(|(step, space)| self.holds(**space, step)));
+            if !stream::iter(checks).buffered(reading::LANES).try_all(std::future::ready).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Whether `step` holds in `space`. An operation always does.
-    pub(super) async fn holds(&self, space: Space, step: &Step) -> Result<bool> {
+    async fn holds(&self, space: Space, step: &Step) -> Result<bool> {
         match step {
             Step::When { key, expect } => self.key_holds(&Owner::Key(space, key.clone()), expect).await,
             Step::WhenRange { range, keys, since } => self.range_holds(space, range, *keys, *since).await,
