@@ -222,6 +222,11 @@ impl Handle {
         }
     }
 
+    /// Whether this is the main keyspace.
+    pub(crate) fn is_main(&self) -> bool {
+        self.name.is_empty()
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.root.is_closed.load(Ordering::Relaxed)
     }

@@ -1,12 +1,12 @@
 //! `RowIterator`: the rows of one view, read a chunk at a time.
 //!
-//! Invariant: the rows before a damaged one come first, then its error, and then the end.
+//! Invariant: the rows before an error come first, and every later call raises it. Ctrl-C loses no row.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::{Bytes, Items, Result, Row, Scan};
+use pentad_keyspace::{Bytes, Error, Items, Result, Row, Scan};
 use pentad_local_backend::keyspace_error;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple};
@@ -73,7 +73,7 @@ pub(crate) struct RowIterator {
     rows: Option<(OfProcess<Rows>, Arc<Handle>)>,
     chunk: Chunk,
     /// The error that follows the rows of the chunk.
-    failed: Option<PyErr>,
+    failed: Option<Error>,
     part: Part,
 }
 
@@ -89,21 +89,21 @@ impl RowIterator {
             self.fill(py)?;
         }
         match self.chunk.take() {
-            None => self.failed.take().map_or(Ok(None), Err),
+            None => self.failed.clone().map(of_keyspace).map_or(Ok(None), Err),
             row => Ok(row),
         }
     }
 
     /// Reads the next rows. Drops the view at the end, because it keeps old versions from being freed.
     fn fill(&mut self, py: Python<'_>) -> PyResult<()> {
-        let Some((mut rows, handle)) = self.rows.take() else { return Ok(()) };
+        let Some((rows, handle)) = &mut self.rows else { return Ok(()) };
         // A closed connection reads no further.
         handle.place()?;
         let (left, chunk) = (rows.get_mut()?, &mut self.chunk);
         chunk.begin();
-        self.failed = py.detach(|| interruptible(left.fill(chunk)))?.err().map(of_keyspace);
-        if self.failed.is_none() && !self.chunk.is_taken() {
-            self.rows = Some((rows, handle));
+        self.failed = py.detach(|| interruptible(left.fill(chunk)))?.err();
+        if self.failed.is_some() || self.chunk.is_taken() {
+            self.rows = None;
         }
         Ok(())
     }

@@ -43,11 +43,14 @@ impl Source {
         view.ok_or_else(|| ClosedError::new_err("the snapshot is closed"))
     }
 
-    /// The engine's store, if this is the current state of a directory.
+    /// The engine's store, if this is the current state of a directory, and the namespace was not dropped.
     #[inline]
     fn direct(&self) -> PyResult<Option<&pentad_engine::Store>> {
         Ok(match self.handle.place()? {
-            Place::Directory(store) => self.snapshot.is_none().then_some(store),
+            Place::Directory(store) => {
+                let exists = || self.handle.is_main() || store.namespace_name().is_some();
+                (self.snapshot.is_none() && exists()).then_some(store)
+            }
             Place::Cluster(_) | Place::Bucket => None,
         })
     }

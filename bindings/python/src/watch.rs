@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Instant, SystemTime};
 
 use futures_util::StreamExt as _;
-use pentad_keyspace::{Bytes, Commit, ErrorKind, Event, Watch as Events, WatchRequest, wait_for};
+use pentad_keyspace::{Bytes, Commit, Error, ErrorKind, Event, Watch as Events, WatchRequest, wait_for};
 use pyo3::exceptions::PyStopAsyncIteration;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple, PyType};
@@ -22,13 +22,14 @@ use crate::process::wakeups;
 /// Changes as they are committed: an iterator that waits for the next commit.
 ///
 /// Every commit arrives once, in order and complete. If the watch falls behind the retained commits, it
-/// raises NotRetainedError once and continues after the gap.
+/// raises NotRetainedError once and continues after the gap. After any other error, every call raises it again.
 #[pyclass(frozen, module = "pentad", name = "Watch")]
 pub(crate) struct Watch {
     /// Locked only by threads that are not attached to the interpreter.
     events: OfProcess<Mutex<Box<dyn Events>>>,
     handle: Arc<Handle>,
     is_over: AtomicBool,
+    failure: OnceLock<Error>,
     /// Wakes the asyncio task that reads the watch.
     waker: OnceLock<Waker>,
 }
@@ -47,6 +48,7 @@ impl Watch {
             events,
             handle: Arc::clone(handle),
             is_over: AtomicBool::new(false),
+            failure: OnceLock::new(),
             waker: OnceLock::new(),
         })
     }
@@ -57,13 +59,16 @@ impl Watch {
         Ok(py.detach(|| run(&mut **events.lock().unwrap_or_else(PoisonError::into_inner))))
     }
 
-    fn is_running(&self) -> bool {
-        !self.is_over.load(Ordering::Relaxed) && !self.handle.is_closed()
+    fn is_running(&self) -> PyResult<bool> {
+        match self.failure.get() {
+            Some(error) => Err(of_keyspace(error.clone())),
+            None => Ok(!self.is_over.load(Ordering::Relaxed) && !self.handle.is_closed()),
+        }
     }
 
     /// Waits for the next event; `None` if the watch is over, or at `until`.
     fn wait(&self, py: Python<'_>, until: Option<Instant>) -> PyResult<Option<WatchEvent>> {
-        while self.is_running() {
+        while self.is_running()? {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             let time = left.map_or(SIGNAL_CHECK_INTERVAL, |left| left.min(SIGNAL_CHECK_INTERVAL));
             match self.with(py, |events| wait_for(events.next(), time))? {
@@ -96,9 +101,8 @@ impl Watch {
                 "the commits before {next} are no longer retained; the watch continues there"
             ))),
             Some(Ok(Event::Progress(_))) => Ok(None),
-            Some(Err(error)) if error.kind() != ErrorKind::Closed => {
-                self.close();
-                Err(of_keyspace(error))
+            Some(Err(error)) if error.kind() != ErrorKind::Closed || !self.handle.is_closed() => {
+                Err(of_keyspace(self.failure.get_or_init(|| error).clone()))
             }
             Some(Err(_)) | None => {
                 self.close();
@@ -128,7 +132,7 @@ impl Watch {
     /// The next event, for `pentad.aio`. After None, `_wakeups` returns `token` when another call is due.
     fn _poll_or_wake(&self, py: Python<'_>, token: u64) -> PyResult<Option<WatchEvent>> {
         let waker = self.waker.get_or_init(|| wakeups::waker(token));
-        while self.is_running() {
+        while self.is_running()? {
             let polled = self.with(py, |events| events.poll_next_unpin(&mut Context::from_waker(waker)))?;
             let Poll::Ready(item) = polled else { return Ok(None) };
             if let Some(event) = self.event(py, item)? {

@@ -65,7 +65,8 @@ def test_an_iteration_yields_the_rows_before_a_damaged_one(tmp_path: Path) -> No
             assert next(rows) == (b"a", b"1")
             with pytest.raises(pentad.DamagedError):
                 next(rows)
-            assert list(rows) == []
+            with pytest.raises(pentad.DamagedError):
+                next(rows)
 
 
 def test_a_store_is_open_once(tmp_path: Path) -> None:

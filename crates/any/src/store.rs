@@ -167,7 +167,7 @@ impl Store {
 
     /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value.
     pub fn stream(&self) -> Result<StreamWriter> {
-        self.keyspace().upload().map(StreamWriter)
+        self.keyspace().upload().map(|upload| StreamWriter(Ok(upload)))
     }
 
     /// Makes all commits of [`Durability::Deferred`](crate::Durability) durable.
@@ -210,7 +210,7 @@ impl Store {
 
     /// Like [`Store::watch`], with previous values, or past commits that are no longer retained.
     pub fn watch_with(&self, request: WatchRequest) -> Result<Watch> {
-        wait(self.keyspace().watch(request)).map(Watch)
+        wait(self.keyspace().watch(request)).map(Watch::new)
     }
 
     /// The sequence of the newest commit; 0 in a new store.
@@ -253,7 +253,9 @@ impl Store {
         namespaces.fault.map_or(Ok(namespaces.names), |fault| Err(Error::new(ErrorKind::Damaged, fault)))
     }
 
-    /// Drops a namespace with its contents, and returns whether it existed.
+    /// Drops a namespace with its contents, and returns whether it existed. Older snapshots keep its keys, and its
+    /// watches fail. If you create the namespace again, take a new handle: only the handles of a cluster follow
+    /// the name.
     pub fn drop_namespace(&self, name: &str) -> Result<bool> {
         Ok(self.commit_one(|batch| batch.drop_namespace(name))?.deleted > 0)
     }

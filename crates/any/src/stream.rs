@@ -4,25 +4,27 @@ use std::{fmt, io};
 
 use pentad_keyspace::{Result, Staged, Upload};
 
-/// Writes a value piece by piece. A dropped writer leaves nothing behind.
-pub struct StreamWriter(pub(crate) Box<dyn Upload>);
+/// Writes a value piece by piece. A dropped writer leaves nothing behind. After an error, every call fails.
+pub struct StreamWriter(pub(crate) Result<Box<dyn Upload>>);
 
 impl StreamWriter {
     /// Ends the value. It becomes visible when a batch puts it with [`Batch::put_content`](crate::Batch).
     pub fn finish(self) -> Result<Staged> {
-        self.0.finish()
+        self.0?.finish()
     }
 }
 
 impl io::Write for StreamWriter {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        self.0.write(piece)?;
+        let written = self.0.as_mut().map_err(|error| error.clone())?.write(piece);
+        // Without its kind, because `write_all` would repeat an interrupted write forever.
+        written.inspect_err(|error| self.0 = Err(error.clone().with_io_kind(None)))?;
         Ok(piece.len())
     }
 
-    /// Does nothing, because only the commit makes the value durable.
+    /// Only reports an earlier failure, because the commit makes the value durable.
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        self.0.as_ref().map(drop).map_err(|error| error.clone().into())
     }
 }
 

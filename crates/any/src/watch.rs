@@ -4,34 +4,47 @@ use std::fmt;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use pentad_keyspace::{Event, Result, wait, wait_for};
+use pentad_keyspace::{Error, Event, Result, wait, wait_for};
 
 /// The changes to some keys, in the order of their commits. [`Iterator::next`] waits for the next one.
 ///
-/// It leaves out [`Event::Progress`], which only a cluster sends.
-pub struct Watch(pub(crate) Box<dyn pentad_keyspace::Watch>);
+/// It leaves out [`Event::Progress`], which only a cluster sends. If it cannot go on, an error is its last item.
+pub struct Watch {
+    events: Box<dyn pentad_keyspace::Watch>,
+    /// The last item, if it was an error.
+    failure: Option<Error>,
+}
 
 impl Watch {
-    /// The next event, or `None` if there is none within `time`, or the watch is over.
+    pub(crate) fn new(events: Box<dyn pentad_keyspace::Watch>) -> Self {
+        Self { events, failure: None }
+    }
+
+    /// The next event, or `None` if there is none within `time`, or the store cannot change. If an error has
+    /// ended the watch, every call returns that error.
     pub fn next_timeout(&mut self, time: Duration) -> Result<Option<Event>> {
-        wait_for(self.next_event(), time).flatten().transpose()
+        match wait_for(self.next_event(), time) {
+            Some(None) => self.failure.clone().map_or(Ok(None), Err),
+            event => event.flatten().transpose(),
+        }
     }
 
     /// The commit at which another watch can resume: every earlier one was reported.
     pub fn resume_at(&self) -> u64 {
-        self.0.resume_at()
+        self.events.resume_at()
     }
 
     /// The watch as an asynchronous stream.
     pub fn into_stream(self) -> Box<dyn pentad_keyspace::Watch> {
-        self.0
+        self.events
     }
 
     async fn next_event(&mut self) -> Option<Result<Event>> {
         loop {
-            match self.0.next().await {
-                Some(Ok(Event::Progress(_))) => {}
-                event => return event,
+            let event = self.events.next().await?;
+            self.failure = event.as_ref().err().cloned();
+            if !matches!(event, Ok(Event::Progress(_))) {
+                return Some(event);
             }
         }
     }

@@ -83,7 +83,8 @@ fn main() {
             }
             println!("{sample} gets in {:?}", begun.elapsed());
             let begun = Instant::now();
-            let rows = store.range::<&[u8]>(..).take(100_000).count();
+            let rows = store.range::<&[u8]>(..).take(100_000).try_fold(0, |rows, row| row.map(|_| rows + 1));
+            let rows = rows.expect("a read");
             println!("{rows} rows in {:?}; {}", begun.elapsed(), resident_kib());
             return;
         }

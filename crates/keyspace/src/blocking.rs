@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 
+use crate::error::Error;
 use crate::view::Items;
 
 struct Unpark(Thread);
@@ -77,16 +78,16 @@ impl<S: Stream + Unpin> Iterator for Blocking<S> {
     }
 }
 
-/// The [pieces](crate::View::pieces) of a value as a reader that blocks.
+/// The [pieces](crate::View::pieces) of a value as a reader that blocks. After an error, every read fails.
 pub struct ValueReader {
     piece: Bytes,
-    rest: Blocking<Items<Bytes>>,
+    rest: Result<Blocking<Items<Bytes>>, Error>,
 }
 
 impl ValueReader {
     /// A reader of `pieces`.
     pub fn new(pieces: Items<Bytes>) -> Self {
-        Self { piece: Bytes::new(), rest: Blocking(pieces.fuse().boxed()) }
+        Self { piece: Bytes::new(), rest: Ok(Blocking(pieces.fuse().boxed())) }
     }
 }
 
@@ -99,8 +100,15 @@ impl std::fmt::Debug for ValueReader {
 impl Read for ValueReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            let Some(piece) = self.rest.next() else { return Ok(0) };
-            self.piece = piece?;
+            match self.rest.as_mut().map_err(|error| error.clone())?.next() {
+                None => return Ok(0),
+                Some(Ok(piece)) => self.piece = piece,
+                Some(Err(error)) => {
+                    // Without its kind, because `read_to_end` would repeat an interrupted read forever.
+                    self.rest = Err(error.clone().with_io_kind(None));
+                    return Err(error.into());
+                }
+            }
         }
         let length = buffer.len().min(self.piece.len());
         buffer[..length].copy_from_slice(&self.piece.split_to(length));

@@ -16,7 +16,8 @@ use crate::range::KeyRange;
 /// The longest value that [`Values::Short`] always lists.
 pub const SHORT_BYTES_MAX: u64 = 1 << 20;
 
-/// A stream that holds its view. After the error of a damaged entry, further items may follow.
+/// A stream that holds its view. Further items may follow an error: those after a damaged entry, or all the
+/// rest once a cluster answers again. If the stream cannot go on, an error is its last item.
 pub type Items<T> = BoxStream<'static, Result<T>>;
 
 /// How a read finds its entry.
@@ -183,6 +184,6 @@ pub trait View: Debug + Send + Sync + 'static {
     }
 
     /// The same view of the namespace `name`, or of the main keyspace if the name is empty. `None` if there
-    /// is no such namespace.
+    /// is no such namespace. A later drop does not change the result.
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>>;
 }

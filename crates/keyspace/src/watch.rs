@@ -98,8 +98,8 @@ pub struct Change {
     pub previous: Option<Bytes>,
 }
 
-/// A stream of events. It ends after an error, when the store is closed, and after the last commit of a store
-/// that cannot change.
+/// A stream of events. It ends after the last commit of a store that cannot change. If it ends for any other
+/// reason, an error is its last item: [`ErrorKind::KeyNotFound`](crate::ErrorKind) after the drop of its namespace.
 pub trait Watch: Stream<Item = Result<Event>> + Send + Unpin {
     /// The commit at which another watch can resume: every earlier one was reported.
     fn resume_at(&self) -> u64;

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, stream};
 use pentad_engine::{Sequence, Store, StreamWriter};
 use pentad_keyspace::{
-    At, Batch, Bytes, Capabilities, Change, Commit, Consistency, Items, Keyspace, Lookup, Namespaces,
-    Outcome, Result, Staged, Status, Upload, View, Watch, WatchRequest, async_trait, on_thread,
+    At, Batch, Bytes, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Items, Keyspace, Lookup,
+    Namespaces, Outcome, Result, Staged, Status, Upload, View, Watch, WatchRequest, async_trait, escape_key,
+    on_thread,
 };
 
 pub use self::view::DirectoryView;
@@ -42,6 +43,25 @@ impl Directory {
     /// The store with the whole API of the engine.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// The namespace that has taken the name of this one after a drop.
+    fn successor(&self) -> Result<Option<Store>> {
+        let exists = self.name.is_empty() || self.store.namespace_name().is_some();
+        if exists { Ok(None) } else { batch::find(&self.store, &self.name) }
+    }
+
+    /// The store, for a read of the present. The read must not report the keys of a successor as absent.
+    fn present(&self) -> Result<&Store> {
+        if self.successor()?.is_some() { Err(self.replaced()) } else { Ok(&self.store) }
+    }
+
+    fn replaced(&self) -> Error {
+        let name = escape_key(self.name.as_bytes());
+        Error::new(
+            ErrorKind::KeyNotFound,
+            format!("the namespace {name} was dropped and created again; take a new handle"),
+        )
     }
 
     /// Runs work that waits for the disk on another thread.
@@ -78,23 +98,29 @@ impl Keyspace for Directory {
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
         let snapshot = match at {
-            At::Now(_) => self.store.snapshot(),
+            At::Now(_) => self.present()?.snapshot(),
+            At::Commit(sequence)
+                if self.successor()?.is_some_and(|new| new.at(Sequence(sequence)).is_ok()) =>
+            {
+                return Err(self.replaced());
+            }
             At::Commit(sequence) => self.store.at(Sequence(sequence)),
         };
         Ok(Arc::new(DirectoryView(snapshot.map_err(keyspace_error)?)))
     }
 
     async fn get(&self, lookup: Lookup<'_>, _: Consistency) -> Result<Option<Bytes>> {
+        let store = self.present()?;
         let value = match lookup {
-            Lookup::Key(key) => self.store.get(key),
-            Lookup::KeyOrHash(key) => self.store.get_with_hashed(key),
-            Lookup::Hash(hash) => self.store.get_hashed(hash),
+            Lookup::Key(key) => store.get(key),
+            Lookup::KeyOrHash(key) => store.get_with_hashed(key),
+            Lookup::Hash(hash) => store.get_hashed(hash),
         };
         Ok(value.map_err(keyspace_error)?.map(Bytes::from))
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
-        Ok(self.store.last_entry().map_err(keyspace_error)?.map(Bytes::from))
+        Ok(self.present()?.last_entry().map_err(keyspace_error)?.map(Bytes::from))
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
@@ -121,7 +147,7 @@ impl Keyspace for Directory {
     }
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
-        let commits = self.store.commits(Sequence(from)).map_err(keyspace_error)?.map(|commit| {
+        let commits = self.present()?.commits(Sequence(from)).map_err(keyspace_error)?.map(|commit| {
             let commit = commit.map_err(keyspace_error)?;
             let changes = commit.changes.into_iter();
             let changes = changes.map(|(key, value)| Change {
@@ -136,7 +162,7 @@ impl Keyspace for Directory {
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
-        let pairs = self.store.batch(Sequence(sequence)).map_err(keyspace_error)?;
+        let pairs = self.present()?.batch(Sequence(sequence)).map_err(keyspace_error)?;
         Ok(pairs.map(|pairs| pairs.into_iter().map(|(key, value)| (key, value.into())).collect()))
     }
 
@@ -149,7 +175,7 @@ impl Keyspace for Directory {
             sequence: self.store.sequence().0,
             oldest_commit: self.store.oldest_batch().map(u64::from),
             oldest_view: Some(self.store.oldest_view().0),
-            entries: self.store.len(),
+            entries: self.present()?.len(),
         })
     }
 

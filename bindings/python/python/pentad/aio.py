@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
@@ -53,31 +54,55 @@ def _awaitable(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatena
     return call
 
 
-def _fill(chunk: list[_Row], rows: Iterator[_Row]) -> pentad.Error | None:
-    """Reads some rows, and returns the error that follows them."""
-    size = 0
-    try:
-        for row in rows:
-            chunk.append(row)
-            size += len(row[0]) + len(row[1]) if isinstance(row, tuple) else len(row)
-            if len(chunk) == _CHUNK_ROWS or size >= _CHUNK_BYTES:
-                break
-    except pentad.Error as error:
-        return error
-    return None
+class _Rows(AsyncGenerator[_Row, None]):
+    """The rows of one view. A real generator would end in silence after an error or a cancelled wait."""
 
+    def __init__(self, source: _Wrapper[Any], begin: Callable[[], Iterator[_Row]]) -> None:
+        self._source = source
+        self._begin: Callable[[], Iterator[_Row]] = begin
+        self._rows: Iterator[_Row] | None = None
+        self._chunk: deque[_Row] = deque()
+        # A commit also depends on the rows that were read ahead, so a transaction begins with one.
+        self._rows_max = 1 if isinstance(source, Transaction) else _CHUNK_ROWS
+        # A cancelled read keeps running, and the next one waits for its rows.
+        self._lock = threading.Lock()
 
-async def _iterate(source: _Wrapper[Any], begin: Callable[[], Iterator[_Row]]) -> AsyncIterator[_Row]:
-    rows = await source._run(begin)
-    while True:
-        chunk: list[_Row] = []
-        error = await asyncio.to_thread(_fill, chunk, rows)
-        for row in chunk:
-            yield row
-        if error is not None:
-            raise error
-        if not chunk:
-            return
+    def _fill(self) -> bool:
+        """Reads some rows, and returns False at the end."""
+        with self._lock:
+            chunk = self._chunk
+            if chunk:
+                return True
+            if self._rows is None:
+                self._rows = self._begin()
+            count = size = 0
+            try:
+                for row in self._rows:
+                    chunk.append(row)
+                    count += 1
+                    size += len(row[0]) + len(row[1]) if isinstance(row, tuple) else len(row)
+                    if count == self._rows_max or size >= _CHUNK_BYTES:
+                        break
+            except pentad.Error:
+                # The rows before the error come first. The next read raises it again.
+                if count == 0:
+                    raise
+            self._rows_max = min(2 * self._rows_max, _CHUNK_ROWS)
+            return count > 0
+
+    async def __anext__(self) -> _Row:
+        while not self._chunk:
+            if not await self._source._run(self._fill):
+                raise StopAsyncIteration
+        return self._chunk.popleft()
+
+    async def asend(self, _: None, /) -> _Row:
+        return await anext(self)
+
+    async def athrow(self, error: type[BaseException] | BaseException, /, *_: object) -> _Row:
+        """Ends the iteration and releases its view; ``aclose`` calls this."""
+        self._rows, self._chunk = iter(()), deque()
+        raise error
 
 
 class Range(_Wrapper["pentad.Range[_Row]"], Generic[_Row]):
@@ -87,11 +112,11 @@ class Range(_Wrapper["pentad.Range[_Row]"], Generic[_Row]):
     to_array = _awaitable(pentad.Range.to_array)
 
     def __aiter__(self) -> AsyncIterator[_Row]:
-        return _iterate(self, self.blocking.__iter__)
+        return _Rows(self, self.blocking.__iter__)
 
     def reversed(self) -> AsyncIterator[_Row]:
         """The rows in descending order."""
-        return _iterate(self, self.blocking.__reversed__)
+        return _Rows(self, self.blocking.__reversed__)
 
     def keys(self) -> Range[bytes]:
         """Only the keys. Values are not read."""
@@ -174,11 +199,11 @@ class Transaction(_Lookups[pentad.Transaction]):
 
     def range(self, start: _Key | None = None, stop: _Key | None = None) -> AsyncIterator[tuple[bytes, bytes]]:
         """The rows from ``start`` (inclusive) to ``stop`` (exclusive). The commit depends on the whole range."""
-        return _iterate(self, lambda: self.blocking.range(start, stop))
+        return _Rows(self, lambda: self.blocking.range(start, stop))
 
     def prefix(self, prefix: _Key, /) -> AsyncIterator[tuple[bytes, bytes]]:
         """The rows whose keys begin with ``prefix``; see ``range``."""
-        return _iterate(self, lambda: self.blocking.prefix(prefix))
+        return _Rows(self, lambda: self.blocking.prefix(prefix))
 
 
 class Store(Reader[pentad.Store]):

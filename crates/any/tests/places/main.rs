@@ -7,12 +7,14 @@
 //! | `rules/` | the behaviour beyond the five traits |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
+//! | `outages.rs` | ranges, readers and watches of a client whose node stops |
 //! | `between.rs` | copies between places, addresses, and the example of the README |
 
 mod between;
 mod conformance;
 #[cfg(feature = "object")]
 mod object;
+mod outages;
 mod program;
 mod rules;
 mod site;

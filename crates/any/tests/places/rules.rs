@@ -3,6 +3,7 @@
 //! The rules of `reads` run first, before any commit can change the state. The others work in a namespace of their own.
 
 mod commits;
+mod drops;
 mod reads;
 mod transactions;
 mod views;
@@ -46,6 +47,9 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     watches::a_watch_has_old_commits_and_then_new_ones,
     watches::an_expiry_is_reported,
     watches::lost_commits_are_reported,
+    drops::f31_snapshots_outlive_their_namespace,
+    drops::f31_a_watch_fails_with_its_namespace,
+    drops::f31_an_old_handle_follows_the_name_or_fails,
 ];
 
 impl Case {

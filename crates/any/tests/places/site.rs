@@ -125,10 +125,18 @@ impl Site {
 
     /// Stops the store or all its nodes, and starts them again.
     pub(crate) fn restart(&mut self) {
+        self.stop();
+        self.resume();
+    }
+
+    pub(crate) fn stop(&mut self) {
         self.close();
         for node in std::mem::take(&mut self.nodes) {
             self.runtime.block_on(node.shutdown());
         }
+    }
+
+    pub(crate) fn resume(&mut self) {
         for (number, address) in self.addresses.iter().enumerate() {
             let mut started = None;
             until("the files and the port of a node are free", || {

@@ -15,7 +15,7 @@ use crate::wire::{BackupRequest, BackupResponse, Failure, backup_response::Piece
 /// A backup in transfer. The node keeps the files of the backup until this is dropped.
 pub struct BackupStream {
     asking: Option<mpsc::UnboundedSender<BackupRequest>>,
-    answers: Streaming<BackupResponse>,
+    answers: Result<Streaming<BackupResponse>, Failure>,
     record: Bytes,
     cluster_id: Bytes,
 }
@@ -33,8 +33,12 @@ impl BackupStream {
         // The first request starts the backup.
         drop(asking.send(BackupRequest::default()));
         let answers = link.cluster().backup(UnboundedReceiverStream::new(requests)).await?.into_inner();
-        let mut stream =
-            Self { asking: Some(asking), answers, record: Bytes::new(), cluster_id: Bytes::new() };
+        let mut stream = Self {
+            asking: Some(asking),
+            answers: Ok(answers),
+            record: Bytes::new(),
+            cluster_id: Bytes::new(),
+        };
         let mut record = BytesMut::new();
         loop {
             match stream.piece().await? {
@@ -49,7 +53,9 @@ impl BackupStream {
     }
 
     async fn piece(&mut self) -> Result<Option<Piece>, Failure> {
-        Ok(self.answers.message().await?.and_then(|answer| answer.piece))
+        let answer = self.answers.as_mut().map_err(|failure| failure.clone())?.message().await?;
+        let unknown = || Failure::malformed("a piece of the backup is of an unknown kind");
+        answer.map(|answer| answer.piece.ok_or_else(unknown)).transpose()
     }
 
     /// The record of the backup: the list of its parts, as a directory of backups stores it.
@@ -75,14 +81,15 @@ impl BackupStream {
     ///
     /// # Errors
     ///
-    /// If the node fails, or cannot read a part.
+    /// If the node fails, or cannot read a part. Every later call returns the same error.
     pub async fn next(&mut self) -> Result<Option<(usize, Bytes)>, Failure> {
-        match self.piece().await? {
+        let next = self.piece().await.and_then(|piece| match piece {
             None => Ok(None),
             Some(Piece::Data(data)) if data.checksum == crc32fast::hash(&data.bytes) => {
                 Ok(Some((usize::try_from(data.part).unwrap_or(usize::MAX), data.bytes)))
             }
             Some(_) => Err(Failure::malformed("a piece of the backup fails its checksum")),
-        }
+        });
+        next.inspect_err(|failure| (self.asking, self.answers) = (None, Err(failure.clone())))
     }
 }

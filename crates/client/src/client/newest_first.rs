@@ -16,7 +16,7 @@ use crate::wire::{Failure, FailureKind, NewestFirstRequest, NewestFirstResponse,
 
 /// The entries of a keyspace in one view, newest first, fetched as they are consumed.
 pub struct NewestFirst {
-    open: Streaming<NewestFirstResponse>,
+    open: Result<Streaming<NewestFirstResponse>, Failure>,
     rows: VecDeque<NewestRow>,
 }
 
@@ -37,7 +37,7 @@ impl NewestFirst {
                 Ok(link.keys().newest_first(request.clone()).await?)
             };
             let failure = match timeout_at(until, opened).await {
-                Ok(Ok(opened)) => return Ok(Self { open: opened.into_inner(), rows: VecDeque::new() }),
+                Ok(Ok(opened)) => return Ok(Self { open: Ok(opened.into_inner()), rows: VecDeque::new() }),
                 Ok(Err(failure)) => failure,
                 Err(_) => {
                     let text = format!("{}: no answer in time", link.address());
@@ -57,11 +57,14 @@ impl NewestFirst {
     ///
     /// # Errors
     ///
-    /// If the node fails, or cannot read an entry. The stream cannot continue then.
+    /// If the node fails, or cannot read an entry. Every later call returns the same error.
     pub async fn next(&mut self) -> Result<Option<NewestRow>, Failure> {
         while self.rows.is_empty() {
-            let Some(message) = self.open.message().await.map_err(Failure::from)? else { return Ok(None) };
-            self.rows = message.rows.into();
+            match self.open.as_mut().map_err(|failure| failure.clone())?.message().await {
+                Ok(Some(message)) => self.rows = message.rows.into(),
+                Ok(None) => return Ok(None),
+                Err(status) => self.open = Err(status.into()),
+            }
         }
         Ok(self.rows.pop_front())
     }

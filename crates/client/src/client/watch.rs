@@ -17,10 +17,12 @@ use tonic::Streaming;
 
 use super::backoff::Backoff;
 use super::handle::Client;
+use super::link::Link;
 use crate::batch::bytes;
 use crate::wire::complete::{
-    Change, Failure, FailureKind, WatchRequest, WatchResponse, WatchWithinRequest, WatchedCommit,
-    WatchedExpiry, watch_request, watch_response,
+    Call, Change, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
+    WatchWithinRequest, WatchedCommit, WatchedExpiry, WithinRequest, call, watch_request, watch_response,
+    within_request,
 };
 
 /// Nodes report their progress every two seconds. After this much silence the client tries another node.
@@ -94,8 +96,8 @@ pub enum WatchEvent {
 
 /// A stream of changes. It ends after an error, or at the newest commit if [`WatchFrom::until_now`] is set.
 ///
-/// It returns an error if a node refuses the watch, or if no node responds within the client's deadline.
-/// [`Watch::resume_at`] returns the start for a new watch.
+/// It returns an error if a node refuses the watch, if its namespace is dropped, or if no node responds within
+/// the client's deadline. [`Watch::resume_at`] returns the start for a new watch.
 pub struct Watch {
     events: BoxStream<'static, Result<(WatchEvent, u64), Failure>>,
     next: Option<u64>,
@@ -134,7 +136,7 @@ impl Watch {
             let event = watching.next().await?;
             Some((event, watching))
         });
-        Self { events: events.boxed(), next: sequence, has_progress: false, is_active: false }
+        Self { events: events.fuse().boxed(), next: sequence, has_progress: false, is_active: false }
     }
 
     pub(crate) fn with_progress(self) -> Self {
@@ -255,12 +257,16 @@ impl Watching {
             self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;
             let mut node = link.keys();
             let (namespace, watch) = (self.namespace.clone(), Some(self.request.clone()));
-            let asked = timeout(
-                SILENCE_MAX,
-                node.watch_within(WatchWithinRequest { namespace, watch, in_pieces: true }),
-            );
-            let answered = asked.await.map_err(|_| silent(link.address())).and_then(|answered| Ok(answered?));
-            match answered {
+            let resumed_at = self.request.from.filter(|_| self.stands && !namespace.is_empty());
+            let asked = timeout(SILENCE_MAX, async {
+                let request = WatchWithinRequest { namespace: namespace.clone(), watch, in_pieces: true };
+                let opened = node.watch_within(request).await?;
+                if let Some(next) = resumed_at {
+                    check_not_recreated(&link, namespace, next.saturating_sub(1)).await?;
+                }
+                Ok(opened)
+            });
+            match asked.await.unwrap_or_else(|_| Err(silent(link.address()))) {
                 Ok(opened) => self.open = Some(opened.into_inner()),
                 Err(failure) => {
                     if is_retryable(&failure) {
@@ -323,6 +329,22 @@ impl Watching {
                 self.request.from.map(WatchEvent::Watching)
             }
         }
+    }
+}
+
+/// Fails if the node knows that `namespace` was dropped after `sequence`. It then refuses a read at that commit.
+async fn check_not_recreated(link: &Link, namespace: String, sequence: u64) -> Result<(), Failure> {
+    let read = GetMultiRequest {
+        keys: Vec::new(),
+        consistency: Consistency::Eventual.into(),
+        at_sequence: Some(sequence),
+    };
+    let kind =
+        call::Kind::Within(WithinRequest { namespace, kind: Some(within_request::Kind::GetMulti(read)) });
+    match link.keys().ask(Call { kind: Some(kind), ..Call::default() }).await.map_err(Failure::from) {
+        Err(failure) if failure.kind() == FailureKind::KeyNotFound || is_retryable(&failure) => Err(failure),
+        // A watch needs only the batch log, which may reach further back than reads do.
+        _ => Ok(()),
     }
 }
 

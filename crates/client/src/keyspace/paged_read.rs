@@ -21,6 +21,8 @@ use crate::{Client, Failure, PAGE_BYTES_MAX};
 
 /// The most lookups in one request.
 const LOOKUPS_MAX: usize = 4_096;
+/// A stream ends after this many calls in a row without an answer.
+const FAILURES_MAX: u8 = 3;
 
 pub(super) struct PagedRead {
     client: Client,
@@ -33,6 +35,8 @@ pub(super) struct PagedRead {
     view: Option<Arc<Hold>>,
     entries: std::vec::IntoIter<ViewEntry>,
     has_more: bool,
+    /// The pieces so far of a long value. They outlast a failed call.
+    partial: Vec<u8>,
 }
 
 impl PagedRead {
@@ -41,8 +45,18 @@ impl PagedRead {
         let hold = Hold::new(client);
         let request =
             ViewRequest { id: hold.id, namespace: name.to_owned(), kind: Some(kind), ..Default::default() };
-        let (lookups, view, entries) = Default::default();
-        Self { client: client.clone(), consistency, request, lookups, hold, view, entries, has_more: true }
+        let (lookups, view, entries, partial) = Default::default();
+        Self {
+            client: client.clone(),
+            consistency,
+            request,
+            lookups,
+            hold,
+            view,
+            entries,
+            has_more: true,
+            partial,
+        }
     }
 
     /// The same read of a held view.
@@ -130,25 +144,25 @@ impl PagedRead {
 
     /// The next entry with its whole value.
     pub(super) async fn entry(&mut self) -> Result<Option<ViewEntry>> {
-        let mut entry = match self.piece().await? {
-            Some(entry) if entry.missing_bytes > 0 => entry,
-            whole => return Ok(whole),
-        };
-        let mut value = Vec::from(entry.value.take().unwrap_or_default());
-        value.try_reserve_exact(usize::try_from(entry.missing_bytes).unwrap_or(usize::MAX)).map_err(
-            |error| {
-                let length = entry.missing_bytes.saturating_add(value.len() as u64);
-                Error::new(
-                    ErrorKind::LimitExceeded,
-                    format!("cannot read a value of {length} bytes at once: {error}"),
-                )
-            },
-        )?;
-        while entry.missing_bytes > 0 {
-            entry = self.piece().await?.ok_or_else(|| malformed("a value ends before its length"))?;
-            value.extend_from_slice(entry.value.as_deref().unwrap_or_default());
+        while let Some(entry) = self.piece().await? {
+            if entry.missing_bytes == 0 && self.partial.is_empty() {
+                return Ok(Some(entry));
+            }
+            self.partial.extend_from_slice(entry.value.as_deref().unwrap_or_default());
+            if entry.missing_bytes == 0 {
+                return Ok(Some(ViewEntry {
+                    value: Some(std::mem::take(&mut self.partial).into()),
+                    ..entry
+                }));
+            }
+            let missing = usize::try_from(entry.missing_bytes).unwrap_or(usize::MAX);
+            self.partial.try_reserve_exact(missing).map_err(|error| {
+                let length = missing.saturating_add(self.partial.len());
+                let text = format!("cannot read a value of {length} bytes at once: {error}");
+                Error::new(ErrorKind::LimitExceeded, text)
+            })?;
         }
-        Ok(Some(ViewEntry { value: Some(value.into()), ..entry }))
+        if self.partial.is_empty() { Ok(None) } else { Err(malformed("a value ends before its length")) }
     }
 
     /// The values of all entries.
@@ -160,16 +174,28 @@ impl PagedRead {
         Ok(values)
     }
 
-    /// The remaining entries. The stream ends after an error.
+    /// The remaining entries. The stream tries again after a call without an answer, and ends after other errors.
     pub(super) fn entries(self) -> Items<ViewEntry> {
-        stream::try_unfold(self, async |mut reading| Ok(reading.entry().await?.map(|entry| (entry, reading))))
-            .boxed()
+        self.into_stream(false)
     }
 
     /// The same, with long entries in pieces.
     pub(super) fn pieces(self) -> Items<ViewEntry> {
-        stream::try_unfold(self, async |mut reading| Ok(reading.piece().await?.map(|piece| (piece, reading))))
-            .boxed()
+        self.into_stream(true)
+    }
+
+    fn into_stream(self, in_pieces: bool) -> Items<ViewEntry> {
+        let items = stream::unfold(Some((self, 0)), move |state| async move {
+            let (mut reading, failures) = state?;
+            let item = if in_pieces { reading.piece().await } else { reading.entry().await }.transpose()?;
+            let failures = match &item {
+                Ok(_) => 0,
+                Err(error) if error.kind() == ErrorKind::Unavailable => failures + 1,
+                Err(_) => FAILURES_MAX,
+            };
+            Some((item, (failures < FAILURES_MAX).then_some((reading, failures))))
+        });
+        items.fuse().boxed()
     }
 }
 

@@ -6,10 +6,10 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
 use futures_util::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
-use pentad_client::Failure;
 use pentad_client::wire::complete::{
     Call, NewestFirstRequest, NewestFirstResponse, Reply, WatchRequest, WatchResponse,
 };
+use pentad_client::{Consistency, Failure};
 use pentad_keyspace::Items;
 
 use super::call_handler::CallHandler;
@@ -59,7 +59,14 @@ impl CallHandler for Arc<Shared> {
         self.check_not_removed()?;
         let watching = match self.bucket() {
             Some(server) => with_failures(streams::watch(server, &namespace, request).await)?,
-            None => Watching::new(&keyspace(&self.group()?.view().store(), &namespace)?, request)?.boxed(),
+            None => {
+                let mut store = self.group()?.view().store();
+                if keyspace(&store, &namespace).is_err() {
+                    // The replica may not have applied the creation yet, which takes no sequence.
+                    store = self.store_for(Consistency::Linearizable, Shared::read_deadline()).await?;
+                }
+                Watching::new(&keyspace(&store, &namespace)?, request)?.boxed()
+            }
         };
         Ok(UntilRemoved {
             watching: Some(watching),

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - A page ends after 1 MiB, or with the first piece of a long value. Each further piece is a page.
+//! - A scan of a held view without a limit begins with short pages, because its caller may need only a few rows.
 //! - A cursor only saves work: a new one answers the same request with the same page. It holds no copy of a value.
 
 use std::sync::Arc;
@@ -25,6 +26,9 @@ use tokio::sync::Semaphore;
 use super::view::ReplicaView;
 use crate::bucket::reads::LANES;
 use crate::reads::range_of;
+
+/// The rows in the first pages of a scan that begins with short pages.
+const FIRST_PAGES_ROWS: [usize; 3] = [16, 256, 4_096];
 
 /// The position of a read between two pages.
 #[derive(Default)]
@@ -98,7 +102,11 @@ impl Cursor {
             Some(Kind::Lookups(wanted)) => {
                 _ = self.fill(&mut page, &mut lookups(view, wanted)?, skip).await?
             }
-            Some(Kind::Scan(scan)) => _ = self.fill(&mut page, &mut rows(view, scan)?, skip).await?,
+            Some(Kind::Scan(scan)) => {
+                let rows_max = rows_max(request, scan);
+                self.fill(&mut page, &mut rows(view, scan)?.take(rows_max).boxed(), skip).await?;
+                page.has_more |= page.entries.len() == rows_max;
+            }
             Some(Kind::NewestFirst(ages)) => {
                 let mut listing = self.listing.take().map_or_else(|| by_age(view, ages, listings), Ok)?;
                 self.listing = self.fill(&mut page, &mut listing, skip).await?.then_some(listing);
@@ -222,6 +230,14 @@ async fn look_up(
         (found.entry.missing_bytes, found.pieces) = (info.length, view.pieces(lookup).await?);
     }
     Ok(found)
+}
+
+/// The most rows in this page of a scan.
+fn rows_max(request: &ViewRequest, scan: &ViewScan) -> usize {
+    // The limit of an unlimited scan counts down from the client's `usize::MAX`.
+    let is_lazy = scan.limit > u64::from(u32::MAX / 2) && request.view.is_some_and(|view| view.holder != 0);
+    let page = usize::try_from(request.page).ok().filter(|_| is_lazy);
+    page.and_then(|page| FIRST_PAGES_ROWS.get(page).copied()).unwrap_or(usize::MAX)
 }
 
 fn rows(view: &ReplicaView, wanted: &ViewScan) -> Result<Items<Found>> {

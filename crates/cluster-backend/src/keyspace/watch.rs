@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pentad_client::Failure;
-use pentad_engine::Store;
+use pentad_engine::{ErrorKind, Sequence, Store};
 use pentad_keyspace::{Consistency, Event, Keyspace as _, Result, Watch, WatchFilter, WatchRequest, wait};
 use pentad_local_backend::Directory;
 use tokio::task::{JoinHandle, unconstrained};
 
-use super::host::{Host, Source};
+use super::host::{Host, Source, stopped};
+use crate::error::failure_of;
 use crate::reads::keyspace;
 use crate::telemetry::OpenGuard;
 
@@ -63,9 +64,16 @@ impl ReplicaWatch {
                 if Arc::ptr_eq(&store, old) {
                     return Poll::Ready(end.transpose());
                 }
-                let request = WatchRequest { from: Some(self.watch.resume_at()), ..self.request.clone() };
+                let (successor, next) = (keyspace(&store, &self.name)?, self.watch.resume_at());
+                // The snapshot may have a new namespace of the same name.
+                if let Err(error) = successor.at(Sequence(next.saturating_sub(1)))
+                    && error.kind() == ErrorKind::KeyNotFound
+                {
+                    return Poll::Ready(Err(failure_of(&error).into()));
+                }
+                let request = WatchRequest { from: Some(next), ..self.request.clone() };
                 // The watch of a directory opens without a wait.
-                self.watch = wait(Directory::new(keyspace(&store, &self.name)?).watch(request))?;
+                self.watch = wait(Directory::new(successor).watch(request))?;
                 self.store = Some(store);
                 return self.poll_event(context);
             }
@@ -75,8 +83,7 @@ impl ReplicaWatch {
                     self.host.shared.check_not_removed().map_err(Failure::from)?;
                     Some(Event::Progress(self.watch.resume_at()))
                 }
-                // The node was shut down.
-                Err(_) => return Poll::Ready(Ok(None)),
+                Err(_) => return Poll::Ready(Err(stopped().into())),
             },
         };
         self.host.access.check_scope(None)?;

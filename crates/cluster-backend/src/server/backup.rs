@@ -44,8 +44,10 @@ pub(super) async fn send(
     let (pieces, receiver) = mpsc::channel(PIECES_AHEAD);
     let mut closing = shared.closing.subscribe();
     let cluster_id = shared.me.now().cluster_id.clone();
+    // The error bypasses the queue, so that a caller who has let the queue fill up still receives it.
+    let (failed, failure) = mpsc::channel(1);
     env::spawn(async move {
-        let sending = Sending { snapshot, pieces: pieces.clone() };
+        let sending = Sending { snapshot, pieces };
         let sent = tokio::select! {
             sent = sending.run(requests, cluster_id) => sent,
             _ = closing.wait_for(|closing| *closing) => Err(Error::new(ErrorKind::Stopped, "the node is shutting down")),
@@ -53,10 +55,10 @@ pub(super) async fn send(
         if let Err(error) = sent {
             tracing::warn!(%error, "a backup was interrupted");
             // The caller may be gone.
-            drop(timeout(CALLER_MAX, pieces.send(Err(status_of(error)))).await);
+            drop(failed.try_send(Err(status_of(error))));
         }
     });
-    Ok(Box::pin(ReceiverStream::new(receiver)))
+    Ok(Box::pin(futures_util::StreamExt::chain(ReceiverStream::new(receiver), ReceiverStream::new(failure))))
 }
 
 async fn next(requests: &mut Streaming<wire::BackupRequest>) -> Result<Option<wire::BackupRequest>> {

@@ -176,3 +176,25 @@ async fn f14_replies_that_are_longer_than_a_message_come_in_pieces() {
     let change = &commit.changes[0];
     assert!((&change.value, &change.previous) == (&Some(a), &Some(b)));
 }
+
+/// Regression: a failed backup and a failed listing reported their end, and a watch panicked after its end.
+#[tokio::test]
+async fn f31_streams_of_a_node_never_end_cleanly_after_a_failure() {
+    let (_dir, node, addresses) = start();
+    let client = Client::builder().deadline(LIMIT).connect(addresses.clone()).await.unwrap();
+    put(&*node.keyspace(), "a", "1");
+    let mut backup = client.cluster().backup_from(&addresses[0]).await.unwrap();
+    // The backup has no such part.
+    backup.ask([Default::default()]);
+    // The second row does not fit into a message.
+    put(&*node.keyspace(), "long", vec![0; 64 << 20]);
+    put(&*node.keyspace(), "b", "1");
+    let mut listing = client.newest_first(Default::default()).await.unwrap();
+    listing.next().await.unwrap();
+    for _ in 0..3 {
+        assert_eq!([backup.next().await.is_err(), listing.next().await.is_err()], [true; 2]);
+    }
+    let mut refused = client.watch_in_namespace("none", Default::default(), Default::default());
+    refused.try_next().await.unwrap_err();
+    assert_eq!([refused.try_next().await, refused.try_next().await], [Ok(None), Ok(None)]);
+}

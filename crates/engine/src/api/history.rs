@@ -43,11 +43,14 @@ impl Store {
     ///
     /// [`ErrorKind::NotRetained`](crate::ErrorKind::NotRetained) when the commit is too old or does not exist
     /// yet; the message names the oldest or the newest readable sequence.
+    /// [`ErrorKind::KeyNotFound`](crate::ErrorKind::KeyNotFound) when this namespace has replaced one of the
+    /// same name since that commit.
     /// [`ErrorKind::LimitExceeded`](crate::ErrorKind::LimitExceeded) as [`Store::snapshot`].
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn at(&self, sequence: Sequence) -> Result<Snapshot> {
         let state = self.state();
         state.lifecycle.check_open()?;
+        state.check_not_recreated(self.keyspace(), sequence)?;
         state.check_snapshots()?;
         Ok(Snapshot { pinned: PinnedView::at(&state, self.keyspace(), sequence)? })
     }

@@ -92,8 +92,9 @@ impl Store {
     }
 
     /// Drops a namespace with all its keys, in one commit of constant cost, and returns whether it existed.
-    /// Existing handles of the namespace then find nothing, and their writes are refused. Older views still
-    /// see its keys. Compaction frees the space. A new namespace with the same name starts empty.
+    /// Existing handles of the namespace then find nothing, and their writes and watches fail. Older views
+    /// still see its keys. Compaction frees the space. A new namespace with the same name starts empty, and
+    /// needs a new handle.
     ///
     /// # Errors
     ///

@@ -14,6 +14,7 @@
 
 pub(crate) mod commits;
 mod deleted_keys;
+mod dropped_namespaces;
 pub(crate) mod entry;
 pub(crate) mod get;
 pub(crate) mod lookup;

@@ -22,7 +22,7 @@ use super::get::PointReader;
 use super::lookup::{Hit, Target};
 use super::snapshot::PinnedView;
 use super::value_reader::ValueReader;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::keyspace::{Bounds, key_hash};
 use crate::index::{Direction, NewestVersions, Version};
 use crate::log::segment_table::Table;
@@ -39,7 +39,7 @@ const SHARED_BYTES: usize = 512;
 /// All rows come from one consistent view, taken when the range was created, so later writes do not appear.
 /// The cost is in proportion to the rows taken. A row whose value fails its checksum is an error, and the
 /// rows after it still follow. A row whose key is damaged is an error too; if several rows could be the
-/// damaged one, each of them is an error.
+/// damaged one, each of them is an error. If the store is closed, an error is the last item.
 ///
 /// Neighbouring keys share an allocation of 512 bytes. To keep a few of many keys for long, copy them.
 #[derive(Debug)]
@@ -57,6 +57,8 @@ pub struct Range {
     page: usize,
     /// Whether the index has no rows left between those fetched from both ends.
     exhausted: bool,
+    /// The error that ended the range early.
+    failure: Option<Error>,
 }
 
 /// A row whose value has not been read.
@@ -90,7 +92,18 @@ impl Range {
         let (front, back, keys) = Default::default();
         let (lower, upper) = pinned.keyspace.bounds(bounds);
         let exhausted = !pinned.state.namespaces.is_visible(pinned.keyspace, pinned.view);
-        Self { pinned, lower, upper, front, back, fast: None, keys, page: PAGE_FIRST, exhausted }
+        Self {
+            pinned,
+            lower,
+            upper,
+            front,
+            back,
+            fast: None,
+            keys,
+            page: PAGE_FIRST,
+            exhausted,
+            failure: None,
+        }
     }
 
     /// Only the keys. Values are not read, so damaged values cause no errors; damaged keys do.
@@ -206,7 +219,9 @@ impl Range {
         if !self.exhausted
             && let Err(closed) = self.pinned.state.lifecycle.check_open()
         {
-            self.exhausted = true;
+            // The error must be the last item, also if a follower can read again a moment later.
+            (self.front, self.back) = Default::default();
+            (self.exhausted, self.failure) = (true, Some(closed.clone()));
             return Some(Err(closed));
         }
         self.fetch(direction);

@@ -105,14 +105,21 @@ impl Snapshot {
     }
 
     /// The same view of the namespace `name`, or of the store's own keyspace if the name is empty. `None` if
-    /// there is no such namespace now.
+    /// there is no such namespace. A later drop does not change the result.
     ///
     /// # Errors
     ///
-    /// As [`Store::find_namespace`](crate::Store::find_namespace).
+    /// As [`Store::find_namespace`](crate::Store::find_namespace). [`ErrorKind::NotRetained`] if a namespace
+    /// was dropped between this view and the open of the store, and that commit was pruned.
     pub fn in_namespace(&self, name: &str) -> Result<Option<Self>> {
-        let found =
-            if name.is_empty() { Some(Keyspace::OWN) } else { self.pinned.state.namespaces.find(name)? };
+        let state = &self.pinned.state;
+        let found = if name.is_empty() {
+            Some(Keyspace::OWN)
+        } else {
+            // In this order, so that the second lookup sees a drop between the two.
+            let present = state.namespaces.find(name)?;
+            state.dropped_after(self.sequence(), name)?.map(|(keyspace, _)| keyspace).or(present)
+        };
         Ok(found.map(|keyspace| {
             let mut pinned = self.pinned.clone();
             pinned.keyspace = keyspace;

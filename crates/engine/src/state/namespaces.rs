@@ -46,6 +46,8 @@ struct State {
     /// The names by number.
     names: BTreeMap<Keyspace, String>,
     dropped: BTreeMap<Keyspace, Dropped>,
+    /// The drops in their order. A name is missing after the sweep, and if the drop came before the open.
+    drops: BTreeMap<(Sequence, Keyspace), Option<String>>,
     /// The highest number of which there was an entry when the store was opened.
     highest: Option<Keyspace>,
     /// Why registrations may be missing. If set, unknown names cannot be resolved and no number can be
@@ -120,9 +122,11 @@ impl Namespaces {
     /// Records that the commit `by`, which is about to become visible, drops a namespace.
     pub(crate) fn mark_dropped(&self, keyspace: Keyspace, by: Sequence) {
         self.change(|state| {
-            if let Some(name) = state.names.remove(&keyspace) {
-                state.by_name.remove(&name);
+            let name = state.names.remove(&keyspace);
+            if let Some(name) = &name {
+                state.by_name.remove(name);
             }
+            state.drops.insert((by, keyspace), name);
             state.dropped.insert(keyspace, Dropped { by, is_swept: false });
         });
         self.any_dropped.store(true, Ordering::Release);
@@ -131,10 +135,25 @@ impl Namespaces {
     /// Whether a view can see a keyspace: it was not dropped by a commit that the view sees.
     #[inline]
     pub(crate) fn is_visible(&self, keyspace: Keyspace, view: View) -> bool {
-        keyspace.is_own()
-            || !self.any_dropped.load(Ordering::Acquire)
-            || self
-                .read(|state| state.dropped.get(&keyspace).is_none_or(|dropped| view.sequence < dropped.by))
+        self.dropped_by(keyspace).is_none_or(|by| view.sequence < by)
+    }
+
+    /// The commit that dropped a keyspace. It may not be published yet.
+    #[inline]
+    pub(crate) fn dropped_by(&self, keyspace: Keyspace) -> Option<Sequence> {
+        if keyspace.is_own() || !self.any_dropped.load(Ordering::Acquire) {
+            return None;
+        }
+        self.read(|state| state.dropped.get(&keyspace).map(|dropped| dropped.by))
+    }
+
+    /// The drops after `sequence` that may be of `name`, oldest first. The flag says whether that is certain.
+    pub(crate) fn drops_after(&self, sequence: Sequence, name: &str) -> Vec<(Sequence, Keyspace, bool)> {
+        self.read(|state| {
+            let drops = state.drops.range((Sequence(sequence.0.saturating_add(1)), Keyspace::OWN)..);
+            let drops = drops.filter(|(_, known)| known.as_ref().is_none_or(|known| known == name));
+            drops.map(|(&(by, keyspace), known)| (by, keyspace, known.is_some())).collect()
+        })
     }
 
     /// Whether a keyspace exists and accepts writes.
@@ -216,6 +235,7 @@ impl Namespaces {
         self.change(|state| {
             if let Some(dropped) = state.dropped.get_mut(&keyspace) {
                 dropped.is_swept = true;
+                state.drops.insert((dropped.by, keyspace), None);
             }
         });
     }

@@ -205,9 +205,7 @@ impl StreamWriter {
 
 impl io::Write for StreamWriter {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        if self.failed {
-            return Err(io::Error::other("an earlier write of this stream failed"));
-        }
+        self.flush()?;
         if self.chunk.len() as u64 == CHUNK_BYTES {
             self.write_chunk().map_err(|e| Error::io("write to", &self.guard.path, &e))?;
         }
@@ -217,9 +215,9 @@ impl io::Write for StreamWriter {
         Ok(taken)
     }
 
-    /// Does nothing: [`StreamWriter::finish`] writes the rest and makes the value durable.
+    /// Only reports an earlier failure: [`StreamWriter::finish`] writes the rest and makes the value durable.
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        if self.failed { Err(io::Error::other("an earlier write of this stream failed")) } else { Ok(()) }
     }
 }
 

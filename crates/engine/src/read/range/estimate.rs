@@ -56,16 +56,17 @@ impl Snapshot {
     /// few rows. Together they contain each row once. Each can be read by a thread of its own.
     ///
     /// ```
+    /// use pentad_engine::Result;
     /// # let dir = tempfile::tempdir()?;
     /// # let store = pentad_engine::Store::open(dir.path())?;
     /// store.put("a", "1")?;
     /// store.put("b", "2")?;
     /// let parts = store.snapshot()?.parts::<&str>(.., 4)?;
-    /// let bytes: usize = std::thread::scope(|scope| {
-    ///     let read = |part: pentad_engine::Range| part.map(|row| row.map_or(0, |(_, value)| value.len())).sum::<usize>();
+    /// let bytes = std::thread::scope(|scope| {
+    ///     let read = |part: pentad_engine::Range| part.map(|row| Ok(row?.1.len())).sum::<Result<usize>>();
     ///     let threads: Vec<_> = parts.into_iter().map(|part| scope.spawn(move || read(part))).collect();
-    ///     threads.into_iter().map(|thread| thread.join().expect("no reader panics")).sum()
-    /// });
+    ///     threads.into_iter().map(|thread| thread.join().expect("no reader panics")).sum::<Result<usize>>()
+    /// })?;
     /// assert_eq!(bytes, 2);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

@@ -55,6 +55,7 @@ impl Range {
         direction: Direction,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
+        self.failure.take().map_or(Ok(()), Err)?;
         // Rows that were fetched from this end come first, those from the other end last.
         let (first, last) = match direction {
             Direction::Forward => (&mut self.front, &mut self.back),

@@ -40,6 +40,8 @@ pub struct Watch {
     with_previous: bool,
     /// The watch has returned an error or its last event.
     is_over: bool,
+    /// The error that ended the watch.
+    failure: Option<Error>,
     number: u64,
 }
 
@@ -83,6 +85,7 @@ impl Watch {
             expiries,
             with_previous: false,
             is_over: false,
+            failure: None,
             number,
         }
     }
@@ -110,7 +113,7 @@ impl Watch {
         self.next = self.next.max(self.state.batches.oldest_or_next()).max(begin);
         self.reported = 0;
         self.expiries = self.state.index.expiry_log_end();
-        self.is_over = false;
+        (self.is_over, self.failure) = (false, None);
         self.next
     }
 
@@ -120,18 +123,22 @@ impl Watch {
     ///
     /// [`ErrorKind::NotRetained`], with the commit at which to resume, when the log no longer reaches back to
     /// the position of the watch. [`ErrorKind::Closed`]. [`ErrorKind::Damaged`] when the commit cannot be
-    /// read. The watch is then over.
+    /// read. [`ErrorKind::KeyNotFound`] at the commit that dropped the namespace. Every later call returns the
+    /// same error.
     pub fn try_next(&mut self) -> Result<Option<WatchEvent>> {
         if self.is_over {
-            return Ok(None);
+            return self.failure.clone().map_or(Ok(None), Err);
         }
-        let taken = self.take();
-        self.is_over |= taken.is_err();
-        taken
+        self.take().inspect_err(|error| (self.is_over, self.failure) = (true, Some(error.clone())))
     }
 
-    /// Waits for the next event, but no longer than `time`. `None` if there was none, or if the watch is
-    /// over.
+    /// As [`Watch::try_next`], but returns an error only once, so that a loop over all items ends.
+    fn next_item(&mut self) -> Option<Result<WatchEvent>> {
+        if self.is_over { None } else { self.try_next().transpose() }
+    }
+
+    /// Waits for the next event, but no longer than `time`. `None` if there was none, or after the last commit
+    /// of a store that cannot change.
     ///
     /// # Errors
     ///
@@ -156,7 +163,7 @@ impl Watch {
     /// watch.poll_next(context)).await`. `None` when the watch is over.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<WatchEvent>>> {
         loop {
-            if let Some(event) = self.try_next().transpose() {
+            if let Some(event) = self.next_item() {
                 return Poll::Ready(Some(event));
             }
             if self.is_over {
@@ -184,6 +191,12 @@ impl Watch {
                 return Ok(Some(expired));
             }
             let newest = self.state.published.sequence();
+            if let Some(by) = self.state.namespaces.dropped_by(self.keyspace)
+                && by <= self.next.min(newest)
+            {
+                let text = format!("commit {by} dropped the namespace of this watch");
+                return Err(Error::new(ErrorKind::KeyNotFound, text));
+            }
             if self.next > newest {
                 if self.follow()? {
                     continue;
@@ -296,7 +309,7 @@ impl Iterator for Watch {
     /// Waits for the next event; `None` when the watch is over.
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(event) = self.try_next().transpose() {
+            if let Some(event) = self.next_item() {
                 return Some(event);
             }
             if self.is_over {

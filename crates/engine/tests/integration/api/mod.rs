@@ -1,5 +1,6 @@
 //! The public interface of a store, one feature per file.
 
+mod after_errors;
 mod basics;
 mod by_hash;
 mod cancellation;

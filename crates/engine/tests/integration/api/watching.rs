@@ -138,7 +138,7 @@ fn f12_a_watch_that_falls_behind_retention_learns_where_to_resume() {
     let error = watch.try_next().expect_err("it was pruned");
     assert_eq!(error.kind(), ErrorKind::NotRetained);
     assert_eq!(error.to_string(), "commit 4 was pruned, the oldest is 8; resume at 8");
-    assert!(watch.try_next().unwrap().is_none() && watch.next().is_none(), "an error is reported once");
+    assert!(watch.try_next().is_err() && watch.next().is_none(), "only the iterator ends");
     assert_eq!(watch.skip_lost(), Sequence(8));
     assert_eq!(events_of(&mut watch), ["8: key=7", "9: key=8", "10: key=9"]);
     let refused = |from| store.watch(WatchFilter::All, Sequence(from)).map(drop).unwrap_err();
