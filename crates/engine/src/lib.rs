@@ -69,7 +69,9 @@ pub use compression::Compression;
 pub use env::{give_back_freed_memory, report_bus_errors};
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use format::keyspace::key_hash;
-pub use format::limits::{Alignment, BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use format::limits::{
+    Alignment, BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, COMMIT_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX,
+};
 pub use log::recovery::policy::Skipped;
 pub use maintenance::compaction::CompactReport;
 pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};

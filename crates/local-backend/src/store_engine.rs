@@ -13,7 +13,7 @@ use crate::errors::text;
 impl LocalBackend {
     /// Commits `batch` with a sequence, even if it changes nothing, and returns the sequence.
     fn commit_numbered(&self, mut batch: Batch) -> Result<u64, String> {
-        batch.always();
+        batch.always().limit_operations();
         let outcome = self.store.commit(batch).map_err(text)?;
         let sequence = outcome.sequence.ok_or_else(|| {
             format!("a commit to {} was acknowledged without a sequence", self.store.path().display())

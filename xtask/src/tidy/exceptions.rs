@@ -97,6 +97,11 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         rule: "unsafe",
+        path: "bench/transactions/src/stores.rs",
+        reason: "a delete through LMDB's cursor is unsafe in heed's interface; the benchmarks only",
+    },
+    Exception {
+        rule: "unsafe",
         path: "bench/src/engines/lmdb/environment.rs",
         reason: "opening LMDB is unsafe in heed's interface; the benchmarks only, no part of the store",
     },

@@ -41,6 +41,7 @@ pub(crate) fn batch_of(
     find: Find<'_>,
 ) -> Result<Batch> {
     let mut batch = Batch::with_capacity(write.operations.len(), 0);
+    batch.limit_operations();
     for condition in &write.conditions {
         require(&mut batch, condition, staged, find)?;
     }

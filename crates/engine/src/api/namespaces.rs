@@ -82,7 +82,7 @@ impl Store {
         self.in_keyspace(Keyspace::OWN)
     }
 
-    pub(super) fn place(&self) -> StoreKeyspace {
+    pub(crate) fn place(&self) -> StoreKeyspace {
         StoreKeyspace { incarnation: self.state().log.identity.incarnation, keyspace: self.keyspace() }
     }
 

@@ -140,7 +140,9 @@ impl Transaction {
         }
         if place.incarnation == home.incarnation {
             self.is_outdated |= place.keyspace > self.last_namespace
-                && handle.state().namespaces.any_dropped_after(self.sequence());
+                && handle.namespace_name().is_none_or(|name| {
+                    !handle.state().namespaces.drops_after(self.sequence(), &name).is_empty()
+                });
             let mut snapshot = self.scopes[0].snapshot.clone();
             snapshot.pinned.keyspace = place.keyspace;
             self.scopes.push(Scope::new(snapshot));

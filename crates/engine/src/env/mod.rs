@@ -28,6 +28,7 @@ pub(crate) use ipc::directory::{Listener, SharedDirectory};
 pub(crate) use ipc::words::SharedWords;
 pub use memory::allocator::give_back_freed_memory;
 pub use memory::bus_error::report_bus_errors;
+pub(crate) use memory::large_vec::{large_vec, reserve_large};
 pub(crate) use memory::limit::memory_limit;
 pub use memory::mapping::{Map, WeakMap};
 pub(crate) use memory::mapping::{StoreMap, WeakStoreMap, zeroed_words};

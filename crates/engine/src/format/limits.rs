@@ -8,7 +8,10 @@ pub const KEY_BYTES_MAX: usize = 65_535;
 /// Longest value outside a stream, in bytes.
 pub const VALUE_BYTES_MAX: u64 = 1 << 30;
 
-/// Most operations in one batch.
+/// Most operations in one commit of a store that is not [shared](crate::Options::shared).
+pub const COMMIT_OPERATIONS_MAX: usize = 1 << 24;
+
+/// Most operations in a batch that every store accepts, also a shared one and a replica.
 pub const BATCH_OPERATIONS_MAX: usize = 1_048_576;
 
 /// Most bytes (keys and values) in one batch.

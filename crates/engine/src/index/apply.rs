@@ -9,6 +9,7 @@ use super::key::Change;
 use super::ordered::{distribution, record_kind};
 use super::state::Index;
 use super::version::{Extent, Version, View};
+use crate::env::large_vec;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
@@ -39,11 +40,13 @@ impl<E: Entries> Index<E> {
         let InOrder { orders, hidden } = InOrder::of(changes);
         let mut garbage = self.writer();
         for (space, order) in Space::ALL.into_iter().zip(orders).filter(|(_, order)| !order.is_empty()) {
-            let records: Vec<_> = order
-                .iter()
-                .map(|&(_, at)| &changes[at])
-                .map(|change| (change.key, change.version.address, record_kind(change.version.kind)))
-                .collect();
+            let mut records = large_vec(order.len());
+            records.extend(
+                order
+                    .iter()
+                    .map(|&(_, at)| &changes[at])
+                    .map(|change| (change.key, change.version.address, record_kind(change.version.kind))),
+            );
             self.ordered(space).push(&records, &self.keys_of(space), &self.merge_filter());
         }
         let mut hidden = hidden.into_iter().peekable();
@@ -207,7 +210,7 @@ pub(crate) fn sort_positions<'k>(
         Some(if key.starts_with(ours) { shared } else { common(ours, key) }).filter(|left| *left > 0)
     });
     let rest = |at| &key(at)[shared.unwrap_or(0)..];
-    let mut order = Vec::with_capacity(positions.size_hint().1.unwrap_or(0));
+    let mut order = large_vec(positions.size_hint().1.unwrap_or(0));
     order.extend(positions.map(|at| (key_word(rest(at)), at)));
     // Sorting numbers is fast. The whole keys are compared only where the numbers tie, which is rare.
     distribution::sort(&mut order);

@@ -10,6 +10,9 @@ use super::version::{Extent, View};
 use crate::format::address::Address;
 use crate::numbers::Sequence;
 
+/// How many tombstones ahead their slots are prefetched.
+const PREFETCH_AHEAD: usize = 16;
+
 impl<E: Entries> Index<E> {
     /// Drops the versions that no view at or after `oldest_snapshot` can see, and calls `dropped` for each. The cost
     /// depends on their number, not on the number of keys.
@@ -31,7 +34,10 @@ impl<E: Entries> Index<E> {
             if expired.is_empty() && due.is_empty() {
                 break;
             }
-            for item in &due {
+            for (at, item) in due.iter().enumerate() {
+                if let Some(GarbageItem::Tombstone { hash, .. }) = due.get(at + PREFETCH_AHEAD) {
+                    self.slots.fetch(*hash);
+                }
                 match item {
                     GarbageItem::Older(extent) => dropped(extent),
                     GarbageItem::Tombstone { hash, extent } => {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::entries::{Entries, LogReader};
-use super::expiry::{Deadline, Expiry, Forgotten, LiveKeys, Multiset};
+use super::expiry::{Deadline, Expiry, Forgotten, KeyCount, LiveKeys, Multiset};
 use super::state::{Index, POISONED, SLICE};
 use super::version::Version;
 use crate::env::lock::Mutex;
@@ -31,6 +31,11 @@ impl<E: Entries> Index<E> {
                 return live_keys.live();
             }
         }
+    }
+
+    /// The count of the default keyspace after the last applied commit.
+    pub(crate) fn key_count(&self) -> KeyCount {
+        self.live_keys().count()
     }
 
     /// The number of keys in all namespaces. It may include expired keys.

@@ -62,6 +62,7 @@ mod visibility;
 pub(crate) use apply::sort_positions;
 pub(crate) use checkpoint::{FrozenIndex, IndexParts, SlotGroups, groups_of};
 pub(crate) use entries::{Entries, Entry, LogReader, Rank};
+pub(crate) use expiry::KeyCount;
 pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
 pub(crate) use hash::BucketEntry;
 pub(crate) use key::{Change, IndexKey, KeyBuffer};

@@ -15,6 +15,7 @@ use super::lookup::DanglingAddresses;
 use super::lookup_fast_path::Newest;
 use super::state::Index;
 use super::version::Version;
+use crate::env::large_vec;
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
@@ -44,7 +45,8 @@ impl<E: Entries> Index<E> {
         if let [name] = names {
             return vec![self.previous(name, &self.one_shot_reader())];
         }
-        let mut found: Vec<_> = names.iter().map(|_| None).collect();
+        let mut found = large_vec(names.len());
+        found.resize_with(names.len(), || None);
         let mut pending = Vec::new();
         let mut reader = self.entries.reader();
         for (names, found) in names.chunks(TOGETHER).zip(found.chunks_mut(TOGETHER)) {

@@ -40,6 +40,16 @@ impl<E: Entries> Index<E> {
         self.wake_merger_if_requested(space);
     }
 
+    /// Whether a view may see a hash-only entry in the default keyspace. Costs one seek.
+    pub(crate) fn may_have_hash_only(&self, view: View) -> bool {
+        let (all, mut is_found) = ((Bound::Unbounded, Bound::Unbounded), false);
+        self.each(Space::Hashes, Some(&view), all, Direction::Forward, &mut |_, _| {
+            is_found = true;
+            ControlFlow::Break(())
+        });
+        is_found
+    }
+
     /// Calls `visit` with the live hash-only entries of a keyspace.
     pub(crate) fn scan_hash_only(&self, keyspace: Keyspace, view: View, mut visit: impl FnMut(&Version)) {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));

@@ -9,7 +9,7 @@ use std::ops::{Deref, Range};
 use bytes::Bytes;
 
 use super::checkpoint::page_sums::PageSums;
-use crate::env::File;
+use crate::env::{File, reserve_large};
 use crate::format::checksum::{self, Nonce, finish_salted};
 use crate::format::entry::{EntryHead, KeyRevision, Layout, LinkedPlace, Moved, Place, Plain, Subject};
 use crate::format::frame::{self, FrameHeader};
@@ -21,6 +21,9 @@ use crate::value::Value;
 /// Values up to this length are copied into the buffer, which saves a system call each. Longer ones are
 /// written from their own memory.
 const COPIED_BYTES_MAX: usize = 32 << 10;
+
+/// The disk already works on one piece of a long write while the system copies the next.
+const WRITE_BYTES_MAX: usize = 8 << 20;
 
 /// The bytes of a value, owned or in a memory map.
 #[derive(Clone, Debug)]
@@ -147,6 +150,9 @@ pub(crate) enum FrameValue<'a> {
 }
 
 impl<'a> FrameEntry<'a> {
+    /// The part of [`Self::bytes_max`] that an entry needs only if it is moved, or its value is in another segment.
+    pub(crate) const SPARE_BYTES_IF_INLINE: u64 = 16 + 16;
+
     /// The first version of a key, without a deadline.
     #[inline]
     pub(crate) fn plain(key: &'a [u8], value: &'a [u8]) -> Self {
@@ -268,6 +274,14 @@ impl<'a> FrameWriter<'a> {
         buffer.clear();
         let (payloads, payload_bytes, hash_from) = (Vec::new(), 0, 0);
         Self { nonce, alignment, start, buffer, payloads, payload_bytes, unhashed, hash_buffer, hash_from }
+    }
+
+    /// Allocates the buffer of a large group at once. `bytes` may include long values, which need none.
+    pub(crate) fn reserve(&mut self, entries: usize, bytes: u64) {
+        const LARGE_ENTRIES: usize = 1 << 17;
+        if entries >= LARGE_ENTRIES {
+            reserve_large(&mut self.buffer, usize::try_from(bytes).expect("a segment is mapped as a whole"));
+        }
     }
 
     /// Returns the buffers for reuse.
@@ -435,9 +449,9 @@ impl<'a> FrameWriter<'a> {
     pub(crate) fn write_to(&self, file: &dyn File) -> std::io::Result<()> {
         let (mut from, mut at) = (0, self.start);
         let mut write = |bytes: &[u8]| {
-            let begin = at;
-            at += bytes.len() as u64;
-            if bytes.is_empty() { Ok(()) } else { file.write_all_at(bytes, begin) }
+            bytes
+                .chunks(WRITE_BYTES_MAX)
+                .try_for_each(|piece| file.write_all_at(piece, at).map(|()| at += piece.len() as u64))
         };
         for (place, payload) in &self.payloads {
             write(&self.buffer[from..*place])?;

@@ -27,6 +27,7 @@ use super::segment::Segment;
 use super::segment_table::SegmentTable;
 use crate::env::{Environment, File};
 use crate::error::{Error, ErrorKind, is_full};
+use crate::format::address::OFFSET_END;
 use crate::format::catalog::{Catalog, Sealed};
 use crate::format::checksum::Nonce;
 use crate::format::frame::{FrameHeader, FrameKind};
@@ -133,6 +134,19 @@ pub(crate) struct LogWriter {
 }
 
 impl LogWriter {
+    /// Refuses a group whose entries would not all have an address, even in a new segment.
+    pub(crate) fn check_group_fits(&self, bytes: u64, entries: u64) -> Result<(), WriteFailure> {
+        // Recovery reserves one more alignment for each entry that it writes again.
+        let bytes = PAGE_BYTES + bytes + entries * self.context.identity.alignment.bytes();
+        if bytes <= OFFSET_END {
+            return Ok(());
+        }
+        let text = format!(
+            "the commit may take {bytes} bytes of log with its padding, and the limit is {OFFSET_END}; nothing was written"
+        );
+        Err(WriteFailure::Refused(Error::new(ErrorKind::InvalidInput, text)))
+    }
+
     /// Ensures space for `bytes` in the active segment. Continues in a new segment if there is too little.
     pub(crate) fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
         if self.has_space(bytes, purpose) || (self.may_fill(purpose) && self.grow(bytes, purpose)?) {
@@ -143,7 +157,7 @@ impl LogWriter {
 
     /// Whether [`Self::reserve`] would have nothing to do.
     pub(crate) fn has_space(&self, bytes: u64, purpose: WritePurpose) -> bool {
-        self.may_fill(purpose) && self.active.tail + bytes <= self.active.capacity
+        self.may_fill(purpose) && self.active.tail + bytes <= self.active.capacity.min(OFFSET_END)
     }
 
     fn may_fill(&self, purpose: WritePurpose) -> bool {
@@ -155,7 +169,7 @@ impl LogWriter {
     fn grow(&mut self, bytes: u64, purpose: WritePurpose) -> Result<bool, WriteFailure> {
         let ActiveSegment { file, segment, capacity, tail, longest, .. } = &mut self.active;
         let end = *tail + bytes;
-        if end > *longest {
+        if end > OFFSET_END.min(*longest) {
             return Ok(false);
         }
         if purpose == WritePurpose::Ordinary {

@@ -268,6 +268,7 @@ pub(super) fn load(
         followed: OnceLock::new(),
         compaction_lock: Mutex::default(),
     };
+    state.pins.record_key_count(log_state.last_sequence, state.index.key_count());
     load_namespaces(&state)?;
     let settings = Mutex::new(state.load_settings());
     let committer = Committer {

@@ -277,7 +277,7 @@ impl Replayer {
             }
             (state.batches.next().0..=self.log.last_sequence.0)
                 .for_each(|commit| state.batches.push(Sequence(commit)));
-            state.published.publish(self.log.last_sequence, end);
+            state.publish(self.log.last_sequence, end);
         }
         let is_pruned = self.log.retention_watermark > state.batches.oldest_or_next();
         if is_pruned {

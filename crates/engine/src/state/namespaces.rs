@@ -216,11 +216,6 @@ impl Namespaces {
         self.any_dropped.load(Ordering::Acquire)
     }
 
-    /// Whether a commit after `sequence` has dropped a namespace.
-    pub(crate) fn any_dropped_after(&self, sequence: Sequence) -> bool {
-        self.read(|state| state.dropped.values().any(|dropped| dropped.by > sequence))
-    }
-
     /// The dropped namespaces that are still in the index, although no view from `oldest` on sees them.
     pub(crate) fn unswept(&self, oldest: Sequence) -> Vec<Keyspace> {
         self.read(|state| {

@@ -26,7 +26,7 @@ use crate::log::feature_flags::FeatureFlags;
 use crate::log::recovery::policy::Skipped;
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
-use crate::numbers::Timestamp;
+use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::{Options, Retention};
 
 /// The state that reads, commits and maintenance share.
@@ -100,6 +100,12 @@ impl StoreState {
     /// Waits for a running compaction or checkpoint. No other one starts while the guard lives.
     pub(crate) fn exclude_compaction(&self) -> MutexGuard<'_, ()> {
         self.compaction_lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the commits up to `sequence` visible. The index must have exactly those.
+    pub(crate) fn publish(&self, sequence: Sequence, tail: LogOffset) {
+        self.pins.record_key_count(sequence, self.index.key_count());
+        self.published.publish(sequence, tail);
     }
 
     /// The view of a read that begins now.

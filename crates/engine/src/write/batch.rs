@@ -16,8 +16,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::format::keyspace::Keyspace;
+use crate::format::limits::{BATCH_OPERATIONS_MAX, COMMIT_OPERATIONS_MAX};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
-use crate::options::Durability;
+use crate::options::{Durability, Options};
 
 pub(crate) use self::operation::{Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue};
 pub use self::payload::Payload;
@@ -86,6 +87,8 @@ pub struct Batch {
     pub(crate) keys_max: Option<u64>,
     /// Whether each key of a deleted range counts as an entry.
     pub(crate) limits_ranges: bool,
+    /// Whether the lower limit on operations applies in any store.
+    limits_operations: bool,
     /// Whether the caller wants the previous values.
     pub(crate) previous: bool,
     /// The reads of a transaction, which must still hold at the commit.
@@ -250,7 +253,19 @@ impl Batch {
     /// Replicas need this while some of them do not know range tombstones.
     pub fn limit_ranges(&mut self) -> &mut Self {
         self.limits_ranges = true;
+        self.limit_operations()
+    }
+
+    /// Lowers the limit of this commit from [`COMMIT_OPERATIONS_MAX`] to [`BATCH_OPERATIONS_MAX`]. Replicas need
+    /// this, because all versions of Pentad must refuse the same commits.
+    pub fn limit_operations(&mut self) -> &mut Self {
+        self.limits_operations = true;
         self
+    }
+
+    /// The most operations and entries that the batch may have in a store with these options.
+    pub(crate) fn operations_max(&self, options: &Options) -> usize {
+        if self.limits_operations || options.shared { BATCH_OPERATIONS_MAX } else { COMMIT_OPERATIONS_MAX }
     }
 
     /// Sets the durability of this commit instead of the store's default.

@@ -21,6 +21,7 @@ use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span};
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::{Overlay, PendingKey};
 use super::stream::StagedStream;
+use crate::env::large_vec;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::range::KeySpan;
@@ -53,6 +54,8 @@ pub(crate) struct Evaluation<'g> {
     streams: Vec<StagedStream>,
     /// The keyspace of the current operation.
     keyspace: Keyspace,
+    /// The most entries of the current commit.
+    entries_max: usize,
     /// Namespaces that the group has dropped.
     dropped: Vec<Keyspace>,
     /// Whether the group has a single commit. Only such a commit can delete a range with one entry.
@@ -90,6 +93,7 @@ impl<'g> Evaluation<'g> {
             last_sequence,
             streams: Vec::new(),
             keyspace: Keyspace::OWN,
+            entries_max: 0,
             dropped: Vec::new(),
             is_alone,
             ranges: Vec::new(),
@@ -120,6 +124,7 @@ impl<'g> Evaluation<'g> {
         let dropped = self.dropped.len();
         let streams = self.streams.len();
         self.view.time = self.time.max(batch.at.unwrap_or_default());
+        self.entries_max = batch.operations_max(&self.state.options);
         let planned = self.try_plan(batch);
         match &planned {
             Ok(plan) if plan.is_written() => {
@@ -166,7 +171,9 @@ impl<'g> Evaluation<'g> {
         }
         self.enter(batch, None, &[])?;
         let before = self.added_to(batch.keyspace);
-        let mut plan = Plan { applied: true, time: self.view.time, ..Plan::default() };
+        let (items, has_distinct_keys) = (large_vec(contents.operations.len()), batch.has_distinct_keys);
+        let mut plan =
+            Plan { applied: true, time: self.view.time, items, has_distinct_keys, ..Plan::default() };
         match contents.plain_puts() {
             Some(rows) if !self.needs_overlay && !batch.previous && self.keyspace.is_own() => {
                 plan.take_plain(rows, self.state.log.identity.alignment.bytes());
@@ -191,6 +198,7 @@ impl<'g> Evaluation<'g> {
             plan.sequence = Some(self.last_sequence.next());
         }
         plan.has_shared = contents.summary.has_shared;
+        plan.tighten_bytes_max();
         plan.compress(self.state.options.compression);
         self.plan_system(batch, &mut plan)?;
         Ok(plan)
@@ -198,7 +206,6 @@ impl<'g> Evaluation<'g> {
 
     fn plan_operations(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
-        plan.items.reserve_exact(contents.operations.len());
         if self.needs_overlay {
             self.overlay.reserve(self.keyspace, contents.summary.deletes);
         }
@@ -221,7 +228,7 @@ impl<'g> Evaluation<'g> {
                 plan.previous.push(self.previous(contents.bytes(*key))?);
             }
             self.plan_operation(contents, operation, plan)?;
-            check_entries(plan, batch)?;
+            check_entries(plan, batch, self.entries_max)?;
         }
         Ok(())
     }

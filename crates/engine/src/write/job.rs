@@ -2,7 +2,7 @@
 
 use super::batch::{Batch, Contents, Outcome};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use crate::format::limits::BATCH_BYTES_MAX;
 use crate::log::writer::WritePurpose;
 use crate::numbers::Sequence;
 use crate::options::Options;
@@ -64,8 +64,8 @@ pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
         return Err(Error::new(ErrorKind::InvalidInput, text));
     }
     let operations = batch.contents.entries();
-    if operations > BATCH_OPERATIONS_MAX {
-        let limit = BATCH_OPERATIONS_MAX as u64;
+    if operations > batch.operations_max(options) {
+        let limit = batch.operations_max(options) as u64;
         return limit_error("the number of operations in the batch", operations as u64, limit);
     }
     if summary.longest_key > options.key_bytes_max {

@@ -18,6 +18,7 @@ use super::queue::Leader;
 use super::revision::{GroupEntry, revisions};
 use super::step::Step;
 use super::stream::StagedStream;
+use crate::env::large_vec;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::index::IndexKey;
@@ -232,6 +233,7 @@ impl Committer {
         let mut entries = GroupEntries::default();
         if bytes > 0 {
             let state = &*self.state;
+            writer.check_group_fits(bytes, steps.iter().map(|step| step.items().len() as u64).sum())?;
             for feature in self.missing_features(steps) {
                 state.log.feature_flags.enable(
                     feature,
@@ -247,12 +249,14 @@ impl Committer {
             self.resolve(steps, &mut entries);
             if records_revisions {
                 let group = steps.iter().filter_map(Step::plan).flat_map(GroupEntry::of);
-                entries.revisions = revisions(&self.state.index, group, &entries.before);
+                let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
+                entries.revisions = revisions(&self.state.index, group, &entries.before, has_distinct_keys);
             } else {
                 entries.revisions.resize(entries.before.len(), None);
             }
             self.add_streams_to_catalog(writer, streams)?;
             let mut frames = writer.begin();
+            frames.reserve(steps.iter().map(|step| step.items().len()).sum(), bytes);
             let mut revisions = &entries.revisions[..];
             for step in steps {
                 match step {
@@ -418,9 +422,9 @@ impl Committer {
     /// Finds the newest version of every key in the group.
     fn resolve(&self, steps: &[Step<'_>], entries: &mut GroupEntries) {
         let count = steps.iter().map(|step| step.items().len()).sum();
-        let mut names = Vec::with_capacity(count);
+        let mut names = large_vec(count);
         steps.iter().for_each(|step| names.extend(step.items().iter().map(Item::name)));
-        entries.positions.reserve_exact(count);
+        entries.positions = large_vec(count);
         entries.before = self.state.index.resolve(&names);
         let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
         let tombstones = self.state.index.range_tombstones();

@@ -9,6 +9,7 @@ use super::evaluate::RangeDelete;
 use super::item::{Item, ItemKey, ItemValue};
 use super::planted;
 use super::step::Step;
+use crate::env::large_vec;
 use crate::format::entry::KeyRevision;
 use crate::format::frame::rank_in;
 use crate::index::{
@@ -55,7 +56,7 @@ impl Committer {
         writer.publish();
         let segment = Arc::clone(&writer.active.segment);
         segment.set_end(writer.active.tail);
-        let mut changes = Vec::with_capacity(entries.positions.len());
+        let mut changes = large_vec(entries.positions.len());
         let mut placed = entries.positions.iter().zip(&entries.before);
         let (mut live, mut commits) = (0, 0);
         for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
@@ -120,7 +121,7 @@ impl Committer {
         if let Some(last) = written.last() {
             // Users see a tail that only commits and system entries advance, not sync markers and retention
             // watermarks.
-            state.published.publish(writer.state.last_sequence, last.tail);
+            state.publish(writer.state.last_sequence, last.tail);
         }
         let mut is_pruned = false;
         for step in steps {

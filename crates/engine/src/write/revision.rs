@@ -6,6 +6,7 @@
 
 use super::evaluate::Plan;
 use super::item::{Item, ItemValue};
+use crate::env::large_vec;
 use crate::format::entry::KeyRevision;
 use crate::index::{Entries, Index, IndexKey, PreviousVersion};
 use crate::numbers::{Sequence, Timestamp};
@@ -42,13 +43,17 @@ pub(super) fn revisions<'p, E: Entries>(
     index: &Index<E>,
     entries: impl Iterator<Item = GroupEntry<'p>>,
     before: &[Option<PreviousVersion>],
+    has_distinct_keys: bool,
 ) -> Vec<Option<KeyRevision>> {
-    let mut group = Vec::with_capacity(before.len());
-    entries.for_each(|entry| group.push(entry));
-    let mut revisions: Vec<Option<KeyRevision>> = Vec::with_capacity(group.len());
-    let mut last_entries = LastEntries::of(group.len());
+    let repeatable = if has_distinct_keys { 0 } else { before.len() };
+    let mut group: Vec<GroupEntry<'_>> = large_vec(repeatable);
+    let mut last_entries = LastEntries::of(repeatable);
+    let mut revisions: Vec<Option<KeyRevision>> = large_vec(before.len());
     let reader = index.one_shot_reader();
-    for (number, entry) in group.iter().enumerate() {
+    for (number, entry) in entries.enumerate() {
+        if !has_distinct_keys {
+            group.push(entry);
+        }
         let name = entry.item.name();
         let IndexKey { space, key, hash } = name;
         let is_same = |other: usize| {

@@ -18,7 +18,7 @@ use crate::keyspace::Upload;
 
 /// The bytes that a stream reads at a time.
 const PIECE_BYTES: usize = 64 << 10;
-const BATCH_OPERATIONS_MAX: usize = 1 << 20;
+pub(super) const BATCH_OPERATIONS_MAX: usize = 1 << 20;
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
 fn refused(attempted: impl Display, cause: impl Display) -> io::Error {

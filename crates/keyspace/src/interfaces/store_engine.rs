@@ -5,6 +5,7 @@ use futures_util::TryStreamExt as _;
 use pentad_traits::{StoreEngine, scan_bounds};
 
 use super::Interfaces;
+use super::data_store_writer::BATCH_OPERATIONS_MAX;
 use crate::batch::Batch;
 use crate::blocking::wait;
 use crate::keyspace::{At, Consistency::Linearizable};
@@ -13,6 +14,13 @@ use crate::view::{Lookup, Row, Scan};
 
 impl Interfaces {
     fn commit_numbered(&self, mut batch: Batch) -> Result<u64, String> {
+        // The trait has this limit also in a place that commits more.
+        if batch.steps.len() > BATCH_OPERATIONS_MAX {
+            return Err(format!(
+                "the number of operations in the batch is {}, and the limit is {BATCH_OPERATIONS_MAX}; nothing was written",
+                batch.steps.len()
+            ));
+        }
         batch.always = true;
         let sequence = self.0.commit_blocking(batch)?.sequence;
         sequence.ok_or_else(|| format!("a commit to {} was acknowledged without a sequence", self.0.place()))

@@ -281,3 +281,17 @@ fn messages_of_batches_name_the_store_and_those_of_bad_entries_the_key() {
         assert!(error.to_string().contains("\"gone\"") && error.to_string().contains(&path), "{error}");
     });
 }
+
+/// The keyspace of a directory once had the limit of the five traits.
+#[test]
+fn the_keyspace_of_a_directory_commits_more_operations_than_the_traits() {
+    use pentad_keyspace::Keyspace as _;
+
+    let directory = pentad_local_backend::Directory::new(pentad_engine::Store::in_memory().unwrap());
+    let mut batch = pentad_keyspace::Batch::new();
+    for row in 0..=pentad_engine::BATCH_OPERATIONS_MAX {
+        batch.put(row.to_be_bytes(), "");
+    }
+    directory.commit_blocking(batch).unwrap();
+    assert_eq!(directory.store().len(), pentad_engine::BATCH_OPERATIONS_MAX as u64 + 1);
+}

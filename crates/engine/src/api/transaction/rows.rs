@@ -213,6 +213,9 @@ impl Source for StoredRows {
 
     /// Reports each run of deleted rows as a gap, which later ranges cross with one seek.
     fn next_from(&mut self, direction: Direction) -> Option<Self::Row> {
+        if self.deletes.is_empty() && self.gaps.is_empty() {
+            return Some(self.range.next_from(direction)?.map(|(key, value)| (key, value.into())));
+        }
         let (mut first_deleted, mut last_deleted) = (None, None);
         let row = loop {
             #[cfg(test)]

@@ -11,12 +11,9 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use super::span_set::SpanSet;
 use crate::error::{Error, ErrorKind, Result, escape_key};
-use crate::format::limits::BATCH_BYTES_MAX;
+use crate::format::limits::{BATCH_BYTES_MAX, COMMIT_OPERATIONS_MAX};
 use crate::format::range::KeySpan;
 use crate::write::batch::{Batch, Contents, Expiry, Payload, Write};
-
-/// A longer log than any commit has repeats keys, and the maps keep only their last writes.
-const LOG_WRITES_MAX: usize = 1 << 24;
 
 pub(super) type Puts = RedBlackTreeMapSync<Bytes, (Payload<'static>, Expiry)>;
 pub(super) type Deletes = RedBlackTreeSetSync<Bytes>;
@@ -51,7 +48,8 @@ impl Writes {
     #[inline]
     pub(super) fn push(&mut self, key: &[u8], write: Write<'_>) {
         self.log.write(key, write);
-        if self.log.operations.len() > LOG_WRITES_MAX || self.log.summary.bytes > BATCH_BYTES_MAX {
+        // A log beyond the limits may repeat keys, and the maps keep only their last writes.
+        if self.log.operations.len() > COMMIT_OPERATIONS_MAX || self.log.summary.bytes > BATCH_BYTES_MAX {
             self.sort_log();
         }
     }

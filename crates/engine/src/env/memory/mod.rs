@@ -3,6 +3,7 @@
 pub(super) mod allocator;
 pub(super) mod bus_error;
 mod copies;
+pub(super) mod large_vec;
 pub(super) mod limit;
 pub(super) mod mapping;
 pub(super) mod page_cache;

@@ -54,7 +54,10 @@ pub(super) fn request(addresses: Range<usize>) {
 }
 
 #[cfg(target_os = "linux")]
-pub(super) use linux::{load, map_cached};
+pub(super) use linux::{load, map_cached, prefer_huge_pages};
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn prefer_huge_pages(_addresses: Range<usize>) {}
 
 #[cfg(not(target_os = "linux"))]
 pub(super) fn load(extent: Range<usize>) {
@@ -95,6 +98,13 @@ mod linux {
         // SAFETY: none of these advices changes contents or removes a mapping, so they are sound for any
         // addresses.
         unsafe { libc::madvise(without_provenance_mut(addresses.start), addresses.len(), advice as i32) == 0 }
+    }
+
+    /// Applies to all pages that the addresses touch, in any kind of memory.
+    pub(in crate::env) fn prefer_huge_pages(addresses: Range<usize>) {
+        if uses_huge_pages() {
+            advise(&(addresses.start / page_bytes() * page_bytes()..addresses.end), Advice::HugePages);
+        }
     }
 
     fn may_be_huge(extent: &Range<usize>) -> bool {

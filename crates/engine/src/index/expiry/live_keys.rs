@@ -43,7 +43,32 @@ pub(crate) struct LiveKeys {
     expired_bytes: u64,
     /// The last commit that was counted.
     last_commit: Sequence,
+    /// How many deltas were applied.
+    deltas: u64,
+    /// The latest deadline that was reaped.
+    last_reaped: Timestamp,
     pub(crate) expiry_log: ExpiryLog,
+}
+
+/// The number of live keys between two expiries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyCount {
+    live: u64,
+    deltas: u64,
+    from: Timestamp,
+    until: Option<Timestamp>,
+}
+
+impl KeyCount {
+    /// The number, if it is the one at `time`.
+    pub(crate) fn at(&self, time: Timestamp) -> Option<u64> {
+        (self.from <= time && self.until.is_none_or(|until| time < until)).then_some(self.live)
+    }
+
+    /// Whether only expiries lie between the two counts.
+    pub(crate) fn has_same_commits(&self, other: &Self) -> bool {
+        self.deltas == other.deltas
+    }
 }
 
 /// A copy of the live keys for a checkpoint. Reaped keys that may still be in the index count as live.
@@ -145,6 +170,8 @@ impl LiveKeys {
             expired: Multiset::new(Slab::default(), scratch),
             expired_bytes: 0,
             last_commit: Sequence::default(),
+            deltas: 0,
+            last_reaped: Timestamp::default(),
             expiry_log: ExpiryLog::default(),
         }
     }
@@ -152,6 +179,7 @@ impl LiveKeys {
     /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
     pub(crate) fn apply_deltas(&mut self, commit: Sequence, delta: Delta) {
         self.last_commit = self.last_commit.max(commit);
+        self.deltas += 1;
         self.add(delta.plain);
         for (deadline, direction) in delta.expiring {
             match direction {
@@ -187,6 +215,7 @@ impl LiveKeys {
             && let Some([at, hash]) = self.deadlines.pop_until(now.0)
         {
             self.add(-1);
+            self.last_reaped = self.last_reaped.max(Timestamp(at));
             reaped.push(Deadline { at: Timestamp(at), hash });
         }
         reaped
@@ -222,6 +251,10 @@ impl LiveKeys {
 
     pub(crate) fn live(&self) -> u64 {
         self.live
+    }
+
+    pub(crate) fn count(&self) -> KeyCount {
+        KeyCount { live: self.live, deltas: self.deltas, from: self.last_reaped, until: self.next_deadline() }
     }
 
     /// Copies the state for a checkpoint. `waiting` supplies the reaped keys in the garbage queue.

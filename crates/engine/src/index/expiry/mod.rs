@@ -9,6 +9,6 @@ mod live_keys;
 mod log;
 mod multiset;
 
-pub(crate) use live_keys::{Deadline, Deltas, FrozenLiveKeys, LiveKeys};
+pub(crate) use live_keys::{Deadline, Deltas, FrozenLiveKeys, KeyCount, LiveKeys};
 pub(crate) use log::{Expiry, Forgotten};
 pub(crate) use multiset::Multiset;

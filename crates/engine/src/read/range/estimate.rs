@@ -22,7 +22,42 @@ pub struct Estimate {
 }
 
 impl Snapshot {
-    /// The exact number of keys in `bounds`. Takes time in proportion to them, but reads no value.
+    /// The exact number of entries, hash-only ones included, like [`Store::len`](crate::Store::len).
+    ///
+    /// Takes constant time, also after later commits. It counts key by key in a namespace, in a view of the
+    /// history, and sometimes if keys have expired since the snapshot's commit.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    pub fn len(&self) -> Result<u64> {
+        let state = &self.pinned.state;
+        state.lifecycle.check_open()?;
+        Ok(self.recorded_len().unwrap_or_else(|| state.count_live(self.pinned.keyspace, self.pinned.view)))
+    }
+
+    /// Whether [`Snapshot::len`] is 0.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    pub fn is_empty(&self) -> Result<bool> {
+        Ok(self.len()? == 0)
+    }
+
+    /// The number of entries, if it is known without a scan.
+    fn recorded_len(&self) -> Option<u64> {
+        let (state, view) = (&self.pinned.state, self.pinned.view);
+        let recorded = state.pins.key_count(view.sequence).filter(|_| self.pinned.keyspace.is_own())?;
+        recorded.at(view.time).or_else(|| {
+            state.note_expiries_at(view.time.min(state.time.now()));
+            let current = state.index.key_count();
+            current.at(view.time).filter(|_| current.has_same_commits(&recorded))
+        })
+    }
+
+    /// The exact number of keys in `bounds`. Takes time in proportion to them, but reads no value. In a store
+    /// without hash-only entries, the count of all keys is as fast as [`Snapshot::len`].
     ///
     /// # Errors
     ///
@@ -30,7 +65,14 @@ impl Snapshot {
     pub fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
         let state = &self.pinned.state;
         state.lifecycle.check_open()?;
-        Ok(state.count_between(self.pinned.keyspace, self.pinned.view, bounds_of(&bounds)))
+        let bounds = bounds_of(&bounds);
+        if matches!(borrowed(&bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded))
+            && let Some(len) = self.recorded_len()
+            && !state.index.may_have_hash_only(self.pinned.view)
+        {
+            return Ok(len);
+        }
+        Ok(state.count_between(self.pinned.keyspace, self.pinned.view, bounds))
     }
 
     /// The estimated size of `bounds`. Costs a few searches, whatever the size.
@@ -130,4 +172,44 @@ impl StoreState {
 
 fn borrowed((lower, upper): &Bounds) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crate::{Batch, Options, Timestamp};
+
+    /// A snapshot once counted its keys with a scan.
+    #[test]
+    fn a_snapshot_knows_its_number_of_keys_after_an_open_and_after_later_commits() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Options::new().range_tombstone_keys(1).open(dir.path()).unwrap();
+        open().put("a", "").unwrap();
+        let (store, reader) = (open(), Options::new().open_read_only(dir.path()).unwrap());
+        let mut snapshots = Vec::new();
+        let mut expect = |len| {
+            for snapshot in [&store, &reader].map(|store| store.snapshot().unwrap()) {
+                snapshots.push((snapshot, len));
+            }
+        };
+        expect(1);
+        store.put_expiring("b", "", Duration::from_secs(3600)).unwrap();
+        expect(2);
+        store.delete_prefix("a").unwrap();
+        expect(1);
+        let mut batch = Batch::new();
+        batch.put_hashed(7, "").put_expiring("c", "", Duration::ZERO);
+        store.commit(batch).unwrap();
+        expect(2);
+        for (snapshot, len) in &snapshots {
+            assert_eq!(snapshot.recorded_len(), Some(*len));
+            assert_eq!(snapshot.count::<&str>(..).unwrap(), snapshot.iter().count() as u64);
+        }
+        assert_eq!(store.snapshot().unwrap().later(Timestamp(u64::MAX)).len().unwrap(), 1);
+        assert_eq!(store.len(), 2);
+        let first = snapshots[0].0.sequence();
+        drop(snapshots);
+        assert!(store.state().pins.key_count(first).is_none());
+    }
 }

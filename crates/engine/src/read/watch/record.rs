@@ -21,7 +21,7 @@ use crate::read::deleted_keys::DeletedKeyLists;
 use crate::read::lookup::Target;
 use crate::state::store_state::StoreState;
 
-/// The most changes in one event: as many as a batch has operations. Only deleted ranges can make more.
+/// The most changes in one event of a commit with range tombstones, which can delete any number of keys.
 const CHANGES_MAX: usize = BATCH_OPERATIONS_MAX;
 
 /// The position of the frame after a commit.

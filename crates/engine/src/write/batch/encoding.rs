@@ -47,6 +47,7 @@ impl Batch {
             always,
             keys_max,
             limits_ranges,
+            limits_operations: _,
             previous,
             reads,
             has_distinct_keys: _,

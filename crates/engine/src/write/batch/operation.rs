@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::payload::{Payload, PayloadSource};
 use super::reads::{RangeCondition, bytes_of};
 use super::{Expect, Expiry, Outcome};
-use crate::env::{BURST, prefetch_bytes};
+use crate::env::{BURST, prefetch_bytes, reserve_large};
 use crate::format::keyspace::Bounds;
 use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
@@ -207,8 +207,8 @@ impl Contents {
 
     /// Reserves capacity for the operations of `other`.
     pub(super) fn reserve_for(&mut self, other: &Self) {
-        self.buffer.reserve(other.buffer.len());
-        self.operations.reserve(other.operations.len());
+        reserve_large(&mut self.buffer, other.buffer.len());
+        reserve_large(&mut self.operations, other.operations.len());
     }
 
     /// The bytes of a span.
@@ -432,6 +432,7 @@ impl Contents {
         if self.buffer.capacity() == 0 {
             self.buffer = Vec::with_capacity(bytes.len() + SPARE_BYTES);
         }
+        reserve_large(&mut self.buffer, bytes.len());
         self.buffer.extend_from_slice(bytes);
         Span { start, length: bytes.len() }
     }

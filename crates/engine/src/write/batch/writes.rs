@@ -2,7 +2,7 @@
 
 use super::payload::PayloadSource;
 use super::{Content, Contents, Expiry, Held, Operation, Payload};
-use crate::env::{prefetch, prefetch_bytes};
+use crate::env::{prefetch, prefetch_bytes, reserve_large};
 use crate::index::sort_positions;
 
 /// How many writes are prefetched together while they are copied in key order.
@@ -14,6 +14,7 @@ pub(crate) type Write<'a> = Option<(Payload<'a>, Expiry)>;
 impl Contents {
     #[inline]
     pub(crate) fn write(&mut self, key: &[u8], write: Write<'_>) {
+        reserve_large(&mut self.operations, 1);
         match write {
             Some((value, expiry)) => self.put(key, value, expiry),
             None => self.delete(key),

@@ -1,6 +1,6 @@
 //! [`Plan`]: the entries that an evaluated batch writes, and its outcome.
 //!
-//! Invariant: a plan that passes [`check_entries`] fits into one frame.
+//! Invariant: a plan that passes [`check_entries`] is within the public limits of a commit.
 
 use bytes::Bytes;
 
@@ -23,6 +23,8 @@ pub(crate) struct Plan<'g> {
     /// `None` if the commit changes no user key.
     pub(crate) sequence: Option<Sequence>,
     pub(crate) items: Vec<Item<'g>>,
+    /// Whether it is known that no two items have the same key.
+    pub(crate) has_distinct_keys: bool,
     /// Bytes of the keys and values in the frame.
     pub(crate) bytes: u64,
     /// The most bytes that the items can take in the frame.
@@ -67,6 +69,14 @@ impl<'g> Plan<'g> {
         }));
     }
 
+    /// Lowers `bytes_max` of a large commit, whose unused space would otherwise not fit into a segment.
+    pub(super) fn tighten_bytes_max(&mut self) {
+        if self.items.len() > BATCH_OPERATIONS_MAX && !self.has_shared {
+            let inline = self.items.iter().filter(|item| !matches!(item.value, ItemValue::External { .. }));
+            self.bytes_max -= inline.count() as u64 * FrameEntry::SPARE_BYTES_IF_INLINE;
+        }
+    }
+
     /// Compresses the values. The limits count their original lengths, so all replicas refuse the same
     /// commits.
     pub(super) fn compress(&mut self, compression: Compression) {
@@ -92,14 +102,14 @@ impl<'g> Plan<'g> {
 /// Refuses a commit that has grown beyond the limits of a frame during evaluation. A rename writes two
 /// entries, one of them with a stored value of any length, and a delete by hash writes one entry per matching
 /// key.
-pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch) -> Result<()> {
+pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch, entries_max: usize) -> Result<()> {
     let limit_error = |what: &str, actual: u64, limit: u64| {
         let text = format!("{what} is {actual} or more, and the limit is {limit}; nothing was written");
         Err(Error::new(ErrorKind::InvalidInput, text))
     };
     let (in_ranges, range_bytes) =
         if batch.limits_ranges { (plan.range_keys, plan.range_bytes) } else { (0, 0) };
-    let (entries, limit) = (plan.items.len() as u64 + in_ranges, BATCH_OPERATIONS_MAX as u64);
+    let (entries, limit) = (plan.items.len() as u64 + in_ranges, entries_max as u64);
     if entries > limit {
         return limit_error("the number of entries that the batch writes", entries, limit);
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Evaluation, Plan};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
-use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use crate::format::limits::BATCH_BYTES_MAX;
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
 use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, Version};
 use crate::planted::{Bug, planted};
@@ -45,7 +45,7 @@ impl<'g> Evaluation<'g> {
         let is_readable = self.each_between(&span, |_, entry| {
             keys.push(Bytes::copy_from_slice(entry.key));
             // One key beyond the limit is enough to refuse the batch.
-            let is_enough = keys.len() >= enough || plan.items.len() + keys.len() > BATCH_OPERATIONS_MAX;
+            let is_enough = keys.len() >= enough || plan.items.len() + keys.len() > self.entries_max;
             if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         self.check_readable(is_readable)?;

@@ -49,7 +49,7 @@ impl<'g> Evaluation<'g> {
             let hash = Space::System.hash(key);
             let item = Item { key: ItemKey::System(key), hash, value, deadline: None };
             plan.take(item, self.state.log.identity.alignment.bytes());
-            check_entries(plan, batch)?;
+            check_entries(plan, batch, self.entries_max)?;
         }
         Ok(())
     }

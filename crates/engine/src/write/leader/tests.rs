@@ -54,12 +54,13 @@ fn f19_of_two_transactions_in_one_group_that_read_what_the_other_writes_one_comm
     store.put("a", "0").unwrap();
     let snapshot = store.snapshot().unwrap();
     let job = |reads: &[&str], range: Option<(&str, &str)>, writes: &str| {
-        let mut read = Reads::new(snapshot.pinned.view);
+        let (keys, ranges) = Default::default();
+        let mut read = Reads { place: store.place(), view: snapshot.pinned.view, keys, ranges };
         read.keys.extend(reads.iter().map(|key| key.as_bytes().to_vec()));
         let bound = |key: &str| Bound::Included(key.as_bytes().to_vec());
         read.ranges.extend(range.map(|(from, to)| (bound(from), bound(to))));
         let mut batch = Batch::new();
-        batch.put(writes, "1").require_unchanged(read);
+        batch.put(writes, "1").require_unchanged([read].into());
         Job::Commit(Box::new(batch))
     };
     let jobs = [
@@ -111,4 +112,23 @@ fn a_value_that_holds_the_last_handle_of_the_store_closes_it_when_it_is_let_go()
     thread.unwrap().join().unwrap();
     let store = options.open("/store").expect("the lock was given back");
     assert_eq!(store.get("key").unwrap().as_deref(), Some(&LONG[..]));
+}
+
+/// The largest commit has addresses for its entries, unless they are padded to cache lines.
+#[test]
+fn f14_a_group_that_no_segment_could_address_is_refused() {
+    use crate::log::frame_writer::FrameEntry;
+    use crate::{Alignment, BATCH_BYTES_MAX, COMMIT_OPERATIONS_MAX};
+
+    for (alignment, fits) in [(Alignment::Compact, true), (Alignment::CacheLine, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = crate::Options::new().alignment(alignment).open(dir.path()).unwrap();
+        let overhead =
+            FrameEntry::plain(b"", b"").bytes_max(alignment.bytes()) - FrameEntry::SPARE_BYTES_IF_INLINE;
+        let entries = COMMIT_OPERATIONS_MAX as u64;
+        let bytes = BATCH_BYTES_MAX + entries * overhead;
+        let checked =
+            store.locked().committer.with_log_writer(|writer| writer.check_group_fits(bytes, entries));
+        assert_eq!(checked.is_ok(), fits, "{checked:?}");
+    }
 }

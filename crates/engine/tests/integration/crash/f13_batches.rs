@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pentad_engine::env::Environment;
-use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
-use pentad_engine::{Batch, Durability, Options, Retention, Sequence, Store};
+use pentad_engine::env::sim::{Part, SimClock, SimDisk, SimRandom};
+use pentad_engine::{BATCH_OPERATIONS_MAX, Batch, Durability, Options, Retention, Sequence, Store};
 
 use super::seeds::each_seed;
 use crate::harness::request::{Change, End, Request};
@@ -48,6 +48,29 @@ fn f13_batch_cut_at_any_operation_is_there_whole_or_not_at_all() {
         let seen = value_of_all(world.store());
         assert_eq!(seen.is_some(), world.past.sequence() > 0, "seed {seed}");
     });
+}
+
+/// A transaction of more than 1,048,576 rows was refused. Its frame takes several writes.
+#[test]
+fn f13_a_transaction_of_over_a_million_rows_is_whole_or_absent_after_a_power_cut() {
+    const SECTOR_BYTES: u64 = 1 << 20;
+    let (world, rows) = (World::new(1), BATCH_OPERATIONS_MAX as u64 + 1);
+    let open = |disk: &SimDisk| world.options_on(disk).index_memory_bytes(u64::MAX).open(STORE).unwrap();
+    let store = open(&world.disk);
+    store.put("before", "").unwrap();
+    let mut transaction = store.transaction().unwrap();
+    transaction.durability(Durability::Os);
+    for row in 0..rows {
+        transaction.put(row.to_be_bytes(), "");
+    }
+    transaction.commit().unwrap();
+    let mut parts = world.disk.pending(SECTOR_BYTES);
+    parts.retain(|pending| matches!(pending.part, Part::Data { .. }));
+    for (lost, len) in [(parts.first(), 1), (parts.last(), 1), (None, 1 + rows)] {
+        let recovered = open(&world.disk.crash_exact(SECTOR_BYTES, &mut |part| Some(part) != lost));
+        assert_eq!(recovered.len(), len, "without {lost:?}");
+        assert_eq!(recovered.contains_key((rows - 1).to_be_bytes()).unwrap(), lost.is_none());
+    }
 }
 
 fn threaded(disk: &SimDisk) -> Store {

@@ -86,6 +86,10 @@ fn f14_largest_batch_fits_and_one_more_operation_does_not() {
         batch.delete("");
     }
     let (limit, actual) = (BATCH_OPERATIONS_MAX as u64, BATCH_OPERATIONS_MAX as u64 + 1);
+    let dir = tempfile::tempdir().unwrap();
+    let shared = pentad_engine::Options::new().shared(true).open(dir.path()).unwrap();
+    refused(&world, shared.commit(batch.clone()), limit, actual);
+    batch.limit_operations();
     refused(&world, world.store().commit(batch), limit, actual);
     let put =
         |n: usize| Change::Put { key: n.to_le_bytes()[..4].to_vec(), value: (*b"v").into(), end: End::Never };
@@ -120,6 +124,7 @@ fn f14_renames_do_not_take_a_commit_past_the_limits() {
     world.store().put("a", "v").unwrap();
     let renames = |count: usize| {
         let mut batch = Batch::new();
+        batch.limit_operations();
         for number in 0..count {
             let (from, to) = if number % 2 == 0 { ("a", "b") } else { ("b", "a") };
             batch.rename(from, to);

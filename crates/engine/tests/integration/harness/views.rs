@@ -69,6 +69,8 @@ impl View {
                     state.rows(*now).map(|(key, entry)| (&key[..], &entry.value[..])).collect();
                 let seen = rows(snapshot.range::<&[u8]>(..), context);
                 assert_eq!(borrowed(&seen), model, "{context}: rows of the snapshot at {sequence}");
+                let count = snapshot.count::<&[u8]>(..).unwrap();
+                assert_eq!(count, model.len() as u64, "{context}: keys of the snapshot at {sequence}");
                 for key in state.keyed.keys() {
                     let value =
                         snapshot.get(key).unwrap_or_else(|error| panic!("{context}: snapshot: {error}"));

@@ -6,6 +6,8 @@
 //!
 //! Invariant: the sort is stable.
 
+use crate::env::large_vec;
+
 /// Shorter inputs use a comparison sort.
 const LENGTH_MIN: usize = 64;
 /// The largest bin. It bounds the cost of the insertion sort.
@@ -30,7 +32,8 @@ fn distribute<T: Copy>(items: &mut Vec<(u64, T)>) -> bool {
     let bits = items.len().ilog2() + 1;
     let shift = (u64::BITS - range.leading_zeros()).saturating_sub(bits);
     let bin = |number: u64| usize::try_from((number - least) >> shift).expect("the bins fit into memory");
-    let mut starts = vec![0_u32; (1 << bits) + 1];
+    let mut starts = large_vec((1 << bits) + 1);
+    starts.resize((1 << bits) + 1, 0_u32);
     for number in numbers() {
         starts[bin(number) + 1] += 1;
     }
@@ -42,7 +45,8 @@ fn distribute<T: Copy>(items: &mut Vec<(u64, T)>) -> bool {
         start += *count;
         *count = start;
     }
-    let mut sorted = items.clone();
+    let mut sorted = large_vec(items.len());
+    sorted.extend_from_slice(items);
     for item in &*items {
         let next = &mut starts[bin(item.0)];
         sorted[usize::try_from(*next).expect("it is below the length")] = *item;

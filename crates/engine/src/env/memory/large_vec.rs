@@ -1,0 +1,31 @@
+//! Vectors that ask for huge pages once they are large. In small pages, the arrays of a commit with millions of rows
+//! cost more in page faults than in all other work.
+
+/// Shorter vectors usually get memory that the allocator has used before.
+const LARGE_BYTES: usize = 8 << 20;
+
+/// Like [`Vec::with_capacity`].
+#[inline]
+pub(crate) fn large_vec<T>(capacity: usize) -> Vec<T> {
+    let vector = Vec::with_capacity(capacity);
+    advise(&vector);
+    vector
+}
+
+/// Like [`Vec::reserve`].
+#[inline]
+pub(crate) fn reserve_large<T>(vector: &mut Vec<T>, additional: usize) {
+    if vector.capacity() - vector.len() < additional {
+        vector.reserve(additional);
+        advise(vector);
+    }
+}
+
+#[inline]
+fn advise<T>(vector: &Vec<T>) {
+    let (start, bytes) = (vector.as_ptr().addr(), vector.capacity() * size_of::<T>());
+    if bytes >= LARGE_BYTES {
+        // The advice includes the allocator's header. A mapping that it splits could not grow without a copy.
+        super::page_cache::prefer_huge_pages(start..start + bytes);
+    }
+}
