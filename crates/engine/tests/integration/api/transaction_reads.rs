@@ -18,6 +18,7 @@ fn in_both_stores(test: impl Fn(&Store)) {
 
 /// A transaction once committed a count that included the errors of its range.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a shared store needs real files, and the test damages one")]
 fn f31_a_transaction_with_a_failed_read_does_not_commit() {
     let reads: [(fn(&mut Transaction), _); 8] = [
         (|transaction| _ = transaction.get("bad"), ErrorKind::Damaged),
