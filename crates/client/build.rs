@@ -57,7 +57,7 @@ const OF_COMPLETE: Additions = &[
     ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids", "serves_bucket"]),
     ("WatchWithinRequest", &["in_pieces"]),
     ("Write", &[]),
-    ("WriteRequest", &["turn"]),
+    ("WriteRequest", &["turn", "can_wait"]),
     ("WriteResult", &["tail", "last_sequence"]),
 ];
 

@@ -5,7 +5,7 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use pentad_keyspace::{Bytes, Error, Items, Result, Row, Scan};
 use pentad_local_backend::keyspace_error;
 use pyo3::prelude::*;
@@ -27,22 +27,28 @@ pub(crate) enum Part {
 
 /// The remaining rows of a scan.
 pub(crate) enum Rows {
-    /// The mutex is never locked. A Python class has to be `Sync`.
-    Stream(Mutex<Items<Row>>),
+    /// The mutex is never locked. A Python class has to be `Sync`. The number limits the next chunk.
+    Stream(Mutex<Items<Row>>, usize),
     /// The engine lends these rows, which saves two allocations for each.
     InPlace(pentad_engine::Snapshot, Scan),
 }
 
 impl Rows {
     pub(crate) fn of_stream(rows: Items<Row>) -> Self {
-        Self::Stream(Mutex::new(rows))
+        Self::Stream(Mutex::new(rows), usize::MAX)
+    }
+
+    /// The commit depends on the rows that are read ahead too, so the chunks begin with one row.
+    pub(crate) fn of_transaction(rows: Items<Row>) -> Self {
+        Self::Stream(Mutex::new(rows), 1)
     }
 
     /// Fills an empty chunk. A chunk that stays empty is the end.
     async fn fill(&mut self, chunk: &mut Chunk) -> Result<()> {
         match self {
-            Self::Stream(rows) => {
-                let rows = rows.get_mut().unwrap_or_else(PoisonError::into_inner);
+            Self::Stream(rows, limit) => {
+                let mut rows = rows.get_mut().unwrap_or_else(PoisonError::into_inner).take(*limit);
+                *limit = limit.saturating_mul(2);
                 while !chunk.is_full()
                     && let Some(row) = rows.try_next().await?
                 {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::turns::holding;
 use pentad_keyspace::{
     At, Batch as Contents, Consistency, Expect, KeyRange, Outcome, Scan, WatchFilter, WatchRequest,
 };
@@ -239,17 +240,18 @@ impl Store {
 
     /// Begins a transaction, which is committed at the end of a `with` block.
     fn transaction(&self, py: Python<'_>) -> PyResult<Transaction> {
-        Transaction::begin(py, &self.handle)
+        Transaction::begin(py, &self.handle, std::convert::identity)
     }
 
     /// Calls `function` with a transaction, commits it, and returns the result of the function. After a
-    /// conflict with another commit, the function runs again, up to 100 times.
+    /// conflict with another commit, the function runs again, and other writes to its keys wait for it.
     #[pyo3(signature = (function, /))]
     fn transact<'py>(&self, py: Python<'py>, function: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
-        let mut attempt = self.transaction(py)?;
+        let mut attempt =
+            Transaction::begin(py, &self.handle, pentad_keyspace::Transaction::with_partial_ranges)?;
         loop {
-            let transaction = Bound::new(py, attempt)?;
-            let result = function.call1((&transaction,)).inspect_err(|_| {
+            let (turn, transaction) = (attempt.running()?.turn_id(), Bound::new(py, attempt)?);
+            let result = holding(turn, || function.call1((&transaction,))).inspect_err(|_| {
                 if let Ok(mut transaction) = transaction.try_borrow_mut() {
                     transaction.discard();
                 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use pentad_keyspace::{KeyRange, Scan, Transaction as Running};
+use pentad_keyspace::{KeyRange, Row, Scan, Transaction as Running};
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PySlice, PyType};
+use pyo3::types::{PyBytes, PyList, PySlice, PyType};
 
 use crate::arguments::{Key, TimeToLive, Value, expiry_of, range_of, range_of_slice};
 use crate::errors::{ClosedError, ConflictError, of_keyspace};
@@ -13,6 +13,8 @@ use crate::handle::Handle;
 use crate::process::fork::OfProcess;
 use crate::process::interrupt::wait;
 use crate::rows::{Part, RowIterator, Rows};
+
+type Pair<'py> = (Bound<'py, PyBytes>, Bound<'py, PyBytes>);
 
 /// Reads and writes that take effect together, and only if no other commit has changed an entry that was read.
 ///
@@ -26,8 +28,12 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    pub(crate) fn begin(py: Python<'_>, handle: &Arc<Handle>) -> PyResult<Self> {
-        let running = py.detach(|| wait(Running::begin(Arc::clone(handle.keyspace()?))))?;
+    pub(crate) fn begin(
+        py: Python<'_>,
+        handle: &Arc<Handle>,
+        prepare: fn(Running) -> Running,
+    ) -> PyResult<Self> {
+        let running = prepare(py.detach(|| wait(Running::begin(Arc::clone(handle.keyspace()?))))?);
         Ok(Self { running: Some(OfProcess::new(running)), handle: Arc::clone(handle) })
     }
 
@@ -43,7 +49,7 @@ impl Transaction {
         }
     }
 
-    fn running(&mut self) -> PyResult<&mut Running> {
+    pub(crate) fn running(&mut self) -> PyResult<&mut Running> {
         let running = self.running.as_mut().ok_or_else(ended)?;
         // A closed connection reads no further.
         self.handle.place()?;
@@ -55,10 +61,32 @@ impl Transaction {
         Ok(py.detach(|| wait(running.get(key)))?.map(|value| PyBytes::new(py, &value)))
     }
 
-    fn rows(&mut self, py: Python<'_>, range: KeyRange) -> PyResult<RowIterator> {
+    fn rows(&mut self, py: Python<'_>, range: KeyRange, reverse: bool) -> PyResult<RowIterator> {
         let running = self.running()?;
-        let rows = py.detach(|| Rows::of_stream(running.scan(Scan::new(range))));
+        let rows = py.detach(|| Rows::of_transaction(running.scan(Scan { reverse, ..Scan::new(range) })));
         Ok(RowIterator::new(rows, Arc::clone(&self.handle), Part::Items))
+    }
+
+    fn end_row<'py>(
+        &mut self,
+        py: Python<'py>,
+        prefix: Option<Key>,
+        reverse: bool,
+    ) -> PyResult<Option<Pair<'py>>> {
+        let scan = Scan { reverse, ..Scan::new(prefix.map_or(KeyRange::ALL, KeyRange::prefix)) };
+        let running = self.running()?;
+        let row = py.detach(|| wait(running.first(scan)))?.map(Row::into_pair);
+        Ok(row.map(|(key, value)| (PyBytes::new(py, &key), PyBytes::new(py, &value))))
+    }
+
+    fn pop<'py>(
+        &mut self,
+        py: Python<'py>,
+        prefix: Option<Key>,
+        reverse: bool,
+    ) -> PyResult<Option<Pair<'py>>> {
+        let (row, running) = (self.end_row(py, prefix, reverse)?, self.running()?);
+        Ok(row.inspect(|(key, _)| _ = running.delete(key.as_bytes())))
     }
 }
 
@@ -79,7 +107,7 @@ impl Transaction {
     fn __getitem__<'py>(&mut self, key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         let py = key.py();
         if let Ok(slice) = key.cast::<PySlice>() {
-            return Ok(Bound::new(py, self.rows(py, range_of_slice(slice)?)?)?.into_any());
+            return Ok(Bound::new(py, self.rows(py, range_of_slice(slice)?, false)?)?.into_any());
         }
         let value = self.read(py, &key.extract()?)?;
         value.map(Bound::into_any).ok_or_else(|| PyKeyError::new_err(key.clone().unbind()))
@@ -128,16 +156,75 @@ impl Transaction {
     }
 
     /// The rows with keys from `start` (inclusive) to `stop` (exclusive), including the writes of this
-    /// transaction. The commit depends on the whole range.
-    #[pyo3(signature = (start=None, stop=None))]
-    fn range(&mut self, py: Python<'_>, start: Option<Key>, stop: Option<Key>) -> PyResult<RowIterator> {
-        self.rows(py, range_of(start, stop))
+    /// transaction. The commit depends on the whole range; in `Store.transact`, on up to twice the rows taken.
+    #[pyo3(signature = (start=None, stop=None, *, reverse=false))]
+    fn range(
+        &mut self,
+        py: Python<'_>,
+        start: Option<Key>,
+        stop: Option<Key>,
+        reverse: bool,
+    ) -> PyResult<RowIterator> {
+        self.rows(py, range_of(start, stop), reverse)
     }
 
     /// The rows whose keys begin with `prefix`; see `range`.
+    #[pyo3(signature = (prefix, /, *, reverse=false))]
+    fn prefix(&mut self, py: Python<'_>, prefix: Key, reverse: bool) -> PyResult<RowIterator> {
+        self.rows(py, KeyRange::prefix(prefix), reverse)
+    }
+
+    /// The first row whose key begins with `prefix`, or None. The commit depends only on the keys up to that row.
+    #[pyo3(signature = (prefix=None, /))]
+    fn first<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
+        self.end_row(py, prefix, false)
+    }
+
+    /// Like `first`, from the other end.
+    #[pyo3(signature = (prefix=None, /))]
+    fn last<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
+        self.end_row(py, prefix, true)
+    }
+
+    /// Like `first`, and deletes the row.
+    #[pyo3(signature = (prefix=None, /))]
+    fn pop_first<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
+        self.pop(py, prefix, false)
+    }
+
+    /// Like `last`, and deletes the row.
+    #[pyo3(signature = (prefix=None, /))]
+    fn pop_last<'py>(&mut self, py: Python<'py>, prefix: Option<Key>) -> PyResult<Option<Pair<'py>>> {
+        self.pop(py, prefix, true)
+    }
+
+    /// The values of many keys in the given order, with None for absent keys.
+    #[pyo3(signature = (keys, /))]
+    fn get_many<'py>(&mut self, py: Python<'py>, keys: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyList>> {
+        let keys = keys.try_iter()?.map(|key| key?.extract()).collect::<PyResult<Vec<Key>>>()?;
+        let running = self.running()?;
+        let values = py.detach(|| wait(running.get_many(&keys)))?;
+        PyList::new(py, values.into_iter().map(|value| value.map(|value| PyBytes::new(py, &value))))
+    }
+
+    /// Deletes the keys from `start` (inclusive) to `stop` (exclusive). The commit does not depend on them.
+    fn delete_range(&mut self, start: Option<Key>, stop: Option<Key>) -> PyResult<()> {
+        self.running()?.delete_range(range_of(start, stop));
+        Ok(())
+    }
+
+    /// Deletes the keys that begin with `prefix`; see `delete_range`.
     #[pyo3(signature = (prefix, /))]
-    fn prefix(&mut self, py: Python<'_>, prefix: Key) -> PyResult<RowIterator> {
-        self.rows(py, KeyRange::prefix(prefix))
+    fn delete_prefix(&mut self, prefix: Key) -> PyResult<()> {
+        self.running()?.delete_range(KeyRange::prefix(prefix));
+        Ok(())
+    }
+
+    /// Applies the following calls to an existing namespace. The empty name means the main keyspace.
+    #[pyo3(signature = (name, /))]
+    fn in_namespace(&mut self, py: Python<'_>, name: &str) -> PyResult<()> {
+        let running = self.running()?;
+        py.detach(|| wait(running.in_namespace(name)).map(drop))
     }
 
     /// Commits the transaction and returns the number of the commit; None if nothing was written.

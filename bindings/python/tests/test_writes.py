@@ -134,9 +134,45 @@ def test_transact_loses_no_update_of_a_hot_key(db: pentad.Store) -> None:
     def append(transaction: pentad.Transaction) -> None:
         transaction["hot"] = transaction.get("hot", b"") + b"x"
 
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(db.transact, [append] * 20))
-    assert db["hot"] == b"x" * 20
+    def count_runs(_: int) -> int:
+        runs = []
+
+        def run(transaction: pentad.Transaction) -> None:
+            runs.append(1)
+            append(transaction)
+
+        db.transact(run)
+        return len(runs)
+
+    with ThreadPoolExecutor(16) as threads:
+        assert max(threads.map(count_runs, range(80))) <= 6
+    assert db["hot"] == b"x" * 80
+
+
+def test_a_consumer_of_a_queue_does_not_conflict_with_its_producer(db: pentad.Store) -> None:
+    db.update({"job:1": b"a", "job:2": b"b", "job:3": b"c"})
+
+    def take(transaction: pentad.Transaction) -> tuple[bytes, bytes] | None:
+        assert next(transaction.prefix("job:")) == transaction.first("job:")
+        db.increment("job:4")
+        return transaction.pop_first("job:")
+
+    assert (db.transact(take), db["job:4"]) == ((b"job:1", b"a"), b"1")
+
+
+def test_a_transaction_reads_from_the_end_and_spans_namespaces(db: pentad.Store) -> None:
+    db.update({"a": b"1", "b": b"2", "c": b"3", "d": b"4", "e": b"5"})
+    archive = db.namespace("archive of a transaction")
+    with db.transaction() as transaction:
+        transaction.delete_range("b", "c")
+        transaction.delete_prefix("e")
+        assert (transaction.pop_last(), transaction.last()) == ((b"d", b"4"), (b"c", b"3"))
+        assert list(transaction.range(reverse=True)) == [(b"c", b"3"), (b"a", b"1")]
+        assert transaction.get_many(["b", "a"]) == [None, b"1"]
+        transaction.in_namespace("archive of a transaction")
+        transaction["d"] = b"4"
+    assert (list(db), list(archive)) == ([b"a", b"c"], [b"d"])
+    db.drop_namespace("archive of a transaction")
 
 
 def test_counters(db: pentad.Store) -> None:

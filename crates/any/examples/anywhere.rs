@@ -6,7 +6,7 @@ fn main() -> Result<(), pentad_any::Error> {
     store.put("stock:tea", "3")?;
     let before = store.snapshot()?;
     store.transact(|sale| {
-        let number = sale.prefix("order:").count() + 1;
+        let number = sale.prefix("order:").collect::<Result<Vec<_>, _>>()?.len() + 1;
         sale.put("stock:tea", "2").put(format!("order:{number}"), "tea");
         Ok(())
     })?;

@@ -34,6 +34,8 @@
 #![forbid(unsafe_code)]
 
 mod database;
+#[cfg(doctest)]
+mod guide;
 mod open;
 mod range;
 mod snapshot;

@@ -5,6 +5,7 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use pentad_keyspace::Consistency::Linearizable;
+use pentad_keyspace::turns::holding;
 use pentad_keyspace::{
     At, Batch, Bytes, Capabilities, Error, ErrorKind, Expiry, Info, Interfaces, KeyRange, Keyspace, Lookup,
     Outcome, Page, Result, Scan, ValueReader, WatchFilter, WatchRequest, wait,
@@ -180,8 +181,12 @@ impl Store {
         wait(pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace()))).map(Transaction)
     }
 
-    /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again, at most a hundred
-    /// times. An error of `run` ends the transaction, and nothing is written.
+    /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of `run`
+    /// ends the transaction, and nothing is written.
+    ///
+    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
+    /// finishes within a few runs. A turn ends after three times the duration of the lost run. It lasts at least a
+    /// second, and at most a minute, or seven seconds on a server. The call gives up after a hundred runs.
     pub fn transact<T>(&self, run: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
         self.try_transact(run)
     }
@@ -191,9 +196,9 @@ impl Store {
         &self,
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut transaction = self.transaction()?;
+        let mut transaction = Transaction(self.transaction()?.0.with_partial_ranges());
         loop {
-            let result = run(&mut transaction)?;
+            let result = holding(transaction.0.turn_id(), || run(&mut transaction))?;
             match transaction.0.commit_blocking() {
                 Err(error) if error.kind() == ErrorKind::Conflict => {
                     transaction.0 = wait(transaction.0.again())?

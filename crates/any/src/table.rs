@@ -4,10 +4,11 @@ use std::borrow::Borrow;
 use std::ops::RangeBounds;
 
 use pentad_engine::{TableDefinition, TableKey};
-use pentad_keyspace::{Batch, Bytes, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
+use pentad_keyspace::{Batch, Bytes, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Scan};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::transaction::{descending, pair};
 use crate::{Snapshot, Store, Transaction};
 
 /// A table in a store, a snapshot, a transaction or a batch.
@@ -73,9 +74,9 @@ fn unfit(error: pentad_engine::Error) -> Error {
     Error::wrap(if is_stored { ErrorKind::WrongType } else { ErrorKind::InvalidInput }, error)
 }
 
-/// The reads. `$this` is the type of `self`, and `$rows` the trait of the iterators.
+/// The reads. `$this` is the type of `self`.
 macro_rules! reading {
-    ($place:ty, $this:ty, $rows:ident) => {
+    ($place:ty, $this:ty) => {
         impl<K: TableKey, V: DeserializeOwned> Table<$place, K, V> {
             /// The value of `key`. Fails with [`ErrorKind::WrongType`] if it is not of the table's type.
             pub fn get(self: $this, key: K::Given<'_>) -> Result<Option<V>> {
@@ -85,7 +86,7 @@ macro_rules! reading {
             }
 
             /// All rows, in the order of their keys.
-            pub fn iter(self: $this) -> impl $rows<Item = Result<(K::Read, V)>> + use<K, V> {
+            pub fn iter(self: $this) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
                 self.rows(KeyRange::new(self.definition.all()))
             }
 
@@ -93,16 +94,22 @@ macro_rules! reading {
             pub fn range<'k>(
                 self: $this,
                 bounds: impl RangeBounds<K::Given<'k>>,
-            ) -> impl $rows<Item = Result<(K::Read, V)>> {
+            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
                 self.rows(KeyRange::new(self.definition.range(&bounds)))
             }
 
             /// The rows whose keys begin with `head`: the first part of a tuple, or the beginning of a text.
-            pub fn prefix(self: $this, head: K::Head<'_>) -> impl $rows<Item = Result<(K::Read, V)>> {
+            pub fn prefix(
+                self: $this,
+                head: K::Head<'_>,
+            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
                 self.rows(KeyRange::new(self.definition.prefix(&head)))
             }
 
-            fn rows(self: $this, range: KeyRange) -> impl $rows<Item = Result<(K::Read, V)>> + use<K, V> {
+            fn rows(
+                self: $this,
+                range: KeyRange,
+            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
                 let definition = self.definition;
                 let read =
                     move |(key, value): (Bytes, Bytes)| definition.read_row(&key, &value).map_err(unfit);
@@ -112,9 +119,45 @@ macro_rules! reading {
     };
 }
 
-reading!(&Store, &Self, DoubleEndedIterator);
-reading!(&Snapshot, &Self, DoubleEndedIterator);
-reading!(&mut Transaction, &mut Self, Iterator);
+reading!(&Store, &Self);
+reading!(&Snapshot, &Self);
+reading!(&mut Transaction, &mut Self);
+
+impl<K: TableKey, V: DeserializeOwned> Table<&mut Transaction, K, V> {
+    /// The values of `keys`, in their order.
+    pub fn get_many(&mut self, keys: &[K::Given<'_>]) -> Result<Vec<Option<V>>> {
+        let keys = Vec::from_iter(keys.iter().map(|key| self.definition.key(key)));
+        let values = self.place.get_many(&keys)?.into_iter().zip(&keys);
+        let read = |value: Bytes, key| self.definition.read_value(key, &value).map_err(unfit);
+        values.map(|(value, key)| value.map(|value| read(value, key)).transpose()).collect()
+    }
+
+    /// The first row. The commit depends only on the keys up to that row.
+    pub fn first(&mut self) -> Result<Option<(K::Read, V)>> {
+        self.end_row(Scan::new, false)
+    }
+
+    /// The last row. The commit depends only on the keys from that row on.
+    pub fn last(&mut self) -> Result<Option<(K::Read, V)>> {
+        self.end_row(descending, false)
+    }
+
+    /// The first row, which the commit deletes.
+    pub fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
+        self.end_row(Scan::new, true)
+    }
+
+    /// The last row, which the commit deletes.
+    pub fn pop_last(&mut self) -> Result<Option<(K::Read, V)>> {
+        self.end_row(descending, true)
+    }
+
+    fn end_row(&mut self, scan: fn(KeyRange) -> Scan, deletes: bool) -> Result<Option<(K::Read, V)>> {
+        let scan = scan(KeyRange::new(self.definition.all()));
+        let row = if deletes { pair(self.place.0.pop(scan)) } else { pair(self.place.0.first(scan)) };
+        row?.map(|(key, value)| self.definition.read_row(&key, &value).map_err(unfit)).transpose()
+    }
+}
 
 impl<K: TableKey, V: Serialize> Table<&Store, K, V> {
     /// Stores a row.
@@ -163,6 +206,18 @@ macro_rules! writing {
             /// Deletes a row at the commit, if it exists.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
                 self.place.delete(self.definition.key(&key));
+                self
+            }
+
+            /// Deletes the rows that `bounds` have at the commit.
+            pub fn delete_range<'k>(&mut self, bounds: impl RangeBounds<K::Given<'k>>) -> &mut Self {
+                self.place.delete_range(KeyRange::new(self.definition.range(&bounds)));
+                self
+            }
+
+            /// The same for the rows whose keys begin with `head`.
+            pub fn delete_prefix(&mut self, head: K::Head<'_>) -> &mut Self {
+                self.place.delete_range(KeyRange::new(self.definition.prefix(&head)));
                 self
             }
         }

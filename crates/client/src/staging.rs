@@ -109,10 +109,13 @@ async fn write_staged(
     let written = async {
         stage_values(caller, &mut write, &mut uploads).await?;
         if !fits(&write) {
+            // The leader has to see a fence, and it does not read the parts.
+            let conditions = write.take_fences();
             let steps = parts(write).into_iter().map(|part| Step::Part(part.encode_to_vec().into()));
-            write = alone(Kind::StagedWrite(stage(caller, steps, &mut uploads).await?));
+            write =
+                Write { conditions, ..alone(Kind::StagedWrite(stage(caller, steps, &mut uploads).await?)) };
         }
-        send(caller, WriteRequest { write: Some(write), request: request.request, turn: request.turn }).await
+        send(caller, WriteRequest { write: Some(write), ..request }).await
     };
     let written = written.await;
     let is_left = match &written {

@@ -9,14 +9,16 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
+use pentad_turns::{Claim, Cut, KeySet};
 
 use crate::batch::{Batch, Outcome, Staged};
 use crate::blocking::wait;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 use crate::watch::{Commit, Watch, WatchRequest};
@@ -194,11 +196,22 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         wait(self.commit(batch))
     }
 
-    /// Queues a transaction that has lost a conflict on `ranges`, and returns when it is its turn. Until its
-    /// commit, or for a short time, other writes to these keys wait. Conditions are still checked, so a lost
-    /// turn costs only another attempt. `None` if the backend keeps no queue.
-    async fn turn(&self, _ranges: &[KeyRange]) -> Result<Option<Turn>> {
-        Ok(None)
+    /// [`Keyspace::claim`] for `ranges` of this keyspace, and for one second. `None` if there is no turn to be had.
+    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
+        let mut keys = KeySet::default();
+        ranges.iter().for_each(|range| keys.add(self.name(), Cut::span(range)));
+        match self.claim(&Claim::new(keys, Duration::ZERO, false)).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
+            granted => Ok(granted?.map(|(turn, _)| turn)),
+        }
+    }
+
+    /// Queues a transaction that has lost a conflict, and returns when it is its turn. Other writes to the claimed
+    /// keys then wait for its commit, at most for the length of the claim. A lost turn costs only another run.
+    ///
+    /// The flag says whether the turn is a lock, so that its commit may have a [fence](pentad_turns::FENCE).
+    async fn claim(&self, _claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        Err(Error::new(ErrorKind::Unsupported, format!("{} takes no claims", self.place())))
     }
 
     /// Begins a value of any length.

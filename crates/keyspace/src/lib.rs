@@ -59,7 +59,7 @@ pub use interfaces::Interfaces;
 pub use keyspace::{At, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload};
 pub use page::{Page, PageToken, page};
 pub use range::KeyRange;
-pub use transaction::{Pending, Transaction};
+pub use transaction::{Pending, Rows, Transaction};
 pub use view::{Aged, Estimate, Info, Items, Lookup, Row, SHORT_BYTES_MAX, Scan, Values, View};
 pub use watch::{Change, Commit, Event, Watch, WatchFilter, WatchRequest};
 
@@ -67,3 +67,4 @@ pub use async_trait::async_trait;
 pub use bytes::Bytes;
 #[doc(hidden)]
 pub use pentad_traits as traits;
+pub use pentad_turns as turns;

@@ -3,6 +3,7 @@
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
+use pentad_turns::{Cut, Span};
 
 /// A range of keys. It is empty if its start is after its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,12 @@ impl KeyRange {
     pub fn new<K: AsRef<[u8]>>(bounds: impl RangeBounds<K>) -> Self {
         let owned = |bound: Bound<&K>| bound.map(|key| Bytes::copy_from_slice(key.as_ref()));
         Self { start: owned(bounds.start_bound()), end: owned(bounds.end_bound()) }
+    }
+
+    /// The keys of a span that is not empty.
+    pub fn of(span: Span) -> Self {
+        let (start, end) = Cut::bounds(span);
+        Self { start, end }
     }
 
     /// One key.

@@ -1,23 +1,26 @@
 //! Optimistic transactions: they read one view, buffer their writes, and commit only if their reads still hold.
 //!
-//! Invariant: a committed transaction has the same effect as if it had run alone at the moment of its commit.
-//! The backend evaluates the conditions in the order of its log.
+//! Invariants: a committed transaction has the same effect as if it had run alone at the moment of its commit.
+//! After a failed read, or a commit that failed or was dropped, no commit succeeds.
 
-use std::collections::BTreeMap;
-use std::pin::Pin;
-use std::sync::Arc;
+mod overlay;
+mod part;
+mod rows;
+
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_turns::{Claim, Retries, Span};
 
-use crate::batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Step};
-use crate::error::{Error, ErrorKind, Result};
+use self::part::{Part, READS_AT_ONCE, Write};
+use self::rows::Dependency;
+pub use self::rows::Rows;
+use crate::batch::{Batch, Durability, Expiry, Outcome, Step};
+use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::keyspace::{At, Consistency, Keyspace, Turn};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
-
-/// How often a transaction runs before it gives up.
-const ATTEMPTS_MAX: u32 = 100;
 
 /// A running transaction. Dropping it discards its writes.
 ///
@@ -40,36 +43,28 @@ const ATTEMPTS_MAX: u32 = 100;
 #[derive(Debug)]
 pub struct Transaction {
     keyspace: Arc<dyn Keyspace>,
-    view: Arc<dyn View>,
-    /// The keys that the commit depends on.
-    keys: BTreeMap<Bytes, Option<Info>>,
-    ranges: Vec<KeyRange>,
-    /// Each write has the rank of the first change to its key, so that the commit lists them in that order.
-    writes: BTreeMap<Bytes, (usize, Write)>,
-    written_bytes: u64,
-    /// Whether the commit deletes all keys before its writes.
-    is_cleared: bool,
-    /// The keys that the commit has tried to write. The turn of the next attempt covers them.
-    targets: Vec<KeyRange>,
+    /// The first belongs to `keyspace`.
+    parts: Vec<Part>,
+    selected: usize,
+    /// The keys of `keyspace` that [`Transaction::commit_with`] has added. The next turn covers them.
+    targets: Vec<Span>,
+    /// The error of the first failed read.
+    failure: Arc<OnceLock<Error>>,
+    stage: Stage,
+    /// It applies to [`Transaction::rows`].
+    dependency: Dependency,
     durability: Durability,
-    attempt: u32,
-    turn: Option<Turn>,
+    retries: Retries,
+    /// The turn, and whether it is a lock.
+    turn: Option<(Turn, bool)>,
 }
 
-#[derive(Clone, Debug)]
-enum Write {
-    Put(Bytes, Expiry),
-    SetExpiry(Expiry),
-    Delete,
-}
-
-impl Write {
-    fn bytes(&self) -> u64 {
-        match self {
-            Self::Put(value, _) => value.len() as u64,
-            Self::SetExpiry(_) | Self::Delete => 0,
-        }
-    }
+#[derive(Debug)]
+enum Stage {
+    Running,
+    /// A later call finds this stage only if the future of the commit was dropped.
+    Committing,
+    Failed(Error),
 }
 
 /// An entry as a transaction would leave it, without its value.
@@ -105,71 +100,122 @@ impl Transaction {
     }
 
     /// Begins a transaction on a view of `keyspace`. Transactions in several namespaces can share one
-    /// [view](View::namespace), and [one commit](Transaction::append_to).
+    /// [view](View::namespace), and [one commit](Transaction::join).
     pub fn on_view(keyspace: Arc<dyn Keyspace>, view: Arc<dyn View>) -> Self {
-        let (keys, ranges, writes, written_bytes, targets, durability, turn) = Default::default();
-        let (is_cleared, attempt) = (false, 1);
-        Self {
-            keyspace,
-            view,
-            keys,
-            ranges,
-            writes,
-            written_bytes,
-            is_cleared,
-            targets,
-            durability,
-            attempt,
-            turn,
-        }
+        let parts = vec![Part::new(keyspace.name(), view)];
+        let (selected, targets, failure, durability, retries, turn) = Default::default();
+        let (stage, dependency) = (Stage::Running, Dependency::Whole);
+        Self { keyspace, parts, selected, targets, failure, stage, dependency, durability, retries, turn }
     }
 
-    /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::turn) on the keys that
-    /// this attempt has read or written.
+    /// Makes the commit depend only on the part of each later range that is read. The next attempts keep this.
+    #[must_use]
+    pub fn with_partial_ranges(self) -> Self {
+        Self { dependency: Dependency::ReadPart, ..self }
+    }
+
+    /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::claim) on the keys that
+    /// this attempt has read or written. From the third attempt on, an expiry of these keys is no conflict.
     ///
     /// # Errors
     ///
     /// As [`Keyspace::view`]. [`ErrorKind::Conflict`] after a hundred attempts.
     pub async fn again(self) -> Result<Self> {
-        let Self { keyspace, view, keys, mut ranges, targets, attempt, turn, .. } = self;
-        drop((view, turn));
-        if attempt >= ATTEMPTS_MAX {
-            let text =
-                format!("the transaction conflicted with other commits {attempt} times; nothing was written");
-            return Err(Error::new(ErrorKind::Conflict, text));
-        }
-        ranges.extend(keys.into_keys().map(KeyRange::only).chain(targets));
-        let turn = keyspace.turn(&ranges).await?;
-        Ok(Self { attempt: attempt + 1, turn, ..Self::begin(keyspace).await? })
+        let Self { keyspace, parts, targets, dependency, mut retries, turn, .. } = self;
+        drop(turn);
+        let lost = retries.lose(|keys, has_whole_ranges| {
+            parts.into_iter().for_each(|part| part.add_keys(keys, has_whole_ranges));
+            targets.into_iter().for_each(|span| keys.add(keyspace.name(), span));
+        });
+        lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
+        let turn = match retries.claim() {
+            Some(claim) => turn_for(&*keyspace, claim).await?,
+            None => None,
+        };
+        retries.begin_run();
+        Ok(Self { dependency, retries, turn, ..Self::begin(keyspace).await? })
     }
 
-    /// The keyspace of the transaction.
+    /// The id of this attempt's turn, for [`holding`](pentad_turns::holding).
+    pub fn turn_id(&self) -> Option<u64> {
+        self.turn.as_ref().map(|(turn, _)| turn.id)
+    }
+
+    /// The keyspace on which the transaction began.
     pub fn keyspace(&self) -> &Arc<dyn Keyspace> {
         &self.keyspace
     }
 
+    /// Applies the following calls to the namespace `name`. The empty name means the main keyspace. All
+    /// namespaces share the view and the commit.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::namespace`]. [`ErrorKind::KeyNotFound`] if the view has no such namespace.
+    pub async fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
+        let found = self.parts.iter().position(|part| part.name == name);
+        if found.is_none() {
+            let absent = || {
+                let text = format!(
+                    "there is no namespace {} in {}",
+                    escape_key(name.as_bytes()),
+                    self.keyspace.place()
+                );
+                Error::new(ErrorKind::KeyNotFound, text)
+            };
+            let view =
+                self.checked(self.view().namespace(name).await.and_then(|view| view.ok_or_else(absent)))?;
+            self.parts.push(Part::new(name, view));
+        }
+        self.selected = found.unwrap_or(self.parts.len() - 1);
+        Ok(self)
+    }
+
+    fn part(&self) -> &Part {
+        &self.parts[self.selected]
+    }
+
     /// Whether the transaction has changed `key`.
     pub fn has_written(&self, key: impl AsRef<[u8]>) -> bool {
-        self.write_of(key.as_ref()).is_some()
+        self.part().write_of(key.as_ref()).is_some()
     }
 
     /// Whether the transaction has changed any key.
     pub fn has_writes(&self) -> bool {
-        self.is_cleared || !self.writes.is_empty()
-    }
-
-    fn write_of(&self, key: &[u8]) -> Option<&Write> {
-        self.writes.get(key).map(|(_, write)| write).or(self.is_cleared.then_some(&Write::Delete))
+        self.parts.iter().any(Part::has_writes)
     }
 
     /// The bytes of the values that the commit will write.
     pub fn written_bytes(&self) -> u64 {
-        self.written_bytes
+        self.parts.iter().map(|part| part.written_bytes).sum()
     }
 
     /// The view of the transaction, without its writes. The commit does not depend on reads from it.
     pub fn view(&self) -> &Arc<dyn View> {
-        &self.view
+        &self.part().view
+    }
+
+    /// Repeats the error of a commit, which has used up the writes.
+    fn check_running(&self) -> Result<()> {
+        match &self.stage {
+            Stage::Running => Ok(()),
+            Stage::Committing => {
+                let text = "a commit of this transaction was cancelled, and may have been applied";
+                Err(Error::new(ErrorKind::Other, text).with_unknown_outcome(true))
+            }
+            Stage::Failed(error) => Err(error.clone()),
+        }
+    }
+
+    fn check_committable(&self) -> Result<()> {
+        self.check_running()?;
+        let Some(error) = self.failure.get() else { return Ok(()) };
+        Err(error.clone().context("nothing was written, because a read of the transaction failed"))
+    }
+
+    /// Records the failure of a read.
+    fn checked<T>(&self, read: Result<T>) -> Result<T> {
+        read.inspect_err(|error| _ = self.failure.get_or_init(|| error.clone()))
     }
 
     /// The value of `key`: the transaction's own write, or else the value in its view. The commit depends on the
@@ -179,13 +225,39 @@ impl Transaction {
     ///
     /// As [`View::get`].
     pub async fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let key = key.as_ref();
-        if self.keys.contains_key(key) || self.own_value(key).is_some() {
+        let (key, part) = (key.as_ref(), self.part());
+        if part.keys.contains_key(key) || part.own_value(key).is_some() {
             return self.peek(key).await;
         }
-        let (value, info) = self.view.entry(Lookup::Key(key)).await?.unzip();
-        self.keys.insert(Bytes::copy_from_slice(key), info);
+        self.check_running()?;
+        let (value, info) = self.checked(part.view.entry(Lookup::Key(key)).await)?.unzip();
+        self.parts[self.selected].keys.insert(Bytes::copy_from_slice(key), info);
         Ok(value)
+    }
+
+    /// Like [`Transaction::get`] for each key, in their order. The reads overlap.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::get`].
+    pub async fn get_many<K: AsRef<[u8]>>(
+        &mut self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<Option<Bytes>>> {
+        self.check_running()?;
+        let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
+        let part = self.part();
+        let reads = stream::iter(keys).map(|key| async move {
+            if let Some(value) = part.own_value(&key) {
+                return Ok((value, None));
+            }
+            let (value, info) = part.view.entry(Lookup::Key(&key)).await?.unzip();
+            Ok((value, Some((key, info))))
+        });
+        let (values, read): (_, Vec<_>) =
+            self.checked(reads.buffered(READS_AT_ONCE).boxed().try_collect().await)?;
+        self.parts[self.selected].keys.extend(read.into_iter().flatten());
+        Ok(values)
     }
 
     /// Like [`Transaction::get`], but the commit does not depend on the value.
@@ -194,17 +266,10 @@ impl Transaction {
     ///
     /// As [`View::get`].
     pub async fn peek(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        match self.own_value(key.as_ref()) {
+        self.check_running()?;
+        match self.part().own_value(key.as_ref()) {
             Some(value) => Ok(value),
-            None => self.view.get(Lookup::Key(key.as_ref())).await,
-        }
-    }
-
-    fn own_value(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        match self.write_of(key)? {
-            Write::Put(value, _) => Some(Some(value.clone())),
-            Write::Delete => Some(None),
-            Write::SetExpiry(_) => None,
+            None => self.checked(self.view().get(Lookup::Key(key.as_ref())).await),
         }
     }
 
@@ -214,8 +279,9 @@ impl Transaction {
     ///
     /// As [`View::info`].
     pub async fn info(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
+        self.check_running()?;
         let key = key.as_ref();
-        let expiry = match self.write_of(key) {
+        let expiry = match self.part().write_of(key) {
             Some(Write::Delete) => return Ok(None),
             Some(Write::Put(value, expiry)) => {
                 return Ok(Some(Pending { stored: None, length: value.len() as u64, expiry: *expiry }));
@@ -223,58 +289,56 @@ impl Transaction {
             Some(Write::SetExpiry(expiry)) => Some(*expiry),
             None => None,
         };
-        if !self.keys.contains_key(key) {
-            let info = self.view.info(Lookup::Key(key)).await?;
-            self.keys.insert(Bytes::copy_from_slice(key), info);
+        if !self.part().keys.contains_key(key) {
+            let info = self.checked(self.view().info(Lookup::Key(key)).await)?;
+            self.parts[self.selected].keys.insert(Bytes::copy_from_slice(key), info);
         }
         let pending = |info: Info| Pending {
             stored: Some(info),
             length: info.length,
             expiry: expiry.unwrap_or(info.deadline.into()),
         };
-        Ok(self.keys[key].map(pending))
+        Ok(self.part().keys[key].map(pending))
     }
 
     /// The rows of the view, merged with the transaction's own writes. The commit depends on the whole range,
-    /// however many rows are read.
+    /// however many rows are read, except after [`Transaction::with_partial_ranges`].
+    pub fn rows(&mut self, scan: Scan) -> Rows {
+        self.rows_with(scan, self.dependency)
+    }
+
+    /// [`Transaction::rows`] as a stream.
     pub fn scan(&mut self, scan: Scan) -> Items<Row> {
-        self.ranges.push(scan.range.clone());
-        self.peek_scan(scan)
+        self.rows(scan).into_items()
     }
 
     /// Like [`Transaction::scan`], but the commit does not depend on the range. Rows that the transaction has
     /// put have their values and no deadlines.
     pub fn peek_scan(&self, scan: Scan) -> Items<Row> {
-        let (reverse, limit) = (scan.reverse, scan.limit);
-        let own = self.writes.keys().filter(|key| scan.range.holds(key));
-        let mut own: Vec<_> = own.filter_map(|key| Some((key.clone(), self.own_value(key)?))).collect();
-        if !reverse {
-            // They are taken from the end.
-            own.reverse();
-        }
-        let stored = match self.is_cleared {
-            true => stream::empty().boxed(),
-            false => self.view.scan(Scan { limit: limit.saturating_add(own.len()), ..scan }),
-        };
-        let rows = stream::unfold((stored.peekable(), own), move |(mut stored, mut own)| async move {
-            loop {
-                let next = Pin::new(&mut stored).peek().await;
-                let is_stored_first = match (next, own.last()) {
-                    (Some(Ok(row)), Some((key, _))) => row.key != *key && (row.key < *key) != reverse,
-                    (Some(_), _) | (None, None) => true,
-                    (None, Some(_)) => false,
-                };
-                if is_stored_first {
-                    return Some((stored.next().await?, (stored, own)));
-                }
-                let (key, value) = own.pop()?;
-                Pin::new(&mut stored).next_if(|row| row.as_ref().is_ok_and(|row| row.key == key)).await;
-                if value.is_some() {
-                    return Some((Ok(Row { key, value, deadline: None }), (stored, own)));
-                }
-            }
-        });
-        rows.take(limit).fuse().boxed()
+        self.rows_with(scan, Dependency::None).into_items()
+    }
+
+    fn rows_with(&self, scan: Scan, dependency: Dependency) -> Rows {
+        let view = self.check_running().map(|()| Arc::clone(self.view()));
+        Rows::new(view, self.part().ranges(), Arc::clone(&self.failure), scan, dependency)
+    }
+
+    /// The first row of a scan. The commit depends only on the keys up to that row.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::scan`].
+    pub async fn first(&mut self, scan: Scan) -> Result<Option<Row>> {
+        self.rows_with(Scan { limit: 1, ..scan }, Dependency::ReadPart).next().await.transpose()
+    }
+
+    /// Like [`Transaction::first`], and deletes the row at the commit.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::scan`].
+    pub async fn pop(&mut self, scan: Scan) -> Result<Option<Row>> {
+        Ok(self.first(scan).await?.inspect(|row| _ = self.delete(&row.key)))
     }
 
     /// Stores `value` under `key` at the commit. A time to live begins then.
@@ -284,7 +348,7 @@ impl Transaction {
 
     /// Changes the deadline of `key` at the commit, if the key exists.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        let write = match self.own_value(key.as_ref()) {
+        let write = match self.part().own_value(key.as_ref()) {
             Some(Some(value)) => Write::Put(value, expiry),
             Some(None) => Write::Delete,
             None => Write::SetExpiry(expiry),
@@ -297,11 +361,16 @@ impl Transaction {
         self.write(key.as_ref(), Write::Delete)
     }
 
-    /// Deletes all keys at the commit, except those that the transaction puts after this call.
-    pub fn clear(&mut self) -> &mut Self {
-        self.writes.clear();
-        (self.is_cleared, self.written_bytes) = (true, 0);
+    /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this call.
+    /// The commit does not depend on them.
+    pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
+        self.parts[self.selected].delete_range(range);
         self
+    }
+
+    /// [`Transaction::delete_range`] for all keys.
+    pub fn clear(&mut self) -> &mut Self {
+        self.delete_range(KeyRange::ALL)
     }
 
     /// Sets the durability of the commit.
@@ -311,19 +380,18 @@ impl Transaction {
     }
 
     fn write(&mut self, key: &[u8], write: Write) -> &mut Self {
-        let rank = self.writes.get(key).map_or(self.writes.len(), |(rank, _)| *rank);
-        self.written_bytes += write.bytes();
-        let replaced = self.writes.insert(Bytes::copy_from_slice(key), (rank, write));
-        self.written_bytes -= replaced.map_or(0, |(_, write)| write.bytes());
+        self.parts[self.selected].write(key, write);
         self
     }
 
-    /// Commits all writes, or none. A transaction without writes has read one view, and needs no commit.
+    /// Commits all writes, or none. A transaction without writes has read one view, and needs no commit. If the
+    /// future is dropped, the outcome is unknown.
     ///
     /// # Errors
     ///
     /// As [`Keyspace::commit`]. [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was
-    /// added to a range that was read. [`Transaction::again`] then begins the next attempt.
+    /// added to a range that was read. [`Transaction::again`] then begins the next attempt. The error of a read, if
+    /// one has failed. After an error or a dropped future, all reads and commits of this attempt fail.
     pub async fn commit(&mut self) -> Result<Outcome> {
         self.commit_with(Batch::new()).await
     }
@@ -335,7 +403,7 @@ impl Transaction {
     ///
     /// As [`Transaction::commit`].
     pub async fn commit_with(&mut self, more: Batch) -> Result<Outcome> {
-        let Some(batch) = self.take_batch(more).await? else { return Ok(nothing_written()) };
+        let Some((batch, _turn)) = self.prepare(more).await? else { return Ok(nothing_written()) };
         let outcome = self.keyspace.commit(batch).await;
         self.settle(outcome)
     }
@@ -346,9 +414,28 @@ impl Transaction {
     ///
     /// As [`Transaction::commit`].
     pub fn commit_blocking(&mut self) -> Result<Outcome> {
-        let Some(batch) = crate::wait(self.take_batch(Batch::new()))? else { return Ok(nothing_written()) };
+        let Some((batch, _turn)) = crate::wait(self.prepare(Batch::new()))? else {
+            return Ok(nothing_written());
+        };
         let outcome = self.keyspace.commit_blocking(batch);
         self.settle(outcome)
+    }
+
+    /// Takes over the reads and writes of a transaction in other namespaces of the same view. Unlike with
+    /// [`Transaction::append_to`], the next turn covers their keys.
+    ///
+    /// # Errors
+    ///
+    /// `other` cannot commit. [`ErrorKind::InvalidInput`] if it has another view, or one of the same namespaces.
+    pub fn join(&mut self, other: Self) -> Result<()> {
+        self.checked(other.check_committable())?;
+        let is_shared = |part: &Part| self.parts.iter().any(|own| own.name == part.name);
+        if other.view().sequence() != self.view().sequence() || other.parts.iter().any(is_shared) {
+            let text = "only transactions in different namespaces of one view can be joined";
+            return self.checked(Err(Error::new(ErrorKind::InvalidInput, text)));
+        }
+        self.parts.extend(other.parts);
+        Ok(())
     }
 
     /// Ends the transaction, and adds its conditions and writes to a batch for [`Transaction::commit_with`].
@@ -356,77 +443,74 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// As [`View::count`].
+    /// As [`View::count`]. The error of an earlier read or commit.
     pub async fn append_to(mut self, batch: &mut Batch) -> Result<()> {
-        batch.in_namespace(self.keyspace.name());
-        self.move_steps(batch).await
-    }
-
-    async fn move_steps(&mut self, batch: &mut Batch) -> Result<()> {
-        for (key, info) in &self.keys {
-            let expect = info.map_or(Expect::Absent, |info| Expect::Unmodified(info.sequence));
-            batch.push(Step::When { key: key.clone(), expect });
-        }
-        for range in &self.ranges {
-            batch.when_range(range.clone(), self.view.count(range.clone()).await?, self.view.sequence());
-        }
-        if std::mem::take(&mut self.is_cleared) {
-            batch.delete_range(KeyRange::ALL);
-        }
-        let mut writes = Vec::from_iter(std::mem::take(&mut self.writes));
-        writes.sort_unstable_by_key(|(_, (rank, _))| *rank);
-        batch.steps.extend(writes.into_iter().map(|(key, (_, write))| match write {
-            Write::Put(value, expiry) => Step::Put { key, value: Content::Bytes(value), expiry },
-            Write::SetExpiry(expiry) => Step::SetExpiry { key, expiry },
-            Write::Delete => Step::Delete { key },
-        }));
-        self.written_bytes = 0;
+        self.check_committable()?;
+        let mut own = Batch::new();
+        self.add_steps(&mut own, false).await?;
+        batch.in_namespace(self.keyspace.name()).steps.extend(own.steps);
         Ok(())
     }
 
-    async fn take_batch(&mut self, mut batch: Batch) -> Result<Option<Batch>> {
+    async fn add_steps(&mut self, batch: &mut Batch, has_lock: bool) -> Result<()> {
+        let (lock, count) = (self.retries.claim().filter(|_| has_lock), self.parts.len());
+        for at in 0..count {
+            self.parts[at].add_steps(batch, lock).await?;
+            if count > 1 {
+                batch.in_namespace(&self.parts[(at + 1) % count].name);
+            }
+        }
+        Ok(())
+    }
+
+    /// The batch of the commit, and its turn. The turn leaves the transaction, so a dropped commit ends it.
+    async fn prepare(&mut self, mut batch: Batch) -> Result<Option<(Batch, Option<Turn>)>> {
+        (batch.durability, batch.turn) = (self.durability, self.turn_id());
+        let (turn, has_lock) = self.turn.take().unzip();
+        self.check_committable()?;
         if !self.has_writes() && batch.is_empty() {
-            self.turn = None;
             return Ok(None);
         }
+        self.stage = Stage::Committing;
         let more = std::mem::take(&mut batch.steps);
-        self.move_steps(&mut batch).await?;
-        batch.steps.extend(more);
-        if !(self.keys.is_empty() && self.ranges.is_empty()) {
-            self.targets = targets_of(&batch);
+        for step in more.iter().take_while(|step| !matches!(step, Step::InNamespace(_))) {
+            step.written_spans(|span| self.targets.push(span));
         }
-        (batch.durability, batch.turn) = (self.durability, self.turn.as_ref().map(|turn| turn.id));
-        Ok(Some(batch))
+        if let Err(error) = self.add_steps(&mut batch, has_lock == Some(true)).await {
+            return self.settle(Err(error)).map(|_| None);
+        }
+        batch.steps.extend(more);
+        self.retries.begin_commit();
+        Ok(Some((batch, turn)))
     }
 
     fn settle(&mut self, outcome: Result<Outcome>) -> Result<Outcome> {
-        self.turn = None;
         let text = "another commit changed data that the transaction read; nothing was written, run it again";
-        Some(outcome?).filter(|outcome| outcome.applied).ok_or_else(|| Error::new(ErrorKind::Conflict, text))
+        let error = match outcome {
+            Ok(outcome) if outcome.applied => {
+                self.parts.iter_mut().for_each(Part::forget_writes);
+                self.stage = Stage::Running;
+                return Ok(outcome);
+            }
+            Ok(_) => Error::new(ErrorKind::Conflict, text),
+            Err(error) => error,
+        };
+        self.stage = Stage::Failed(error.clone());
+        Err(error)
     }
 }
 
-/// The keys that a batch writes before it selects another namespace.
-fn targets_of(batch: &Batch) -> Vec<KeyRange> {
-    let mut targets = Vec::new();
-    for step in &batch.steps {
-        match step {
-            Step::InNamespace(_) => break,
-            Step::Put { key, .. }
-            | Step::Delete { key }
-            | Step::DeleteWithHashed { key }
-            | Step::Increment { key, .. }
-            | Step::SetExpiry { key, .. } => targets.push(KeyRange::only(key.clone())),
-            Step::Rename { from, to } => targets.extend([from, to].map(|key| KeyRange::only(key.clone()))),
-            Step::DeleteRange { range } => targets.push(range.clone()),
-            Step::When { .. }
-            | Step::WhenRange { .. }
-            | Step::PutHashed { .. }
-            | Step::DeleteHashed { .. }
-            | Step::DropNamespace(_) => {}
+/// Waits for a turn. A keyspace outside of Pentad may implement only [`Keyspace::turn`].
+async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+    match keyspace.claim(claim).await {
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            let spans =
+                claim.namespaces().filter(|(name, _)| *name == keyspace.name()).flat_map(|(_, spans)| spans);
+            let ranges = Vec::from_iter(spans.cloned().map(KeyRange::of));
+            Ok(keyspace.turn(&ranges).await?.map(|turn| (turn, false)))
         }
+        granted => granted,
     }
-    targets
 }
 
 fn nothing_written() -> Outcome {

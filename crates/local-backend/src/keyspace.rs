@@ -12,10 +12,11 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use pentad_engine::{Sequence, Store, StreamWriter};
+use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Batch, Bytes, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Items, Keyspace, Lookup,
-    Namespaces, Outcome, Result, Staged, Status, Upload, View, Watch, WatchRequest, async_trait, escape_key,
-    on_thread,
+    Namespaces, Outcome, Result, Staged, Status, Turn, Upload, View, Watch, WatchRequest, async_trait,
+    escape_key, on_thread,
 };
 
 pub use self::view::DirectoryView;
@@ -132,6 +133,11 @@ impl Keyspace for Directory {
     fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {
         let is_ensured = batch.is_ensured;
         batch::outcome(self.store.commit(batch::of_engine(&self.store, batch)?))?.ensured(is_ensured)
+    }
+
+    async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        let turn = self.store.turn(claim).await.map_err(keyspace_error)?;
+        Ok(turn.map(|(id, guard)| (Turn { id, guard }, claim.is_lock())))
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

@@ -9,10 +9,11 @@ mod watch;
 use std::sync::Arc;
 
 use futures_util::{TryStreamExt as _, stream};
+use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
-    At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Info, Items, KeyRange, Keyspace,
-    Lookup, Members, Namespaces, Outcome, Result, Status, Turn, Upload, Values, View as _, Watch,
-    WatchRequest, async_trait, escape_key,
+    At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Info, Items, Keyspace, Lookup,
+    Members, Namespaces, Outcome, Result, Status, Turn, Upload, Values, View as _, Watch, WatchRequest,
+    async_trait, escape_key,
 };
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
 
@@ -178,11 +179,15 @@ impl Keyspace for Bucket {
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
         let is_ensured = batch.is_ensured;
-        self.writer()?.commit_in(self.space, batch).await?.ensured(is_ensured)
+        self.writer()?.commit_in(self.space, self.name(), batch).await?.ensured(is_ensured)
     }
 
-    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
-        if self.is_fixed() { Ok(None) } else { Ok(self.store.turn(ranges.to_vec()).await?) }
+    async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        Ok(if self.is_fixed() {
+            None
+        } else {
+            self.store.turn(claim).await.map(|turn| (turn, claim.is_lock()))
+        })
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

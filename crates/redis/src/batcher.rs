@@ -7,12 +7,15 @@
 //! Invariants: the commands of a connection take effect in their order. A command that the store refuses fails
 //! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_cluster_backend::Guest;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::sleep;
 
 use crate::commands::{Access, perform};
 use crate::databases::{Attempt, Context};
@@ -30,6 +33,10 @@ const BATCH_BYTES_MAX: u64 = 2 << 20;
 const VALUE_BYTES_MAX: u64 = 16 << 20;
 /// The same limit for one MULTI block or script, which cannot be split.
 pub(crate) const BLOCK_BYTES_MAX: u64 = 256 << 20;
+/// After this time the next batch begins, because this one may wait for a turn or run a long script.
+const EXCLUSIVE_TIME_MAX: Duration = Duration::from_millis(500);
+/// The most such slow batches of a queue.
+const SLOW_BATCHES_MAX: usize = 8;
 
 /// A key of WATCH.
 #[derive(Clone, Debug)]
@@ -87,6 +94,7 @@ pub(crate) struct Batcher {
     context: Arc<Context>,
     /// Locked while a batch runs. The value says whether the last batch of the queue had several jobs.
     is_busy: Arc<Mutex<bool>>,
+    slow: Arc<Semaphore>,
 }
 
 impl Batcher {
@@ -96,9 +104,9 @@ impl Batcher {
         let selected = caller.keyspace_of(namespace);
         let context = Arc::new(Context { shared, caller, selected, interpreter: Interpreter::default() });
         let (waiting, jobs) = mpsc::channel(WAITING_MAX);
-        let is_busy = Arc::default();
-        tokio::spawn(work(jobs, Arc::clone(&context), Arc::clone(&is_busy)));
-        Self { waiting, context, is_busy }
+        let (is_busy, slow) = (Arc::default(), Arc::new(Semaphore::new(SLOW_BATCHES_MAX)));
+        tokio::spawn(work(jobs, Arc::clone(&context), Arc::clone(&is_busy), Arc::clone(&slow)));
+        Self { waiting, context, is_busy, slow }
     }
 
     /// Runs a job, and returns it with its replies. Only a job that may write waits in the queue.
@@ -108,7 +116,15 @@ impl Batcher {
         let idle =
             if is_read_only { None } else { self.is_busy.try_lock().ok().filter(|is_busy| !**is_busy) };
         if is_read_only || idle.is_some() {
-            execute(&self.context, std::slice::from_mut(&mut job)).await;
+            {
+                let mut running = pin!(execute(&self.context, std::slice::from_mut(&mut job)));
+                if is_read_only {
+                    running.await;
+                } else if let Some(_permit) = until_slow(&mut running, &self.slow).await {
+                    drop(idle);
+                    running.await;
+                }
+            }
             return job;
         }
         let count = job.reply_count();
@@ -123,7 +139,28 @@ impl Batcher {
     }
 }
 
-async fn work(mut jobs: mpsc::Receiver<Waiting>, context: Arc<Context>, is_busy: Arc<Mutex<bool>>) {
+/// Runs a batch. Returns a permit if the batch is not done, and should go on beside the next one.
+async fn until_slow(
+    running: impl Future<Output = ()>,
+    slow: &Arc<Semaphore>,
+) -> Option<OwnedSemaphorePermit> {
+    let permit = async {
+        sleep(EXCLUSIVE_TIME_MAX).await;
+        Arc::clone(slow).acquire_owned().await
+    };
+    tokio::select! {
+        biased;
+        () = running => None,
+        Ok(permit) = permit => Some(permit),
+    }
+}
+
+async fn work(
+    mut jobs: mpsc::Receiver<Waiting>,
+    context: Arc<Context>,
+    is_busy: Arc<Mutex<bool>>,
+    slow: Arc<Semaphore>,
+) {
     let mut next = None;
     loop {
         if next.is_none() {
@@ -149,11 +186,20 @@ async fn work(mut jobs: mpsc::Receiver<Waiting>, context: Arc<Context>, is_busy:
             batch.push(job);
             waiting.push(done);
         }
-        execute(&context, &mut batch).await;
         *is_busy = batch.len() > 1;
-        for (done, job) in waiting.into_iter().zip(batch) {
-            // The connection may have ended.
-            drop(done.send(job));
+        let context = Arc::clone(&context);
+        let mut running = Box::pin(async move {
+            execute(&context, &mut batch).await;
+            for (done, job) in waiting.into_iter().zip(batch) {
+                // The connection may have ended.
+                drop(done.send(job));
+            }
+        });
+        if let Some(permit) = until_slow(&mut running, &slow).await {
+            tokio::spawn(async move {
+                running.await;
+                drop(permit);
+            });
         }
         if *is_busy {
             // The connections send their replies first, and requests that have arrived join the next batch.

@@ -18,9 +18,9 @@ pub(crate) struct Test {
 
 impl Test {
     /// The case numbers in the name, whether or not these cases exist: `f07_f08_x` has 7 and 8. The type
-    /// names `f32` and `f64` do not count.
+    /// name `f64` does not count.
     pub(crate) fn ids(&self) -> Vec<u32> {
-        let words = self.name.split('_').filter(|word| !matches!(*word, "f32" | "f64"));
+        let words = self.name.split('_').filter(|word| *word != "f64");
         words.filter_map(id_of).collect()
     }
 }
@@ -107,6 +107,6 @@ mod tests {
         assert_eq!(ids("f07_failed_fsync_poisons"), [7]);
         assert_eq!(ids("loom_f25_f07_x"), [25, 7]);
         assert_eq!(ids("a_f99"), [99]);
-        assert_eq!(ids("f7_f007_if07_f64_f32_fab_f"), [0_u32; 0]);
+        assert_eq!(ids("f7_f007_if07_f64_fab_f"), [0_u32; 0]);
     }
 }

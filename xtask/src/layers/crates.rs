@@ -41,8 +41,21 @@ const LAYERS: &[Layer] = &[
         only: Some(&["async-trait", "bytes"]),
         never: ABOVE,
     },
-    Layer { package: "pentad-keyspace", uses: &["pentad-traits"], tests_use: &[], only: None, never: ABOVE },
-    Layer { package: "pentad-engine", uses: &[], tests_use: &["pentad-engine"], only: None, never: ABOVE },
+    Layer { package: "pentad-turns", uses: &[], tests_use: &[], only: Some(&["bytes"]), never: ABOVE },
+    Layer {
+        package: "pentad-keyspace",
+        uses: &["pentad-traits", "pentad-turns"],
+        tests_use: &[],
+        only: None,
+        never: ABOVE,
+    },
+    Layer {
+        package: "pentad-engine",
+        uses: &["pentad-turns"],
+        tests_use: &["pentad-engine"],
+        only: None,
+        never: ABOVE,
+    },
     Layer {
         package: "pentad-local-backend",
         uses: &["pentad-keyspace", "pentad-traits", "pentad-engine"],

@@ -182,6 +182,14 @@ class Transaction(_Lookups[pentad.Transaction]):
 
     put = _awaitable(pentad.Transaction.put)
     delete = _awaitable(pentad.Transaction.delete)
+    first = _awaitable(pentad.Transaction.first)
+    last = _awaitable(pentad.Transaction.last)
+    pop_first = _awaitable(pentad.Transaction.pop_first)
+    pop_last = _awaitable(pentad.Transaction.pop_last)
+    get_many = _awaitable(pentad.Transaction.get_many)
+    delete_range = _awaitable(pentad.Transaction.delete_range)
+    delete_prefix = _awaitable(pentad.Transaction.delete_prefix)
+    in_namespace = _awaitable(pentad.Transaction.in_namespace)
     commit = _awaitable(pentad.Transaction.commit)
     discard = _awaitable(pentad.Transaction.discard)
 
@@ -197,13 +205,15 @@ class Transaction(_Lookups[pentad.Transaction]):
 
         return await asyncio.to_thread(locked)
 
-    def range(self, start: _Key | None = None, stop: _Key | None = None) -> AsyncIterator[tuple[bytes, bytes]]:
+    def range(
+        self, start: _Key | None = None, stop: _Key | None = None, *, reverse: bool = False
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
         """The rows from ``start`` (inclusive) to ``stop`` (exclusive). The commit depends on the whole range."""
-        return _Rows(self, lambda: self.blocking.range(start, stop))
+        return _Rows(self, lambda: self.blocking.range(start, stop, reverse=reverse))
 
-    def prefix(self, prefix: _Key, /) -> AsyncIterator[tuple[bytes, bytes]]:
+    def prefix(self, prefix: _Key, /, *, reverse: bool = False) -> AsyncIterator[tuple[bytes, bytes]]:
         """The rows whose keys begin with ``prefix``; see ``range``."""
-        return _Rows(self, lambda: self.blocking.prefix(prefix))
+        return _Rows(self, lambda: self.blocking.prefix(prefix, reverse=reverse))
 
 
 class Store(Reader[pentad.Store]):

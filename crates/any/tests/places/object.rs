@@ -15,6 +15,16 @@ fn f16_f17_a_served_bucket_behaves_like_every_place() {
 }
 
 #[test]
+fn f31_f32_applications_run_on_a_bucket() {
+    crate::applications::check(Place::Bucket);
+}
+
+#[test]
+fn f31_f32_applications_run_on_a_served_bucket() {
+    crate::applications::check(Place::ServedBucket);
+}
+
+#[test]
 fn entries_are_copied_and_transferred_through_a_bucket() {
     entries_travel_through(&[Place::Directory, Place::Bucket, Place::Node]);
 }

@@ -164,7 +164,10 @@ impl Client {
         };
         let left = until.saturating_duration_since(Instant::now());
         let timeout = if is_slow(kind) { left } else { left.min(self.inner.settings.attempt) };
-        let call = Outbound { kind: kind.clone(), timeout, bytes, permit };
+        let mut call = Outbound { kind: kind.clone(), timeout, bytes, permit };
+        if let call::Kind::Write(write) = &mut call.kind {
+            write.can_wait = left - timeout > timeout / 2;
+        }
         holds.iter().for_each(|hold| hold.asks(link));
         let reply = link.call(call, self.inner.known_nodes.cluster_id()).await?;
         if matches!(reply, reply::Kind::View(_)) {

@@ -4,9 +4,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
-    At, Batch, Capabilities, Change, Commit, Consistency, ErrorKind, Info, Items, KeyRange, Keyspace, Lookup,
-    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View, Watch, WatchRequest,
+    At, Batch, Capabilities, Change, Commit, Consistency, ErrorKind, Info, Items, Keyspace, Lookup, Members,
+    Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View, Watch, WatchRequest,
     async_trait,
 };
 
@@ -153,11 +154,11 @@ impl Keyspace for Remote {
         Ok(outcome)
     }
 
-    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
+    async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
         let client = self.client()?;
         // A client without a private runtime makes its calls on the caller's runtime.
         let runtime = client.runtime().cloned().unwrap_or_else(tokio::runtime::Handle::current);
-        turn::turn(client, &runtime, &self.name, ranges).await
+        turn::claim(client, &runtime, claim).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

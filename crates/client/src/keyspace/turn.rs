@@ -1,35 +1,57 @@
-//! Asks the leader for a turn, and releases it.
+//! Asks the leader for a turn, releases it, and finds the fences of its write.
 
 use std::time::Duration;
 
+use pentad_keyspace::turns::{Claim, FENCE};
 use pentad_keyspace::{KeyRange, Result, Turn};
 use tokio::runtime::Handle;
 
 use crate::CompleteCaller;
-use crate::wire::complete::{FailureKind, TurnRequest, call, reply};
+use crate::wire::complete::{
+    Condition, FailureKind, TurnKeys, TurnRequest, TurnResponse, Write, call, condition::Expect, reply,
+};
 
 /// The pause without a turn is a random number of up to 255 of these steps.
 const PAUSE_STEP: Duration = Duration::from_micros(80);
 
-/// [`Keyspace::turn`](pentad_keyspace::Keyspace::turn) in the namespace `name`. The release runs on `runtime`.
-pub async fn turn<C: CompleteCaller + Clone + 'static>(
+/// [`Keyspace::claim`](pentad_keyspace::Keyspace::claim). The release runs on `runtime`.
+pub async fn claim<C: CompleteCaller + Clone + 'static>(
     caller: &C,
     runtime: &Handle,
-    name: &str,
-    ranges: &[KeyRange],
-) -> Result<Option<Turn>> {
-    let ranges = ranges.iter().cloned().map(Into::into).collect();
-    let request = TurnRequest { namespace: name.to_owned(), ranges, release: None };
-    match caller.call_complete(call::Kind::Turn(request)).await {
-        Ok(reply::Kind::Turn(turn)) if turn.id.is_some() => {
-            let release = Release { caller: caller.clone(), runtime: runtime.clone(), id: turn.id };
-            return Ok(turn.id.map(|id| Turn { id, guard: Box::new(release) }));
+    claim: &Claim,
+) -> Result<Option<(Turn, bool)>> {
+    let mut namespaces = claim.namespaces().map(|(name, spans)| TurnKeys {
+        namespace: name.to_owned(),
+        ranges: spans.iter().map(|span| KeyRange::of(span.clone()).into()).collect(),
+    });
+    let TurnKeys { namespace, ranges } = namespaces.next().unwrap_or_default();
+    let request = TurnRequest {
+        namespace,
+        ranges,
+        release: None,
+        others: namespaces.collect(),
+        length_ms: u32::try_from(claim.length().as_millis()).unwrap_or(u32::MAX),
+        ticket: Some(getrandom::u64().map_err(std::io::Error::from)?),
+        lock: claim.is_lock(),
+    };
+    // The guard exists before the wait, so a caller that gives up leaves the queue.
+    let mut release = Release { caller: caller.clone(), runtime: runtime.clone(), id: request.ticket };
+    loop {
+        match caller.call_complete(call::Kind::Turn(request.clone())).await {
+            Ok(reply::Kind::Turn(TurnResponse { id: Some(id), is_lock, .. })) => {
+                // An older leader knows no tickets.
+                release.id = Some(id);
+                return Ok(Some((Turn { id, guard: Box::new(release) }, is_lock)));
+            }
+            Ok(reply::Kind::Turn(TurnResponse { is_waiting: true, .. })) => {}
+            Err(failure)
+                if !matches!(failure.kind(), FailureKind::Unsupported | FailureKind::InvalidInput) =>
+            {
+                return Err(failure.into());
+            }
+            // A node is too old, the leader has changed or is busy, or the ranges fit into no call.
+            Ok(_) | Err(_) => break,
         }
-        Err(failure) if !matches!(failure.kind(), FailureKind::Unsupported | FailureKind::InvalidInput) => {
-            return Err(failure.into());
-        }
-        // A node is too old, the leader has changed or is busy, or the ranges fit into no call.
-        Ok(_) | Err(_) => {}
     }
     // The pause separates the rivals. Without randomness or a runtime they only meet more often.
     let pause = PAUSE_STEP * (getrandom::u32().unwrap_or(0) % 256);
@@ -50,5 +72,32 @@ impl<C: CompleteCaller + Clone + 'static> Drop for Release<C> {
             (self.caller.clone(), TurnRequest { release: self.id, ..TurnRequest::default() });
         // If the release fails, the turn runs out.
         self.runtime.spawn(async move { drop(caller.call_complete(call::Kind::Turn(request)).await) });
+    }
+}
+
+fn is_fence(condition: &Condition) -> bool {
+    condition.expect == Some(Expect::UnmodifiedSince(FENCE))
+}
+
+fn is_selection(condition: &Condition) -> bool {
+    matches!(condition.expect, Some(Expect::Within(_)))
+}
+
+impl Write {
+    /// Whether a condition is a [fence](FENCE).
+    pub fn has_fence(&self) -> bool {
+        self.conditions.iter().any(is_fence)
+    }
+
+    /// Removes all fences. Returns the first, after the condition that selects its namespace.
+    pub fn take_fences(&mut self) -> Vec<Condition> {
+        let Some(first) = self.conditions.iter().position(is_fence) else { return Vec::new() };
+        let selection = self.conditions[..first].iter().rfind(|condition| is_selection(condition));
+        let taken = selection.into_iter().chain([&self.conditions[first]]).cloned().collect();
+        self.conditions.retain(|condition| !is_fence(condition));
+        if self.conditions.iter().all(is_selection) {
+            self.conditions.clear();
+        }
+        taken
     }
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pentad_keyspace::turns::turn_of_thread;
 use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result, Step};
 
 pub use super::upload::upload;
@@ -31,7 +32,7 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
     }
     let (write, used_up) = conversion.finish();
     let WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, .. } =
-        send(caller, write, turn).await?;
+        send(caller, write, turn.or_else(turn_of_thread)).await?;
     if applied {
         used_up.iter().for_each(|lease| lease.end());
     }
@@ -46,7 +47,7 @@ async fn send(caller: &impl CompleteCaller, write: Write, turn: Option<u64>) -> 
         plain.delete_by_key_alone();
         (plain.level() == 0).then_some(plain)
     });
-    let request = |write| WriteRequest { write: Some(write), request: None, turn };
+    let request = |write| WriteRequest { write: Some(write), request: None, turn, can_wait: false };
     match (staging::write(caller, request(write)).await, plain) {
         (Err(failure), Some(plain))
             if failure.kind() == FailureKind::Unsupported && !failure.outcome_unknown =>

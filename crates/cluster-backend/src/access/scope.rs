@@ -69,7 +69,11 @@ fn allows_with(record: &TokenRecord, call: &call::Kind, metadata: Scope) -> Verd
         // The view checks each read as the call that asks for the same keys; see `keyspace/host.rs`.
         call::Kind::View(_) => Ok(()),
         // Turns delay other writers.
-        call::Kind::Turn(turn) => allows_ranges(record, &[Scope::Write], &turn.namespace, &turn.ranges),
+        call::Kind::Turn(turn) => {
+            let allows = |namespace, ranges| allows_ranges(record, &[Scope::Write], namespace, ranges);
+            allows(&turn.namespace, &turn.ranges)?;
+            turn.others.iter().try_for_each(|other| allows(&other.namespace, &other.ranges))
+        }
         // The reply later omits the namespaces that the token does not cover.
         call::Kind::Namespaces(_) => Ok(()),
         call::Kind::Within(within) => {

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `server` | the open store, the writer's lease, the other servers and the tokens |
 //! | `reads`, `streams` | the reads and the streams of the wire protocol |
-//! | `writes`, `uploads` | its writes, turns and long values |
+//! | `writes`, `uploads` | its writes and long values |
 //!
 //! `calls/bucket.rs` sends writes to the writer, and `membership/takeover.rs` chooses the writer.
 

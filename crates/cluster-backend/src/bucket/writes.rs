@@ -3,9 +3,9 @@
 //! Invariant: the request id of a write goes into its batch. So the bucket applies a repeated write once, even if
 //! another server has taken over.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -13,52 +13,30 @@ use pentad_client::Failure;
 use pentad_client::wire::complete::{
     self as wire, condition::Expect as Wanted, expiry::When, operation::Kind,
 };
-use pentad_keyspace::{
-    Batch, Content, Error, ErrorKind, Expect, Expiry, Keyspace, Outcome, Result, Step, Turn,
-};
+use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Keyspace, Outcome, Result, Step};
 
 use super::server::blocking;
 use super::uploads::{Uploads, missing};
 use crate::command::{decode_part, join_parts};
-use crate::random;
 use crate::reads::range_of;
-
-/// The bucket has ended a turn long before this time.
-const TURN_MAX: Duration = Duration::from_secs(10);
 
 /// The state of clients between two writes.
 #[derive(Default)]
 pub(crate) struct Writes {
     uploads: ArcSwap<Uploads>,
-    turns: Mutex<HashMap<u64, (Turn, Instant)>>,
+    epoch: AtomicU64,
 }
 
 impl Writes {
-    fn turns(&self) -> MutexGuard<'_, HashMap<u64, (Turn, Instant)>> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The number of writers that this server has closed.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::SeqCst)
     }
 
     /// Drops the state that belongs to a closed writer.
     pub(super) fn forget(&self) {
-        self.turns().clear();
+        self.epoch.fetch_add(1, Ordering::SeqCst);
         self.uploads.store(Arc::default());
-    }
-
-    pub(crate) async fn turn(
-        &self,
-        keyspace: &dyn Keyspace,
-        request: wire::TurnRequest,
-    ) -> Result<Option<u64>> {
-        self.turns().retain(|id, (_, began)| Some(*id) != request.release && began.elapsed() < TURN_MAX);
-        if request.release.is_some() {
-            return Ok(None);
-        }
-        let ranges =
-            request.ranges.iter().map(|bounds| range_of(Some(bounds))).collect::<Result<Vec<_>, _>>()?;
-        let Some(turn) = keyspace.turn(&ranges).await? else { return Ok(None) };
-        let id = random::number().map_err(Failure::from)?;
-        self.turns().insert(id, (turn, Instant::now()));
-        Ok(Some(id))
     }
 
     /// The write must have passed [`check_write`](crate::command::check_write).
@@ -84,8 +62,7 @@ impl Writes {
         for name in &plan.new_namespaces {
             keyspace.namespace(name, true).await?;
         }
-        let turn = request.turn.and_then(|id| self.turns().remove(&id));
-        (plan.batch.request, plan.batch.turn) = (id, turn.as_ref().map(|(turn, _)| turn.id));
+        plan.batch.request = id;
         let Outcome { applied, sequence, tail, deleted, renewed, counter, previous } =
             keyspace.commit(plan.batch).await?;
         if let Some(refusal) = plan.refusal.filter(|_| !applied) {

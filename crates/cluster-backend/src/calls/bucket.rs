@@ -5,7 +5,7 @@
 
 use pentad_client::security::TOKENS;
 use pentad_client::wire::complete::{self as wire, call, operation::Kind, reply};
-use pentad_keyspace::Consistency;
+use pentad_keyspace::{Batch, Consistency};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::dispatch::{AGAIN, out_of_time};
@@ -13,7 +13,7 @@ use crate::bucket::{BucketServer, reads};
 use crate::command::check_write;
 use crate::error::{Error, ErrorKind, Result, failure_in};
 use crate::reads::check_answer;
-use crate::state::Shared;
+use crate::state::{Shared, Turns};
 
 impl Shared {
     pub(super) async fn answer_from_bucket(
@@ -45,7 +45,7 @@ impl Shared {
             let attempt = async {
                 match server.leader().filter(|leader| leader.id != self.me.now().node_id) {
                     Some(leader) => self.forward(leader, kind.clone(), deadline).await,
-                    None => as_writer(server, kind.clone()).await,
+                    None => as_writer(server, &self.turns, kind.clone(), deadline).await,
                 }
             };
             let error = match timeout_at(deadline, attempt).await.map_err(|_| out_of_time(is_write))? {
@@ -63,14 +63,22 @@ impl Shared {
     }
 }
 
-pub(super) async fn as_writer(server: &BucketServer, kind: call::Kind) -> Result<reply::Kind> {
+pub(super) async fn as_writer(
+    server: &BucketServer,
+    turns: &Turns,
+    kind: call::Kind,
+    deadline: Instant,
+) -> Result<reply::Kind> {
     let keyspace = server
         .writer()
         .ok_or_else(|| Error::new(ErrorKind::NotLeader, "the bucket has no writer at the moment"))?;
     let failed = |error| Error::from(failure_in(&error));
     Ok(match kind {
-        call::Kind::Write(request) => {
-            request.write.iter().try_for_each(check_write)?;
+        call::Kind::Write(mut request) => {
+            let write = request.write.get_or_insert_default();
+            check_write(write)?;
+            let (ticket, _) = turns.enter(write, request.turn, || server.writes.epoch());
+            Turns::wait(&ticket, request.can_wait, deadline).await?;
             let changes_tokens =
                 request.write.iter().flat_map(wire::Write::kinds).any(
                     |kind| matches!(kind, Kind::Within(it) | Kind::DropNamespace(it) if it.name == TOKENS),
@@ -90,9 +98,10 @@ pub(super) async fn as_writer(server: &BucketServer, kind: call::Kind) -> Result
             let dropped = keyspace.prune(request.prune.unwrap_or_default().before).await.map_err(failed)?;
             reply::Kind::PruneBatches(wire::PruneBatchesResult { dropped })
         }
-        call::Kind::Turn(request) => reply::Kind::Turn(wire::TurnResponse {
-            id: server.writes.turn(&*keyspace, request).await.map_err(failed)?,
-        }),
+        call::Kind::Turn(request) => {
+            let barrier = async { keyspace.commit(Batch::new()).await.map(drop).map_err(failed) };
+            reply::Kind::Turn(turns.answer(request, server.writes.epoch(), deadline, barrier).await?)
+        }
         _ => return Err(Error::new(ErrorKind::Unsupported, "only writes are forwarded to the writer")),
     })
 }

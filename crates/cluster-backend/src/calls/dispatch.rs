@@ -60,7 +60,11 @@ impl Shared {
         let (number, deadline) = (call.number, deadline_of(&call));
         let Some(kind) = call.kind else { return unknown_kind(number) };
         if let Some(server) = self.bucket() {
-            let answered = Box::pin(env::timeout_at(deadline, super::bucket::as_writer(server, kind))).await;
+            let answered = Box::pin(env::timeout_at(
+                deadline,
+                super::bucket::as_writer(server, &self.turns, kind, deadline),
+            ))
+            .await;
             let answered = answered.unwrap_or_else(|_| Err(out_of_time(true)));
             return reply_to(number, answered.unwrap_or_else(|error| reply::Kind::Failure(error.into())));
         }

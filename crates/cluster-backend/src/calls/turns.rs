@@ -1,24 +1,19 @@
 //! Turns: the leader lets a transaction that has lost a conflict commit next on its keys.
 //!
-//! Invariant: a turn only delays proposals. Conditions are judged in the log as ever, so a turn that is lost, late or
-//! never granted costs one more attempt and nothing else.
+//! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any other
+//! write, a turn only delays proposals.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use pentad_client::wire::complete::{TurnRequest, TurnResponse, call, command, reply};
+use pentad_client::wire::complete::{Nothing, TurnRequest, TurnResponse, call, command, reply};
 use tokio::time::Instant;
 
+use super::dispatch::CALL_MAX;
 use super::write::{Change, propose};
-use crate::error::Result;
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
 use crate::raft::Group;
-use crate::state::{KeySet, Shared};
-use crate::{env, random};
-
-/// How long a granted turn lasts without its commit.
-const TURN_MAX: Duration = Duration::from_millis(500);
-/// How long a write waits for turns, however many are queued.
-const HOLD_MAX: Duration = Duration::from_secs(2);
+use crate::state::{Shared, Turns};
 
 impl Shared {
     /// Asks the leader for a turn, or releases one.
@@ -34,7 +29,7 @@ impl Shared {
         match env::timeout_at(deadline, self.forward(leader, call::Kind::Turn(request), deadline)).await {
             Ok(Ok(answer)) => Ok(answer),
             // The leader is too old, or gone. The transaction continues without a turn.
-            Ok(Err(_)) | Err(_) => Ok(response(None)),
+            Ok(Err(_)) | Err(_) => Ok(reply::Kind::Turn(TurnResponse::default())),
         }
     }
 
@@ -44,55 +39,43 @@ impl Shared {
         request: TurnRequest,
         deadline: Instant,
     ) -> Result<reply::Kind> {
-        if let Some(id) = request.release {
-            drop(self.turns.take(id));
-            return Ok(response(None));
+        let group = self.group()?;
+        if !group.is_leader() && request.release.is_none() {
+            return Ok(reply::Kind::Turn(TurnResponse::default()));
         }
-        let (group, keys) = (self.group()?, KeySet::of_turn(&request)?);
-        let Some(place) = group.is_leader().then(|| self.turns.enter_turn(keys)).flatten() else {
-            return Ok(response(None));
-        };
-        if env::timeout(half_of(deadline), place.reached()).await.is_err() || !group.is_leader() {
-            return Ok(response(None));
-        }
-        // Nobody can guess the id, and it means nothing to the next leader.
-        let id = random::number()?;
-        let (left, shared) = (self.turns.grant(id, place), Arc::clone(self));
-        env::spawn(async move {
-            tokio::select! {
-                biased;
-                () = left => {}
-                _ = group.wait_for(TURN_MAX, |state| !state.is_leader()) => drop(shared.turns.take(id)),
-            }
-        });
-        Ok(response(Some(id)))
+        let clock =
+            Change { kind: command::Kind::Clock(Nothing {}), request: None, turn: None, can_wait: false };
+        let barrier = async { propose(&group, clock).await.map(drop) };
+        self.turns.answer(request, group.state().term, deadline, barrier).await.map(reply::Kind::Turn)
     }
 
-    /// Proposes a change after the turns that were asked for its keys before.
+    /// Proposes a change after the turns on its keys.
     pub(super) async fn propose_in_order(
         &self,
         group: &Group,
-        change: Change,
+        mut change: Change,
         deadline: Instant,
     ) -> Result<reply::Kind> {
-        let command::Kind::Write(write) = &change.kind else { return propose(group, change).await };
-        let place = match change.turn.and_then(|id| self.turns.take(id)) {
-            Some(place) => place,
-            None => self.turns.enter_write(|| KeySet::of_write(write)),
-        };
-        if place.has_earlier() {
-            // After that time the write goes first, and the turns may fail.
-            drop(Box::pin(env::timeout(half_of(deadline).min(HOLD_MAX), place.reached())).await);
+        let command::Kind::Write(write) = &mut change.kind else { return propose(group, change).await };
+        let (ticket, term) = self.turns.enter(write, change.turn, || group.state().term);
+        if let Some(term) = term {
+            return Box::pin(in_term(group, term, propose(group, change))).await;
+        }
+        if !ticket.is_ready() {
+            Box::pin(in_term(group, group.state().term, Turns::wait(&ticket, change.can_wait, deadline)))
+                .await?;
         }
         propose(group, change).await
     }
 }
 
-fn response(id: Option<u64>) -> reply::Kind {
-    reply::Kind::Turn(TurnResponse { id })
-}
-
-/// Half of the time that a call has left.
-fn half_of(deadline: Instant) -> Duration {
-    deadline.saturating_duration_since(env::now()) / 2
+/// Polls `work` only while the term lasts.
+async fn in_term<T>(group: &Group, term: u64, work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::select! {
+        biased;
+        _ = group.wait_for(2 * CALL_MAX, |state| state.term != term) => {
+            Err(Error::new(ErrorKind::Unavailable, "the leader changed during the write").with_unknown_outcome())
+        }
+        result = work => result,
+    }
 }

@@ -115,26 +115,31 @@ pub(crate) struct Change {
     pub(crate) request: Option<wire::RequestId>,
     /// The turn that the write ends.
     pub(crate) turn: Option<u64>,
+    /// Whether the caller repeats a write that a turn has held back.
+    pub(crate) can_wait: bool,
 }
 
 impl Change {
     /// Refuses unknown operations and oversized writes before they enter any log.
     pub(crate) fn of(kind: call::Kind) -> Result<Self> {
         match kind {
-            call::Kind::Write(wire::WriteRequest { write, request, turn }) => {
+            call::Kind::Write(wire::WriteRequest { write, request, turn, can_wait }) => {
                 let write = write.unwrap_or_default();
                 check_write(&write)?;
-                Ok(Self { kind: command::Kind::Write(write), request, turn })
+                Ok(Self { kind: command::Kind::Write(write), request, turn, can_wait })
             }
-            call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request }) => {
-                Ok(Self { kind: command::Kind::PruneBatches(prune.unwrap_or_default()), request, turn: None })
-            }
+            call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request }) => Ok(Self {
+                kind: command::Kind::PruneBatches(prune.unwrap_or_default()),
+                request,
+                turn: None,
+                can_wait: false,
+            }),
             _ => Err(Error::new(ErrorKind::Unsupported, "only writes are forwarded to the leader")),
         }
     }
 
     fn into_call(self) -> call::Kind {
-        let Self { kind, request, turn } = self;
+        let Self { kind, request, turn, can_wait } = self;
         let write = match kind {
             command::Kind::PruneBatches(prune) => {
                 return call::Kind::PruneBatches(wire::PruneBatchesRequest { prune: Some(prune), request });
@@ -144,7 +149,7 @@ impl Change {
             | command::Kind::ExtendedWrite(write) => write,
             command::Kind::Clock(_) => wire::Write::default(),
         };
-        call::Kind::Write(wire::WriteRequest { write: Some(write), request, turn })
+        call::Kind::Write(wire::WriteRequest { write: Some(write), request, turn, can_wait })
     }
 }
 

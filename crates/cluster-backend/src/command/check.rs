@@ -21,7 +21,10 @@ pub(crate) fn check_write(write: &wire::Write) -> Result<()> {
     }
     let is_alone = || {
         let wire::Write { conditions, operations, previous, always, keys_max } = write;
-        conditions.is_empty() && operations.len() == 1 && !previous && !always && keys_max.is_none()
+        // The leader removes either a fence or the operation.
+        let mut unfenced = wire::Write { conditions: conditions.clone(), ..wire::Write::default() };
+        unfenced.take_fences();
+        unfenced.conditions.is_empty() && operations.len() == 1 && !previous && !always && keys_max.is_none()
     };
     write.operations.iter().try_for_each(|operation| {
         match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {

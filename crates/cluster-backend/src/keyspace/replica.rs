@@ -11,6 +11,7 @@ use pentad_client::keyspace::{calls, turn, write};
 use pentad_client::security::Scope;
 use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
+use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup, Members,
     Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest, async_trait,
@@ -112,8 +113,8 @@ impl Keyspace for Replica {
         write::commit(&*self.host, self, batch).await
     }
 
-    async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
-        turn::turn(&*self.host, &self.host.runtime, &self.name, ranges).await
+    async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        turn::claim(&*self.host, &self.host.runtime, claim).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

@@ -62,7 +62,12 @@ async fn clock(shared: Arc<Shared>) {
         }
         let store = group.view().store();
         if store.next_deadline().is_some_and(|deadline| deadline.0 <= group.time_now()) {
-            let change = Change { kind: command::Kind::Clock(wire::Nothing {}), request: None, turn: None };
+            let change = Change {
+                kind: command::Kind::Clock(wire::Nothing {}),
+                request: None,
+                turn: None,
+                can_wait: false,
+            };
             if let Err(error) = propose(&group, change).await {
                 tracing::debug!(%error, "cannot advance the time of the cluster");
             }
@@ -97,7 +102,11 @@ async fn discard_idle_uploads(group: &Group) -> Result<()> {
         let stage = wire::Stage { upload, offset: 0, step: Some(Step::Discard(wire::Nothing {})) };
         let write =
             wire::Write { operations: vec![operation::Kind::Stage(stage).into()], ..Default::default() };
-        propose(group, Change { kind: command::Kind::Write(write), request: None, turn: None }).await?;
+        propose(
+            group,
+            Change { kind: command::Kind::Write(write), request: None, turn: None, can_wait: false },
+        )
+        .await?;
         tracing::info!("discarded an upload that was idle for five minutes");
     }
     Ok(())

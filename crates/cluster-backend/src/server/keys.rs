@@ -289,7 +289,12 @@ fn operation(
 ) -> WriteRequest {
     let operations = vec![Operation { kind: Some(kind) }];
     let conditions = condition.into_iter().collect();
-    WriteRequest { write: Some(Write { conditions, operations, ..Write::default() }), request, turn: None }
+    WriteRequest {
+        write: Some(Write { conditions, operations, ..Write::default() }),
+        request,
+        turn: None,
+        can_wait: false,
+    }
 }
 
 fn wrong_reply_kind() -> Status {

@@ -52,7 +52,7 @@ impl Client {
         let id = wire::RequestId { client: self.id.clone(), number: self.number, settled_below: self.number };
         let (request, attempts) = if chance(700) { (Some(id), 3) } else { (None, 1) };
         let write = Some(wire::Write { conditions, operations, ..Default::default() });
-        let call = call::Kind::Write(wire::WriteRequest { write, request, turn: None });
+        let call = call::Kind::Write(wire::WriteRequest { write, request, turn: None, can_wait: false });
         let mut outcome = Outcome::Refused;
         for _ in 0..attempts {
             let process = cluster().any();

@@ -14,7 +14,7 @@ use super::limits::{Limits, ServiceLimits};
 use super::protocols::Protocols;
 use super::read_index::ReadIndexes;
 use super::request_ids::RequestIds;
-use super::turn_queue::Queue;
+use super::turns::Turns;
 use crate::bucket::BucketServer;
 use crate::env::Channel;
 use crate::error::{Error, ErrorKind, Result};
@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     /// Set when the node has failed.
     pub(crate) failed: Failed,
     pub(crate) request_ids: RequestIds,
-    pub(crate) turns: Queue,
+    pub(crate) turns: Turns,
     pub(crate) protocols: Protocols,
     pub(crate) read_indexes: OnceLock<ReadIndexes>,
     /// Replicas that differ from the majority.
@@ -72,7 +72,7 @@ impl Shared {
             group: watch::Sender::new(None),
             failed: watch::Sender::new(None),
             request_ids: RequestIds::new()?,
-            turns: Queue::default(),
+            turns: Turns::default(),
             protocols: Protocols::default(),
             read_indexes: OnceLock::new(),
             differences: Differences::default(),

@@ -100,12 +100,6 @@ impl Transaction {
         &mut self.scopes[self.selected]
     }
 
-    /// Receives the failures of typed reads.
-    #[cfg(feature = "tables")]
-    pub(super) fn reports(&self) -> &rows::SharedReports {
-        &self.scopes[self.selected].reports
-    }
-
     /// The last commit that the transaction sees.
     pub fn sequence(&self) -> Sequence {
         self.scopes[0].snapshot.sequence()

@@ -56,6 +56,7 @@ impl Store {
 
     fn job(&self, mut batch: Batch) -> Job {
         batch.keyspace = self.keyspace;
+        batch.in_turn(batch.admission.turn.or_else(pentad_turns::turn_of_thread));
         Job::Commit(Box::new(batch))
     }
 

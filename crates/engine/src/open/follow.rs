@@ -110,6 +110,7 @@ impl OpenStore {
         let committer = Committer {
             state: Arc::clone(state),
             queue: Queue::new(state.options.queue_bytes_max),
+            turns: pentad_turns::Queue::default(),
             writer: Mutex::new(Some(writer)),
             context: Some(context),
             range_tombstones: live_tombstones(ranges, &state.index, state.published.sequence()),

@@ -274,6 +274,7 @@ pub(super) fn load(
     let committer = Committer {
         state: Arc::new(state),
         queue: Queue::new(options.queue_bytes_max),
+        turns: pentad_turns::Queue::default(),
         writer: Mutex::new(writer),
         context,
         range_tombstones,

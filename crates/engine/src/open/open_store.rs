@@ -86,6 +86,7 @@ impl OpenStore {
         state.lifecycle.closing.store(true, Ordering::Release);
         state.index.stop_merger();
         self.committer.queue.close(&*self.committer);
+        self.committer.turns.close();
         let _compacting = state.exclude_compaction();
         let finish = || {
             state.lifecycle.closed.store(true, Ordering::Release);

@@ -7,11 +7,13 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use arc_swap::Guard;
+use pentad_turns::{Claim, Ticket, turn_of_thread};
 
 use super::background::Tasks;
 use super::follower::{Follower, Generation};
 use super::member::Member;
-use super::request::Command;
+use super::request::{Command, Purpose};
+use super::turns::Turn;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::head::{Flag, Flags};
 use crate::log::publisher::WriterLock;
@@ -21,10 +23,12 @@ use crate::open::load::find_and_hold;
 use crate::open::open_store::OpenStore;
 use crate::options::Options;
 use crate::state::store_state::StoreState;
+use crate::write::batch::Batch;
 use crate::write::executor::Executor;
 use crate::write::future::CommitFuture;
 use crate::write::job::{Job, JobResult, check_limits};
 use crate::write::stream::StreamWriter;
+use crate::write::turns::written_keys;
 
 #[derive(Debug)]
 pub(crate) enum Handle {
@@ -154,8 +158,7 @@ impl Handle {
     /// The member, if these jobs must go through the leader's server.
     fn route(&self, jobs: &[Job]) -> Option<&Arc<Member>> {
         let Self::Following(_, Some(member)) = self else { return None };
-        let needs_server =
-            |job: &Job| job.batch().is_some_and(|batch| batch.is_optimistic() || batch.has_spool());
+        let needs_server = |job: &Job| job.batch().is_some_and(Batch::has_spool);
         (!member.is_leader() || jobs.iter().any(needs_server)).then_some(member)
     }
 
@@ -172,30 +175,62 @@ impl Handle {
         }
     }
 
-    pub(crate) fn run(&self, job: Job) -> JobResult {
+    pub(crate) fn run(&self, mut job: Job) -> JobResult {
         self.check(&job)?;
-        match self.route(std::slice::from_ref(&job)) {
-            Some(member) => member.run(job),
-            None => self.any().committer.run(job),
+        if let Some(member) = self.route(std::slice::from_ref(&job)) {
+            return member.commit(job);
         }
+        let committer = &self.any().committer;
+        // A forked child must not touch the turns of its parent.
+        committer.check_writable()?;
+        committer.ticket(&mut job).into_iter().for_each(Ticket::wait);
+        committer.run(job)
     }
 
-    /// Runs jobs that have passed [`Self::check`], in order.
+    /// Runs jobs that have passed [`Self::check`], in order. They pass the turns together.
     pub(crate) fn run_all(&self, jobs: Vec<Job>) -> Result<Vec<JobResult>> {
-        match self.route(&jobs) {
-            Some(member) => member.run_all(jobs),
-            None => self.any().committer.run_all(jobs),
+        if let Some(member) = self.route(&jobs) {
+            return member.commit_all(jobs);
         }
+        let committer = &self.any().committer;
+        committer.check_writable()?;
+        let keys = || written_keys(&committer.state, jobs.iter().filter_map(Job::batch));
+        let ticket = committer.turns.write(turn_of_thread(), false, keys);
+        ticket.wait();
+        committer.run_all(jobs)
     }
 
     pub(crate) fn submit(&self, job: Job) -> Result<CommitFuture> {
-        let executor: Arc<dyn Executor> = match self.route(std::slice::from_ref(&job)) {
-            Some(member) => member.clone(),
-            None => self.any().committer.clone(),
-        };
-        executor.check_writable()?;
-        self.check(&job)?;
-        Ok(CommitFuture::new(executor, job))
+        if let Some(member) = self.route(std::slice::from_ref(&job)) {
+            member.check_writable().and_then(|()| self.check(&job))?;
+            return Ok(CommitFuture::forwarded(Arc::clone(member).submit(job)));
+        }
+        let committer = Arc::clone(&self.any().committer);
+        committer.check_writable().and_then(|()| self.check(&job))?;
+        Ok(CommitFuture::after_turns(committer, job))
+    }
+
+    /// Waits for a turn. `None` if the queue is full, or the leader is too old.
+    pub(crate) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
+        match self.forwarding() {
+            Some(member) => member.ask_blocking(claim, Purpose::Turn),
+            None => Ok(self.queue_turn(claim)?.inspect(Ticket::wait).map(Turn::of)),
+        }
+    }
+
+    /// The same without blocking.
+    pub(crate) async fn turn(&self, claim: &Claim) -> Result<Option<Turn>> {
+        if let Some(member) = self.forwarding() {
+            return member.ask(claim.clone(), Purpose::Turn).await;
+        }
+        let Some(ticket) = self.queue_turn(claim)? else { return Ok(None) };
+        ticket.ready().await;
+        Ok(Some(Turn::of(ticket)))
+    }
+
+    fn queue_turn(&self, claim: &Claim) -> Result<Option<Ticket>> {
+        let committer = &self.any().committer;
+        committer.check_writable().map(|()| committer.turns.turn(claim))
     }
 
     /// Runs a command in the process that writes.

@@ -45,6 +45,8 @@ pub(crate) struct Member {
     session: Mutex<Session>,
     /// Held during a takeover.
     server: Mutex<Option<Server>>,
+    /// Each connection for a turn holds a clone.
+    pub(super) waits: Arc<()>,
     is_leader: AtomicBool,
     is_closed: AtomicBool,
     process: Process,
@@ -59,7 +61,7 @@ struct Session {
     request: u128,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -100,6 +102,7 @@ impl Member {
             follower,
             task: OnceLock::new(),
             session: Mutex::new(Session { slot: None, connection: None, request }),
+            waits: Arc::default(),
             is_leader: server.is_some().into(),
             server: Mutex::new(server),
             is_closed: AtomicBool::new(false),
@@ -149,13 +152,24 @@ impl Member {
             *slot = Some(flags.take_slot()?);
         }
         *request = request.wrapping_add(1);
-        self.call(connection, *slot, |connection, is_repeated| {
+        let results = self.call(connection, *slot, |connection, is_repeated| {
             request::send_jobs(connection, (*request, is_repeated), jobs, options.durability)
-        })
+        })?;
+        let give_back = |job: &Job| {
+            if let Some(returned) = job.batch().and_then(|batch| batch.admission.returned.as_ref()) {
+                *lock(returned) = job.batch().cloned();
+            }
+            Err(Error::new(ErrorKind::Conflict, "a transaction has its turn on a key; nothing was written"))
+        };
+        Ok(results
+            .into_iter()
+            .zip(jobs)
+            .map(|(result, job)| result.unwrap_or_else(|| give_back(job)))
+            .collect())
     }
 
     /// Repeats `send` until a leader answers. Its second argument says whether it has run before.
-    fn call<T>(
+    pub(super) fn call<T>(
         &self,
         connection: &mut Option<Connection>,
         slot: Option<u64>,

@@ -5,7 +5,7 @@
 //! - Reads: a [`follower`] keeps its own indexes, and applies the log before each read. Its [`background`]
 //!   tasks do that between reads.
 //! - Writes: one [`member`] of a shared store is the *leader*. It holds the lock and runs a [`server`]. The
-//!   others send it [`request`]s, and one of them takes over when it ends. [`turns`] keeps transactions fair.
+//!   others send it [`request`]s, and one of them takes over when it ends. The leader also grants all [`turns`].
 //!
 //! `docs/internals/processes.md` has the protocol and its reasons.
 
@@ -15,4 +15,4 @@ pub(crate) mod handle;
 mod member;
 pub(crate) mod request;
 mod server;
-mod turns;
+pub(crate) mod turns;

@@ -7,6 +7,9 @@
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_turns::{Claim, Cut, KeySet};
 
 use crate::env::Uninherited;
 use crate::error::{Error, ErrorKind, Result};
@@ -15,14 +18,14 @@ use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::Sequence;
 use crate::open::open_store::OpenStore;
 use crate::options::{Durability, Retention};
-use crate::write::batch::Batch;
+use crate::write::batch::{Batch, put_bounds, take_bound};
 use crate::write::committer::Committer;
 use crate::write::job::{Job, JobResult};
 use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
-/// The version of the protocol.
-const VERSION: u64 = 1;
+/// The newest version of the protocol. Version 1 has no turns. A connection uses the lower version of its ends.
+const VERSION: u64 = 2;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
 
@@ -61,6 +64,13 @@ impl Command {
     }
 }
 
+/// The reason why a member waits in the queue of turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Turn,
+    Write,
+}
+
 /// A received request.
 #[derive(Debug)]
 pub(super) enum Request {
@@ -71,16 +81,28 @@ pub(super) enum Request {
         jobs: Vec<Result<Job>>,
     },
     Command(Command),
+    /// A turn of this length, or else a write. It lasts until the connection ends.
+    Claim(KeySet, Option<Duration>),
 }
 
 impl Request {
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
-        let input = &mut connection.input;
+        let Connection { input, has_turns, .. } = connection;
         Ok(Self::Command(match input.number()? {
             0 => {
                 let (id, is_repeated) = (u128::from_le_bytes(input.array()?), input.flag()?);
                 let jobs = input.list(|input| match input.number()? {
-                    0 => Ok(Batch::decode(input, committer)?.map(|batch| Job::Commit(Box::new(batch)))),
+                    0 => {
+                        let (turn, may_return) = if *has_turns {
+                            (input.option(Decode::number)?, input.flag()?)
+                        } else {
+                            (None, false)
+                        };
+                        Ok(Batch::decode(input, committer)?.map(|mut batch| {
+                            batch.in_turn(turn).admission.returned = may_return.then(Arc::default);
+                            Job::Commit(Box::new(batch))
+                        }))
+                    }
                     1 => Ok(Ok(Job::Sync)),
                     2 => Ok(Ok(Job::Prune(Sequence(input.number()?)))),
                     _ => Err(malformed()),
@@ -94,34 +116,73 @@ impl Request {
             5 => Command::Checkpoint,
             6 => Command::Maintain,
             7 => Command::SealSegment,
+            8 => {
+                let mut keys = KeySet::default();
+                for _ in 0..input.number()? {
+                    let name = input.text()?;
+                    for _ in 0..input.number()? {
+                        keys.add(&name, Cut::span(&(take_bound(input)?, take_bound(input)?)));
+                    }
+                }
+                return Ok(Self::Claim(keys, input.option(Decode::number)?.map(Duration::from_millis)));
+            }
             _ => return Err(malformed()),
         }))
     }
 }
 
-/// Sends jobs and waits for their results. `durability` applies to batches without their own.
+/// Sends jobs and waits for their results. `durability` applies to batches without their own. A job has no
+/// result if a turn holds it back.
 pub(super) fn send_jobs(
     connection: &mut Connection,
     (id, is_repeated): (u128, bool),
     jobs: &[Job],
     durability: Durability,
-) -> io::Result<Vec<JobResult>> {
-    let Connection { input, output } = connection;
+) -> io::Result<Vec<Option<JobResult>>> {
+    let Connection { input, output, has_turns } = connection;
     output.number(0)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
-        Job::Commit(batch) => batch.encode(output.number(0)?, durability),
+        Job::Commit(batch) => {
+            output.number(0)?;
+            if *has_turns {
+                output
+                    .option(batch.admission.turn, Encode::number)?
+                    .flag(batch.admission.returned.is_some())?;
+            }
+            batch.encode(output, durability)
+        }
         Job::Sync => output.number(1),
         Job::Prune(before) => output.number(2)?.number(before.0),
     })?;
     output.flush()?;
-    jobs.iter().map(|_| input.result(Decode::outcome)).collect()
+    jobs.iter()
+        .map(|_| (!*has_turns || input.flag()?).then(|| input.result(Decode::outcome)).transpose())
+        .collect()
+}
+
+/// Waits in the leader's queue of turns, and returns the id of the turn.
+pub(super) fn send_claim(
+    connection: &mut Connection,
+    claim: &Claim,
+    purpose: Purpose,
+) -> io::Result<Option<u64>> {
+    let Connection { input, output, has_turns: true } = connection else { return Ok(None) };
+    output.number(8)?.list(&Vec::from_iter(claim.namespaces()), |output, (name, spans)| {
+        output.blob(name.as_bytes())?.list(spans, |output, span| {
+            let (start, end) = Cut::bounds(span.clone());
+            put_bounds(output, [&start, &end].map(|bound| bound.as_ref().map(|key| &key[..])))
+        })
+    })?;
+    let length_ms = u64::try_from(claim.length().as_millis()).unwrap_or(u64::MAX);
+    output.option((purpose == Purpose::Turn).then_some(length_ms), Encode::number)?.flush()?;
+    input.option(Decode::number)
 }
 
 pub(super) fn send_command(
     connection: &mut Connection,
     command: &Command,
 ) -> io::Result<Result<CompactReport>> {
-    let Connection { input, output } = connection;
+    let Connection { input, output, .. } = connection;
     match command {
         Command::CreateNamespace(name) => output.number(1)?.blob(name.as_bytes()),
         Command::SetRetention(retention) => output.number(2)?.numbers(&encode_retention(*retention)),
@@ -186,11 +247,17 @@ impl Write for Socket {
 pub(super) struct Connection {
     input: BufReader<Socket>,
     output: BufWriter<Socket>,
+    /// Whether both ends have version 2.
+    pub(super) has_turns: bool,
 }
 
 impl Connection {
     pub(super) fn new(stream: Arc<Uninherited<UnixStream>>) -> Self {
-        Self { input: BufReader::new(Socket(Arc::clone(&stream))), output: BufWriter::new(Socket(stream)) }
+        Self {
+            input: BufReader::new(Socket(Arc::clone(&stream))),
+            output: BufWriter::new(Socket(stream)),
+            has_turns: false,
+        }
     }
 
     /// Names the member's slot, and waits until the leader is ready. The inner error is a refusal.
@@ -198,7 +265,7 @@ impl Connection {
         let mut connection = Self::new(Arc::new(stream));
         connection.output.number(VERSION)?.option(slot, Encode::number)?.flush()?;
         Ok(match connection.input.number()? {
-            VERSION => Ok(connection),
+            version @ 1..=VERSION => Ok(Self { has_turns: version > 1, ..connection }),
             other => {
                 let text = format!(
                     "the leader of the store uses protocol {other}, and this program protocol {VERSION}"
@@ -210,17 +277,28 @@ impl Connection {
 
     /// Returns the slot. The member decides whether the versions match.
     pub(super) fn receive_greeting(&mut self) -> io::Result<Option<u64>> {
-        self.input.number()?;
+        self.has_turns = self.input.number()? > 1;
         self.input.option(Decode::number)
     }
 
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        self.output.number(VERSION)?.flush()
+        self.output.number(if self.has_turns { VERSION } else { 1 })?.flush()
     }
 
-    pub(super) fn answer_jobs(&mut self, results: &[JobResult]) -> io::Result<()> {
-        results.iter().try_for_each(|result| self.output.result(result, Encode::outcome).map(drop))?;
+    pub(super) fn answer_jobs(&mut self, results: &[Option<JobResult>]) -> io::Result<()> {
+        for result in results {
+            if self.has_turns {
+                self.output.flag(result.is_some())?;
+            }
+            result.iter().try_for_each(|result| self.output.result(result, Encode::outcome).map(drop))?;
+        }
         self.output.flush()
+    }
+
+    /// Answers, and waits until the member ends the connection.
+    pub(super) fn answer_claim(&mut self, id: Option<u64>) -> io::Result<()> {
+        self.output.option(id, Encode::number)?.flush()?;
+        self.input.number().map(drop)
     }
 
     pub(super) fn answer_command(&mut self, result: &Result<CompactReport>) -> io::Result<()> {

@@ -13,9 +13,10 @@ use std::sync::{Arc, PoisonError, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+use pentad_turns::{Claim, Ticket};
+
 use super::follower::Generation;
 use super::request::{Connection, Request};
-use super::turns::{Contender, Turns};
 use crate::env::lock::{Condvar, Mutex, MutexGuard};
 use crate::env::{Listener, Uninherited};
 use crate::error::{Error, ErrorKind, Result};
@@ -26,6 +27,7 @@ use crate::open::open_store::OpenStore;
 use crate::write::executor::Executor;
 use crate::write::job::{Job, JobResult};
 use crate::write::receipt::Receipt;
+use crate::write::turns::written_keys;
 
 /// The pause after a failure to accept, such as a lack of descriptors.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -42,7 +44,6 @@ struct Shared {
     listener: Listener,
     state: Mutex<State>,
     changed: Condvar,
-    turns: Turns,
 }
 
 #[derive(Debug, Default)]
@@ -58,12 +59,7 @@ impl Server {
     pub(super) fn start(flags: &Flags) -> Result<Self> {
         let io = |e| Error::io("listen on", &flags.path.join(names::SOCKET), &e);
         let listener = flags.directory.listen(names::SOCKET, names::IDENTITY).map_err(io)?;
-        let shared = Arc::new(Shared {
-            listener,
-            state: Mutex::default(),
-            changed: Condvar::new(),
-            turns: Turns::default(),
-        });
+        let shared = Arc::new(Shared { listener, state: Mutex::default(), changed: Condvar::new() });
         let accepting = Arc::clone(&shared);
         let acceptor = Builder::new().name("pentad-accept".to_owned()).spawn(move || accepting.accept_all());
         Ok(Self { shared, acceptor: Some(acceptor.map_err(io)?) })
@@ -86,6 +82,7 @@ impl Server {
         }
         // Stops a compaction that a member has requested.
         generation.store.state.lifecycle.closing.store(true, Ordering::Release);
+        generation.store.committer.turns.close();
         // The panic hook has reported a panic.
         connections.into_iter().for_each(|(_, thread)| drop(thread.join()));
     }
@@ -146,43 +143,70 @@ impl Shared {
         let slot_lock = slot.map(|slot| Arc::clone(self.state().slots.entry(slot).or_default()));
         let _alone = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
         connection.answer_greeting()?;
-        let mut contender = Contender::new(&self.turns);
+        let turns = &store.committer.turns;
         loop {
             match Request::receive(&mut connection, &store.committer)? {
                 Request::Command(command) => connection.answer_command(&command.run(store))?,
                 Request::Jobs { id, is_repeated, jobs } => {
                     let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
-                    let results = contender.run(jobs, |jobs| run_once(store, (slot, id), is_repeated, jobs));
+                    let ticket = pass_turns(store, &jobs, connection.has_turns);
+                    let results = run_once(store, (slot, id), is_repeated, jobs);
+                    drop(ticket);
                     connection.answer_jobs(&results)?;
+                }
+                Request::Claim(keys, length) => {
+                    let ticket = match length {
+                        Some(length) => turns.turn(&Claim::new(keys, length, false)),
+                        None => Some(turns.write(None, false, || keys)),
+                    };
+                    ticket.iter().for_each(Ticket::wait);
+                    return connection.answer_claim(ticket.as_ref().map(Ticket::id));
                 }
             }
         }
     }
 }
 
-/// Runs the jobs that have no receipt yet. Returns the results of all.
+/// Lets the jobs that cannot be returned pass the turns. A member with version 1 has not waited for them yet.
+fn pass_turns(store: &OpenStore, jobs: &[Result<Job>], has_waited: bool) -> Option<Ticket> {
+    let batches = jobs.iter().flatten().filter_map(Job::batch);
+    let mut batches = batches.filter(|batch| batch.admission.returned.is_none()).peekable();
+    batches.peek()?;
+    let ticket = store.committer.turns.write(None, false, || written_keys(&store.state, batches));
+    if has_waited {
+        ticket.overtake();
+    }
+    ticket.wait();
+    Some(ticket)
+}
+
+/// Runs the jobs that have no receipt yet. Returns the results of all, or `None` for a job that a turn holds back.
 fn run_once(
     store: &OpenStore,
     (slot, request): (u64, u128),
     is_repeated: bool,
     jobs: Vec<Result<Job>>,
-) -> Vec<JobResult> {
+) -> Vec<Option<JobResult>> {
     let count = jobs.len();
-    let (mut known, mut new) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let (mut answers, mut new, mut positions) = (vec![None; count], Vec::with_capacity(count), Vec::new());
     for (position, job) in jobs.into_iter().enumerate() {
         let receipt = Receipt { slot, position: position as u64, request, is_last: position + 1 == count };
-        known.push(is_repeated.then(|| receipt.find(&store.state)).flatten().or_else(|| {
-            let queue = |mut job| {
-                if let Job::Commit(batch) = &mut job {
-                    batch.receipt = Some(Box::new(receipt));
-                }
-                new.push(job);
-            };
-            job.map(queue).err().map(Err)
-        }));
+        let known = is_repeated.then(|| receipt.find(&store.state)).flatten();
+        answers[position] = known.or_else(|| job.as_ref().err().cloned().map(Err));
+        let (None, Ok(mut job)) = (&answers[position], job) else { continue };
+        if let Job::Commit(batch) = &mut job {
+            batch.receipt = Some(Box::new(receipt));
+            if batch.admission.returned.is_some()
+                && !store.committer.ticket(&mut job).is_none_or(Ticket::is_ready)
+            {
+                continue;
+            }
+        }
+        new.push(job);
+        positions.push(position);
     }
     let results = match new.len() {
-        1 => new.drain(..).map(|job| store.committer.run(job)).collect(),
+        0 | 1 => new.drain(..).map(|job| store.committer.run(job)).collect(),
         count => store.committer.run_all(new).unwrap_or_else(|error| vec![Err(error); count]),
     };
     let name_leader = |error: Error| match error.kind() {
@@ -191,6 +215,8 @@ fn run_once(
         }
         _ => error,
     };
-    let mut results = results.into_iter().map(|result| result.map_err(name_leader));
-    known.into_iter().filter_map(|known| known.or_else(|| results.next())).collect()
+    for (position, result) in positions.into_iter().zip(results) {
+        answers[position] = Some(result.map_err(name_leader));
+    }
+    answers
 }

@@ -1,123 +1,110 @@
-//! Keeps a fast process from starving the transactions of a slow one.
+//! How a member waits in the leader's queue of turns.
 //!
-//! A member that has lost several conflicts in a row gets a *turn*: the optimistic commits of the others wait
-//! until its next one has run.
-//!
-//! Invariant: a turn affects only timing, and ends after [`TURN_MAX`] at the latest.
+//! Invariant: each wait has a connection of its own, so the other commits of the process go on. The turn ends with
+//! that connection, also if the process is killed.
 
-use std::collections::VecDeque;
-use std::sync::PoisonError;
+use std::any::Any;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::thread::Builder;
 use std::time::Duration;
 
-use crate::env::lock::{Condvar, Mutex, MutexGuard};
-use crate::env::{Clock, SystemClock};
-use crate::error::Result;
+use pentad_turns::{Claim, Ticket, turn_of_thread};
+
+use super::member::{Member, lock};
+use super::request::{self, Purpose};
+use crate::env::lock::Mutex;
+use crate::error::{Error, Result};
 use crate::write::batch::Batch;
+use crate::write::executor::Executor;
+use crate::write::future::CommitFuture;
 use crate::write::job::{Job, JobResult};
+use crate::write::turns::written_keys;
 
-/// A member gets a turn after this many conflicts, and again after each further such number.
-const CONFLICTS: u32 = 3;
-/// A transaction gives up by then. A condition that can never hold must not delay the others for ever.
-const CONFLICTS_MAX: u32 = 100;
-/// The length of a member's first turn. Each further one in a row is twice as long, up to the greatest.
-const TURN_MIN: Duration = Duration::from_millis(4);
-const TURN_MAX: Duration = Duration::from_millis(256);
+/// The most such connections of a member. Further transactions get no turn, and further writes go ahead.
+const CONNECTIONS_MAX: usize = 128;
 
-#[derive(Debug, Default)]
-pub(super) struct Turns {
-    state: Mutex<State>,
-    changed: Condvar,
-    clock: SystemClock,
+/// A turn, or the right of a write to go next.
+pub(crate) struct Turn {
+    pub(crate) id: u64,
+    /// Its drop leaves the queue.
+    pub(crate) guard: Box<dyn Any + Send + Sync>,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    /// The lengths of the current turn and of the waiting ones.
-    lengths: VecDeque<Duration>,
-    /// The number of the current turn, and when it began.
-    current: u64,
-    begun_ns: u64,
-    /// The number after the last turn that conflicts have earned. From there on, commits do not queue.
-    granted_end: u64,
-}
-
-impl Turns {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn end_current(&self, state: &mut State) {
-        state.lengths.pop_front();
-        (state.current, state.begun_ns) = (state.current + 1, self.clock.monotonic_ns());
-        self.changed.notify_all();
-    }
-
-    /// Queues a turn, and returns its number when it begins.
-    fn wait_for_turn(&self, length: Duration, mut state: MutexGuard<'_, State>) -> u64 {
-        if state.lengths.is_empty() {
-            state.begun_ns = self.clock.monotonic_ns();
-        }
-        let number = state.current + state.lengths.len() as u64;
-        state.lengths.push_back(length);
-        while let Some(length) = state.lengths.front().filter(|_| state.current < number) {
-            match length.checked_sub(Duration::from_nanos(self.clock.monotonic_ns() - state.begun_ns)) {
-                Some(left) => {
-                    state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.end_current(&mut state),
-            }
-        }
-        number
+impl Turn {
+    pub(super) fn of(ticket: Ticket) -> Self {
+        Self { id: ticket.id(), guard: Box::new(ticket) }
     }
 }
 
-/// The conflicts of one member.
-#[derive(Debug)]
-pub(super) struct Contender<'a> {
-    turns: &'a Turns,
-    conflicts: u32,
-    turn: Option<u64>,
+/// Lets the leader return `job`. The function takes the returned batch.
+fn allow_return(job: &mut Job) -> impl FnOnce() -> Option<Batch> + use<> {
+    let returned = Arc::default();
+    if let Job::Commit(batch) = job {
+        batch.admission.returned = Some(Arc::clone(&returned));
+    }
+    move || lock(&returned).take()
 }
 
-impl<'a> Contender<'a> {
-    pub(super) fn new(turns: &'a Turns) -> Self {
-        Self { turns, conflicts: 0, turn: None }
+impl Member {
+    /// Runs a job. If a turn holds it back, waits for that turn and sends the job again.
+    pub(super) fn commit(&self, mut job: Job) -> JobResult {
+        let (returned, result) = (allow_return(&mut job), self.run(job));
+        let Some(batch) = returned() else { return result };
+        let _next = self.ask_blocking(&self.claim_of([&batch]), Purpose::Write)?;
+        self.run(Job::Commit(Box::new(batch)))
     }
 
-    /// Runs the jobs of a request. If the member gets a turn, returns when that begins.
-    pub(super) fn run(
-        &mut self,
-        jobs: Vec<Result<Job>>,
-        run: impl FnOnce(Vec<Result<Job>>) -> Vec<JobResult>,
-    ) -> Vec<JobResult> {
-        let is_optimistic =
-            |job: &Result<Job>| job.as_ref().ok().and_then(Job::batch).is_some_and(Batch::is_optimistic);
-        let optimistic: Vec<usize> = (0..jobs.len()).filter(|at| is_optimistic(&jobs[*at])).collect();
-        if optimistic.is_empty() {
-            return run(jobs);
-        }
-        let (turns, state) = (self.turns, self.turns.state());
-        // Any other commit takes its place in the same order. It would otherwise spoil the next turn.
-        let turn = match self.turn.take() {
-            turn if turn == Some(state.current) || state.current >= state.granted_end => {
-                drop(state);
-                turn
-            }
-            _ => Some(turns.wait_for_turn(TURN_MAX, state)),
+    /// The same without blocking.
+    pub(super) async fn submit(self: Arc<Self>, mut job: Job) -> JobResult {
+        let (returned, result) = (allow_return(&mut job), CommitFuture::new(self.clone(), job).await);
+        let Some(batch) = returned() else { return result };
+        let _next = self.ask(self.claim_of([&batch]), Purpose::Write).await?;
+        CommitFuture::new(self, Job::Commit(Box::new(batch))).await
+    }
+
+    /// These jobs keep their order, so they wait together before the first is sent.
+    pub(super) fn commit_all(&self, jobs: Vec<Job>) -> Result<Vec<JobResult>> {
+        self.check_writable()?;
+        let _next = match turn_of_thread() {
+            Some(_) => None,
+            None => self.ask_blocking(&self.claim_of(jobs.iter().filter_map(Job::batch)), Purpose::Write)?,
         };
-        let results = run(jobs);
-        let mut state = turns.state();
-        if turn == Some(state.current) {
-            turns.end_current(&mut state);
+        self.run_all(jobs)
+    }
+
+    fn claim_of<'b>(&self, batches: impl IntoIterator<Item = &'b Batch>) -> Claim {
+        Claim::new(written_keys(&self.follower.current().store.state, batches), Duration::ZERO, false)
+    }
+
+    /// Waits in the leader's queue.
+    pub(super) fn ask_blocking(&self, claim: &Claim, purpose: Purpose) -> Result<Option<Turn>> {
+        self.check_writable()?;
+        let (counted, mut connection) = (Arc::clone(&self.waits), None);
+        if Arc::strong_count(&counted) > CONNECTIONS_MAX + 1 {
+            return Ok(None);
         }
-        let has_lost =
-            optimistic.iter().all(|at| results[*at].as_ref().is_ok_and(|outcome| !outcome.applied));
-        self.conflicts = if has_lost { self.conflicts.saturating_add(1) } else { 0 };
-        if (1..CONFLICTS_MAX).contains(&self.conflicts) && self.conflicts.is_multiple_of(CONFLICTS) {
-            state.granted_end = state.current + state.lengths.len() as u64 + 1;
-            let factor = 2_u32.saturating_pow(self.conflicts / CONFLICTS) / 2;
-            self.turn = Some(turns.wait_for_turn((TURN_MIN * factor).min(TURN_MAX), state));
-        }
-        results
+        let id = self
+            .call(&mut connection, None, |connection, _| request::send_claim(connection, claim, purpose))?;
+        Ok(id.map(|id| Turn { id, guard: Box::new((connection, counted)) }))
+    }
+
+    /// The same on another thread. If the future is dropped, that thread ends the turn as soon as it begins.
+    pub(super) async fn ask(self: &Arc<Self>, claim: Claim, purpose: Purpose) -> Result<Option<Turn>> {
+        let answer = Arc::new(Mutex::new((None, Waker::noop().clone())));
+        let (member, reply) = (Arc::clone(self), Arc::clone(&answer));
+        let ask = move || {
+            let answered = (Some(member.ask_blocking(&claim, purpose)), Waker::noop().clone());
+            let (_, waker) = std::mem::replace(&mut *lock(&reply), answered);
+            waker.wake();
+        };
+        let started = Builder::new().name("pentad-turn".to_owned()).spawn(ask);
+        started.map_err(|e| Error::io("start a thread for", &self.follower.dir, &e))?;
+        poll_fn(|context| {
+            let (answered, _) = std::mem::replace(&mut *lock(&answer), (None, context.waker().clone()));
+            answered.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
     }
 }

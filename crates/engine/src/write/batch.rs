@@ -20,7 +20,10 @@ use crate::format::limits::{BATCH_OPERATIONS_MAX, COMMIT_OPERATIONS_MAX};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::options::{Durability, Options};
 
-pub(crate) use self::operation::{Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue};
+pub(crate) use self::encoding::{put_bounds, take_bound};
+pub(crate) use self::operation::{
+    Condition, Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue,
+};
 pub use self::payload::Payload;
 pub(crate) use self::reads::{RangeCondition, Reads};
 pub(crate) use self::writes::Write;
@@ -95,8 +98,12 @@ pub struct Batch {
     pub(crate) reads: Option<Arc<[Reads]>>,
     /// Whether it is known that no two operations touch the same key.
     pub(crate) has_distinct_keys: bool,
+    /// A delete is a conflict if its key has expired since this view. It would write no tombstone, so two
+    /// transactions could both take the row.
+    pub(crate) deletes_live_since: Option<crate::index::View>,
     /// Set by the leader of a shared store for the batch of a member.
     pub(crate) receipt: Option<Box<super::receipt::Receipt>>,
+    pub(crate) admission: super::turns::Admission,
 }
 
 impl Batch {

@@ -23,6 +23,7 @@ use crate::state::store_state::StoreState;
 pub(crate) struct Committer {
     pub(crate) state: Arc<StoreState>,
     pub(crate) queue: Queue<Job, JobResult>,
+    pub(crate) turns: pentad_turns::Queue,
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
     /// Creates segments. `None` in a read-only store.

@@ -14,6 +14,7 @@ mod system;
 
 use std::cell::Cell;
 use std::collections::HashMap;
+use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -180,6 +181,9 @@ impl<'g> Evaluation<'g> {
             }
             _ => self.plan_operations(batch, &mut plan)?,
         }
+        if !plan.applied {
+            return Ok(Plan::default());
+        }
         if let Some(limit) = batch.keys_max
             && self.added_to(batch.keyspace) > before
         {
@@ -227,7 +231,18 @@ impl<'g> Evaluation<'g> {
             {
                 plan.previous.push(self.previous(contents.bytes(*key))?);
             }
+            let deleted = plan.deleted;
             self.plan_operation(contents, operation, plan)?;
+            if let Some(view) = batch.deletes_live_since {
+                let bytes = |span| contents.bytes(span);
+                let missed = match *operation {
+                    Operation::Delete { key } if plan.deleted == deleted => Some([Bound::Included(key); 2]),
+                    Operation::DeleteRange { lower, upper } => Some([lower, upper]),
+                    _ => None,
+                };
+                plan.applied &= !missed
+                    .is_some_and(|bounds| self.has_expired_since(bounds.map(|bound| bound.map(bytes)), view));
+            }
             check_entries(plan, batch, self.entries_max)?;
         }
         Ok(())

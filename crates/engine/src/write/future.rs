@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::batch::Outcome;
+use super::committer::Committer;
 use super::executor::Executor;
 use super::job::{Job, JobResult};
 use super::queue::{Closed, Offered, Ticket, WaiterId};
@@ -39,7 +40,11 @@ pub struct CommitFuture {
 enum State {
     /// The next poll returns this result.
     Ready(JobResult),
-    /// Not polled yet.
+    /// Not polled yet, or held back by a turn.
+    Entering(Arc<Committer>, Job),
+    /// The commit of a member, which may need two attempts.
+    Forwarded(Pin<Box<dyn Future<Output = JobResult> + Send + Sync>>),
+    /// Past the turns, and not offered yet.
     New(Arc<dyn Executor>, Job),
     /// Not queued yet. It has an id if it waits for space in the queue.
     Offering(Arc<dyn Executor>, Job, Option<WaiterId>),
@@ -50,6 +55,14 @@ enum State {
 impl CommitFuture {
     pub(crate) fn new(executor: Arc<dyn Executor>, job: Job) -> Self {
         Self { state: State::New(executor, job) }
+    }
+
+    pub(crate) fn after_turns(committer: Arc<Committer>, job: Job) -> Self {
+        Self { state: State::Entering(committer, job) }
+    }
+
+    pub(crate) fn forwarded(commit: impl Future<Output = JobResult> + Send + Sync + 'static) -> Self {
+        Self { state: State::Forwarded(Box::pin(commit)) }
     }
 
     pub(crate) fn refused(error: Error) -> Self {
@@ -67,6 +80,20 @@ impl Future for CommitFuture {
         loop {
             match std::mem::replace(&mut self.state, State::Done) {
                 State::Ready(result) => return Poll::Ready(result),
+                State::Entering(committer, mut job) => {
+                    if committer.ticket(&mut job).is_some_and(|ticket| ticket.poll(context).is_pending()) {
+                        self.state = State::Entering(committer, job);
+                        return Poll::Pending;
+                    }
+                    self.state = State::New(committer, job);
+                }
+                State::Forwarded(mut commit) => {
+                    let result = commit.as_mut().poll(context);
+                    if result.is_pending() {
+                        self.state = State::Forwarded(commit);
+                    }
+                    return result;
+                }
                 State::New(executor, job) if executor.has_threads() => {
                     let bytes = job.bytes();
                     match executor.queue().try_run(job, &*executor) {
@@ -126,7 +153,8 @@ impl fmt::Debug for CommitFuture {
         f.write_str(match &self.state {
             State::Ready(Err(_)) => "CommitFuture(refused)",
             State::Ready(Ok(_)) => "CommitFuture(committed)",
-            State::New(..) | State::Offering(..) => "CommitFuture(new)",
+            State::Forwarded(_) => "CommitFuture(forwarded)",
+            State::Entering(..) | State::New(..) | State::Offering(..) => "CommitFuture(new)",
             State::Queued(..) => "CommitFuture(queued)",
             State::Done => "CommitFuture(done)",
         })

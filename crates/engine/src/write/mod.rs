@@ -3,7 +3,7 @@
 //! Begin with [`leader`], which has the steps of a group in order. A commit passes through these modules:
 //!
 //! 1. The caller fills a [`batch`], and [`committer`] queues it as a [`job`]. [`future`] does the same
-//!    without blocking.
+//!    without blocking. The batch first waits for the [`turns`] of transactions on its keys.
 //! 2. [`queue`] chooses the group leader and gives it the waiting jobs.
 //! 3. [`evaluate`] checks the conditions, and converts each job to a [`step`] with one [`item`] per entry.
 //!    The [`overlay`] holds the earlier commits of the group. [`revision`] counts the versions of each key.
@@ -34,4 +34,5 @@ mod revision;
 pub(crate) mod settings;
 mod step;
 pub(crate) mod stream;
+pub(crate) mod turns;
 pub(crate) mod wire;

@@ -44,6 +44,7 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
             Step::DropNamespace(name) => made.drop_namespace(&name),
         };
     }
+    made.in_turn(batch.turn);
     if batch.previous {
         made.with_previous();
     }

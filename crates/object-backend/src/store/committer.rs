@@ -17,7 +17,7 @@ use super::batch::stored_by;
 use super::in_flight::InFlight;
 use super::layout::{self, FORMAT, Indexes, Space, State};
 use super::maintenance::Maintenance;
-use super::queue::{Answer, Job, Queue, Request, Submitted, reply};
+use super::queue::{Answer, Job, Queue, Submitted, reply};
 use super::source::{Published, Source};
 use super::stream::Staged;
 use super::writer::{INDEXED_ROWS_MAX, KeyFilter, Purge, Writer};
@@ -89,18 +89,18 @@ impl Committer {
     }
 
     /// Serves requests until the store is closed or all handles are gone.
-    pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
-        let (mut queue, first_tail) = (Queue::default(), self.state.tail);
+    pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Job>, mut queue: Queue) {
+        let first_tail = self.state.tail;
         loop {
-            // Every commit so far is visible, so the holder of a turn reads the newest values.
-            queue.begin_turns();
             if !queue.receive(&mut requests, self.purge.is_none() && !self.is_indexing()).await {
                 return;
             }
             let mut steps = 0;
             match queue.pop() {
                 Some(Job::Commit(first)) => {
-                    let group = queue.group(first);
+                    let mut group = queue.group(first);
+                    // A turn begins only when these commits are visible.
+                    let _tickets = Vec::from_iter(group.iter_mut().map(|commit| commit.ticket.take()));
                     steps = group.iter().map(|commit| commit.batch.steps.len()).sum();
                     self.commit(group).await;
                 }

@@ -3,17 +3,18 @@
 //! Invariant: dropping the last handle closes the store and ends its threads.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::{self as keyspace, KeyRange, Lookup, Step, Turn};
+use pentad_keyspace::turns::{self, Claim, Ticket};
+use pentad_keyspace::{self as keyspace, Lookup, Step, Turn};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::batch::{self, Batch, Outcome};
 use super::layout::{Indexes, Space, State};
-use super::queue::{Answer, Job, Request, Submitted, TurnGuard, WAITING_BYTES_MAX};
+use super::queue::{Answer, Job, Submitted, WAITING_BYTES_MAX, ticket_for};
 use super::refresher;
 use super::snapshot::Snapshot;
 use super::source::Published;
@@ -76,7 +77,7 @@ pub(super) struct Opened {
 
 /// Whether a store was opened for writing or reading.
 pub(super) enum Side {
-    Writer { requests: mpsc::UnboundedSender<Request>, pieces: Pieces, next_turn: AtomicU64 },
+    Writer { requests: mpsc::UnboundedSender<Job>, pieces: Pieces, turns: turns::Queue },
     Reader { requests: mpsc::UnboundedSender<refresher::Request> },
 }
 
@@ -218,38 +219,42 @@ impl Store {
     /// Sends a job to the committer immediately. The future returns the answer.
     fn order<T, F: FnOnce(Answer<T>) -> Job>(&self, job: F) -> impl Future<Output = Result<T>> + use<T, F> {
         let sent = match &self.shared.side {
-            Side::Writer { requests, .. } => Ok(self.ask(requests, |answer| Request::Job(job(answer)))),
+            Side::Writer { requests, .. } => Ok(self.ask(requests, job)),
             Side::Reader { .. } => Err(self.read_only()),
         };
         async move { sent?.await }
     }
 
     /// Sends a batch immediately. The future returns the outcome. The store commits the batch even if the future is
-    /// dropped. Nothing but the caller limits the number of such batches.
+    /// dropped. Nothing but the caller limits the number of such batches. They keep their order, so all wait if a
+    /// transaction has its turn on a key of the first.
     pub fn submit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send + use<> {
-        let outcome = self.submit_in(Space::OWN, batch.inner, None);
+        let mut batch = batch.inner;
+        batch.turn = turns::turn_of_thread();
+        let outcome = self.submit_in(Space::OWN, batch, None);
         async move { outcome.await.map(Outcome::of) }
     }
 
-    /// Waits for room in the queue, and commits a batch that begins in `space`. So callers that give up on a slow
-    /// service leave a bounded amount of memory behind.
-    pub(crate) async fn commit_in(&self, space: Space, batch: keyspace::Batch) -> Result<keyspace::Outcome> {
+    /// Waits for turns and for room in the queue, and commits a batch that begins in `space`. So callers
+    /// that give up on a slow service leave a bounded amount of memory behind.
+    pub(crate) async fn commit_in(
+        &self,
+        space: Space,
+        name: &str,
+        mut batch: keyspace::Batch,
+    ) -> Result<keyspace::Outcome> {
         // A batch beyond a limit must not wait for room first.
         batch::check(&batch, &self.shared.limits)?;
         if batch.steps.iter().any(|step| matches!(step, Step::DeleteHashed { .. })) {
             self.await_indexes().await?;
         }
         let bytes = u32::try_from(batch::weight(&batch)).unwrap_or(u32::MAX).min(WAITING_BYTES_MAX);
-        // The whole queue may be waiting for the commit that ends a turn.
-        let room = match batch.turn {
-            Some(_) => None,
-            None => Some(
-                self.around(Arc::clone(&self.shared.room).acquire_many_owned(bytes))
-                    .await
-                    .map_err(|_| self.closed())?,
-            ),
-        };
-        self.submit_in(space, batch, room).await
+        let ticket = self.turns().map(|turns| ticket_for(turns, name, &mut batch));
+        if let Some(ticket) = &ticket {
+            ticket.ready().await;
+        }
+        let room = self.around(Arc::clone(&self.shared.room).acquire_many_owned(bytes)).await;
+        self.submit_in(space, batch, ticket.zip(Some(room.map_err(|_| self.closed())?))).await
     }
 
     /// Like [`Store::submit`], for a batch that begins in `space`.
@@ -257,22 +262,26 @@ impl Store {
         &self,
         space: Space,
         batch: keyspace::Batch,
-        room: Option<OwnedSemaphorePermit>,
+        admission: Option<(Ticket, OwnedSemaphorePermit)>,
     ) -> impl Future<Output = Result<keyspace::Outcome>> + Send + use<> {
         let checked = if self.is_writer() { batch::check(&batch, &self.shared.limits) } else { Ok(()) };
-        let sent = checked
-            .map(|()| self.order(move |answer| Job::Commit(Submitted { space, batch, answer, _room: room })));
+        let (ticket, room) = admission.unzip();
+        let sent = checked.map(|()| {
+            self.order(move |answer| Job::Commit(Submitted { space, batch, answer, _room: room, ticket }))
+        });
         async move { sent?.await }
     }
 
-    /// Waits for a turn on `ranges`. A reader has none.
-    pub(crate) async fn turn(&self, ranges: Vec<KeyRange>) -> Result<Option<Turn>> {
-        let Side::Writer { requests, next_turn, .. } = &self.shared.side else { return Ok(None) };
-        let id = next_turn.fetch_add(1, Ordering::Relaxed);
-        // The guard exists before the wait, so a caller that gives up leaves the queue.
-        let guard = Box::new(TurnGuard { id, requests: requests.clone() });
-        self.ask(requests, |answer| Request::BeginTurn { id, ranges, answer }).await?;
-        Ok(Some(Turn { id, guard }))
+    /// A reader has none.
+    fn turns(&self) -> Option<&turns::Queue> {
+        if let Side::Writer { turns, .. } = &self.shared.side { Some(turns) } else { None }
+    }
+
+    /// Waits for a turn.
+    pub(crate) async fn turn(&self, claim: &Claim) -> Option<Turn> {
+        let ticket = self.turns()?.turn(claim)?;
+        ticket.ready().await;
+        Some(Turn { id: ticket.id(), guard: Box::new(ticket) })
     }
 
     /// The namespace `name`, which is created if it is missing.
@@ -287,7 +296,7 @@ impl Store {
     /// The outcome is unknown after an error of the kind [`Unavailable`](ErrorKind::Unavailable), and if another writer
     /// took over during the commit; the message says so. After other errors nothing was written.
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {
-        self.wait(self.submit(batch))
+        self.wait(self.commit_in(Space::OWN, "", batch.inner)).map(Outcome::of)
     }
 
     /// A view of the store at this moment.
@@ -426,7 +435,7 @@ impl Drop for Shared {
             && !self.is_closed.load(Ordering::Acquire)
         {
             let (answer, answered) = oneshot::channel();
-            if requests.send(Request::Job(Job::Close(answer))).is_ok() {
+            if requests.send(Job::Close(answer)).is_ok() {
                 let closing =
                     self.background.wait(async { tokio::time::timeout(CLOSING_MAX, answered).await });
                 if let Ok(Ok(Err(error))) = closing {

@@ -18,6 +18,7 @@ use super::compression::BoundedRatio;
 use super::handle::{Opened, Side, Store};
 use super::layout::STATE;
 use super::maintenance::{FILTER_KEYS_MIN, Maintenance};
+use super::queue::Queue;
 use super::refresher::Refresher;
 use super::replica::Opener;
 use super::source::{Published, Source};
@@ -144,9 +145,10 @@ async fn writing_side(
     }
     committer.load_retention(options.retention).await?;
     let (requests, received) = mpsc::unbounded_channel();
-    background.spawn(committer.run(received));
+    let turns = pentad_keyspace::turns::Queue::default();
+    background.spawn(committer.run(received, Queue::new(turns.clone())));
     let pieces = Pieces { db, maintenance, background: background.clone(), ids };
-    Ok(Opened { side: Side::Writer { requests, pieces, next_turn: AtomicU64::new(1) }, published, clock })
+    Ok(Opened { side: Side::Writer { requests, pieces, turns }, published, clock })
 }
 
 async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, doing: &str) -> Result<Db> {

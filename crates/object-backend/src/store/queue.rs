@@ -1,19 +1,18 @@
-//! `Queue`: the jobs that wait for the committer, and the turns of transactions.
+//! `Queue`: the jobs that wait for the committer.
 //!
-//! Invariants: jobs leave the queue in their order. Only the commit that ends a turn goes ahead. A commit
-//! that writes to the keys of a turn waits until the turn ends, and so do the jobs behind it. Between two
-//! turns on one key the committer takes the next jobs, so neither transactions nor plain writes starve.
+//! Invariant: jobs leave the queue in their order, unless a turn holds back a batch of `Store::submit`. Then only
+//! later such batches wait behind it, and a close ends the turn.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::future::poll_fn;
+use std::task::{Context, Poll};
 
-use pentad_keyspace::{Batch, KeyRange, Outcome, Step};
+use pentad_keyspace::turns::{self, FENCE, Ticket};
+use pentad_keyspace::{Batch, Expect, Outcome, Step};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
 
 use super::batch::weight;
 use super::layout::Space;
-use super::reading::is_empty;
 use crate::error::Result;
 
 /// The most commits and bytes of a group.
@@ -21,8 +20,6 @@ const GROUP_COMMITS_MAX: usize = 4_096;
 const GROUP_BYTES_MAX: u64 = 32 << 20;
 /// The most bytes of the commits in the queue. A larger commit waits alone.
 pub(super) const WAITING_BYTES_MAX: u32 = 128 << 20;
-/// The longest turn. It allows for several reads from the object store.
-const TURN_MAX: Duration = Duration::from_secs(1);
 
 /// The channel for the result of a request.
 pub(super) type Answer<T> = oneshot::Sender<Result<T>>;
@@ -30,13 +27,6 @@ pub(super) type Answer<T> = oneshot::Sender<Result<T>>;
 /// Sends an answer. The caller may have stopped waiting, which is no error.
 pub(super) fn reply<T>(answer: Answer<T>, result: Result<T>) {
     let _nobody_waits = answer.send(result);
-}
-
-/// A request to the committer.
-pub(super) enum Request {
-    Job(Job),
-    BeginTurn { id: u64, ranges: Vec<KeyRange>, answer: Answer<()> },
-    EndTurn(u64),
 }
 
 /// Work for the committer.
@@ -63,130 +53,80 @@ pub(super) struct Submitted {
     pub(super) answer: Answer<Outcome>,
     /// Its share of [`WAITING_BYTES_MAX`].
     pub(super) _room: Option<OwnedSemaphorePermit>,
+    /// `None` until the batch has entered the queue of turns. Only batches of the main keyspace arrive without it.
+    pub(super) ticket: Option<Ticket>,
 }
 
-/// Ends a turn, or the wait for it, when it is dropped.
-pub(super) struct TurnGuard {
-    pub(super) id: u64,
-    pub(super) requests: mpsc::UnboundedSender<Request>,
-}
-
-impl Drop for TurnGuard {
-    fn drop(&mut self) {
-        let _closed = self.requests.send(Request::EndTurn(self.id));
+/// Enters a batch of the keyspace `namespace` into the queue of turns.
+pub(super) fn ticket_for(turns: &turns::Queue, namespace: &str, batch: &mut Batch) -> Ticket {
+    let is_fence = |step: &Step| matches!(step, Step::When { expect: Expect::Unmodified(FENCE), .. });
+    let has_fence = batch.turn.is_some() && batch.steps.iter().any(is_fence);
+    let ticket =
+        turns.write(batch.turn.or_else(turns::turn_of_thread), has_fence, || batch.written_keys(namespace));
+    if ticket.lifts_fence() {
+        batch.steps.retain(|step| !is_fence(step));
     }
+    ticket
 }
 
-/// A turn covers its keys in all namespaces. That costs other writes a short wait at most.
-struct Turn {
-    id: u64,
-    ranges: Vec<KeyRange>,
-}
-
-impl Turn {
-    fn overlaps(&self, other: &KeyRange) -> bool {
-        self.ranges.iter().any(|own| !is_empty(&own.start, &other.end) && !is_empty(&other.start, &own.end))
-    }
-
-    /// Whether `step` can change a key of the turn.
-    fn is_changed_by(&self, step: &Step) -> bool {
-        let holds = |key: &[u8]| self.ranges.iter().any(|range| range.holds(key));
-        match step {
-            Step::InNamespace(_) | Step::When { .. } | Step::WhenRange { .. } | Step::PutHashed { .. } => {
-                false
-            }
-            Step::Put { key, .. }
-            | Step::Delete { key }
-            | Step::DeleteWithHashed { key }
-            | Step::Increment { key, .. }
-            | Step::SetExpiry { key, .. } => holds(key),
-            Step::Rename { from, to } => holds(from) || holds(to),
-            Step::DeleteRange { range } => self.overlaps(range),
-            Step::DeleteHashed { .. } | Step::DropNamespace(_) => true,
-        }
-    }
-}
-
-#[derive(Default)]
 pub(super) struct Queue {
+    turns: turns::Queue,
+    /// The jobs that can run.
     jobs: VecDeque<Job>,
-    /// The turns that have not begun, in the order of their requests.
-    waiting: Vec<(Turn, Answer<()>)>,
-    /// The running turns with their deadlines.
-    running: Vec<(Turn, Instant)>,
+    /// A commit that waits for a turn, and the commits behind it.
+    held: VecDeque<Job>,
 }
 
 impl Queue {
-    /// Takes the requests that have arrived. If no job can run and `may_wait` is set, it first waits for a request or
-    /// for the end of a turn. Returns false when all handles of the store are gone.
+    pub(super) fn new(turns: turns::Queue) -> Self {
+        Self { turns, jobs: VecDeque::new(), held: VecDeque::new() }
+    }
+
+    /// Takes the jobs that have arrived. If `may_wait` is set, it waits until a job can run. Returns false when all
+    /// handles of the store are gone.
     pub(super) async fn receive(
         &mut self,
-        requests: &mut mpsc::UnboundedReceiver<Request>,
+        requests: &mut mpsc::UnboundedReceiver<Job>,
         may_wait: bool,
     ) -> bool {
-        if may_wait && !self.is_ready() {
-            let received = match self.running.iter().map(|(_, deadline)| *deadline).min() {
-                Some(deadline) => timeout_at(deadline, requests.recv()).await,
-                None => Ok(requests.recv().await),
-            };
-            match received {
-                Ok(Some(request)) => self.push(request),
-                Ok(None) => return false,
-                Err(_turn_is_over) => {}
+        poll_fn(|context| {
+            self.release(context);
+            for _ in 0..requests.len() {
+                let Ok(job) = requests.try_recv() else { break };
+                self.push(job, context);
             }
-        }
-        for _ in 0..requests.len() {
-            let Ok(request) = requests.try_recv() else { break };
-            self.push(request);
-        }
-        self.running.retain(|(_, deadline)| *deadline > Instant::now());
-        true
+            while may_wait && self.jobs.is_empty() {
+                let Some(job) = std::task::ready!(requests.poll_recv(context)) else {
+                    return Poll::Ready(false);
+                };
+                self.push(job, context);
+            }
+            Poll::Ready(true)
+        })
+        .await
     }
 
-    fn push(&mut self, request: Request) {
-        match request {
-            Request::Job(Job::Commit(commit)) if commit.batch.turn.is_some_and(|id| self.end_turn(id)) => {
-                self.jobs.push_front(Job::Commit(commit));
-            }
-            Request::Job(job) => self.jobs.push_back(job),
-            Request::BeginTurn { id, ranges, answer } => self.waiting.push((Turn { id, ranges }, answer)),
-            Request::EndTurn(id) => {
-                self.waiting.retain(|(turn, _)| turn.id != id);
-                self.end_turn(id);
-            }
+    fn push(&mut self, job: Job, context: &Context<'_>) {
+        match job {
+            Job::Commit(Submitted { ticket: None, .. }) => {}
+            Job::Close(_) => self.turns.close(),
+            _ => return self.jobs.push_back(job),
         }
+        self.held.push_back(job);
+        self.release(context);
     }
 
-    /// Returns whether the turn was running.
-    fn end_turn(&mut self, id: u64) -> bool {
-        self.running.extract_if(.., |(turn, _)| turn.id == id).count() > 0
-    }
-
-    /// Begins each waiting turn that shares no key with a running or an earlier one.
-    pub(super) fn begin_turns(&mut self) {
-        for (turn, answer) in std::mem::take(&mut self.waiting) {
-            let running = self.running.iter().map(|(other, _)| other);
-            let mut ahead = running.chain(self.waiting.iter().map(|(other, _)| other));
-            if ahead.any(|other| turn.ranges.iter().any(|range| other.overlaps(range))) {
-                self.waiting.push((turn, answer));
-            } else {
-                reply(answer, Ok(()));
-                self.running.push((turn, Instant::now() + TURN_MAX));
-            }
-        }
-    }
-
-    /// Whether the first job can run.
-    fn is_ready(&self) -> bool {
-        let Some(Job::Commit(Submitted { batch, .. })) = self.jobs.front() else {
-            return !self.jobs.is_empty();
+    fn release(&mut self, context: &Context<'_>) {
+        let is_ready = |job: &mut Job| {
+            let Job::Commit(Submitted { batch, ticket, .. }) = job else { return true };
+            ticket.get_or_insert_with(|| ticket_for(&self.turns, "", batch)).poll(context).is_ready()
         };
-        !self.running.iter().any(|(turn, _)| batch.steps.iter().any(|step| turn.is_changed_by(step)))
+        self.jobs.extend(std::iter::from_fn(|| self.held.pop_front_if(is_ready)));
     }
 
-    /// The first job, if it can run.
+    /// The first job that can run.
     pub(super) fn pop(&mut self) -> Option<Job> {
-        if self.is_ready() { self.jobs.pop_front() } else { None }
+        self.jobs.pop_front()
     }
 
     /// The commit `first`, and the commits behind it that can share its write.

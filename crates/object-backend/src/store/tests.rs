@@ -222,7 +222,7 @@ fn the_next_writer_finishes_the_indexes_beside_its_commits() {
     }
     block_on(store.keyspace().commit(batch)).unwrap();
     // The turn holds the committer back until the commit and the close are both in its queue.
-    let turn = block_on(store.store.turn(vec![pentad_keyspace::KeyRange::ALL])).unwrap();
+    let turn = block_on(store.keyspace().turn(&[pentad_keyspace::KeyRange::ALL])).unwrap();
     let mut batch = pentad_keyspace::Batch::new();
     batch.delete("000").put_hashed(key_hash(b"300"), b"newer".to_vec());
     let committed = store.store.submit_in(Space::OWN, batch, None);

@@ -11,7 +11,7 @@ use slatedb::IterationOrder;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::layout::{self, Entry, Owner, Position, Space, key_hash};
-use super::queue::{Job, Request};
+use super::queue::Job;
 use super::reading::{self, RowBounds, beginning_with};
 use super::view::View;
 use crate::error::Result;
@@ -33,7 +33,7 @@ pub(super) type Owners = HashMap<u64, Vec<Owner>>;
 /// The state that the views of one store share.
 pub(super) struct Unindexed {
     /// `None` in a reader.
-    committer: Option<mpsc::WeakUnboundedSender<Request>>,
+    committer: Option<mpsc::WeakUnboundedSender<Job>>,
     keys: Mutex<HashMap<Space, Keys>>,
 }
 
@@ -54,14 +54,14 @@ impl fmt::Debug for Unindexed {
 }
 
 impl Unindexed {
-    pub(super) fn new(committer: Option<mpsc::WeakUnboundedSender<Request>>) -> Self {
+    pub(super) fn new(committer: Option<mpsc::WeakUnboundedSender<Job>>) -> Self {
         Self { committer, keys: Mutex::default() }
     }
 
     /// Starts the build of the indexes, if this is the writer.
     fn request_indexes(&self) {
         if let Some(committer) = self.committer.as_ref().and_then(mpsc::WeakUnboundedSender::upgrade) {
-            let _closed = committer.send(Request::Job(Job::Index(oneshot::channel().0)));
+            let _closed = committer.send(Job::Index(oneshot::channel().0));
         }
     }
 

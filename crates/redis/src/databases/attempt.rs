@@ -97,7 +97,8 @@ impl Attempt {
         };
         let exists = view.is_some();
         let transaction =
-            Transaction::on_view(keyspace, view.unwrap_or_else(|| Arc::new(Empty(Arc::clone(&self.view)))));
+            Transaction::on_view(keyspace, view.unwrap_or_else(|| Arc::new(Empty(Arc::clone(&self.view)))))
+                .with_partial_ranges();
         let mut database = Database::new(Arc::clone(namespace), transaction, self.is_read_only, self.now_ns);
         database.exists = exists;
         Ok(self.open.push_mut(database))
@@ -140,7 +141,7 @@ impl Attempt {
         // The first database counts the attempts, and holds the turn.
         let Database { namespace, mut transaction, .. } = self.open.remove(0);
         for other in std::mem::take(&mut self.open) {
-            other.transaction.append_to(&mut more).await?;
+            transaction.join(other.transaction)?;
         }
         let running = shared.journal.begin();
         match transaction.commit_with(more).await {

@@ -1,5 +1,9 @@
 //! Many commands and many clients at once.
 
+use std::time::Duration;
+
+use pentad_keyspace::turns::{Claim, KeySet};
+
 use crate::support::{PATIENCE, Served, shut_down};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -146,5 +150,40 @@ async fn a_counter_that_keeps_expiring_never_fails_or_loses_its_deadline() {
     for _ in 0..200 {
         assert_eq!(client.pipeline(script).await, "(1)");
     }
+    served.node.shutdown().await;
+}
+
+/// Each expiry was a conflict, so the command failed after a hundred runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn f32_keys_are_deleted_while_they_expire() {
+    let served = Served::start().await;
+    let (mut client, mut batch) = (served.client().await, pentad_keyspace::Batch::new());
+    let keys = Vec::from_iter((0..5_000).map(|page| format!("page:{page}")));
+    for (key, page) in keys.iter().zip(1..) {
+        batch.put_expiring(key, "x", page * Duration::from_millis(20));
+    }
+    served.node.keyspace().commit(batch).await.unwrap();
+    client.send_words(&[&["DEL".to_owned()], &keys[..]].concat()).await;
+    let deleted = client.reply().await;
+    assert!(deleted.trim_matches(['(', ')']).parse::<u32>().is_ok_and(|keys| keys > 0), "{deleted}");
+    assert_eq!(client.ask("DBSIZE").await, "(0)");
+    served.node.shutdown().await;
+}
+
+/// A write that waited for a turn held the queue of all writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn f32_a_write_that_waits_for_a_turn_lets_other_clients_pass() {
+    let served = Served::start().await;
+    let (mut waiting, mut other, mut keys) =
+        (served.client().await, served.client().await, KeySet::default());
+    keys.add_key("", b"held");
+    let turn = served.node.keyspace().claim(&Claim::new(keys, PATIENCE, false)).await.unwrap();
+    waiting.send("SET held 1").await;
+    for _ in 0..2 {
+        assert_eq!(other.ask("SET free 1").await, "OK");
+    }
+    assert_eq!(other.ask("GET held").await, "nil");
+    drop(turn);
+    assert_eq!(waiting.reply().await, "OK");
     served.node.shutdown().await;
 }

@@ -2,7 +2,7 @@
 
 use pentad_client::security::TOKENS;
 use pentad_client::wire::complete::{
-    DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnRequest,
+    DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnKeys, TurnRequest,
     WithinRequest, WriteRequest, operation,
 };
 use pentad_client::{Batch, Expect, Expiry};
@@ -249,8 +249,16 @@ fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
 fn a_turn_needs_the_right_to_write_all_its_keys() {
     let is_allowed = |scope, namespace: &str, prefix| {
         let ranges = vec![Bounds::prefix("user:1"), Bounds::prefix(prefix)];
-        let turn = TurnRequest { namespace: namespace.to_owned(), ranges, release: None };
-        allows(&token(&[scope], Some("shop"), "user:"), &call::Kind::Turn(turn)).is_ok()
+        let namespace = namespace.to_owned();
+        let others = vec![TurnKeys { namespace: namespace.clone(), ranges: ranges.clone() }];
+        let turns = [
+            TurnRequest { namespace, ranges, ..TurnRequest::default() },
+            TurnRequest { others, ..TurnRequest::default() },
+        ];
+        let [first, other] = turns
+            .map(|turn| allows(&token(&[scope], Some("shop"), "user:"), &call::Kind::Turn(turn)).is_ok());
+        assert_eq!(first, other);
+        first
     };
     assert!(is_allowed(Scope::Write, "shop", "user:"));
     assert!(!is_allowed(Scope::Read, "shop", "user:"));

@@ -246,14 +246,13 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
         rows.map(move |row| decode(row?))
     }
 
-    /// A row of another type is a failed read, so the transaction does not commit.
     fn decoder(&self) -> impl Fn((Bytes, Bytes)) -> Result<(K::Read, V)> + use<K, V> {
-        let (definition, reports) = (self.definition, self.target.reports().clone());
-        move |(key, value)| reports.check(definition.read_row(&key, &value))
+        let definition = self.definition;
+        move |(key, value)| definition.read_row(&key, &value)
     }
 
     fn decode_value(&self, key: &[u8], value: Option<Bytes>) -> Result<Option<V>> {
-        self.target.reports().check(value.map(|value| self.definition.read_value(key, &value)).transpose())
+        value.map(|value| self.definition.read_value(key, &value)).transpose()
     }
 }
 

@@ -1,20 +1,23 @@
 //! Runs a transaction again until it commits without a conflict.
 
+use std::any::Any;
+
+use pentad_turns::{Claim, Retries, holding};
+
 use super::Transaction;
-use super::commit::conflict;
 use super::rows::Dependency;
 use crate::api::store::Store;
-use crate::error::{Error, Result};
-use crate::write::batch::Batch;
-
-/// How many times [`Store::transact`] runs a transaction before it fails. The limit ends the starvation of a
-/// transaction that always conflicts.
-const ATTEMPTS: u32 = 100;
+use crate::error::{Error, ErrorKind, Result};
+use crate::processes::turns::Turn;
 
 impl Store {
     /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again from the
     /// start. Returns the result of the run that was committed. An error from `run` ends the transaction, and
     /// nothing is written. To return errors of your own type, use [`Store::try_transact`].
+    ///
+    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
+    /// finishes within a few runs. A turn ends after three times the duration of the lost run, but it lasts at
+    /// least a second and at most a minute.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -30,8 +33,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As [`Transaction::commit`], and any error of `run`. [`Conflict`](crate::ErrorKind::Conflict) only after a hundred
-    /// conflicts in a row: the transaction then reads too much, or too many others write the same keys.
+    /// As [`Transaction::commit`], and any error of `run`. [`ErrorKind::Conflict`] only after a hundred
+    /// runs: the transaction then outlasts every turn, or `run` changes its own keys through the store.
     pub fn transact<T>(&self, run: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
         self.try_transact(run)
     }
@@ -77,14 +80,28 @@ impl Store {
         &self,
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        // A conflict means that another commit succeeded, so the system as a whole makes progress.
-        for _ in 0..ATTEMPTS {
+        let mut retries = Retries::default();
+        let mut turn = None::<Turn>;
+        loop {
+            let id = turn.as_ref().map(|turn| turn.id);
             let mut transaction = Transaction::begin(self, Dependency::PartRead)?;
-            let result = run(&mut transaction)?;
-            if transaction.commit_with(Batch::new())?.is_ok() {
-                return Ok(result);
-            }
+            let result = holding(id, || run(&mut transaction))?;
+            retries.begin_commit();
+            let Err(footprint) = transaction.commit_in(id.zip(retries.claim()))? else { return Ok(result) };
+            drop(turn);
+            let lost = retries.lose(|keys, has_whole_ranges| footprint.add_to(keys, has_whole_ranges));
+            lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
+            turn = retries.claim().map_or(Ok(None), |claim| self.writable()?.turn_blocking(claim))?;
+            retries.begin_run();
         }
-        Err(conflict().into())
+    }
+
+    /// For `pentad-local-backend`: waits for a turn. Returns its id, and a guard whose drop ends it.
+    #[doc(hidden)]
+    pub async fn turn(&self, claim: &Claim) -> Result<Option<(u64, Box<dyn Any + Send + Sync>)>> {
+        if self.is_read_only() {
+            return Ok(None);
+        }
+        Ok(self.handle.turn(claim).await?.map(|turn| (turn.id, turn.guard)))
     }
 }

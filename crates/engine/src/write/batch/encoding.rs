@@ -16,13 +16,6 @@ use crate::write::committer::Committer;
 use crate::write::wire::{Decode, Encode, malformed};
 
 impl Batch {
-    /// Whether the batch depends on the versions that a transaction has read.
-    pub(crate) fn is_optimistic(&self) -> bool {
-        let Contents { conditions, range_conditions, .. } = &self.contents;
-        !range_conditions.is_empty()
-            || conditions.iter().any(|one| matches!(one.expect, Expect::Unmodified(_)))
-    }
-
     /// Whether a stream was written without the lock of the store, so that the leader must copy it.
     pub(crate) fn has_spool(&self) -> bool {
         self.contents.summary.has_spool
@@ -52,6 +45,8 @@ impl Batch {
             reads,
             has_distinct_keys: _,
             receipt,
+            admission: _,
+            deletes_live_since: _,
         } = self;
         assert!(reads.is_none() && receipt.is_none(), "only the leader's own batches have these");
         output
@@ -244,7 +239,10 @@ fn take_expiry(input: &mut impl Read) -> io::Result<Expiry> {
     }
 }
 
-fn put_bounds<'o, W: Write>(output: &'o mut W, bounds: [Bound<&[u8]>; 2]) -> io::Result<&'o mut W> {
+pub(crate) fn put_bounds<'o, W: Write>(
+    output: &'o mut W,
+    bounds: [Bound<&[u8]>; 2],
+) -> io::Result<&'o mut W> {
     bounds.into_iter().try_fold(output, |output, bound| match bound {
         Bound::Unbounded => output.number(0),
         Bound::Included(key) => output.number(1)?.blob(key),
@@ -252,7 +250,7 @@ fn put_bounds<'o, W: Write>(output: &'o mut W, bounds: [Bound<&[u8]>; 2]) -> io:
     })
 }
 
-fn take_bound(input: &mut impl Read) -> io::Result<Bound<Vec<u8>>> {
+pub(crate) fn take_bound(input: &mut impl Read) -> io::Result<Bound<Vec<u8>>> {
     match input.number()? {
         0 => Ok(Bound::Unbounded),
         1 => input.blob().map(Bound::Included),

@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::limits::BATCH_BYTES_MAX;
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
-use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, Version};
+use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, Version, View};
 use crate::planted::{Bug, planted};
 use crate::write::batch::{RangeCondition, Reads};
 use crate::write::item::ItemKey;
@@ -120,6 +120,19 @@ impl<'g> Evaluation<'g> {
             visit(address, entry)
         });
         is_readable
+    }
+
+    /// Whether an entry that a pinned view sees between the bounds has reached its deadline.
+    pub(super) fn has_expired_since(&self, bounds: [Bound<&[u8]>; 2], view: View) -> bool {
+        let bounds = bounds.map(|bound| bound.map(<[u8]>::to_vec));
+        let (span, mut has_expired) =
+            (KeySpan::new(self.keyspace.keys(), self.keyspace.bounds(bounds.into())), false);
+        self.state.index.scan(span.space, span.bounds(), view, Direction::Forward, |address, entry| {
+            has_expired =
+                Version::of(address, entry).deadline().is_some_and(|deadline| deadline <= self.view.time);
+            if has_expired { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        has_expired
     }
 
     fn check_readable(&self, is_readable: bool) -> Result<()> {

@@ -78,3 +78,12 @@ fn a_row_that_is_of_other_types_is_an_error_and_names_its_key() {
     let error = store.table(TEMPERATURES).iter().next().unwrap().unwrap_err();
     assert!(error.kind() == ErrorKind::WrongType && error.to_string().contains("short"), "{error}");
 }
+
+/// The default parser of JSON rounds some numbers to their neighbours.
+#[test]
+fn fractions_come_back_exactly() {
+    const SHARES: TableDefinition<u32, Vec<f64>> = TableDefinition::new("shares");
+    let (store, shares) = (Store::in_memory().unwrap(), Vec::from_iter((1..200).map(|n| 1.0 / f64::from(n))));
+    store.table(SHARES).put(1, &shares).unwrap();
+    assert_eq!(store.table(SHARES).get(1).unwrap(), Some(shares));
+}

@@ -20,15 +20,12 @@ fn in_both_stores(test: impl Fn(&Store)) {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "a shared store needs real files, and the test damages one")]
 fn f31_a_transaction_with_a_failed_read_does_not_commit() {
-    let reads: [(fn(&mut Transaction), _); 8] = [
+    let reads: [(fn(&mut Transaction), _); 5] = [
         (|transaction| _ = transaction.get("bad"), ErrorKind::Damaged),
         (|transaction| _ = transaction.get_many(&["a", "bad"]), ErrorKind::Damaged),
         (|transaction| _ = transaction.iter().count(), ErrorKind::Damaged),
         (|transaction| _ = transaction.last("b"), ErrorKind::Damaged),
         (|transaction| assert!((0..2).all(|_| transaction.pop_first("b").is_err())), ErrorKind::Damaged),
-        (|transaction| _ = transaction.table(JOBS).get(1), ErrorKind::WrongType),
-        (|transaction| _ = transaction.table(JOBS).iter().count(), ErrorKind::WrongType),
-        (|transaction| _ = transaction.table(JOBS).pop_last(), ErrorKind::WrongType),
     ];
     in_both_stores(|store| {
         store.put(JOBS.key(&1), "no number").unwrap();
@@ -52,6 +49,10 @@ fn f31_a_transaction_with_a_failed_read_does_not_commit() {
             assert_eq!(written.unwrap_err().kind(), kind);
         }
         assert_eq!(store.sequence(), before);
+        let mut migration = store.transaction().unwrap();
+        assert_eq!(migration.table(JOBS).get(1).unwrap_err().kind(), ErrorKind::WrongType);
+        migration.table(JOBS).delete(1);
+        assert_eq!(migration.commit().unwrap().deleted, 1, "a row of another type was read in full");
     });
 }
 

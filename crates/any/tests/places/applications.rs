@@ -1,0 +1,216 @@
+//! Small applications in every place, under contention and injected errors.
+
+mod app;
+mod calls;
+mod probe;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use pentad_any::{Batch, Database};
+use pentad_local_backend::Directory;
+
+use self::app::App;
+use crate::site::{Place, Site, until};
+
+const APPLICATIONS: [fn(&App); 8] = [bank, job_queue, sign_ups, report, purge, voucher, stall, own_write];
+
+fn total(rows: &[(String, i64)]) -> i64 {
+    rows.iter().map(|(_, number)| number).sum()
+}
+
+fn bank(app: &App) {
+    app.fill("account:", 3, 100);
+    app.contend(12, 3, |thread| {
+        for round in 0..4 {
+            app.transact(|bank, _| {
+                for (step, amount) in [(0, -thread), (1, thread)] {
+                    let account = format!("account:{:04}", (thread + round + step) % 3);
+                    let balance = bank.number(&account).unwrap_or(0);
+                    bank.set(&account, balance + amount);
+                }
+                let transfers = bank.number("transfers").unwrap_or(0);
+                bank.set("transfers", transfers + 1);
+            });
+            assert_eq!(total(&app.transact(|audit, _| audit.numbers("account:", 9))), 300);
+        }
+    });
+    assert_eq!(total(&app.rows("transfers")), 48);
+}
+
+/// Taking the head cost the whole queue, and conflicted with every producer.
+fn job_queue(app: &App) {
+    app.fill("job:a", 300, 1);
+    app.transact(|queue, run| {
+        assert_eq!((queue.numbers("job:", 1).len(), run), (1, 1));
+        queue.set("peeked", 1);
+        app.store.put("job:z", "1").unwrap();
+    });
+    app.contend(6, 2, |thread| {
+        for _ in 0..8 {
+            app.transact(|queue, _| {
+                if thread < 2 {
+                    let last = queue.number("produced").unwrap_or(0);
+                    queue.set("produced", last + 1);
+                    queue.set(&format!("job:b{last:04}"), 1);
+                } else if let Some((job, _)) = queue.numbers("job:", 1).pop() {
+                    queue.remove(&job);
+                    queue.set(&format!("done:{job}"), 1);
+                }
+            });
+        }
+    });
+    assert_eq!(app.rows("done:"), Vec::from_iter((0..32).map(|job| (format!("done:job:a{job:04}"), 1))));
+    assert_eq!(total(&app.rows("job:")), 301 + 16 - 32);
+}
+
+fn sign_ups(app: &App) {
+    app.contend(6, 2, |thread| {
+        for mail in (0..10).map(|round| (round + thread / 2) % 10) {
+            app.transact(|users, _| {
+                if users.number(&format!("mail:{mail}")).is_none() {
+                    let id = users.number("users").unwrap_or(0);
+                    users.set("users", id + 1);
+                    users.set(&format!("user:{id}"), mail);
+                    users.set(&format!("mail:{mail}"), id);
+                }
+            });
+        }
+    });
+    let mut indexed =
+        Vec::from_iter(app.rows("mail:").iter().zip(0..).map(|((_, id), mail)| (format!("user:{id}"), mail)));
+    indexed.sort();
+    assert_eq!((indexed.len(), app.rows("user:")), (10, indexed));
+}
+
+/// A total never committed beside one writer. This one takes longer than the shortest turn.
+fn report(app: &App) {
+    app.fill("sale:", 200, 1);
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            until("the report is done", || {
+                let mut sale = Batch::new();
+                sale.increment("sale:0007", 1).increment("since the report", 1);
+                app.store.commit(sale).unwrap().applied && is_done.load(Relaxed)
+            });
+        });
+        app.transact(|report, _| {
+            let sales = total(&report.numbers("sale:", usize::MAX));
+            thread::sleep(Duration::from_millis(1_200));
+            // If this write waited, every turn would run out.
+            scope.spawn(|| app.store.put("unrelated", "").unwrap()).join().unwrap();
+            report.set("total", sales);
+            report.set("since the report", 0);
+        });
+        is_done.store(true, Relaxed);
+    });
+    assert_eq!(total(&app.rows("total")) + total(&app.rows("since")), total(&app.rows("sale:")));
+}
+
+/// Each expiry was a conflict.
+fn purge(app: &App) {
+    let mut batch = Batch::new();
+    for page in 1..=200 {
+        batch.put_expiring(format!("page:{page:03}"), "1", page * Duration::from_millis(200));
+    }
+    app.store.commit(batch).unwrap();
+    app.transact(|cache, run| {
+        let pages = cache.numbers("page:", usize::MAX);
+        assert_eq!(cache.number(&pages[0].0), Some(1));
+        pages.iter().for_each(|(page, _)| cache.remove(page));
+        until("a page expires", || !app.store.contains_key(&pages[0].0).unwrap());
+        // This run has no condition on the range, so only its fence can report the write.
+        if run == 3 {
+            app.store.put("page:new", "1").unwrap();
+        }
+    });
+    assert_eq!(app.rows("page:"), []);
+}
+
+/// The delete of an expired key leaves no trace, so two transactions of the engine both redeemed it.
+fn voucher(app: &App) {
+    app.store.put_expiring("voucher", "1", Duration::from_millis(300)).unwrap();
+    let redeem = |buyer: &str, meanwhile: &dyn Fn()| {
+        app.transact(|shop, _| {
+            if shop.number("voucher").is_some() {
+                meanwhile();
+                shop.remove("voucher");
+                shop.set(buyer, 1);
+            }
+        });
+    };
+    let expire = || until("the voucher expires", || !app.store.contains_key("voucher").unwrap());
+    redeem("buyer:1", &|| redeem("buyer:2", &expire));
+    assert!(total(&app.rows("buyer:")) <= 1);
+}
+
+/// The second run stands still until another thread has written its key.
+fn stall(app: &App) {
+    app.transact(|stalled, run| {
+        let number = stalled.number("n").unwrap_or(0);
+        if run <= 2 {
+            thread::scope(|scope| _ = scope.spawn(|| app.store.increment("n", 10).unwrap()));
+        }
+        stalled.set("n", number + 1);
+    });
+    assert_eq!(total(&app.rows("n")), 21);
+}
+
+fn own_write(app: &App) {
+    app.transact(|transaction, run| {
+        let number = transaction.number("n").unwrap_or(0);
+        app.store.increment(if run <= 4 { "n" } else { "other" }, 10).unwrap();
+        transaction.set("n", number + 1);
+    });
+    assert_eq!(total(&app.rows("n")), 41);
+}
+
+/// Runs each application in a namespace of its own.
+fn run_all(database: &Database, engine: Option<&pentad_engine::Store>) {
+    let calls = if engine.is_none() { &calls::ALL[..] } else { &[] };
+    for (number, application) in APPLICATIONS.iter().chain(calls).enumerate() {
+        let name = format!("{number}-{}", calls.len());
+        let engine = engine.map(|store| store.namespace(&name).unwrap());
+        application(&App::new(database.namespace(&name).unwrap(), engine));
+    }
+}
+
+pub(crate) fn check(place: Place) {
+    run_all(&Site::start(place).database(), None);
+}
+
+/// Runs the transactions of the engine beside those of `pentad-any`.
+fn check_store(store: &pentad_engine::Store) {
+    let database = Database::new(Arc::new(Directory::new(store.clone())));
+    thread::scope(|scope| {
+        scope.spawn(|| run_all(&database, Some(store)));
+        run_all(&database, None);
+    });
+}
+
+#[test]
+fn f31_f32_applications_run_on_a_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    check_store(&pentad_engine::Store::open(directory.path()).unwrap());
+}
+
+#[test]
+fn f31_f32_applications_run_on_a_member_of_a_shared_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let [_leader, member] =
+        [(); 2].map(|()| pentad_engine::Options::new().shared(true).open(directory.path()).unwrap());
+    check_store(&member);
+}
+
+#[test]
+fn f31_f32_applications_run_on_a_node() {
+    check(Place::NodeOfThree);
+}
+
+#[test]
+fn f31_f32_applications_run_on_a_client() {
+    check(Place::ClientOfThree);
+}

@@ -1,0 +1,96 @@
+//! Lets batches pass the turns of transactions before they enter the commit queue.
+//!
+//! Invariant: the job owns its ticket. So the ticket ends when the commit is visible, even if nobody polls its
+//! future.
+
+use std::sync::Arc;
+
+use pentad_turns::{Cut, FENCE, KeySet, Ticket};
+
+use super::batch::{Batch, Condition, Expect, Operation};
+use super::committer::Committer;
+use super::job::Job;
+use crate::env::lock::Mutex;
+use crate::numbers::Sequence;
+use crate::state::store_state::StoreState;
+
+/// The state of a batch in the queue of turns. A clone has only the turn.
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
+    /// The turn of the caller.
+    pub(crate) turn: Option<u64>,
+    /// Whether that turn is a lock on all reads. While it is intact, no rival can take an expiring row.
+    pub(crate) are_reads_locked: bool,
+    ticket: Option<Ticket>,
+    /// Receives the batch of a member if a turn holds it back. Without it, the batch goes ahead of the turn.
+    pub(crate) returned: Option<Arc<Mutex<Option<Batch>>>>,
+}
+
+impl Clone for Admission {
+    fn clone(&self) -> Self {
+        Self { turn: self.turn, ..Self::default() }
+    }
+}
+
+impl Batch {
+    /// For `pentad-local-backend`: names the turn that this commit ends.
+    #[doc(hidden)]
+    pub fn in_turn(&mut self, turn: Option<u64>) -> &mut Self {
+        self.admission.turn = turn;
+        self
+    }
+}
+
+impl Committer {
+    /// The ticket of a job, which the first call takes. Only commits have one.
+    #[inline]
+    pub(crate) fn ticket<'j>(&self, job: &'j mut Job) -> Option<&'j Ticket> {
+        let Job::Commit(batch) = job else { return None };
+        if batch.admission.ticket.is_none() {
+            let is_fence = |condition: &Condition| condition.expect == Expect::Unmodified(Sequence(FENCE));
+            let turn = batch.admission.turn;
+            let has_fence = turn.is_some()
+                && (batch.admission.are_reads_locked || batch.contents.conditions.iter().any(is_fence));
+            let ticket = self.turns.write(turn, has_fence, || written_keys(&self.state, [&**batch]));
+            if ticket.lifts_fence() {
+                batch.deletes_live_since = None;
+                batch.contents.conditions.retain(|condition| !is_fence(condition));
+            }
+            batch.admission.ticket = Some(ticket);
+        }
+        batch.admission.ticket.as_ref()
+    }
+}
+
+/// The keys that `batches` may change.
+pub(crate) fn written_keys<'b>(state: &StoreState, batches: impl IntoIterator<Item = &'b Batch>) -> KeySet {
+    let mut keys = KeySet::default();
+    for Batch { contents, keyspace, .. } in batches {
+        let mut name = state.namespaces.name_of(*keyspace).unwrap_or_default();
+        let bytes = |span| contents.bytes(span);
+        for operation in &contents.operations {
+            match *operation {
+                Operation::Put { key, .. }
+                | Operation::Delete { key }
+                | Operation::DeleteAny { key }
+                | Operation::Increment { key, .. }
+                | Operation::SetExpiry { key, .. } => keys.add_key(&name, bytes(key)),
+                Operation::Rename { from, to } => {
+                    [from, to].into_iter().for_each(|key| keys.add_key(&name, bytes(key)))
+                }
+                Operation::DeleteRange { lower, upper } => {
+                    keys.add(&name, Cut::span::<&[u8]>(&(lower.map(bytes), upper.map(bytes))));
+                }
+                Operation::DeleteHash { .. } => keys.add_namespace(&name),
+                Operation::DropNamespace { name } => {
+                    keys.add_namespace(&String::from_utf8_lossy(bytes(name)))
+                }
+                Operation::Enter(place) => {
+                    name = state.namespaces.name_of(place.keyspace).unwrap_or_default()
+                }
+                Operation::PutHash { .. } => {}
+            }
+        }
+    }
+    keys
+}

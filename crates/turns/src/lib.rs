@@ -1,0 +1,26 @@
+//! Turns: short leases on keys, with which an optimistic transaction finishes under contention.
+//!
+//! This crate serves the other crates of Pentad. Programs call `transact` of `pentad-any` or `pentad-engine`.
+//!
+//! | item | job |
+//! | --- | --- |
+//! | [`Retries`] | decides which [`Claim`] a transaction makes after a conflict |
+//! | [`Queue`] | grants the turns of one store, and holds back other writes to their keys |
+//! | [`KeySet`], [`Span`] | the keys of a turn or of a write |
+//! | [`holding`] | keeps a thread from waiting for its own turn |
+//!
+//! `docs/internals/transactions.md` has the design.
+
+#![forbid(unsafe_code)]
+
+mod key_set;
+mod queue;
+mod retries;
+mod span;
+mod thread;
+
+pub use key_set::KeySet;
+pub use queue::{FENCE, Queue, Ticket};
+pub use retries::{Claim, Retries};
+pub use span::{Cut, Span, merge};
+pub use thread::{holding, turn_of_thread};

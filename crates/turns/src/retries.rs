@@ -1,0 +1,151 @@
+//! `Retries`: the turn that a transaction asks for after each conflict.
+//!
+//! | run | its turn |
+//! | --- | --- |
+//! | 1 | none |
+//! | 2 | the keys of the first run; in the engine only those that it read |
+//! | 3 | also the unread rest of its ranges; the turn is a lock |
+//! | 5, 7, … | no lock, because a stalled write keeps every lock on its keys from being intact |
+//! | 6 | also the keys between those keys, because each run seems to use others |
+
+use std::time::{Duration, Instant};
+
+use crate::key_set::KeySet;
+use crate::span::Span;
+
+const RUNS_MAX: u32 = 100;
+const FIRST_LOCKED_RUN: u32 = 3;
+const FIRST_JOINED_RUN: u32 = 6;
+/// A turn lasts this many times as long as the lost run, within the limits below.
+const LENGTH_FACTOR: u32 = 3;
+const LENGTH_MIN: Duration = Duration::from_secs(1);
+const LENGTH_MAX: Duration = Duration::from_secs(60);
+/// A transaction that has outlasted this many turns gets no more. It is too slow for its place, or it waits for a
+/// write that its own turn holds back.
+const OVERRUNS_MAX: u32 = 4;
+
+/// A request for a turn.
+#[derive(Clone, Debug)]
+pub struct Claim {
+    pub(crate) keys: KeySet,
+    length: Duration,
+    is_lock: bool,
+}
+
+impl Claim {
+    /// The longest turn that a server grants. A write with the default deadline outlasts it.
+    pub const SERVED_LENGTH_MAX: Duration = Duration::from_secs(7);
+
+    /// A claim on `keys`. Its length is at least a second, and at most a minute.
+    pub fn new(mut keys: KeySet, length: Duration, is_lock: bool) -> Self {
+        keys.sort();
+        Self { keys, length: length.clamp(LENGTH_MIN, LENGTH_MAX), is_lock }
+    }
+
+    /// The namespaces and their ranges, in order.
+    pub fn namespaces(&self) -> impl Iterator<Item = (&str, &[Span])> {
+        self.keys.namespaces()
+    }
+
+    /// Whether the claim has all keys of `span`.
+    pub fn covers(&self, namespace: &str, span: &Span) -> bool {
+        self.keys.covers(namespace, span)
+    }
+
+    /// How long the turn lasts without its commit.
+    pub fn length(&self) -> Duration {
+        self.length
+    }
+
+    /// Whether the commit may have a [fence](crate::FENCE).
+    pub fn is_lock(&self) -> bool {
+        self.is_lock
+    }
+}
+
+/// The runs of one transaction.
+#[derive(Debug)]
+pub struct Retries {
+    run: u32,
+    overruns: u32,
+    began: Instant,
+    /// The time of a run without a turn, before its commit may wait for the turns of others.
+    time: Option<Duration>,
+    claim: Option<Claim>,
+}
+
+impl Default for Retries {
+    fn default() -> Self {
+        Self { run: 1, overruns: 0, began: Instant::now(), time: None, claim: None }
+    }
+}
+
+impl Retries {
+    /// Records a conflict. `add_keys` adds the keys of the lost run, and gets `true` if it should add whole ranges.
+    ///
+    /// # Errors
+    ///
+    /// The message for the caller, after a hundred runs.
+    pub fn lose(&mut self, add_keys: impl FnOnce(&mut KeySet, bool)) -> Result<(), String> {
+        if self.run >= RUNS_MAX {
+            return Err(format!(
+                "the transaction conflicted with other commits {RUNS_MAX} times; nothing was written"
+            ));
+        }
+        let time = self.time.take().unwrap_or_else(|| self.began.elapsed());
+        self.run += 1;
+        // The turn began a little before the run.
+        let is_overrun = |claim: &Claim| time >= claim.length.min(Claim::SERVED_LENGTH_MAX) * 9 / 10;
+        self.overruns += u32::from(self.claim.as_ref().is_some_and(is_overrun));
+        let mut keys = self.claim.take().map(|claim| claim.keys).unwrap_or_default();
+        if self.overruns < OVERRUNS_MAX {
+            let is_lock =
+                self.run == FIRST_LOCKED_RUN || (self.run > FIRST_LOCKED_RUN && self.run.is_multiple_of(2));
+            add_keys(&mut keys, self.run >= FIRST_LOCKED_RUN);
+            let claim = self.claim.insert(Claim::new(keys, time * LENGTH_FACTOR, is_lock));
+            if self.run >= FIRST_JOINED_RUN {
+                claim.keys.join_neighbours(0);
+            }
+        }
+        Ok(())
+    }
+
+    /// The claim of the current run.
+    pub fn claim(&self) -> Option<&Claim> {
+        self.claim.as_ref()
+    }
+
+    /// Stops the clock of a run without a turn.
+    pub fn begin_commit(&mut self) {
+        self.time = self.claim.is_none().then(|| self.began.elapsed());
+    }
+
+    /// Starts the clock of the run, after the wait for its turn.
+    pub fn begin_run(&mut self) {
+        self.began = Instant::now();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds of the turn after each lost run, and whether it is a lock.
+    fn turns<const N: usize>(seconds: [u64; N]) -> [Option<(u64, bool)>; N] {
+        let mut retries = Retries::default();
+        seconds.map(|seconds| {
+            retries.time = Some(Duration::from_secs(seconds));
+            retries.lose(|_, _| {}).unwrap();
+            retries.claim().map(|claim| (claim.length().as_secs(), claim.is_lock()))
+        })
+    }
+
+    #[test]
+    fn f32_only_a_transaction_that_outlasts_its_turns_gets_no_more() {
+        assert_eq!(turns([2; 6]), [false, true, true, false, true, false].map(|is_lock| Some((6, is_lock))));
+        assert_eq!(
+            turns([0, 1, 3, 9, 27]).map(|turn| turn.unzip().0),
+            [Some(1), Some(3), Some(9), Some(27), None]
+        );
+    }
+}

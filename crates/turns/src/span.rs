@@ -1,0 +1,83 @@
+//! Ranges of keys whose ends can be compared, so that they are easy to sort and to merge.
+
+use std::ops::{Bound, Range, RangeBounds};
+
+use bytes::Bytes;
+
+/// A position between two keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cut {
+    is_end: bool,
+    key: Bytes,
+    is_after: bool,
+}
+
+/// The keys between two cuts.
+pub type Span = Range<Cut>;
+
+impl Cut {
+    /// Before all keys.
+    pub const START: Self = Self::before(Bytes::new());
+    /// After all keys.
+    pub const END: Self = Self { is_end: true, key: Bytes::new(), is_after: false };
+
+    /// Right before `key`.
+    pub const fn before(key: Bytes) -> Self {
+        Self { is_end: false, key, is_after: false }
+    }
+
+    /// Right after `key`.
+    pub const fn after(key: Bytes) -> Self {
+        Self { is_end: false, key, is_after: true }
+    }
+
+    /// The span of one key.
+    pub fn around(key: Bytes) -> Span {
+        Self::before(key.clone())..Self::after(key)
+    }
+
+    /// The span of `bounds`. It has copies of their keys.
+    pub fn span<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Span {
+        let cut = |bound: Bound<&K>, is_end: bool| match bound {
+            Bound::Included(key) | Bound::Excluded(key) => Self {
+                is_end: false,
+                key: Bytes::copy_from_slice(key.as_ref()),
+                is_after: is_end == matches!(bound, Bound::Included(_)),
+            },
+            Bound::Unbounded => Self { is_end, ..Self::START },
+        };
+        cut(bounds.start_bound(), false)..cut(bounds.end_bound(), true)
+    }
+
+    /// The bounds of a span that is not empty.
+    pub fn bounds(Span { start, end }: Span) -> (Bound<Bytes>, Bound<Bytes>) {
+        let bound = |is_open, is_included, key| match (is_open, is_included) {
+            (true, _) => Bound::Unbounded,
+            (false, true) => Bound::Included(key),
+            (false, false) => Bound::Excluded(key),
+        };
+        (bound(start == Self::START, !start.is_after, start.key), bound(end.is_end, end.is_after, end.key))
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.key
+    }
+}
+
+/// Sorts spans, drops the empty ones, and joins those that touch.
+pub fn merge(spans: &mut Vec<Span>) {
+    spans.retain(|span| !span.is_empty());
+    spans.sort_by(|a, b| a.start.cmp(&b.start));
+    join(spans, |end, start| start <= end);
+}
+
+/// Joins each sorted span with the next one, if `is_near` holds for the two cuts between them.
+pub(crate) fn join(spans: &mut Vec<Span>, is_near: impl Fn(&Cut, &Cut) -> bool) {
+    spans.dedup_by(|next, last| {
+        let is_joined = is_near(&last.end, &next.start);
+        if is_joined && next.end > last.end {
+            std::mem::swap(&mut next.end, &mut last.end);
+        }
+        is_joined
+    });
+}
