@@ -118,7 +118,7 @@ impl LocalBackend {
     /// Commits the batch that `fill` fills.
     pub(crate) fn commit(&self, fill: impl FnOnce(&mut pentad_engine::Batch)) -> CommitFuture {
         let mut batch = pentad_engine::Batch::new();
-        fill(&mut batch);
+        fill(batch.limit_operations());
         self.store.submit(batch)
     }
 }

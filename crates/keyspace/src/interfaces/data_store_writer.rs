@@ -199,11 +199,13 @@ impl AsyncDataStoreWriter for Interfaces {
     }
 
     async fn batch_delete(&self, keys: &[&[u8]]) -> io::Result<u64> {
+        self.check_size(keys.iter().map(|key| key.len()))?;
         let fill = |batch: &mut Batch| keys.iter().for_each(|key| _ = batch.delete_with_hashed(key));
         self.tail_after(self.cannot("delete a batch from"), fill).await
     }
 
     async fn batch_delete_key_hashes(&self, prehashed_keys: &[u64]) -> io::Result<u64> {
+        self.check_size(prehashed_keys.iter().map(|_| 0))?;
         let fill = |batch: &mut Batch| prehashed_keys.iter().for_each(|hash| _ = batch.delete_hashed(*hash));
         self.tail_after(self.cannot("delete a batch from"), fill).await
     }
