@@ -13,7 +13,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use pentad_turns::{Claim, Ticket};
+use pentad_turns::{Claim, KeySet, Queue, Ticket};
 
 use super::follower::Generation;
 use super::request::{Connection, Request};
@@ -24,6 +24,7 @@ use crate::format::names;
 use crate::log::create::discard;
 use crate::log::head::{Flag, Flags};
 use crate::open::open_store::OpenStore;
+use crate::write::batch::{Batch, Expect};
 use crate::write::executor::Executor;
 use crate::write::job::{Job, JobResult};
 use crate::write::receipt::Receipt;
@@ -143,15 +144,19 @@ impl Shared {
         let slot_lock = slot.map(|slot| Arc::clone(self.state().slots.entry(slot).or_default()));
         let _alone = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
         connection.answer_greeting()?;
-        let turns = &store.committer.turns;
+        let (turns, mut older) = (&store.committer.turns, OlderMember::default());
         loop {
             match Request::receive(&mut connection, &store.committer)? {
                 Request::Command(command) => connection.answer_command(&command.run(store))?,
                 Request::Jobs { id, is_repeated, jobs } => {
                     let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
-                    let ticket = pass_turns(store, &jobs, connection.has_turns);
+                    let ticket = pass_turns(store, &jobs, older.turn.take(), connection.has_turns);
+                    let keys = (!connection.has_turns).then(|| keys_of_transactions(store, &jobs)).flatten();
                     let results = run_once(store, (slot, id), is_repeated, jobs);
                     drop(ticket);
+                    if let Some(keys) = keys {
+                        older.count_conflict(turns, keys, &results);
+                    }
                     connection.answer_jobs(&results)?;
                 }
                 Request::Claim(keys, length) => {
@@ -167,12 +172,49 @@ impl Shared {
     }
 }
 
+/// A member with version 1 cannot ask for turns, so it gets one after every third conflict in a row.
+#[derive(Default)]
+struct OlderMember {
+    conflicts: u32,
+    turn: Option<Ticket>,
+}
+
+impl OlderMember {
+    fn count_conflict(&mut self, turns: &Queue, keys: KeySet, results: &[Option<JobResult>]) {
+        let has_lost = results.iter().flatten().flatten().all(|outcome| !outcome.applied);
+        self.conflicts = if has_lost { self.conflicts.saturating_add(1) } else { 0 };
+        // A transaction gives up after a hundred runs. A condition that never holds must not delay others for ever.
+        if (1..100).contains(&self.conflicts) && self.conflicts.is_multiple_of(3) {
+            self.turn = turns.turn(&Claim::new(keys, Duration::ZERO, false)).inspect(Ticket::wait);
+        }
+    }
+}
+
+/// The written keys of the batches that depend on versions; `None` if there is no such batch.
+fn keys_of_transactions(store: &OpenStore, jobs: &[Result<Job>]) -> Option<KeySet> {
+    let is_optimistic = |Batch { contents, .. }: &&Batch| {
+        !contents.range_conditions.is_empty()
+            || contents.conditions.iter().any(|one| matches!(one.expect, Expect::Unmodified(_)))
+    };
+    let mut batches = jobs.iter().flatten().filter_map(Job::batch).filter(is_optimistic).peekable();
+    batches.peek()?;
+    Some(written_keys(&store.state, batches))
+}
+
 /// Lets the jobs that cannot be returned pass the turns. A member with version 1 has not waited for them yet.
-fn pass_turns(store: &OpenStore, jobs: &[Result<Job>], has_waited: bool) -> Option<Ticket> {
+fn pass_turns(
+    store: &OpenStore,
+    jobs: &[Result<Job>],
+    turn: Option<Ticket>,
+    has_waited: bool,
+) -> Option<Ticket> {
     let batches = jobs.iter().flatten().filter_map(Job::batch);
     let mut batches = batches.filter(|batch| batch.admission.returned.is_none()).peekable();
     batches.peek()?;
-    let ticket = store.committer.turns.write(None, false, || written_keys(&store.state, batches));
+    let ticket = store
+        .committer
+        .turns
+        .write(turn.as_ref().map(Ticket::id), false, || written_keys(&store.state, batches));
     if has_waited {
         ticket.overtake();
     }
