@@ -46,6 +46,11 @@ impl Error {
         let path = path.to_owned();
         move |source| Self::File { path, source }
     }
+
+    /// For `map_err` on the JSON of `what`.
+    pub(crate) fn json(what: impl Display) -> impl FnOnce(serde_json::Error) -> Self {
+        move |source| Self::Json { what: what.to_string(), source }
+    }
 }
 
 /// Turns the error types of all engines into ours.

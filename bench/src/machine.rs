@@ -6,9 +6,7 @@ use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engines::EngineKind;
 use crate::error::{Error, Result};
-use crate::stage;
 
 /// Everything about where and with what a run was made.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -21,17 +19,15 @@ pub(crate) struct Machine {
     pub(crate) rustc: String,
     /// The commit that Pentad was built from, with `+` when files had been changed.
     pub(crate) commit: String,
-    /// Name, version and settings of each engine.
-    pub(crate) engines: Vec<(EngineKind, Option<String>, String)>,
-    /// Processes that were running or waiting, at the start and at the end, averaged over a minute. Far above 0 at the
-    /// start: others were at work on this machine.
+    /// Processes that were running or waiting, averaged over a minute: at the start, and at most after a step.
+    /// Far above 0 at the start: others were at work on this machine.
     pub(crate) load_start: f64,
     pub(crate) load_end: f64,
 }
 
 impl Machine {
     /// Looks around; `directory` is where the data will be.
-    pub(crate) fn look(directory: &Path, engines: &[EngineKind]) -> Result<Self> {
+    pub(crate) fn look(directory: &Path) -> Result<Self> {
         let cpu = read("/proc/cpuinfo")?;
         let memory = read("/proc/meminfo")?;
         let kib = field(&memory, "MemTotal:").and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
@@ -46,16 +42,12 @@ impl Machine {
             kernel: read("/proc/sys/kernel/osrelease")?.trim().to_owned(),
             rustc: env!("BENCH_RUSTC").to_owned(),
             commit: commit(),
-            engines: engines
-                .iter()
-                .map(|kind| (*kind, kind.version(), stage::settings(*kind).to_owned()))
-                .collect(),
             load_start: load()?,
             load_end: 0.0,
         })
     }
 
-    /// Takes over what an earlier run on the same machine, at the same commit, was made with.
+    /// Takes over the load of an earlier run on the same machine and commit.
     ///
     /// # Errors
     ///
@@ -71,19 +63,12 @@ impl Machine {
             let text = "cannot add to the results of another machine or commit: there they are of";
             return Err(Error::Usage(format!("{text} {}, and here {}", of(&earlier), of(self))));
         }
-        let others = earlier
-            .engines
-            .into_iter()
-            .filter(|(kind, ..)| !self.engines.iter().any(|(own, ..)| own == kind));
-        let others: Vec<_> = others.collect();
-        self.engines.extend(others);
-        self.engines.sort_by_key(|(kind, ..)| EngineKind::ALL.iter().position(|other| other == kind));
         self.load_start = self.load_start.max(earlier.load_start);
         self.load_end = self.load_end.max(earlier.load_end);
         Ok(())
     }
 
-    /// Notes how busy the machine is at the end.
+    /// Notes how busy the machine is at the end of a step.
     pub(crate) fn finish(&mut self) -> Result<()> {
         self.load_end = self.load_end.max(load()?);
         Ok(())
@@ -138,25 +123,21 @@ fn commit() -> String {
 #[cfg(test)]
 mod tests {
     use super::Machine;
-    use crate::engines::EngineKind;
 
     #[test]
     fn results_of_another_commit_are_not_added_to() {
-        let look = |kinds: &[EngineKind]| Machine::look(std::path::Path::new("/tmp"), kinds).unwrap();
-        let mut machine = look(&[EngineKind::Pentad, EngineKind::Redb]);
-        machine.join(look(&[EngineKind::Pentad, EngineKind::Lmdb])).unwrap();
-        let kinds: Vec<_> = machine.engines.iter().map(|(kind, ..)| *kind).collect();
-        assert_eq!(kinds, [EngineKind::Pentad, EngineKind::Lmdb, EngineKind::Redb]);
-        let other = Machine { commit: "another".to_owned(), ..look(&[]) };
+        let mut machine = Machine::look("/tmp".as_ref()).unwrap();
+        machine.join(machine.clone()).unwrap();
+        let other = Machine { commit: "another".to_owned(), ..machine.clone() };
         let error = machine.join(other).unwrap_err().to_string();
         assert!(error.contains("commit another"), "{error}");
     }
 
     #[test]
     fn the_machine_that_runs_this_test_is_described() {
-        let machine = Machine::look(std::path::Path::new("/tmp"), &[EngineKind::Lmdb]).unwrap();
+        let machine = Machine::look(std::path::Path::new("/tmp")).unwrap();
         assert!(machine.memory_mib > 0 && machine.processors > 0, "{machine:?}");
-        assert!(machine.rustc.starts_with("rustc ") && machine.engines.len() == 1, "{machine:?}");
+        assert!(machine.rustc.starts_with("rustc "), "{machine:?}");
         assert_ne!(machine.file_system, "unknown");
     }
 }

@@ -1,5 +1,5 @@
 //! Measures Pentad beside other stores: the headline by default (`headline`), and long workloads on request
-//! (`session`, `cluster`).
+//! (`long`, `cluster`).
 //!
 //! Invariant: the stores alternate, and must read the same bytes. Only figures of one run are divided.
 #![deny(unsafe_code)]
@@ -11,12 +11,13 @@ mod data;
 mod engines;
 mod error;
 mod headline;
+mod long;
 mod machine;
 mod mapped;
 mod measure;
 mod outcome;
+mod passes;
 mod report;
-mod session;
 mod stage;
 mod workloads;
 
@@ -48,7 +49,7 @@ fn perform(arguments: &Arguments) -> Result<()> {
         Some(Command::ClusterBare) => cluster::serve_bare(),
         Some(Command::Pairs(pairs)) => headline::run_pairs(pairs),
         Some(Command::Overwrite(overwrite)) => headline::overwrite_until_killed(overwrite),
-        None if arguments.run.is_long() => session::perform(&arguments.run),
+        None if arguments.run.is_long() => long::perform(&arguments.run),
         None => headline::perform(&arguments.run),
     }
 }

@@ -61,8 +61,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
         #[cfg(not(feature = "rocksdb"))]
         EngineKind::RocksDb => Err(Error::Usage("this program was built without rocksdb".to_owned())),
     }?;
-    let line = serde_json::to_string(&outcome)
-        .map_err(|source| Error::Json { what: "the outcome of a stage".to_owned(), source })?;
+    let line = serde_json::to_string(&outcome).map_err(Error::json("the outcome of a stage"))?;
     let mut output = io::stdout().lock();
     writeln!(output, "{line}")
         .and_then(|()| output.flush())

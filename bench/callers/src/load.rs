@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pentad_bench_results::Latencies;
+use pentad_ycsb::Random;
 use serde::{Deserialize, Serialize};
 
 /// How many keys there are.
@@ -43,23 +45,6 @@ pub struct Loaded {
     pub p99_us: f64,
 }
 
-/// The keys that one caller takes, in an order that is the same in every run.
-#[derive(Clone, Debug)]
-struct Keys(u64);
-
-impl Keys {
-    fn of(caller: u32) -> Self {
-        Self(u64::from(caller).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    fn next(&mut self) -> [u8; 8] {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        key(self.0 % KEYS)
-    }
-}
-
 /// The key with this number.
 fn key(number: u64) -> [u8; 8] {
     number.to_be_bytes()
@@ -67,15 +52,12 @@ fn key(number: u64) -> [u8; 8] {
 
 /// A value that nothing can make smaller.
 pub fn value(bytes: usize) -> Bytes {
-    let mut state = 0x2545_f491_4f6c_dd1d_u64;
-    let words = (0..bytes / 8).flat_map(|_| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        state.to_le_bytes()
-    });
-    words.collect::<Vec<u8>>().into()
+    let mut random = Random::new(0);
+    (0..bytes / 8).flat_map(|_| random.bits().to_le_bytes()).collect()
 }
 
 /// Runs `ask`, which is told the key and answers when it was answered, for as long as the load says.
+/// Each caller asks at least once, and takes its keys in the same order in every run.
 pub async fn drive<A, F, E: Send + 'static>(load: Load, ask: A) -> Result<Loaded, E>
 where
     A: Fn([u8; 8]) -> F + Clone + Send + 'static,
@@ -87,10 +69,10 @@ where
         .map(|caller| {
             let ask = ask.clone();
             tokio::spawn(async move {
-                let (mut keys, mut times) = (Keys::of(caller), Vec::with_capacity(4_096));
+                let (mut random, mut times) = (Random::new(caller.into()), Latencies::with_capacity(4_096));
                 let mut before = Instant::now();
-                while before < until {
-                    ask(keys.next()).await?;
+                while before < until || times.count() == 0 {
+                    ask(key(random.below(KEYS))).await?;
                     let now = Instant::now();
                     times.push(now - before);
                     before = now;
@@ -99,15 +81,13 @@ where
             })
         })
         .collect();
-    let mut times = Vec::new();
+    let mut times = Latencies::default();
     for caller in callers {
-        times.extend(caller.await.expect("a caller does not panic")?);
+        times.append(caller.await.expect("a caller does not panic")?);
     }
     let seconds = begun.elapsed().as_secs_f64();
-    times.sort_unstable();
-    let quantile_us =
-        |percent: usize| times.get(times.len() * percent / 100).map_or(0.0, Duration::as_secs_f64) * 1e6;
-    Ok(Loaded { operations: times.len() as u64, seconds, p50_us: quantile_us(50), p99_us: quantile_us(99) })
+    let [p50_us, p99_us] = [500, 990].map(|per_mille| times.quantile_us(per_mille));
+    Ok(Loaded { operations: times.count(), seconds, p50_us, p99_us })
 }
 
 /// Writes every key once, with a hundred callers.
@@ -156,7 +136,8 @@ mod tests {
         let asked = Arc::new(AtomicU64::new(0));
         let load = Load { operation: Operation::Put, callers: 3, value_bytes: VALUE_BYTES, millis: 50 };
         let counted = Arc::clone(&asked);
-        let loaded = runtime.block_on(drive(load, move |_| {
+        let loaded = runtime.block_on(drive(load, move |key| {
+            assert!(u64::from_be_bytes(key) < KEYS);
             let asked = Arc::clone(&counted);
             async move {
                 asked.fetch_add(1, Ordering::Relaxed);
@@ -172,9 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_those_that_were_filled_in() {
-        let mut keys = Keys::of(7);
-        assert!((0..1_000).all(|_| u64::from_be_bytes(keys.next()) < KEYS));
+    fn only_a_value_of_the_fill_passes_the_check() {
         assert_eq!(value(VALUE_BYTES).len(), VALUE_BYTES);
         assert!(
             check(Some(&value(VALUE_BYTES))).is_ok()

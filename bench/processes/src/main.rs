@@ -11,6 +11,8 @@ mod worker;
 use std::path::Path;
 use std::time::Duration;
 
+use pentad_bench_results::{Goal, Heading, Results, Spread, Unit, table};
+
 use crate::stores::Store;
 use crate::worker::Worker;
 
@@ -20,6 +22,8 @@ const PASSES: usize = 5;
 /// The stores take this many turns in a pass.
 const TURNS: u32 = 4;
 const PROCESSES: usize = 8;
+/// The sides of a row after the first.
+const RIVALS: [&str; 3] = ["one process", "LMDB", "SQLite"];
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -44,12 +48,10 @@ fn main() -> Result<()> {
     let (mut shared, lmdb, sqlite) =
         (start("shared", PROCESSES)?, start("lmdb", PROCESSES)?, start("sqlite", PROCESSES)?);
 
-    println!("{rows} rows, SQLite {}, {}\n", rusqlite::version(), heed::lmdb_version().string);
-    println!("| | Pentad, per second | ÷ one process | ÷ LMDB | ÷ SQLite |\n| --- | --- | --- | --- | --- |");
     let readers = [&reader[0], &alone[0], &lmdb[0], &sqlite[0]];
     readers.iter().try_for_each(|reader| reader.ask("warm").map(drop))?;
-    compare("gets of a reader, idle writer", |side| readers[side].ask("get"))?;
-    compare("gets of a reader, beside durable puts", |side| {
+    let idle = compare("gets of a reader, idle writer", |side| readers[side].ask("get"))?;
+    let busy = compare("gets of a reader, beside durable puts", |side| {
         let Some(writer) = [Some(&alone[0]), None, Some(&lmdb[1]), Some(&sqlite[1])][side] else {
             return alone[0].ask("get beside puts");
         };
@@ -57,13 +59,16 @@ fn main() -> Result<()> {
         let rate = readers[side].ask("get");
         writer.answer().and(rate)
     })?;
-    compare("durable puts of eight processes", |side| {
+    let puts = compare("durable puts of eight processes", |side| {
         let writers = [&shared, &alone, &lmdb, &sqlite][side];
         writers
             .iter()
             .try_for_each(|writer| writer.send(if side == 1 { "put in threads" } else { "put" }))?;
         writers.iter().map(Worker::answer).sum()
     })?;
+    let above = format!("{rows} rows, SQLite {}, {}", rusqlite::version(), heed::lmdb_version().string);
+    let head = format!(" | Pentad, per second | ÷ {}", RIVALS.join(" | ÷ "));
+    print!("{}", table(&above, &head, [idle, busy, puts]));
 
     let mut pauses = Vec::new();
     for _ in 0..PASSES {
@@ -76,24 +81,23 @@ fn main() -> Result<()> {
         pauses
             .push(shared.iter().try_fold(0.0, |longest, writer| writer.answer().map(|ms| ms.max(longest)))?);
     }
-    println!("\nThe longest put around a kill of the leader, in milliseconds: {}", summary(pauses, 0));
+    let pauses = Spread::of(pauses).ok_or("there was no pass")?;
+    println!("The longest put around a kill of the leader, in milliseconds: {}", pauses.show(0));
     Ok(())
 }
 
-/// Prints a row. `rate` measures one of its four sides.
-fn compare(name: &str, rate: impl Fn(usize) -> Result<f64>) -> Result<()> {
-    let mut passes = [[0.0; 4]; PASSES];
-    for pass in &mut passes {
+/// Returns a line of the table. `rate` measures one of its four sides.
+fn compare(name: &'static str, rate: impl Fn(usize) -> Result<f64>) -> Result<String> {
+    let (mut results, heading) = (Results::default(), Heading(name, Goal::None));
+    for _ in 0..PASSES {
+        let mut rates = [0.0; 4];
         for side in (0..TURNS).flat_map(|_| 0..4) {
-            pass[side] += rate(side)? / f64::from(TURNS);
+            rates[side] += rate(side)? / f64::from(TURNS);
+        }
+        for (rival, theirs) in RIVALS.iter().zip(&rates[1..]) {
+            results.add(name, heading.sample(name, Unit::PerSecond, rates[0], rival, Some(*theirs)));
         }
     }
-    let ratios = [1, 2, 3].map(|side| summary(passes.map(|pass| pass[0] / pass[side]).to_vec(), 2));
-    println!("| {name} | {} | {} |", summary(passes.map(|pass| pass[0]).to_vec(), 0), ratios.join(" | "));
-    Ok(())
-}
-
-fn summary(mut figures: Vec<f64>, digits: usize) -> String {
-    figures.sort_by(f64::total_cmp);
-    format!("{:.digits$} ({:.digits$} to {:.digits$})", figures[PASSES / 2], figures[0], figures[PASSES - 1])
+    let ratios = results.rows.iter().map(|row| row.ratios().map_or("-".into(), |it| it.show(2)));
+    Ok(format!("{name} | {} | {}", results.rows[0].values().show(0), Vec::from_iter(ratios).join(" | ")))
 }

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use pentad_ycsb::Random;
+
 use crate::stores::Store;
 use crate::{PROCESSES, Result};
 
@@ -53,11 +55,10 @@ impl Drop for Worker {
 /// Calls `call` with random rows for one turn, and returns the calls per second. Reads the clock once in `step`
 /// calls.
 fn rate(rows: u64, step: u32, mut call: impl FnMut(u64) -> Result<()>) -> Result<f64> {
-    let (begun, mut calls, mut random) = (Instant::now(), 0, RandomState::new().hash_one(0));
+    let (begun, mut calls, mut random) = (Instant::now(), 0, Random::new(RandomState::new().hash_one(0)));
     while begun.elapsed() < TURN {
         for _ in 0..step {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            call(((random >> 32) * rows) >> 32)?;
+            call(random.below(rows))?;
         }
         calls += step;
     }

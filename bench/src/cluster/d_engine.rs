@@ -5,9 +5,8 @@ use std::path::Path;
 use pentad_bench_callers::{Load, Loaded};
 
 use super::load::failed;
-use super::node::json;
 use super::program::{Program, Usage, free_ports};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 pub(super) struct DEngine {
     /// The nodes, then the client.
@@ -39,9 +38,9 @@ impl DEngine {
     /// Runs a load in the process of the leader, or in that of the client.
     pub(super) fn run(&mut self, load: Load, is_embedded: bool) -> Result<Loaded> {
         let program = &mut self.programs[if is_embedded { self.leader } else { NODES }];
-        program.tell(&serde_json::to_string(&load).map_err(json("a load"))?)?;
+        program.tell(&serde_json::to_string(&load).map_err(Error::json("a load"))?)?;
         let line = answer(program)?;
-        serde_json::from_str(&line).map_err(json(&line))
+        serde_json::from_str(&line).map_err(Error::json(&line))
     }
 
     /// The process of the leader.

@@ -6,18 +6,19 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use super::collected::Row;
+use pentad_bench_results::{Goal, Heading, Unit};
+
 use super::d_engine::DEngine;
 use super::etcd::{self, Etcd};
 use super::load::{Loaded, VALUE_BYTES, failed};
 use super::node::{REDIS, SWITCHES, runtime};
 use super::program::Program;
+use super::rows::Row;
 use super::session::Limit;
 use super::trio::Trio;
 use crate::engines::rocksdb_library;
 use crate::error::{Error, Result};
-use crate::headline::{Goal, Group, Heading, Pass};
-use crate::outcome::Unit;
+use crate::headline::{Group, Pass};
 
 /// A line of the headline, the name of a row, its load, and whether the callers are in the leader's process.
 type Case = (Heading, &'static str, Row, bool);
@@ -73,8 +74,7 @@ async fn pentad(pass: &mut Pass<'_>, group: Group, cases: &[Case], millis: u64) 
         machine.look()?;
         let put = trio.embedded(Row::PUT_ONE.load(millis))?.p50_us;
         machine.look()?;
-        let limits = machine.limits();
-        let least = Some(limits.sync_p50_us + limits.round_trip_p50_us);
+        let least = Some(machine.quantiles_us(500).iter().sum());
         let heading = Heading("time of one put on three nodes, p50", Goal::AtMost(3.0));
         pass.samples.push(heading.sample(
             heading.0,

@@ -13,10 +13,9 @@
 //! | `trio` | three of those |
 //! | `etcd`, `d_engine` | three nodes of etcd, and of d-engine |
 //! | `bare` | a gRPC service that does nothing, and an echo over TCP |
-//! | `collected`, `table`, `targets`, `page` | what is made of it |
+//! | `rows`, `page` | the loads and the systems; their tables and targets |
 
 mod bare;
-mod collected;
 mod d_engine;
 mod etcd;
 mod headline;
@@ -24,9 +23,8 @@ mod load;
 mod node;
 mod page;
 mod program;
+mod rows;
 mod session;
-mod table;
-mod targets;
 mod trio;
 
 pub(crate) use bare::perform as serve_bare;

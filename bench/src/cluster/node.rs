@@ -40,8 +40,9 @@ pub(crate) fn perform(arguments: &NodeArguments) -> Result<()> {
             }
             SWITCHES => context_switches()?.to_string(),
             _ => {
-                let load: Load = serde_json::from_str(&line).map_err(json(&line))?;
-                serde_json::to_string(&runtime.block_on(embedded(&node, load))?).map_err(json("a result"))?
+                let load: Load = serde_json::from_str(&line).map_err(Error::json(&line))?;
+                serde_json::to_string(&runtime.block_on(embedded(&node, load))?)
+                    .map_err(Error::json("a result"))?
             }
         };
         println!("{answer}");
@@ -69,9 +70,4 @@ async fn embedded(node: &Node, load: Load) -> Result<Loaded> {
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime> {
     let made = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     made.map_err(|error| Error::System { what: "threads", reason: error.to_string() })
-}
-
-pub(super) fn json(what: &str) -> impl FnOnce(serde_json::Error) -> Error {
-    let what = what.to_owned();
-    move |source| Error::Json { what, source }
 }

@@ -1,34 +1,45 @@
 //! A run: in every pass what the machine allows, Pentad, and etcd, in turn; each with data of its own, which goes afterwards.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use pentad_bench_results::{Latencies, Results, Sample, Unit, show};
+
 use super::bare::{BareService, sync_file, syncs};
-use super::collected::{Collected, Column, Limits, Row, Sample};
 use super::d_engine::DEngine;
 use super::etcd::{self, Etcd};
-use super::load::Loaded;
+use super::load::{Loaded, Operation};
 use super::node::runtime;
-use super::page;
+use super::page::{BASELINES, BOTH, GROUP, LAYOUT, P50, P99, RATE, ROUND_TRIP, SYNC, WRITTEN};
 use super::program::Usage;
+use super::rows::{Column, Row};
 use super::trio::Trio;
 use crate::arguments::ClusterArguments;
 use crate::error::{Error, Result};
-use crate::machine::Machine;
-use crate::measure::{Latencies, flush};
+use crate::passes::scratch;
+use crate::report::Report;
 use crate::workloads::RawFile;
+
+const LOAD: &str = "10,000 keys of 8 bytes, values of 256 bytes, in a closed loop";
+const PENTAD: &str = "three nodes in three processes, defaults; the callers of the wire in a process of their \
+    own, one `Client` for all";
+const ETCD: &str = "three nodes in three processes, defaults; one connection to each; puts and linearizable \
+    reads go to the leader, serializable ones to all in turn";
+const NO_ETCD: &str =
+    "not found on this machine, so its column is missing, and the bars against it have no figure";
+const D_ENGINE: &str = "0.2.4 on RocksDB, three nodes in three processes, defaults with longer timeouts and no snapshots; it answers a put \
+    before any sync, and a linearizable read from its lease";
 
 /// Runs everything.
 pub(crate) fn perform(arguments: &ClusterArguments) -> Result<()> {
-    fs::create_dir_all(&arguments.dir).map_err(Error::file(&arguments.dir))?;
-    let scratch = tempfile::Builder::new().prefix("run-").tempdir_in(&arguments.dir);
-    let scratch = scratch.map_err(Error::file(&arguments.dir))?;
-    let mut machine = Machine::look(&arguments.dir, &[])?;
-    let etcd = etcd::find();
-    let mut collected = Collected::default();
-    let runtime = runtime()?;
-    let millis = u64::from(arguments.milliseconds);
+    let mut report = Report::new(&arguments.dir)?;
+    let out = arguments.out.clone().unwrap_or_else(|| arguments.dir.join("report"));
+    let (etcd, runtime, millis) = (etcd::find(), runtime()?, u64::from(arguments.milliseconds));
+    let results = &mut report.results;
+    results.note("load", &format!("{LOAD}, {millis} ms for each figure"));
+    results.note("pentad", PENTAD);
+    results.note("etcd", &etcd.as_ref().map_or(NO_ETCD.into(), |(_, version)| format!("{version}, {ETCD}")));
+    results.note("d-engine", if arguments.d_engine.is_some() { D_ENGINE } else { "not in this run" });
     for pass in 0..arguments.passes {
         let mut steps: Vec<Step> = vec![Step::Machine, Step::Pentad];
         steps.extend(etcd.is_some().then_some(Step::Etcd));
@@ -39,27 +50,25 @@ pub(crate) fn perform(arguments: &ClusterArguments) -> Result<()> {
         }
         for step in steps {
             eprintln!("cluster, pass {} of {}: {step:?}", pass + 1, arguments.passes);
-            let directory = scratch.path().join(format!("{step:?}-{pass}"));
-            fs::create_dir(&directory).map_err(Error::file(&directory))?;
-            flush(&directory)?;
-            let mut part = Part { millis, collected: &mut collected };
+            let scratch = scratch(&arguments.dir)?;
+            let (directory, mut part) = (scratch.path(), Part { millis, results: &mut report.results });
             runtime.block_on(async {
                 match (step, &etcd) {
                     (Step::Machine, _) => part.machine().await,
-                    (Step::Pentad, _) => part.pentad(&directory).await,
-                    (Step::Etcd, Some((program, _))) => part.etcd(program, &directory).await,
+                    (Step::Pentad, _) => part.pentad(directory).await,
+                    (Step::Etcd, Some((program, _))) => part.etcd(program, directory).await,
                     (Step::DEngine, _) if let Some(program) = &arguments.d_engine => {
-                        part.d_engine(program, &directory)
+                        part.d_engine(program, directory)
                     }
                     (Step::Etcd | Step::DEngine, _) => Ok(()),
                 }
             })?;
-            fs::remove_dir_all(&directory).map_err(Error::file(&directory))?;
+            report.save(&out, &LAYOUT)?;
+            scratch.close().map_err(Error::file(&arguments.dir))?;
         }
     }
-    machine.finish()?;
-    scratch.close().map_err(Error::file(&arguments.dir))?;
-    page::write(arguments, &machine, etcd.as_ref().map(|(_, version)| version.as_str()), &collected)
+    report.print(&out, &LAYOUT);
+    Ok(())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,20 +100,16 @@ impl Limit {
         Ok(())
     }
 
-    pub(super) fn limits(mut self) -> Limits {
-        Limits {
-            sync_p50_us: self.syncs.quantile_us(500),
-            sync_p99_us: self.syncs.quantile_us(990),
-            round_trip_p50_us: self.round_trips.quantile_us(500),
-            round_trip_p99_us: self.round_trips.quantile_us(990),
-        }
+    /// The times of a sync and of a round trip.
+    pub(super) fn quantiles_us(&mut self, per_mille: usize) -> [f64; 2] {
+        [self.syncs.quantile_us(per_mille), self.round_trips.quantile_us(per_mille)]
     }
 }
 
 /// One step of one pass.
 struct Part<'c> {
     millis: u64,
-    collected: &'c mut Collected,
+    results: &'c mut Results,
 }
 
 impl Part<'_> {
@@ -141,7 +146,13 @@ impl Part<'_> {
                 }
             }
         }
-        self.collected.limits.push(machine.limits());
+        for (column, per_mille) in [(P50, 500), (P99, 990)] {
+            let [sync, round_trip] = machine.quantiles_us(per_mille);
+            for (name, time) in [(SYNC, sync), (ROUND_TRIP, round_trip), (BOTH, sync + round_trip)] {
+                let sample = Sample::new(BASELINES, name, Unit::Microseconds, time);
+                self.results.add(GROUP, sample.in_column(column));
+            }
+        }
         trio.finish().await
     }
 
@@ -168,17 +179,20 @@ impl Part<'_> {
     }
 
     fn add(&mut self, column: Column, row: Row, loaded: Loaded, usage: Usage) {
-        let sample = Sample::new(column, row, loaded, usage);
-        eprintln!(
-            "  {}, {}: {:.0}/s, p50 {:.0} µs, p99 {:.0} µs, processor {:.1} µs, written {:.0} B",
-            column.name(),
-            row.name(),
-            sample.per_second,
-            sample.p50_us,
-            sample.p99_us,
-            sample.processor_us,
-            sample.written_bytes
-        );
-        self.collected.samples.push(sample);
+        let operations = loaded.operations.max(1) as f64;
+        let mut progress = Vec::new();
+        let mut add = |name, unit, value| {
+            progress.push(format!("{name} {}", show(value, unit)));
+            self.results.add(GROUP, Sample::new(&row.name(), name, unit, value).in_column(column.name()));
+        };
+        add(RATE, Unit::PerSecond, operations / loaded.seconds.max(1e-9));
+        add(P50, Unit::Microseconds, loaded.p50_us);
+        add(P99, Unit::Microseconds, loaded.p99_us);
+        add("processor time", Unit::Microseconds, usage.processor.as_secs_f64() * 1e6 / operations);
+        if row.operation == Operation::Put {
+            // The usage is that of three replicas.
+            add(WRITTEN, Unit::BytesPerKey, usage.written as f64 / 3.0 / operations);
+        }
+        eprintln!("  {}, {}: {}", column.name(), row.name(), progress.join(", "));
     }
 }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use pentad_client::{Client, ClientApi, NodeRole};
 
 use super::load::{self, Load, Loaded, Operation, failed};
-use super::node::json;
 use super::program::{Program, Usage};
 use crate::error::{Error, Result};
 
@@ -73,9 +72,9 @@ impl Trio {
     /// The load in the process of the leader.
     pub(super) fn embedded(&mut self, load: Load) -> Result<Loaded> {
         let leader = &mut self.nodes[0];
-        leader.tell(&serde_json::to_string(&load).map_err(json("a load"))?)?;
+        leader.tell(&serde_json::to_string(&load).map_err(Error::json("a load"))?)?;
         let line = leader.hear()?;
-        serde_json::from_str(&line).map_err(json(&line))
+        serde_json::from_str(&line).map_err(Error::json(&line))
     }
 
     pub(super) fn usage(&self) -> Result<Usage> {

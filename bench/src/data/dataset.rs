@@ -3,16 +3,14 @@
 use std::fmt;
 
 use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
 
 use super::keys::Keys;
 use super::values::Values;
 use pentad_ycsb::Random;
 
 /// The shape of keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 #[value(rename_all = "lower")]
-#[serde(rename_all = "lowercase")]
 pub(crate) enum Shape {
     /// 16 random bytes, loaded in random order.
     Random16,
@@ -46,9 +44,8 @@ impl Shape {
 }
 
 /// How many entries, and how long their values are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 #[value(rename_all = "lower")]
-#[serde(rename_all = "lowercase")]
 pub(crate) enum Size {
     /// 1,000,000 values of 100 bytes.
     V100,
@@ -60,15 +57,12 @@ pub(crate) enum Size {
     V4k,
     /// 500,000 values of 100 bytes, as in the headline.
     #[value(name = "v100-500k")]
-    #[serde(rename = "v100-500k")]
     V100Half,
     /// 10,000,000 values of 100 bytes.
     #[value(name = "v100-10m")]
-    #[serde(rename = "v100-10m")]
     V100Ten,
     /// 100,000,000 values of 100 bytes, for the workload `large`.
     #[value(name = "v100-100m")]
-    #[serde(rename = "v100-100m")]
     V100Hundred,
 }
 
@@ -107,7 +101,7 @@ impl Size {
 }
 
 /// One set of entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DataSet {
     /// How many and how large.
     pub(crate) size: Size,
@@ -116,7 +110,6 @@ pub(crate) struct DataSet {
     /// Whether it is the tenth part, for a run in minutes.
     pub(crate) quick: bool,
     /// Whether a store has to do with one part of its bytes in so many as memory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) memory_part: Option<u64>,
 }
 

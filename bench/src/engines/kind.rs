@@ -1,12 +1,10 @@
 //! The names of the stores, and which of them this program was built with.
 
 use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
 
 /// A store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ValueEnum)]
 #[value(rename_all = "kebab-case")]
-#[serde(rename_all = "kebab-case")]
 pub(crate) enum EngineKind {
     /// This project's.
     Pentad,
@@ -22,7 +20,6 @@ pub(crate) enum EngineKind {
     Fjall,
     /// A log-structured merge tree in C++.
     #[value(name = "rocksdb")]
-    #[serde(rename = "rocksdb")]
     RocksDb,
 }
 

@@ -7,17 +7,17 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 
+use pentad_bench_results::{Goal, Heading};
 use pentad_engine::{Durability, Options, Retention, Store};
 
 use super::pairs::commit;
-use super::results::{Goal, Heading};
 use super::session::Pass;
 use crate::arguments::OverwriteArguments;
 use crate::data::{Keys, Random, Shape, Values};
 use crate::error::{During, Error, Result};
 use crate::measure::{flush, warm};
 use crate::outcome::Unit;
-use crate::session::this_program;
+use crate::passes::this_program;
 
 const NAME: &str = "pentad";
 const BATCH_ROWS: u64 = 1_000;

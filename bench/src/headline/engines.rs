@@ -4,14 +4,15 @@
 
 use std::fs;
 
-use super::results::{Goal, Heading};
+use pentad_bench_results::{Goal, Heading, Results, Sample};
+
 use super::session::Pass;
 use crate::data::{DataSet, Shape, Size};
 use crate::engines::EngineKind;
 use crate::error::{Error, Result};
 use crate::measure::flush;
-use crate::report::Collected;
-use crate::session::{order, run_stage};
+use crate::outcome::Collector;
+use crate::passes::{order, run_stage};
 use crate::workloads::{SHORT, SHORT_MIXED, SHORT_ROWS, Stage};
 
 pub(super) const NO_ROCKSDB: &str =
@@ -22,23 +23,25 @@ pub(super) fn run(pass: &mut Pass<'_>) -> Result<()> {
     let data = DataSet { size: Size::V100Half, shape: Shape::Random16, quick, memory_part: None };
     let mut kinds = pass.arguments.engines()?;
     kinds.retain(|kind| !matches!(kind, EngineKind::Limit | EngineKind::SimdRDrive));
-    let mut collected = Collected::default();
+    let (group, workloads) = (data.to_string(), [SHORT, "W8"].map(str::to_owned));
+    let (mut collector, mut results) = (Collector::new(&group, &workloads), Results::default());
     for kind in order(&kinds, pass.number) {
         let directory = pass.directory.join(kind.name());
-        for (stage, workload) in [(Stage::Short, SHORT), (Stage::Open, "W8")] {
+        for stage in [Stage::Short, Stage::Open] {
             flush(pass.directory)?;
             let outcome = run_stage(pass.arguments, kind, stage, data, &directory, None)?;
-            collected.add(data, kind, &[workload.to_owned()], outcome)?;
+            collector.add(&mut results, kind, outcome)?;
         }
         fs::remove_dir_all(&directory).map_err(Error::file(&directory))?;
     }
-    // The first row of W8 is the time of the open.
-    for (name, row) in SHORT_ROWS.into_iter().chain(["open"]).zip(&collected.sets()[0].rows) {
-        let ours = row.median(EngineKind::Pentad).expect("Pentad is in every run");
+    let rows = SHORT_ROWS.map(|name| (name, SHORT, name));
+    for (name, workload, row) in rows.into_iter().chain([("open", "W8", "open after closing")]) {
+        let find = |kind: EngineKind| results.find(&group, workload, row, kind.name()).map(|row| row.first());
+        let &Sample { unit, value, .. } = find(EngineKind::Pentad).expect("Pentad is in every run");
         for &kind in &kinds[1..] {
             let has_goal = (name, kind) == (SHORT_MIXED, EngineKind::RocksDb);
             let heading = Heading(name, if has_goal { Goal::AtLeast(1.1) } else { Goal::None });
-            pass.samples.push(heading.sample(name, row.unit, ours, kind.name(), row.median(kind)));
+            pass.samples.push(heading.sample(name, unit, value, kind.name(), find(kind).map(|it| it.value)));
         }
     }
     pass.notes.push(Vec::from_iter(kinds.iter().filter_map(|kind| kind.version())).join(", "));

@@ -7,6 +7,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_bench_results::{Goal, Heading};
 use pentad_engine::{Durability, Expect, Expiry, Sequence, StagedStream, Store};
 use pentad_local_backend::{
     AsyncDataStoreReader as Reader, AsyncDataStoreWriter, BatchOp, ClientApi, KvBackend, LocalBackend,
@@ -14,7 +15,6 @@ use pentad_local_backend::{
 };
 
 use super::pairs::{Fallible, Pairs, commit, pair};
-use super::results::{Goal, Heading};
 
 const METHODS: Heading = Heading("methods of the traits", Goal::AtLeast(0.85));
 const DURABLE: Heading = Heading("durable writes of the traits", Goal::AtLeast(0.7));

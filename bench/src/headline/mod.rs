@@ -5,7 +5,6 @@
 //! | file | |
 //! | --- | --- |
 //! | `session` | the passes, the groups of rows, and their processes |
-//! | `results` | the samples of all passes |
 //! | `page` | the tables, and their places in the documentation |
 //! | `pairs`, `calls` | two calls that alternate in one task, and their arguments |
 //! | `methods`, `origins`, `snapshots` | the groups that use such pairs |
@@ -18,14 +17,11 @@ mod methods;
 mod origins;
 mod page;
 mod pairs;
-mod results;
 mod session;
 mod snapshots;
 
 pub(crate) use crash::perform as overwrite_until_killed;
 pub(crate) use pairs::perform as run_pairs;
-#[cfg(feature = "cluster")]
-pub(crate) use results::{Goal, Heading};
 #[cfg(feature = "cluster")]
 pub(crate) use session::Pass;
 pub(crate) use session::{Group, perform};

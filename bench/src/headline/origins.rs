@@ -5,11 +5,11 @@
 
 use ::simd_r_drive::DataStore;
 use ::simd_r_drive::traits::{DataStoreReader, DataStoreWriter};
+use pentad_bench_results::{Goal, Heading};
 use pentad_local_backend::{AsyncDataStoreReader, AsyncDataStoreWriter};
 
 use super::methods::{READS, WRITES};
 use super::pairs::{Fallible, Pairs, pair};
-use super::results::{Goal, Heading};
 
 #[rustfmt::skip]
 pub(super) async fn simd_r_drive(p: &mut Pairs) -> Fallible {

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pentad_bench_results::{Goal, Heading, Sample};
 use pentad_engine::{Batch, Durability, Options, Store, Value};
 use pentad_local_backend::LocalBackend;
 
 use super::calls::{Calls, Rows};
-use super::results::{Goal, Heading, Sample};
 use super::session::Group;
 use super::{methods, origins, snapshots};
 use crate::arguments::PairsArguments;

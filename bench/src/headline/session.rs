@@ -3,27 +3,24 @@
 //! Invariant: the results are on the disk after each group of each pass. A group that fails does not stop the
 //! others; the report names the failure, and the run ends with an error.
 
-use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
 use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
+use pentad_bench_results::Sample;
 
-use super::results::{Results, Sample};
+use super::page::LAYOUT;
 use super::{crash, engines, page};
 use crate::arguments::RunArguments;
 use crate::error::{Error, Result};
-use crate::machine::Machine;
-use crate::measure::{flush, free_bytes};
-use crate::session::{answer, this_program};
+use crate::passes::{answer, check_space, scratch, this_program};
+use crate::report::{Report, publish};
 
 /// The largest store, with its garbage.
 const SPACE_BYTES: u64 = 5 << 30;
 
 /// Rows that are measured together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Group {
     Methods,
     SimdRDrive,
@@ -135,50 +132,42 @@ fn chosen(rows: &[String]) -> Result<Vec<(Group, Vec<&str>)>> {
 pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     let groups = chosen(&arguments.rows)?;
     let (out, quick) = (arguments.out(), arguments.quick);
-    for directory in [&arguments.dir, &out] {
-        fs::create_dir_all(directory).map_err(Error::file(directory))?;
-    }
-    let (free, needed) = (free_bytes(&arguments.dir)?, if quick { SPACE_BYTES / 5 } else { SPACE_BYTES });
-    if free < needed {
-        return Err(Error::Space { path: arguments.dir.clone(), free: free >> 20, needed: needed >> 20 });
-    }
-    let machine = Machine::look(&arguments.dir, &[])?;
-    let mut results = Results { machine, quick, rows: Vec::new(), notes: Vec::new() };
+    let mut report = Report::new(&arguments.dir)?;
+    check_space(&arguments.dir, if quick { SPACE_BYTES / 5 } else { SPACE_BYTES })?;
     let passes = arguments.passes.unwrap_or(if quick { 1 } else { 5 });
     if arguments.add {
-        let earlier = page::load(&out)?;
-        // Without passes this only reports, so the earlier run may be of any commit.
-        if passes > 0 {
-            results.machine.join(earlier.machine.clone())?;
-        }
-        results = Results { quick: earlier.quick || quick, ..earlier };
+        report.resume(&out, &LAYOUT, passes)?;
     }
+    report.quick |= quick;
     let mut failures = 0;
     for (number, (group, only)) in (0..passes).flat_map(|pass| groups.iter().map(move |it| (pass, it))) {
         let begun = Instant::now();
-        let scratch = tempfile::Builder::new().prefix("run-").tempdir_in(&arguments.dir);
-        let scratch = scratch.map_err(Error::file(&arguments.dir))?;
-        flush(scratch.path())?;
+        let scratch = scratch(&arguments.dir)?;
         let mut pass = Pass { arguments, number, directory: scratch.path(), samples: vec![], notes: vec![] };
         if let Err(error) = pass.run(*group, only) {
             eprintln!("error: {error}");
             failures += 1;
             pass.notes.push(format!("**a pass failed**: {error}"));
         }
+        let results = &mut report.results;
         if number == 0 {
-            results.forget(*group);
+            results.forget(group.name());
         }
-        pass.samples.into_iter().for_each(|sample| results.add(*group, sample));
-        pass.notes.into_iter().for_each(|note| results.note(*group, note));
-        results.machine.finish()?;
-        page::save(&out, &results)?;
+        pass.samples.into_iter().for_each(|sample| results.add(group.name(), sample));
+        pass.notes.into_iter().for_each(|note| results.note(group.name(), &note));
+        // A group that `--add` measures again keeps its place.
+        let place = |name: &str| Group::value_variants().iter().position(|group| group.name() == name);
+        results.rows.sort_by_key(|row| place(&row.group));
+        results.notes.sort_by_key(|(group, _)| place(group));
+        report.save(&out, &LAYOUT)?;
         scratch.close().map_err(Error::file(&arguments.dir))?;
         let seconds = begun.elapsed().as_secs_f64();
         eprintln!("pass {} of {passes}: {} took {seconds:.1} s", number + 1, group.name());
     }
-    println!("{}\nThe figures are also in {}.", page::figures(&results), out.display());
+    report.print(&out, &LAYOUT);
     if let Some(root) = &arguments.publish {
-        page::publish(root, &results)?;
+        publish(&root.join("docs/benchmarks.md"), &page::figures(&report))?;
+        publish(&root.join("README.md"), &page::summary(&report.results))?;
     }
     match failures {
         0 => Ok(()),

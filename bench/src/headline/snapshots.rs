@@ -2,9 +2,10 @@
 //!
 //! Invariant: each snapshot is of another commit, and all stay open until the last put.
 
+use pentad_bench_results::{Goal, Heading};
+
 use super::methods::WRITES;
 use super::pairs::{Fallible, Pairs, pair};
-use super::results::{Goal, Heading};
 
 #[rustfmt::skip]
 pub(super) fn run(p: &mut Pairs) -> Fallible {

@@ -65,15 +65,18 @@ pub(crate) fn anonymous_bytes() -> Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::Instant;
 
-    use super::Memory;
+    use super::*;
 
     #[test]
     fn a_peak_that_is_gone_again_is_still_seen() {
         let memory = Memory::watch().unwrap();
-        let block = vec![1_u8; 64 << 20];
-        std::thread::sleep(Duration::from_millis(50));
+        let (block, begun) = (std::hint::black_box(vec![1_u8; 64 << 20]), Instant::now());
+        while memory.peak.load(Ordering::Relaxed) < memory.baseline + (60 << 20) {
+            assert!(begun.elapsed() < Duration::from_secs(120), "the watcher does not see the block");
+            thread::sleep(LOOK_EVERY);
+        }
         drop(std::hint::black_box(block));
         let (peak, now) = memory.end().unwrap();
         assert!(peak >= 60 << 20 && now < 32 << 20, "{peak} {now}");

@@ -126,17 +126,15 @@ fn duration(time: TimeVal) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
-    use super::Meter;
+    use super::{Meter, cpu_time};
 
     #[test]
     fn work_counts_on_both_clocks_and_sleep_on_one() {
         let meter = Meter::start().unwrap();
-        let begun = Instant::now();
-        let mut number = 1_u64;
-        while begun.elapsed() < Duration::from_millis(50) {
-            number = std::hint::black_box(number).wrapping_mul(3);
+        while cpu_time().unwrap() < meter.cpu + Duration::from_millis(60) {
+            assert!(meter.started.elapsed() < Duration::from_secs(120), "processor time stands still");
         }
         std::thread::sleep(Duration::from_millis(50));
         let spent = meter.stop().unwrap();

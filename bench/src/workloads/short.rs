@@ -1,6 +1,6 @@
 //! The workload of the headline: a load, gets, ranges, two threads and durable puts, in a few seconds.
 //!
-//! Invariant: the rows are added in the order of [`ROWS`], and the loaded store stays for the stage that opens it.
+//! Invariant: the loaded store stays for the stage that opens it.
 
 use std::fs;
 use std::time::{Duration, Instant};

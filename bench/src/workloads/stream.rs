@@ -44,9 +44,7 @@ pub(super) fn read<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()
             return Err(w03_get::missing(KEY));
         }
         figure(row, value_bytes(place), meter.stop()?, outcome);
-        if let Some(measure) = outcome.measures.last_mut() {
-            measure.sum = Some(sum.number());
-        }
+        outcome.sum("stream", row, sum.number());
     }
     engine.close()
 }

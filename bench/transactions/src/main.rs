@@ -8,8 +8,9 @@ mod lmdb_environment;
 mod stores;
 
 use std::num::NonZero;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use pentad_bench_results::{Goal, Heading, Results, Spread, Unit, show, table};
 use pentad_engine::key_hash;
 
 use crate::stores::{Key, Lmdb, Store};
@@ -40,34 +41,34 @@ fn main() -> Result<()> {
         ("scan, and delete every second row".to_owned(), &|store| store.delete_every_second()),
         ("the same pops right after those deletes".to_owned(), &|store| store.pop(rows / 10)),
     ];
-    let run = |store: &dyn Store| -> Result<Vec<(Duration, [u64; 2])>> {
+    let run = |store: &dyn Store| -> Result<Vec<(f64, [u64; 2])>> {
         let measured = workloads.iter().map(|(_, workload)| {
             let start = Instant::now();
             let digest = workload(store)?;
-            Ok((start.elapsed(), [digest, store.count()?]))
+            Ok((start.elapsed().as_secs_f64() * 1e3, [digest, store.count()?]))
         });
         measured.collect()
     };
     // Beside the program, because the temporary directory may be in memory.
     let directory = || tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""));
-    let mut times = vec![Vec::new(); workloads.len()];
+    let (mut results, heading) = (Results::default(), Heading("transactions", Goal::None));
     for _ in 0..passes {
         let pentad = run(&pentad_engine::Store::open(directory()?.path())?)?;
         let lmdb = run(&Lmdb::open(directory()?.path())?)?;
-        for (at, (pentad, lmdb)) in pentad.into_iter().zip(lmdb).enumerate() {
+        for ((pentad, lmdb), (name, _)) in pentad.into_iter().zip(lmdb).zip(&workloads) {
             if pentad.1 != lmdb.1 {
-                return Err(format!("the stores have different results: {}", workloads[at].0).into());
+                return Err(format!("the stores have different results: {name}").into());
             }
-            times[at].push((lmdb.0.div_duration_f64(pentad.0), pentad.0, lmdb.0));
+            results.add(heading.0, heading.sample(name, Unit::Milliseconds, pentad.0, "LMDB", Some(lmdb.0)));
         }
     }
-    println!("{}, the median of {passes} passes\n", heed::lmdb_version().string);
-    println!("| | Pentad | LMDB | speed ÷ LMDB |\n| --- | --- | --- | --- |");
-    for ((name, _), mut times) in workloads.iter().zip(times) {
-        times.sort_by(|one, other| one.0.total_cmp(&other.0));
-        let (least, (ratio, pentad, lmdb), most) = (times[0].0, times[passes / 2], times[passes - 1].0);
-        println!("| {name} | {pentad:.1?} | {lmdb:.1?} | {ratio:.2} ({least:.2} to {most:.2}) |");
-    }
+    let time = |times: Option<Spread>| times.map_or("-".into(), |it| show(it.median, Unit::Milliseconds));
+    let lines = results.rows.iter().map(|row| {
+        let ratio = row.ratios().map_or("-".into(), |it| it.show(2));
+        format!("{} | {} | {} | {ratio}", row.first().name, time(Some(row.values())), time(row.theirs()))
+    });
+    let above = format!("{}, the median of {passes} passes", heed::lmdb_version().string);
+    print!("{}", table(&above, " | Pentad | LMDB | speed ÷ LMDB", lines));
     Ok(())
 }
 

@@ -45,9 +45,7 @@ pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     } else {
         // For any order of the threads, the store must hold all rows, the same as the other stores.
         let sum = w03_get::get_all(&engine, &data.keys(0..single + THREADS * each))?;
-        if let Some(measure) = outcome.measures.iter_mut().find(|measure| measure.row == EIGHT) {
-            measure.sum = Some(sum.number());
-        }
+        outcome.sum("W2", EIGHT, sum.number());
     }
     engine.close()
 }

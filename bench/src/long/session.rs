@@ -3,22 +3,19 @@
 //! Invariants: one store works at a time, and what was written before it starts is on the disk; the data is removed
 //! afterwards, also after a failure.
 
-use std::env;
 use std::fs;
-use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use serde::de::DeserializeOwned;
-
+use super::page::LAYOUT;
 use crate::arguments::RunArguments;
 use crate::data::DataSet;
 use crate::engines::EngineKind;
 use crate::error::{Error, Result};
-use crate::machine::Machine;
-use crate::measure::{MemoryLimit, flush, free_bytes};
-use crate::outcome::Outcome;
-use crate::report::{Collected, earlier, write_report, write_results};
+use crate::measure::{MemoryLimit, flush};
+use crate::outcome::{Collector, Outcome};
+use crate::passes::{check_space, order, run_stage, scratch};
+use crate::report::Report;
+use crate::stage::settings;
 use crate::workloads::Stage;
 
 /// Up to this many bytes of keys and values, all stores keep their data through a pass, so that the stages of different
@@ -41,18 +38,24 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     if plan.is_empty() {
         return Err(Error::Usage("none of these workloads runs on these data sets".to_owned()));
     }
-    fs::create_dir_all(&arguments.dir).map_err(Error::file(&arguments.dir))?;
-    check_room(&arguments.dir, &plan, &engines)?;
-    let scratch = tempfile::Builder::new().prefix("run-").tempdir_in(&arguments.dir);
-    let scratch = scratch.map_err(Error::file(&arguments.dir))?;
-    let mut machine = Machine::look(&arguments.dir, &engines)?;
-    let mut collected = Collected::default();
+    let (mut report, out) = (Report::new(&arguments.dir)?, arguments.out());
+    for (data, stages) in &plan {
+        check_space(&arguments.dir, needed_bytes(*data, stages, &engines))?;
+    }
+    let scratch = scratch(&arguments.dir)?;
     if arguments.add {
-        let earlier = earlier(arguments)?;
-        machine.join(earlier.machine)?;
-        collected.keep(earlier.sets, &data_sets);
+        report.resume(&out, &LAYOUT, passes)?;
+    }
+    if passes > 0 {
+        data_sets.iter().for_each(|data| report.results.forget(&data.to_string()));
+        for kind in &engines {
+            let version = kind.version().unwrap_or_else(|| "this repository".to_owned());
+            report.results.note(kind.name(), &format!("{version}; {}", settings(*kind)));
+        }
     }
     for (data, stages) in &plan {
+        let group = data.to_string();
+        let mut collector = Collector::new(&group, &workloads);
         let limit =
             data.memory_part.map(|part| MemoryLimit::make(allowed_bytes(*data, part, stages))).transpose()?;
         let mut failed: Vec<EngineKind> = Vec::new();
@@ -88,8 +91,8 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
                 let pass = pass + 1;
                 let seconds = begun.elapsed().as_secs_f64();
                 eprintln!("{data}, pass {pass} of {passes}: {stage} on {} took {seconds:.1} s", kind.name());
-                collected.add(*data, *kind, &workloads, outcome)?;
-                write_results(arguments, &machine, &collected)?;
+                collector.add(&mut report.results, *kind, outcome)?;
+                report.save(&out, &LAYOUT)?;
                 let last_of_store = !steps[at + 1..]
                     .iter()
                     .any(|(other, next)| other == kind && next.store() == stage.store());
@@ -100,9 +103,8 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
             }
         }
     }
-    machine.finish()?;
-    scratch.close().map_err(Error::file(&arguments.dir))?;
-    write_report(arguments, &machine, &collected)
+    report.print(&out, &LAYOUT);
+    scratch.close().map_err(Error::file(&arguments.dir))
 }
 
 /// The memory limit of a stage: a part of the keys and values, the memory of the program itself, and its
@@ -113,68 +115,6 @@ fn allowed_bytes(data: DataSet, part: u64, stages: &[Stage]) -> u64 {
     let keys = data.logical_bytes().saturating_sub(values);
     let holds_keys = stages.iter().any(|stage| !matches!(stage.store(), "ycsb" | "large"));
     data.logical_bytes() / part + PROGRAM_BYTES + if holds_keys { 2 * keys } else { 0 }
-}
-
-/// The order of the stores in a pass. The first one runs last in the next pass, and none always follows the same one.
-pub(crate) fn order(engines: &[EngineKind], pass: u32) -> Vec<EngineKind> {
-    let mut order = engines.to_vec();
-    order.rotate_left(usize::try_from(pass / 2).unwrap_or(0) % engines.len());
-    if pass % 2 == 1 {
-        order.reverse();
-    }
-    order
-}
-
-/// The command that starts this program again, with its data in `directory`.
-pub(crate) fn this_program(subcommand: &str, directory: &Path, quick: bool) -> Result<Command> {
-    let program = env::current_exe()
-        .map_err(|error| Error::System { what: "the path of this program", reason: error.to_string() })?;
-    let mut command = Command::new(program);
-    command.arg(subcommand).arg("--directory").arg(directory).args(quick.then_some("--quick"));
-    command.stdin(Stdio::null()).stderr(Stdio::inherit());
-    Ok(command)
-}
-
-/// Runs the process for `work`, and parses its answer.
-pub(crate) fn answer<T: DeserializeOwned>(command: &mut Command, work: &str) -> Result<T> {
-    let output = command.output().map_err(Error::file(command.get_program().as_ref()))?;
-    if !output.status.success() {
-        return Err(Error::Child { work: work.to_owned(), status: output.status.to_string() });
-    }
-    // A library may print something of its own; the answer is the last line.
-    let text = String::from_utf8_lossy(&output.stdout);
-    let line = text.lines().last().unwrap_or_default();
-    serde_json::from_str(line)
-        .map_err(|source| Error::Json { what: format!("the answer for {work}"), source })
-}
-
-/// Starts this program again for one stage.
-pub(crate) fn run_stage(
-    arguments: &RunArguments,
-    kind: EngineKind,
-    stage: Stage,
-    data: DataSet,
-    directory: &Path,
-    limit: Option<&MemoryLimit>,
-) -> Result<Outcome> {
-    let mut command = this_program("stage", directory, data.quick)?;
-    command.args(["--engine", kind.name()]).args(["--stage", &stage.to_string()]);
-    command.args(["--size", data.size.name()]).args(["--shape", data.shape.name()]);
-    command.args(["--session-seconds", &arguments.session_seconds.to_string()]);
-    if let Some((limit, part)) = limit.zip(data.memory_part) {
-        command.arg("--group").arg(limit.directory()).args(["--memory-part", &part.to_string()]);
-    }
-    answer(&mut command, &format!("{} ({stage}, {data})", kind.name()))
-}
-
-/// Whether the disk has room for the largest data set of the plan.
-fn check_room(directory: &Path, plan: &[(DataSet, Vec<Stage>)], engines: &[EngineKind]) -> Result<()> {
-    let needed = plan.iter().map(|(data, stages)| needed_bytes(*data, stages, engines)).max().unwrap_or(0);
-    let free = free_bytes(directory)?;
-    if free >= needed {
-        return Ok(());
-    }
-    Err(Error::Space { path: directory.to_owned(), free: free >> 20, needed: needed >> 20 })
 }
 
 fn needed_bytes(data: DataSet, stages: &[Stage], engines: &[EngineKind]) -> u64 {

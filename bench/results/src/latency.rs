@@ -4,28 +4,34 @@ use std::time::Duration;
 
 /// The times of many calls.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Latencies {
+pub struct Latencies {
     nanos: Vec<u64>,
 }
 
 impl Latencies {
     /// With room for `calls`, so that nothing is allocated while the clock runs.
-    pub(crate) fn with_capacity(calls: usize) -> Self {
+    pub fn with_capacity(calls: usize) -> Self {
         Self { nanos: Vec::with_capacity(calls) }
     }
 
     /// Adds one call.
-    pub(crate) fn push(&mut self, took: Duration) {
+    #[inline]
+    pub fn push(&mut self, took: Duration) {
         self.nanos.push(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
     }
 
+    /// The number of calls.
+    pub fn count(&self) -> u64 {
+        self.nanos.len() as u64
+    }
+
     /// Adds the calls of another thread.
-    pub(crate) fn append(&mut self, mut other: Self) {
+    pub fn append(&mut self, mut other: Self) {
         self.nanos.append(&mut other.nanos);
     }
 
     /// The time in microseconds that `per_mille` of a thousand calls did not exceed; 0 without any call.
-    pub(crate) fn quantile_us(&mut self, per_mille: usize) -> f64 {
+    pub fn quantile_us(&mut self, per_mille: usize) -> f64 {
         self.nanos.sort_unstable();
         let last = self.nanos.len().saturating_sub(1);
         self.nanos.get(last * per_mille / 1000).map_or(0.0, |nanos| *nanos as f64 / 1e3)

@@ -1,9 +1,38 @@
 //! Figures as people read them: three digits and a unit.
 
-use crate::outcome::Unit;
+use serde::{Deserialize, Serialize};
+
+/// How a figure is to be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Unit {
+    /// Operations or rows a second.
+    PerSecond,
+    /// Milliseconds.
+    Milliseconds,
+    /// Microseconds.
+    Microseconds,
+    /// MiB a second.
+    MebibytesPerSecond,
+    /// Bytes.
+    Bytes,
+    /// Bytes for each live key.
+    BytesPerKey,
+    /// One figure divided by another one of the same process, of which more is better.
+    ShareMoreIsBetter,
+    /// One figure divided by another one of the same process, of which less is better.
+    ShareLessIsBetter,
+}
+
+impl Unit {
+    /// Whether a larger figure is the better one.
+    pub fn more_is_better(self) -> bool {
+        matches!(self, Self::PerSecond | Self::MebibytesPerSecond | Self::ShareMoreIsBetter)
+    }
+}
 
 /// A value with its unit, short.
-pub(crate) fn show(value: f64, unit: Unit) -> String {
+pub fn show(value: f64, unit: Unit) -> String {
     match unit {
         Unit::PerSecond => format!("{}/s", scaled(value, 1000.0, &["", "k", "M", "G"])),
         Unit::Milliseconds if value < 1.0 => format!("{} µs", digits(value * 1000.0)),
@@ -19,13 +48,13 @@ pub(crate) fn show(value: f64, unit: Unit) -> String {
 }
 
 /// How many times better the first value is than the second; `None` when there is nothing to divide by.
-pub(crate) fn advantage(ours: f64, theirs: f64, unit: Unit) -> Option<f64> {
+pub fn advantage(ours: f64, theirs: f64, unit: Unit) -> Option<f64> {
     let (above, below) = if unit.more_is_better() { (ours, theirs) } else { (theirs, ours) };
     (above > 0.0 && below > 0.0).then(|| above / below)
 }
 
 /// A ratio: two digits below ten, none above a hundred.
-pub(super) fn times(ratio: f64) -> String {
+pub fn times(ratio: f64) -> String {
     match ratio {
         ratio if ratio < 10.0 => format!("{ratio:.2}×"),
         ratio if ratio < 100.0 => format!("{ratio:.1}×"),
@@ -34,7 +63,7 @@ pub(super) fn times(ratio: f64) -> String {
 }
 
 /// Three digits that count.
-pub(crate) fn digits(value: f64) -> String {
+pub fn digits(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),
         size if size >= 10.0 => format!("{value:.1}"),
@@ -53,8 +82,7 @@ fn scaled(mut value: f64, step: f64, prefixes: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{advantage, show, times};
-    use crate::outcome::Unit;
+    use super::{Unit, advantage, show, times};
 
     #[test]
     fn figures_are_short_and_have_their_unit() {
