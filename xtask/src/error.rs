@@ -47,9 +47,6 @@ pub(crate) enum Error {
     /// A file could not be read, or a directory could not be created.
     #[error("{}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// A manifest is not valid TOML.
-    #[error("{path}: {message}")]
-    Manifest { path: String, message: String },
     /// The machine lacks a requirement.
     #[error("{requirement} is missing: {remedy}")]
     Missing { requirement: String, remedy: String },

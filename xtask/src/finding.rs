@@ -11,7 +11,7 @@ pub(crate) struct Finding {
     pub(crate) path: String,
     /// The line, counted from 1.
     pub(crate) line: usize,
-    /// The short name of the rule, which exceptions use.
+    /// The short name of the rule.
     pub(crate) rule: &'static str,
     /// The defect.
     pub(crate) problem: String,

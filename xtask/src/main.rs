@@ -46,6 +46,8 @@ enum Task {
     Fix,
     /// Check the conventions that no compiler checks: file headers, sizes, names, manifests, committed files
     Tidy,
+    /// Check the links between the files of the repository; needs lychee
+    Links,
     /// Check which crates may use which, and the order of the folders inside a crate
     Layers,
     /// Print the fault cases with their tests; fail if a case has no test, or a guarantee names none
@@ -100,6 +102,7 @@ impl Task {
     fn check(&self) -> Option<&'static str> {
         Some(match self {
             Self::Tidy => "tidy",
+            Self::Links => "links",
             Self::Layers => "layers",
             Self::Faults { .. } => "faults",
             Self::Doc | Self::Packages => "packages",
@@ -148,6 +151,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Ci(arguments) => ci::perform(workspace, arguments),
         Task::Fix => fix::perform(workspace),
         Task::Tidy => commands::print_passed(tidy::check(workspace)),
+        Task::Links => commands::print_passed(tidy::check_links(workspace)),
         Task::Layers => commands::print_passed(layers::check(workspace)),
         Task::Faults { write } => {
             if *write {

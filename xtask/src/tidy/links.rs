@@ -1,63 +1,62 @@
-//! Checks that references resolve: relative links and anchors in Markdown, and the paths of manual pages
-//! that other files mention.
+//! Lets lychee check that references resolve: relative links and anchors in Markdown, and the paths of manual
+//! pages that other files mention.
 //!
-//! Links to other hosts are not checked, because `tidy` uses no network.
+//! Invariant: lychee uses no network. It sees a copy of the tree, so an ignored file satisfies no link.
 
-use crate::finding::Finding;
-use crate::tidy::markdown::Page;
-use crate::tidy::source::line_of;
+use std::fs;
+
+use crate::error::{Error, Result};
+use crate::run::Task;
 use crate::tidy::tree::{File, Tree};
+use crate::workspace::Workspace;
 
-/// Finds the broken references of all files.
-pub(crate) fn findings(tree: &Tree) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for file in tree.files() {
-        let (base, references) = if file.is_markdown() {
-            (file.path.as_str(), Page::parse(&file.text).links)
-        } else {
-            ("", mentions(file))
-        };
-        for (line, target) in references {
-            if let Some(problem) = check(tree, base, &target) {
-                let problem = format!("`{target}` {problem}");
-                found.push(Finding::new("links", &file.path, line, problem, "correct the reference"));
-            }
-        }
-    }
-    found
-}
-
-/// The problem of `target`, which is relative to the file `base`.
-fn check(tree: &Tree, base: &str, target: &str) -> Option<&'static str> {
-    if target.contains(':') {
-        return None;
-    }
-    let (relative, anchor) = target.split_once('#').unwrap_or((target, ""));
-    let Some(path) = resolve(base, relative).filter(|path| tree.contains(path)) else {
-        return Some("does not exist");
+/// Fails if a reference is broken. The report names a file that is no page with `.md` added.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    let tree = Tree::of_git(workspace.root())?;
+    let copy = tempfile::tempdir().map_err(|source| Error::File { path: std::env::temp_dir(), source })?;
+    let write = |path: &str, text: &str| {
+        let path = copy.path().join(path);
+        let written = fs::create_dir_all(path.with_file_name("")).and_then(|()| fs::write(&path, text));
+        written.map_err(|source| Error::File { path, source })
     };
-    let page = tree.file(&path).filter(|file| file.is_markdown() && !anchor.is_empty())?;
-    (!Page::parse(&page.text).anchors.iter().any(|known| known == anchor)).then_some("names no heading")
-}
-
-/// The path from the root; `None` if `relative` leaves the repository.
-fn resolve(base: &str, relative: &str) -> Option<String> {
-    let mut parts: Vec<&str> = base.split('/').collect();
-    if !relative.is_empty() {
-        parts.pop();
-    }
-    for part in relative.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()?),
-            _ => parts.push(part),
+    tree.binaries().iter().try_for_each(|path| write(path, ""))?;
+    let mut pages = Vec::new();
+    for file in tree.files() {
+        write(&file.path, &file.text)?;
+        if file.is_markdown() {
+            pages.push(file.path.clone());
+        } else if file.text.contains("docs/") {
+            let page = format!("{}.md", file.path);
+            write(&page, &mentions(file))?;
+            pages.push(page);
         }
     }
-    Some(parts.join("/"))
+    let installed = Some(workspace.root().join("target/lychee/bin/lychee")).filter(|path| path.exists());
+    let program = installed.unwrap_or_else(|| "lychee".into());
+    let lychee = |pages: &[&str]| {
+        let arguments = [&["--offline", "--include-fragments", "--no-progress"], pages].concat();
+        Task::program(&program, &arguments).directory(copy.path())
+    };
+    // A version of lychee that overlooks these would prove nothing. It reports broken links with status 2.
+    for link in ["[a](missing.md)", "![a](missing)", "[a](README.md#missing)", "[a](#missing)"] {
+        write("planted.md", link)?;
+        match lychee(&["planted.md"]).answer() {
+            Err(Error::Answer { status, .. }) if status.code() == Some(2) => {}
+            Ok(_) | Err(Error::Start { .. }) => {
+                let requirement = "a lychee that finds broken links".to_owned();
+                return Err(Error::Missing { requirement, remedy: "run .ci/install".to_owned() });
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    write("pages.txt", &pages.join("\n"))?;
+    lychee(&["--files-from", "pages.txt"]).run()?;
+    Ok(format!("{} files", pages.len()))
 }
 
-/// The line and the path of each page of the manual that `file` mentions.
-fn mentions(file: &File) -> Vec<(usize, String)> {
+/// A link to each page of the manual that `file` mentions.
+fn mentions(file: &File) -> String {
+    let up = "../".repeat(file.path.matches('/').count());
     let mut text = file.text.as_str();
     if file.path.starts_with("xtask/") {
         // The tests of these checks invent pages.
@@ -68,49 +67,20 @@ fn mentions(file: &File) -> Vec<(usize, String)> {
         let before = &text[..start];
         let path = text[start..].split(|c| !in_path(c)).next()?.trim_end_matches('.');
         let is_ours = before.ends_with("../") || !before.ends_with(in_path);
-        (is_ours && path.split('#').next()?.ends_with(".md")).then(|| (line_of(text, start), path.to_owned()))
+        (is_ours && path.split('#').next()?.ends_with(".md")).then(|| format!("[a]({up}{path})\n"))
     };
     text.match_indices("docs/").filter_map(mention).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::findings;
-    use crate::tidy::tree::Tree;
-
-    fn problems(path: &str, text: &str) -> Vec<String> {
-        let tree = Tree::of(&[("docs/a.md", "# One page\n"), ("src/lib.rs", ""), (path, text)]);
-        findings(&tree).into_iter().map(|finding| format!("{}: {}", finding.line, finding.problem)).collect()
-    }
+    use super::*;
 
     #[test]
-    fn links_to_files_folders_headings_and_other_hosts_pass() {
-        let text =
-            "# B\n[a](../a.md#one-page) [b](#b) [c](../../src/) [d](https://example.org/x.md) `[e](f)`";
-        assert_eq!(problems("docs/guide/b.md", text), [""; 0]);
-    }
-
-    #[test]
-    fn a_missing_file_or_heading_is_found() {
-        for target in ["a.md", "sr", "../docs/a.md"] {
-            assert_eq!(
-                problems("b.md", &format!("\n![a]({target})")),
-                [format!("2: `{target}` does not exist")]
-            );
-        }
-        for target in ["docs/a.md#one", "#one-page"] {
-            assert_eq!(
-                problems("b.md", &format!("[a]({target})")),
-                [format!("1: `{target}` names no heading")]
-            );
-        }
-    }
-
-    #[test]
-    fn a_missing_page_in_a_source_file_is_found() {
+    fn mentions_of_our_pages_become_links() {
         let text =
             "// See docs/a.md. Not example.org/docs/b.md, nor docs/.\n// `docs/b.md`\n\"../docs/a.md#two\"";
-        let expected = ["2: `docs/b.md` does not exist", "3: `docs/a.md#two` names no heading"];
-        assert_eq!(problems("src/b.rs", text), expected);
+        let links = mentions(&File::new("src/b.rs", text.to_owned()));
+        assert_eq!(links, "[a](../docs/a.md)\n[a](../docs/b.md)\n[a](../docs/a.md#two)\n");
     }
 }

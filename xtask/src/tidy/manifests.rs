@@ -1,83 +1,104 @@
-//! Checks that versions, edition, licence and lints are only in the root manifest, and that members inherit
-//! them and the versions of their dependencies.
+//! Checks that members inherit their version, edition, licence, lints and dependencies from the root manifest.
+//! Every dependency there is used, and `docs/dependencies.md` explains exactly those of third parties.
+//!
+//! Cargo lists the dependencies of each member. So a spelling that this file does not know is a finding.
 
-use crate::error::Result;
 use crate::finding::Finding;
-use crate::tidy::manifest::Manifest;
 use crate::tidy::tree::Tree;
 
-const INHERITED: &[&str] = &["version", "edition", "rust-version", "license"];
+const PAGE: &str = "docs/dependencies.md";
+const ROOT: &str = "Cargo.toml";
+const INHERITED: &[&str] = &["version.", "edition.", "rust-version.", "license.", "[lints]\n"];
 
-/// The defects in the manifests of the members.
-pub(crate) fn findings(tree: &Tree) -> Result<Vec<Finding>> {
+/// `members` has the manifest of each member, with its dependencies of every kind and platform.
+pub(crate) fn findings(tree: &Tree, members: &[(String, Vec<&str>)]) -> Vec<Finding> {
+    let text = |path: &str| tree.file(path).map_or("", |file| &file.text);
     let mut found = Vec::new();
-    for file in tree.member_manifests() {
-        let manifest = Manifest::of(file)?;
-        for key in INHERITED.iter().filter(|key| !manifest.inherits("package", key)) {
-            let line = manifest.line("package");
-            let problem = format!("has a `{key}` of its own");
-            found.push(Finding::new(
-                "manifests",
-                manifest.path,
-                line,
-                problem,
-                format!("write `{key}.workspace = true`"),
-            ));
+    let mut add = |path: &str, line, problem: String, remedy: &str| {
+        found.push(Finding::new("manifests", path, line, problem, remedy));
+    };
+    let table = (1..).zip(text(ROOT).lines()).skip_while(|(_, line)| *line != "[workspace.dependencies]");
+    let table = table.skip(1).take_while(|(_, line)| !line.starts_with('['));
+    let entries = table.filter(|(_, line)| line.starts_with(char::is_alphabetic));
+    let declared =
+        Vec::from_iter(entries.filter_map(|(at, line)| Some((at, line.split_once([' ', '.', '='])?))));
+    let rows = (1..).zip(text(PAGE).lines());
+    let explained = Vec::from_iter(
+        rows.filter_map(|(at, row)| Some((at, row.strip_prefix("| `")?.split_once("` |")?.0))),
+    );
+
+    for file in tree.files().filter(|file| file.path.starts_with("crates/") && file.name() == ROOT) {
+        if !members.iter().any(|(path, _)| *path == file.path) {
+            add(&file.path, 1, "escapes these rules".to_owned(), "make it a member of the main workspace");
         }
-        if !manifest.inherits_table("lints") {
-            let remedy = "write `[lints]` with `workspace = true`";
-            found.push(Finding::new(
-                "manifests",
-                manifest.path,
-                manifest.line("lints"),
-                "has lints of its own",
-                remedy,
-            ));
+    }
+    for (path, names) in members {
+        let inherits = |start: &str| text(path).matches(&format!("\n{start}workspace = true")).count();
+        for key in INHERITED.iter().filter(|key| inherits(key) == 0) {
+            add(
+                path,
+                1,
+                format!("does not inherit {}", key.trim_end_matches(['.', '\n'])),
+                "write `workspace = true`",
+            );
         }
-        for dependency in manifest.all_dependencies() {
-            // A crate that enables one of its own features for its tests must name itself by path.
-            if !dependency.inherited && dependency.path.as_deref() != Some(".") {
-                let problem = format!("{} has a version of its own", dependency.name);
+        for name in names {
+            let inherited = inherits(&format!("{name}.")) + inherits(&format!("{name} = {{ "));
+            let is_declared = declared.iter().any(|(_, (other, _))| other == name);
+            if !is_declared || inherited < names.iter().filter(|other| *other == name).count() {
                 let remedy =
-                    "put it in [workspace.dependencies] of the root and write `workspace = true` here";
-                found.push(Finding::new("manifests", manifest.path, dependency.line, problem, remedy));
+                    "put it in [workspace.dependencies], and begin its entry here with `workspace = true`";
+                add(path, 1, format!("does not inherit {name}"), remedy);
             }
         }
     }
-    Ok(found)
+    for &(line, (name, value)) in &declared {
+        if !members.iter().any(|(_, names)| names.contains(&name)) {
+            add(ROOT, line, format!("no crate uses {name}"), "remove it here and from the page");
+        }
+        if !value.contains("path = ") && !explained.iter().any(|(_, other)| *other == name) {
+            let remedy = format!("add a row to {PAGE}: its purpose, and the rejected alternatives");
+            add(ROOT, line, format!("{name} is not explained"), &remedy);
+        }
+    }
+    for (line, name) in explained {
+        if !declared.iter().any(|(_, (other, value))| *other == name && !value.contains("path = ")) {
+            add(PAGE, line, format!("{name} is explained but not declared"), "remove the row");
+        }
+    }
+    found
 }
 
 #[cfg(test)]
 mod tests {
-    use super::findings;
-    use crate::tidy::tree::Tree;
+    use super::*;
 
-    const GOOD: &str = "[package]\nname = \"a\"\nversion.workspace = true\nedition.workspace = true\n\
-        rust-version.workspace = true\nlicense.workspace = true\n\
-        [lints]\nworkspace = true\n[dependencies]\nb.workspace = true\n[dev-dependencies]\na = { path = \".\" }\n";
+    const MEMBER: &str = "crates/b/Cargo.toml";
 
-    fn found(text: &str) -> Vec<String> {
-        let tree = Tree::of(&[("crates/a/Cargo.toml", text), ("Cargo.toml", "[workspace]\n")]);
-        findings(&tree).unwrap().into_iter().map(|finding| finding.problem).collect()
+    /// The findings after one replacement in a correct tree.
+    fn found(from: &str, to: &str) -> String {
+        let root = "[workspace.dependencies]\na = { path = \"a\" }\nbytes = \"1\"\n# End\n[profile]\nb = 1";
+        let member = "[package]\nversion.workspace = true\nedition.workspace = true\n\
+            rust-version.workspace = true\nlicense.workspace = true\n[lints]\nworkspace = true\n[dependencies]\n\
+            a.workspace = true\nbytes.workspace = true\n[dev-dependencies]\na = { workspace = true }";
+        let [root, member, page] = [root, member, "| `bytes` | `Vec` |"].map(|text| text.replace(from, to));
+        let tree = Tree::of(&[(ROOT, &root), (MEMBER, &member), (PAGE, &page)]);
+        let mut found = findings(&tree, &[(MEMBER.to_owned(), vec!["a", "bytes", "a"])]);
+        found.dedup();
+        Vec::from_iter(found.iter().map(|it| format!("{}: {}", it.line, it.problem))).join(", ")
     }
 
     #[test]
-    fn a_manifest_that_inherits_everything_passes() {
-        assert_eq!(found(GOOD), [""; 0]);
-    }
-
-    #[test]
-    fn each_thing_that_is_not_inherited_is_found() {
-        for key in ["version", "edition", "rust-version", "license"] {
-            let own = GOOD.replace(&format!("\n{key}.workspace = true"), "");
-            assert_eq!(found(&own), [format!("has a `{key}` of its own")]);
+    fn everything_is_inherited_used_and_explained() {
+        assert_eq!(found("", ""), "");
+        for key in ["version", "edition", "rust-version", "license", "bytes", "a"] {
+            let found = found(&format!("\n{key}.workspace = true"), &format!("\n{key} = \"1\""));
+            assert_eq!(found, format!("1: does not inherit {key}"));
         }
-        assert_eq!(
-            found(&GOOD.replace("version.workspace = true\nedition", "version = \"1.0.0\"\nedition")).len(),
-            1
-        );
-        assert_eq!(found(&GOOD.replace("[lints]\nworkspace = true\n", "")), ["has lints of its own"]);
-        assert_eq!(found(&GOOD.replace("b.workspace = true", "b = \"1\"")), ["b has a version of its own"]);
-        assert_eq!(found(&GOOD.replace("\".\"", "\"../a\"")), ["a has a version of its own"]);
+        assert_eq!(found("{ workspace = true }", "{ path = \"../a\" }"), "1: does not inherit a");
+        assert_eq!(found("[lints]\nworkspace = true", ""), "1: does not inherit [lints]");
+        assert_eq!(found("# End", "sled = \"1\""), "4: no crate uses sled, 4: sled is not explained");
+        assert_eq!(found("`bytes`", "`c`"), "3: bytes is not explained, 1: c is explained but not declared");
+        assert_eq!(findings(&Tree::of(&[(MEMBER, "[workspace]")]), &[])[0].problem, "escapes these rules");
     }
 }

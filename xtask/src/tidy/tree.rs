@@ -13,7 +13,6 @@ use crate::tidy::source::Source;
 #[derive(Debug)]
 pub(crate) struct Tree {
     files: Vec<File>,
-    /// The paths of the files that are not UTF-8.
     binaries: Vec<String>,
 }
 
@@ -23,7 +22,7 @@ pub(crate) struct File {
     /// The path from the root, with `/`.
     pub(crate) path: String,
     pub(crate) text: String,
-    /// Code and comments, if this is a Rust file.
+    /// The code, if this is a Rust file.
     pub(crate) source: Option<Source>,
 }
 
@@ -67,10 +66,9 @@ impl Tree {
         self.files.iter().find(|file| file.path == path)
     }
 
-    /// Whether `path` is a file, or a folder with a file. The empty path is the root.
-    pub(crate) fn contains(&self, path: &str) -> bool {
-        let mut paths = self.files.iter().map(|file| &file.path).chain(&self.binaries);
-        paths.any(|known| known.starts_with(path) && Path::new(known).starts_with(path))
+    /// The paths of the files that are not UTF-8.
+    pub(crate) fn binaries(&self) -> &[String] {
+        &self.binaries
     }
 
     /// All files.
@@ -81,14 +79,6 @@ impl Tree {
     /// The Rust files.
     pub(crate) fn rust(&self) -> impl Iterator<Item = &File> {
         self.files.iter().filter(|file| file.source.is_some())
-    }
-
-    /// The manifests of the members: every `Cargo.toml` except that of the root.
-    pub(crate) fn member_manifests(&self) -> impl Iterator<Item = &File> {
-        self.files.iter().filter(|file| {
-            file.path.ends_with("/Cargo.toml")
-                && (file.path.starts_with("crates/") || file.path.starts_with("xtask/"))
-        })
     }
 }
 
@@ -147,6 +137,6 @@ mod tests {
         let paths: Vec<&str> = tree.files.iter().map(|file| file.path.as_str()).collect();
         assert_eq!(paths, [".gitignore", "new.rs", "old.rs"]);
         assert_eq!(tree.rust().count(), 2);
-        assert!(tree.contains("image.bin") && !tree.contains("gone.rs"));
+        assert_eq!(tree.binaries(), ["image.bin"]);
     }
 }
