@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 use crate::workspace;
 
-/// Begins the line of a skipped test; see `crates/traits/tests/support/skip.rs`.
+/// Begins the line of a skipped test; see `crates/testkit/src/skip.rs`.
 const SKIPPED: &str = "skipped: ";
 
 /// A program with its arguments, ready to run.

@@ -5,7 +5,8 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -23,14 +24,27 @@ def _has_buckets() -> bool:
 
 # `cargo xtask python --bucket` builds them in.
 HAS_BUCKETS = _has_buckets()
+# The locks on ports. They last as long as the process.
+_PORT_LOCKS: list[socket.socket] = []
 
 
 def free_port() -> int:
-    """A free port of the loopback interface."""
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        port: int = listener.getsockname()[1]
-        return port
+    """A port of the loopback interface that stays free. `crates/testkit/src/ports.rs` explains the lock."""
+    for port in range(20_000, 32_768, 32):
+        with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as lock:
+            lock.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+            _PORT_LOCKS.append(lock.dup())
+            return port
+    pytest.fail("no port is free")
+
+
+def until(expected: str, holds: Callable[[], object]) -> None:
+    """Waits for a condition. Only a hanging test reaches the limit."""
+    deadline = time.monotonic() + 120
+    while not holds():
+        assert time.monotonic() < deadline, expected
+        time.sleep(0.02)
 
 
 def the_command() -> str:
@@ -47,7 +61,7 @@ def start_node(command: str, directory: Path, address: str, *arguments: str) -> 
     with (directory.parent / f"{directory.name}.log").open("ab") as log:
         node = subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     host, port = address.rsplit(":", 1)
-    for _ in range(200):
+    for _ in range(1200):
         try:
             socket.create_connection((host, int(port)), timeout=1).close()
         except OSError:
@@ -56,7 +70,7 @@ def start_node(command: str, directory: Path, address: str, *arguments: str) -> 
         else:
             return node
     stop_node(node)
-    pytest.fail(f"no node listens at {address} after 20 seconds")
+    pytest.fail(f"no node listens at {address} after two minutes")
 
 
 def stop_node(node: subprocess.Popen[bytes]) -> None:
@@ -73,7 +87,7 @@ def stop_node(node: subprocess.Popen[bytes]) -> None:
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of a cluster of one node."""
     command, address = the_command(), f"127.0.0.1:{free_port()}"
-    running = start_node(command, tmp_path_factory.mktemp("cluster") / "n1", address, "--insecure")
+    running = start_node(command, tmp_path_factory.mktemp("cluster") / "n1", address, "--insecure", "--new-cluster")
     yield address
     stop_node(running)
 

@@ -1,13 +1,12 @@
 """Snapshots, older commits, watches and namespaces."""
 
 import threading
-import time
 from pathlib import Path
 
 import pytest
 
 import pentad
-from conftest import free_port, start_node, stop_node, the_command
+from conftest import free_port, start_node, stop_node, the_command, until
 
 
 def test_a_snapshot_stays_as_it_was(db: pentad.Store) -> None:
@@ -30,10 +29,7 @@ def test_snapshots_and_transactions_show_no_expired_key(db: pentad.Store) -> Non
     """On a cluster they read the last commit at its own time, so they saw keys that had expired since."""
     db["stays"] = b"1"
     db.put("gone", b"2", ttl=0.2)
-    deadline = time.monotonic() + 30
-    while "gone" in db:
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    until("the key expires", lambda: "gone" not in db)
     with db.snapshot() as snapshot:
         assert dict(snapshot) == {b"stays": b"1"}
         assert len(snapshot) == 1
@@ -90,10 +86,10 @@ def test_a_watch_reports_commits_that_follow(db: pentad.Store) -> None:
             ("put", b"user:2", b"Alan", None),
         ]
         assert event.changes[1].deadline is not None
-        assert next(watch).changes[0].kind == "delete"
-        expired = watch.poll(timeout=10)
-        assert expired is not None
-        assert [(change.kind, change.key) for change in expired.changes] == [("expire", b"user:2")]
+        # On a busy machine the key expires before the delete.
+        later = [watch.poll(timeout=120) for _ in range(2)]
+        changes = [[(change.kind, change.key) for change in it.changes] for it in later if it is not None]
+        assert sorted(changes) == [[("delete", b"user:1")], [("expire", b"user:2")]]
 
 
 def test_a_watch_begins_at_an_older_commit(db: pentad.Store) -> None:
@@ -132,12 +128,9 @@ def test_a_closed_watch_ends_its_iteration_in_another_thread(db: pentad.Store) -
     thread = threading.Thread(target=lambda: seen.extend(watch))
     thread.start()
     db["a"] = b"1"
-    for _ in range(100):
-        if seen:
-            break
-        time.sleep(0.05)
+    until("the event arrives", lambda: seen)
     watch.close()
-    thread.join(timeout=10)
+    thread.join(timeout=120)
     assert not thread.is_alive()
     assert len(seen) == 1
 

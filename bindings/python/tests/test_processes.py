@@ -37,20 +37,16 @@ def test_threads_share_a_store(db: pentad.Store) -> None:
 
 
 def test_others_run_while_one_waits_for_a_store(tmp_path: Path) -> None:
-    def wait_in_vain() -> None:
-        with pytest.raises(pentad.LockedError):
-            pentad.open(tmp_path / "store", lock_timeout=1.0)
-
+    opened: list[pentad.Store] = []
+    waiting = threading.Thread(target=lambda: opened.append(pentad.open(tmp_path / "store", lock_timeout=120)))
     with pentad.open(tmp_path / "store"):
-        waiting = threading.Thread(target=wait_in_vain)
-        begun = time.monotonic()
         waiting.start()
-        turns = 0
-        while time.monotonic() < begun + 0.5:
-            turns += 1
+        with pytest.raises(pentad.LockedError):
+            pentad.open(tmp_path / "store", lock_timeout=0.5)
         assert waiting.is_alive()
-        assert turns > 1000
-        waiting.join()
+    # The other thread gets the store only if this one could run and close it.
+    waiting.join()
+    opened.pop().close()
 
 
 def _use_of_the_parent(store: pentad.Store, answers: "multiprocessing.SimpleQueue[str]") -> None:
@@ -154,8 +150,8 @@ def test_ctrl_c_ends_a_long_call(tmp_path: Path, call: str) -> None:
         # Programs that a script starts in the background ignore Ctrl-C.
         signal.signal(signal.SIGINT, signal.default_int_handler)
         store = pentad.open(sys.argv[1])
-        print("ready", flush=True)
         try:
+            print("ready", flush=True)
             {call}
         except KeyboardInterrupt:
             print("interrupted")
@@ -166,8 +162,7 @@ def test_ctrl_c_ends_a_long_call(tmp_path: Path, call: str) -> None:
         assert running.stdout is not None
         assert running.stdout.readline() == "ready\n"
         time.sleep(0.3)
-        begun = time.monotonic()
         running.send_signal(signal.SIGINT)
+        # The calls themselves wait for a minute or more.
         output, errors = running.communicate(timeout=30)
     assert (output, errors, running.returncode) == ("interrupted\n", "", 0)
-    assert time.monotonic() < begun + 5

@@ -188,14 +188,14 @@ def test_entries_expire(db: pentad.Store) -> None:
     db.put("a", b"1", ttl=0.05)
     db.put("b", b"1", ttl=timedelta(hours=1))
     db["c"] = b"1"
-    assert db.expire("c", 60)
+    assert db.expire("c", 600)
     assert not db.expire("absent", 60)
     info = db.info("b")
     assert info is not None
     assert info.deadline is not None
     assert timedelta(minutes=59) < info.deadline - datetime.now(UTC) <= timedelta(hours=1)
     # In a cluster an entry ends with the next tick of the replicated clock.
-    limit = time.monotonic() + 30
+    limit = time.monotonic() + 120
     while "a" in db and time.monotonic() < limit:
         time.sleep(0.02)
     assert list(db) == [b"b", b"c"]

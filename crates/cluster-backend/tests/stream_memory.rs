@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 use cap::Cap;
 use pentad_client::Client;
 use pentad_cluster_backend::Node;
+use pentad_testkit::PATIENCE;
 use pentad_traits::{AsyncDataStoreWriter as _, ClientApi as _};
 
 #[global_allocator]
 static HEAP: Cap<System> = Cap::new(System, usize::MAX);
-
-const PATIENCE: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f14_a_stream_takes_bounded_memory_while_other_writers_go_on() {

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pentad_engine::{Options, Retention, WatchFilter};
+use pentad_testkit::until_within;
 
 /// The context switches of each background thread.
 fn switches() -> BTreeMap<PathBuf, u64> {
@@ -44,9 +45,5 @@ fn three_hundred_idle_stores_have_two_threads_that_sleep() {
     assert!(is_quiet, "{:?}", switches());
 
     drop((readers, stores));
-    let have_ended = (0..3_000).any(|_| {
-        std::thread::sleep(Duration::from_millis(10));
-        switches().is_empty()
-    });
-    assert!(have_ended, "{:?}", switches());
+    until_within(Duration::from_secs(45), "the threads end", || switches().is_empty());
 }

@@ -11,14 +11,10 @@ use std::time::Duration;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{HookedDisk, Op, SimDisk};
 use pentad_engine::{Batch, Options, Retention, Store};
+use pentad_testkit::until_within;
 
-fn eventually(expected: &str, mut holds: impl FnMut() -> bool) {
-    let held = (0..6_000).any(|_| {
-        std::thread::sleep(Duration::from_millis(5));
-        holds()
-    });
-    assert!(held, "{expected}");
-}
+/// Below a minute, after which an idle store checks everything anyway.
+const LIMIT: Duration = Duration::from_secs(45);
 
 /// A store that calls `hook` before each write to a file with this extension.
 fn open(extension: &'static str, hook: fn()) -> Store {
@@ -48,20 +44,24 @@ fn blocked_compactions_delay_no_future_marker_or_close_of_another_store() {
         store.put("live", "value").unwrap();
         (0..40).for_each(|_| drop(store.put("key", vec![7; 4_000]).unwrap()));
     }
-    eventually("all bulk threads are blocked", || BLOCKED.load(Ordering::SeqCst) >= threads);
+    until_within(LIMIT, "all bulk threads are blocked", || BLOCKED.load(Ordering::SeqCst) >= threads);
 
     let store = open("log", || _ = WRITES.fetch_add(1, Ordering::SeqCst));
     let mut batch = Batch::new();
     batch.put("key", "value");
     let mut future = std::pin::pin!(store.submit(batch));
     let mut context = Context::from_waker(Waker::noop());
-    eventually("the future ends", || matches!(future.as_mut().poll(&mut context), Poll::Ready(Ok(_))));
+    until_within(LIMIT, "the future ends", || {
+        matches!(future.as_mut().poll(&mut context), Poll::Ready(Ok(_)))
+    });
     let before = WRITES.load(Ordering::SeqCst);
     store.put("key", "again").unwrap();
-    eventually("a marker follows the commit", || WRITES.load(Ordering::SeqCst) >= before + 2);
+    until_within(LIMIT, "a marker follows the commit", || WRITES.load(Ordering::SeqCst) >= before + 2);
     store.close().unwrap();
     assert_eq!(BLOCKED.load(Ordering::SeqCst), threads, "the lane is bounded");
 
     drop(gate);
-    eventually("all stores compact", || compacting.iter().all(|store| store.stats().compactions > 0));
+    until_within(LIMIT, "all stores compact", || {
+        compacting.iter().all(|store| store.stats().compactions > 0)
+    });
 }

@@ -1,11 +1,9 @@
 //! Nodes of Pentad, a Redis or members of etcd, on free ports of the loopback interface.
 
 use std::fs::File;
-use std::net::TcpListener;
-use std::process::{Child, Command};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::Command;
 
+use pentad_testkit::{Process, free_port, until};
 use tempfile::TempDir;
 
 /// Running servers. Dropping them kills them and removes their data.
@@ -15,7 +13,7 @@ pub struct Servers {
     pub redis: Vec<u16>,
     /// The ports for clients of etcd.
     pub etcd: Vec<u16>,
-    processes: Vec<Child>,
+    processes: Vec<Process>,
     directory: TempDir,
 }
 
@@ -91,35 +89,20 @@ impl Servers {
 
     /// No process yet, and three ports for each; the third is for its peers.
     fn new(count: usize) -> (Self, Vec<u16>) {
-        let sockets: Vec<_> = (0..3 * count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let mut ports: Vec<_> = sockets.iter().map(|socket| socket.local_addr().unwrap().port()).collect();
-        let (redis, etcd) = (ports.split_off(2 * count), ports.split_off(count));
+        let [redis, etcd, ports] = [(); 3].map(|()| Vec::from_iter((0..count).map(|_| free_port())));
         (Self { redis, etcd, processes: Vec::new(), directory: tempfile::tempdir().unwrap() }, ports)
     }
 
     fn spawn(&mut self, command: &mut Command) {
         let log =
             || File::options().create(true).append(true).open(self.directory.path().join("log")).unwrap();
-        let process = command.current_dir(self.directory.path()).stdout(log()).stderr(log()).spawn();
+        let process = Process::spawn(command.current_dir(self.directory.path()).stdout(log()).stderr(log()));
         self.processes.push(process.unwrap_or_else(|error| not_installed(command, &error)));
     }
 
     fn wait(&self, command: &mut Command, is_ready: impl Fn(&str) -> bool) {
-        let until = Instant::now() + Duration::from_secs(90);
-        while !output(command).is_ok_and(|text| is_ready(&text)) {
-            let log = || std::fs::read_to_string(self.directory.path().join("log")).unwrap();
-            assert!(Instant::now() < until, "the servers did not start:\n{}", log());
-            thread::sleep(Duration::from_millis(200));
-        }
-    }
-}
-
-impl Drop for Servers {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            drop(process.kill());
-            drop(process.wait());
-        }
+        let log = || std::fs::read_to_string(self.directory.path().join("log")).unwrap();
+        until("the servers start", || output(command).ok().filter(|text| is_ready(text)).ok_or_else(log));
     }
 }
 

@@ -29,7 +29,7 @@ impl Original {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let home = directory.path().display();
         // The server refuses port 0.
-        let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = pentad_testkit::free_address();
         let settings = format!(
             "cluster.listen_address = '{address}'
              cluster.initial_cluster = [{{ id = 1, address = '{address}', role = 1, status = 3 }}]

@@ -4,4 +4,5 @@
 
 mod node;
 
-pub use node::{Node, PATIENCE, pentad, three_voters};
+pub use node::{Node, pentad, three_voters};
+pub use pentad_testkit::PATIENCE;

@@ -108,14 +108,11 @@ fn the_summary_of_pytest_is_read_with_its_skips() {
     assert_eq!(tests.note(), "2 tests, 2 skipped: [1] tests/test_a.py:9: no fork; tests/test_a.py::test_d");
 }
 
-#[path = "../../../crates/traits/tests/support/skip.rs"]
-mod skip;
-
 #[test]
 fn a_skip_reaches_the_note_although_the_runner_hides_the_output_of_tests() {
     const INNER: &str = "XTASK_TEST_SKIPS";
     if env::var_os(INNER).is_some() {
-        return skip::skip("a test", "no disk\nat all\n");
+        return pentad_testkit::skip("a test", "no disk\nat all\n");
     }
     let name = "run::tests::a_skip_reaches_the_note_although_the_runner_hides_the_output_of_tests";
     let inner = Task::program(env::current_exe().unwrap(), &["--exact", name]).variable(INNER, "1");

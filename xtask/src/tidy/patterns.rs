@@ -61,7 +61,7 @@ const RULES: &[Rule] = &[
     Rule {
         name: "skips",
         search: &["-i", "-e", r#""(\\n)?skipp(ed|ing)"#, "--and", "-e", PRINT],
-        paths: &["*/tests/*.rs", "*tests.rs", ":!crates/traits/tests/support/skip.rs"],
+        paths: &["*/tests/*.rs", "*tests.rs"],
         problem: "a test prints its own skip",
         remedy: "call the function `skip` that all tests share",
     },
@@ -163,7 +163,7 @@ mod tests {
     fn only_one_function_announces_a_skip() {
         let skips = "println!(\"\\nskipped: no root\");\neprintln!(\"Skipping: no disk\");";
         check("crates/a/tests/integration/b.rs", skips, "assert!(errors.contains(\"skipped: a link\"));");
-        check("crates/traits/tests/support/skip.rs", "", skips);
+        check("crates/testkit/src/skip.rs", "", skips);
         check("crates/a/src/import.rs", "", skips);
     }
 

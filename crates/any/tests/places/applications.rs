@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use pentad_any::{Batch, Database};
 use pentad_local_backend::Directory;
+use pentad_testkit::until;
 
 use self::app::App;
-use crate::site::{Place, Site, until};
+use crate::site::{Place, Site};
 
 const APPLICATIONS: [fn(&App); 8] = [bank, job_queue, sign_ups, report, purge, voucher, stall, own_write];
 

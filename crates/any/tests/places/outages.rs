@@ -5,18 +5,14 @@ use std::time::Duration;
 
 use pentad_any::keyspace::{At, Blocking, wait};
 use pentad_any::{Batch, Client, ErrorKind, KeyRange, Options, Scan, WatchFilter};
+use pentad_testkit::{PATIENCE, until};
 
-use crate::site::{Place, Site, TIMEOUT, until};
+use crate::site::{Place, Site};
 use crate::state::long_value;
 
 /// Repeats a call of a client whose deadline is short.
-fn patiently<T>(mut call: impl FnMut() -> pentad_any::Result<T>) -> T {
-    let mut result = None;
-    until("the node answers", || {
-        result = call().inspect_err(|error| println!("{error}")).ok();
-        result.is_some()
-    });
-    result.unwrap()
+fn patiently<T>(call: impl FnMut() -> pentad_any::Result<T>) -> T {
+    until("the node answers", call)
 }
 
 /// After one error, a range reported its end, a reader the end of its value, and a writer a successful flush.
@@ -59,7 +55,7 @@ fn f31_reads_of_a_client_go_on_or_fail_again_after_an_outage() {
 #[test]
 fn f31_a_client_notices_a_drop_during_an_outage() {
     let mut site = Site::start(Place::Node);
-    let store = Options::new().cluster(Client::builder().deadline(TIMEOUT)).open(site.address()).unwrap();
+    let store = Options::new().cluster(Client::builder().deadline(PATIENCE)).open(site.address()).unwrap();
     let [old, kept] = ["n", "kept"].map(|name| store.namespace(name).unwrap());
     old.put("k", "old").unwrap();
     let snapshot = old.snapshot().unwrap();
@@ -68,7 +64,7 @@ fn f31_a_client_notices_a_drop_during_an_outage() {
     store.drop_namespace("n").unwrap();
     store.namespace("n").unwrap().put("k", "new").unwrap();
     kept.put("k", "new").unwrap();
-    let errors = [snapshot.get("k").err(), watch.next_timeout(TIMEOUT).err()];
+    let errors = [snapshot.get("k").err(), watch.next_timeout(PATIENCE).err()];
     assert_eq!(errors.map(|error| error.map(|error| error.kind())), [Some(ErrorKind::KeyNotFound); 2]);
-    assert!(other.next_timeout(TIMEOUT).unwrap().is_some());
+    assert!(other.next_timeout(PATIENCE).unwrap().is_some());
 }

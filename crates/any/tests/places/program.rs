@@ -6,8 +6,7 @@ use std::ops::Bound;
 
 use pentad_any::keyspace::{At, Blocking, Lookup, Values, wait};
 use pentad_any::{Batch, Bytes, Database, Expect, Expiry, KeyRange, LocalOptions, Result, Scan, key_hash};
-use rand::rngs::SmallRng;
-use rand::{RngExt as _, SeedableRng as _};
+use pentad_testkit::Random;
 
 use crate::state::DEADLINE;
 
@@ -40,8 +39,8 @@ impl Program {
         for number in self.done..self.done + STEPS {
             let seed = (self.seed << 16) + number as u64;
             let [found, wanted] = stores.each_ref().map(|spaces| {
-                let mut dice = Dice(SmallRng::seed_from_u64(seed));
-                let store = dice.one_of(&spaces.each_ref());
+                let mut dice = Dice(Random::new(seed));
+                let store = dice.0.pick(&spaces.each_ref());
                 dice.step(store).unwrap_or_else(|error| format!("{:?}", error.kind()))
             });
             assert_eq!(found, wanted, "step {number} of PENTAD_SEED={}", self.seed);
@@ -50,53 +49,45 @@ impl Program {
     }
 }
 
-struct Dice(SmallRng);
+struct Dice(Random);
 
 impl Dice {
-    fn below(&mut self, end: usize) -> usize {
-        self.0.random_range(0..end)
-    }
-
-    fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())]
-    }
-
     fn key(&mut self) -> &'static [u8] {
-        self.one_of(&KEYS)
+        self.0.pick(&KEYS)
     }
 
     fn value(&mut self) -> Bytes {
-        self.one_of(&VALUES).into()
+        self.0.pick(&VALUES).into()
     }
 
     fn expiry(&mut self) -> Expiry {
-        self.one_of(&[Expiry::Never, Expiry::Never, Expiry::At(DEADLINE), Expiry::At(1)])
+        self.0.pick(&[Expiry::Never, Expiry::Never, Expiry::At(DEADLINE), Expiry::At(1)])
     }
 
     fn range(&mut self) -> KeyRange {
         let mut bound = || {
             let key = self.key();
-            self.one_of(&[Bound::Included(key), Bound::Excluded(key), Bound::Unbounded])
+            self.0.pick(&[Bound::Included(key), Bound::Excluded(key), Bound::Unbounded])
         };
         KeyRange::new::<&[u8]>((bound(), bound()))
     }
 
     fn lookup(&mut self) -> Lookup<'static> {
         let key = self.key();
-        self.one_of(&[Lookup::Key(key), Lookup::KeyOrHash(key), Lookup::Hash(key_hash(key))])
+        self.0.pick(&[Lookup::Key(key), Lookup::KeyOrHash(key), Lookup::Hash(key_hash(key))])
     }
 
     /// One call, and its answer without the sequences, which differ between the stores.
     fn step(&mut self, store: &Database) -> Result<String> {
         let view = wait(store.keyspace().view(At::NOW))?;
-        Ok(match self.below(10) {
+        Ok(match self.0.index(10) {
             0 => {
                 let entry = wait(view.entry(self.lookup()))?;
                 format!("{:?}", entry.map(|(value, info)| (value, info.length, info.checksum, info.deadline)))
             }
             1 => format!("{:?}", wait(view.get_many(&[self.lookup(), self.lookup(), self.lookup()]))?),
             2 => {
-                let (reverse, limit) = (self.below(2) == 0, self.below(6));
+                let (reverse, limit) = (self.0.index(2) == 0, self.0.index(6));
                 let scan = Scan { reverse, limit, deadlines: true, ..Scan::new(self.range()) };
                 format!("{:?}", store.page(scan, None)?)
             }
@@ -108,8 +99,8 @@ impl Dice {
             }
             _ => {
                 let mut batch = Batch::new();
-                (0..=self.below(4)).for_each(|_| self.add(&mut batch, view.sequence()));
-                batch.previous = self.below(2) == 0;
+                (0..=self.0.index(4)).for_each(|_| self.add(&mut batch, view.sequence()));
+                batch.previous = self.0.index(2) == 0;
                 let outcome = store.commit(batch)?;
                 let pairs =
                     outcome.sequence.map(|sequence| wait(store.keyspace().pairs(sequence))).transpose()?;
@@ -121,17 +112,17 @@ impl Dice {
 
     fn add(&mut self, batch: &mut Batch, newest: u64) {
         let key = self.key();
-        match self.below(16) {
+        match self.0.index(16) {
             0 => batch.when(key, Expect::Absent),
             1 => batch.when(key, Expect::Value(self.value())),
-            2 => batch.when_range(self.range(), self.below(3) as u64, newest),
-            3 => batch.in_namespace(self.one_of(&NAMESPACES)),
+            2 => batch.when_range(self.range(), self.0.index(3) as u64, newest),
+            3 => batch.in_namespace(self.0.pick(&NAMESPACES)),
             4 => batch.put_hashed(key_hash(key), self.value()),
             5 => batch.delete(key),
             6 => batch.delete_with_hashed(key),
             7 => batch.delete_hashed(key_hash(key)),
             8 => batch.delete_range(self.range()),
-            9 => batch.increment(key, self.one_of(&[1, -1, i64::MAX])),
+            9 => batch.increment(key, self.0.pick(&[1, -1, i64::MAX])),
             10 => batch.set_expiry(key, self.expiry()),
             11 => batch.rename(key, self.key()),
             _ => batch.put_content(key, self.value(), self.expiry()),

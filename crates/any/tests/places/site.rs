@@ -1,15 +1,11 @@
 //! A running store in each backend.
 
-use std::time::{Duration, Instant};
-
 use pentad_any::keyspace::wait;
 use pentad_any::{Client, Database, Options};
-use pentad_cluster_backend::Node;
-use pentad_traits::NodeStatus;
+use pentad_cluster_backend::NodeBuilder;
+use pentad_testkit::{PATIENCE, until};
+use pentad_testkit_nodes::Cluster;
 use tempfile::TempDir;
-
-/// A time limit that only a hanging test reaches.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
@@ -42,20 +38,10 @@ impl Place {
     }
 }
 
-/// Waits until `done` is true.
-pub(crate) fn until(subject: &str, mut done: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !done() {
-        assert!(began.elapsed() < TIMEOUT, "{subject}: not within {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 pub(crate) struct Site {
     place: Place,
     database: Option<Database>,
-    nodes: Vec<Node>,
-    addresses: Vec<String>,
+    cluster: Cluster,
     /// For the methods of a node that need a runtime.
     runtime: tokio::runtime::Runtime,
     directory: TempDir,
@@ -65,35 +51,20 @@ impl Site {
     pub(crate) fn start(place: Place) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let mut site =
-            Self { place, database: None, nodes: Vec::new(), addresses: Vec::new(), runtime, directory };
-        for number in 0..place.nodes() {
-            let mut builder = site.builder(number).listen("127.0.0.1:0");
-            if let Some(first) = site.addresses.first() {
-                builder = builder.join(first);
+        let options = |builder: NodeBuilder, _, _address: &str| {
+            #[cfg(feature = "object")]
+            if place == Place::ServedBucket {
+                use pentad_cluster_backend::{BucketRole, Node};
+                let bucket =
+                    pentad_any::ObjectOptions::new().shared(format!("file://{}", directory.path().display()));
+                return Node::bucket_builder(bucket.unwrap(), BucketRole::Writer).listen(_address).threads(1);
             }
-            let node = builder.start().unwrap();
-            site.runtime.block_on(node.ready(TIMEOUT)).unwrap();
-            site.addresses.push(node.address().unwrap().to_string());
-            site.nodes.push(node);
-        }
+            builder.threads(1)
+        };
+        let cluster = runtime.block_on(Cluster::start(place.nodes(), &options));
+        let mut site = Self { place, database: None, cluster, runtime, directory };
         site.open();
-        until("all nodes vote", || {
-            let nodes = wait(site.database().keyspace().members()).unwrap().nodes;
-            nodes.iter().filter(|node| node.status == i32::from(NodeStatus::Active)).count() >= place.nodes()
-        });
         site
-    }
-
-    fn builder(&self, number: usize) -> pentad_cluster_backend::NodeBuilder {
-        #[cfg(feature = "object")]
-        if self.place == Place::ServedBucket {
-            let bucket = pentad_any::ObjectOptions::new()
-                .shared(format!("file://{}", self.directory.path().display()));
-            return Node::bucket_builder(bucket.unwrap(), pentad_cluster_backend::BucketRole::Writer)
-                .threads(1);
-        }
-        Node::builder(self.directory.path().join(format!("node-{number}"))).threads(1)
     }
 
     pub(crate) fn address(&self) -> String {
@@ -102,15 +73,15 @@ impl Site {
             Place::Directory => path,
             #[cfg(feature = "object")]
             Place::Bucket => format!("file://{path}"),
-            _ => format!("pentad://{}", self.addresses.join(",")),
+            _ => format!("pentad://{}", self.cluster.addresses().join(",")),
         }
     }
 
     fn open(&mut self) {
         self.database = Some(match self.place {
-            Place::Node => Database::new(self.nodes[0].keyspace()),
-            Place::NodeOfThree => Database::new(self.nodes[1].keyspace()),
-            _ => Options::new().cluster(Client::builder().deadline(TIMEOUT)).open(self.address()).unwrap(),
+            Place::Node => Database::new(self.cluster.node(0).keyspace()),
+            Place::NodeOfThree => Database::new(self.cluster.all().nth(1).unwrap().keyspace()),
+            _ => Options::new().cluster(Client::builder().deadline(PATIENCE)).open(self.address()).unwrap(),
         });
     }
 
@@ -131,38 +102,28 @@ impl Site {
 
     pub(crate) fn stop(&mut self) {
         self.close();
-        for node in std::mem::take(&mut self.nodes) {
-            self.runtime.block_on(node.shutdown());
-        }
+        (0..self.place.nodes()).for_each(|number| self.runtime.block_on(self.cluster.stop(number)));
     }
 
     pub(crate) fn resume(&mut self) {
-        for (number, address) in self.addresses.iter().enumerate() {
-            let mut started = None;
-            until("the files and the port of a node are free", || {
-                started = self.builder(number).listen(address).start().ok();
-                started.is_some()
-            });
-            self.nodes.extend(started);
-        }
-        self.nodes.iter().for_each(|node| self.runtime.block_on(node.ready(TIMEOUT)).unwrap());
+        (0..self.place.nodes()).for_each(|number| self.runtime.block_on(self.cluster.restart(number)));
+        self.cluster.all().for_each(|node| self.runtime.block_on(node.ready(PATIENCE)).unwrap());
         self.open();
     }
 
     /// Stops the leader permanently. The handle stays the same, unless it belonged to that node.
     pub(crate) fn lose_leader(&mut self) {
         let leader = |database: &Database| wait(database.keyspace().members()).ok()?.leader;
-        let mut old = None;
-        until("there is a leader", || {
-            old = leader(&self.database());
-            old.is_some()
-        });
-        let at =
-            self.nodes.iter().position(|node| node.status().node.map(|node| node.node_id) == old).unwrap();
-        self.runtime.block_on(self.nodes.remove(at).shutdown());
+        let old = until("there is a leader", || leader(&self.database()));
+        let at = self
+            .cluster
+            .all()
+            .position(|node| node.status().node.is_some_and(|node| node.node_id == old))
+            .unwrap();
+        self.runtime.block_on(self.cluster.stop(at));
         if self.place == Place::NodeOfThree && at == 1 {
             self.open();
         }
-        until("there is another leader", || leader(&self.database()).is_some_and(|new| Some(new) != old));
+        until("there is another leader", || leader(&self.database()).is_some_and(|new| new != old));
     }
 }

@@ -4,8 +4,9 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use pentad_any::{Batch, Database, Expiry, key_hash};
+use pentad_testkit::until;
 
-use crate::site::{Site, until};
+use crate::site::Site;
 
 /// The live keys of the main keyspace. Each has its name in capitals as its value, except `long`.
 pub(crate) const KEYS: [&str; 7] = ["a", "b/1", "b/2", "b/3", "c", "lease", "long"];

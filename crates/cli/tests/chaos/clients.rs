@@ -8,14 +8,14 @@ use std::time::Duration;
 use pentad_client::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
 use pentad_client::wire::{GetRequest, keys_client::KeysClient};
 use pentad_client::{Client, CompleteCaller as _, Consistency, Failure};
+use pentad_testkit::{Random, eventually};
 use pentad_traits::conformance::history::{Action, Operation, Value};
 use pentad_traits::{ClientApi as _, ClientApiError, ErrorCode};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use crate::cluster::{Cluster, eventually};
+use crate::cluster::Cluster;
 use crate::history::History;
-use crate::random::Random;
 
 const CLIENTS: u64 = 6;
 /// The keys in use at one time. Few, so that the clients compete for them.
@@ -59,10 +59,10 @@ impl Load {
         for number in 0..CLIENTS {
             // Impatient clients leave outcomes unknown, and patient ones repeat their requests.
             let client = cluster.client().await.with_deadline(Duration::from_millis(250 << number));
-            clients.spawn(run(number, client, Arc::clone(&shared), Random::new(random.next())));
+            clients.spawn(run(number, client, Arc::clone(&shared), Random::new(random.bits())));
         }
         for node in 0..cluster.nodes.len() {
-            clients.spawn(read_pinned(cluster.pinned(node), Arc::clone(&shared), Random::new(random.next())));
+            clients.spawn(read_pinned(cluster.pinned(node), Arc::clone(&shared), Random::new(random.bits())));
         }
         Self { shared, clients }
     }
@@ -76,8 +76,7 @@ impl Load {
     pub(crate) async fn wait_for_answers(&self, count: u64) {
         let answers = || self.shared.answers.load(Relaxed);
         let wanted = answers() + count;
-        eventually(async || (answers() >= wanted).then_some(()).ok_or("the clients get no answers".into()))
-            .await;
+        eventually("the clients get answers", async || answers() >= wanted).await;
     }
 
     /// Stops the clients, and reads every key of the run once more. Returns the history of each key.
@@ -90,7 +89,7 @@ impl Load {
             let get = async || {
                 call(client, &key, Action::Get(None), false).await.map_err(|error| error.to_string())
             };
-            history.returned(&key, invoked, eventually(get).await);
+            history.returned(&key, invoked, eventually("the last read succeeds", get).await);
         }
         history.into_keys()
     }

@@ -1,20 +1,20 @@
 //! Three members and a spare node, with encrypted connections.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pentad_client::security::{CA, Connector, Credentials, Role};
 use pentad_client::wire::keys_client::KeysClient;
 use pentad_client::{Client, ClientApi as _, Security, wire};
+use pentad_testkit::{eventually, free_port};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::machine::Machine;
 use crate::node::Node;
 use crate::replica;
-use crate::settings::{self, TIMEOUT};
+use crate::settings::{self};
 
 const NODES: usize = 4;
 
@@ -23,18 +23,6 @@ pub(crate) struct Cluster {
     /// The indexes in `nodes` of the nodes that should run.
     pub(crate) members: Vec<usize>,
     security: Security,
-}
-
-/// Repeats `attempt` until it succeeds.
-pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Ok(result) => return result,
-            Err(error) => assert!(began.elapsed() < TIMEOUT, "after {TIMEOUT:?}: {error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }
 
 fn certs(directory: &Path, arguments: &[&str]) {
@@ -51,20 +39,16 @@ impl Cluster {
         if has_machines {
             Machine::create_network();
         }
-        // All ports are held until the last one is chosen, so that they differ.
-        let mut ports = Vec::new();
         let node = |number: usize| {
             let home = directory.join(number.to_string());
             fs::create_dir_all(home.join("disk")).unwrap();
             let machine = has_machines.then(|| Machine::new(number, &home));
             let host = machine.as_ref().map_or_else(|| "127.0.0.1".to_owned(), Machine::host);
-            ports.extend((!has_machines).then(|| TcpListener::bind("127.0.0.1:0").unwrap()));
-            let port = ports.last().map_or(7420, |port| port.local_addr().unwrap().port());
+            let port = if has_machines { 7420 } else { free_port() };
             certs(&home, &["node", "--ca", "../ca", "--out", "certs", &host]);
             Node::new(format!("{host}:{port}"), machine, home)
         };
         let nodes = (1..=NODES).map(node).collect();
-        drop(ports);
         let mut cluster = Self { nodes, members: vec![0, 1, 2], security: Security::new().certs(directory) };
         cluster.nodes[0].start(&["--new-cluster".to_owned()]);
         cluster.start_stopped();
@@ -86,10 +70,10 @@ impl Cluster {
 
     /// A new client that knows all members.
     pub(crate) async fn client(&self) -> Client {
-        eventually(async || {
+        eventually("a client connects", async || {
             let addresses = self.members.iter().map(|&member| &self.nodes[member].address);
             let builder = Client::builder().security(self.security.clone()).deadline(Duration::from_secs(4));
-            builder.connect(addresses).await.map_err(|error| error.to_string())
+            builder.connect(addresses).await
         })
         .await
     }
@@ -105,7 +89,7 @@ impl Cluster {
     /// Waits until the cluster accepts writes, and all members vote. Returns the leader.
     pub(crate) async fn wait_for_service(&mut self) -> usize {
         let client = self.client().await;
-        eventually(async || {
+        eventually("the cluster serves", async || {
             for node in &mut self.nodes {
                 assert_eq!(node.exit_status(), None, "{} has ended by itself", node.address);
             }
@@ -123,7 +107,7 @@ impl Cluster {
 
     /// Waits until all members have equal contents.
     pub(crate) async fn wait_for_agreement(&self) {
-        eventually(async || {
+        eventually("the nodes agree", async || {
             let mut states = Vec::new();
             for &member in &self.members {
                 states.push(replica::contents(self.pinned(member)).await);

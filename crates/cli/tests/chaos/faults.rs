@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use pentad_client::Client;
+use pentad_testkit::{Random, eventually};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, eventually};
+use crate::cluster::Cluster;
 use crate::machine::Machine;
-use crate::random::Random;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -62,8 +62,8 @@ impl Fault {
     pub(crate) async fn strike(self, cluster: &mut Cluster, leader: usize, random: &mut Random) {
         let members = cluster.members.clone();
         let followers: Vec<usize> = members.iter().copied().filter(|member| *member != leader).collect();
-        let follower = pick(&followers, random);
-        let victim = pick(&[leader, follower], random);
+        let follower = random.pick(&followers);
+        let victim = random.pick(&[leader, follower]);
         let over = sleep(Duration::from_millis(500 + random.below(3_500)));
         match self {
             Self::KillLeader => cluster.nodes[leader].stop(Signal::KILL),
@@ -84,12 +84,12 @@ impl Fault {
             Self::WrongClock => {
                 let node = &mut cluster.nodes[victim];
                 node.stop(Signal::KILL);
-                node.machine.as_mut().unwrap().clock_error_hours = pick(&[-5, -2, 2, 5], random);
+                node.machine.as_mut().unwrap().clock_error_hours = random.pick(&[-5, -2, 2, 5]);
                 cluster.start_stopped();
             }
             Self::Isolation => drop_packets(cluster, 100, |from, to| from == leader || to == leader),
             Self::CutLinks => drop_packets(cluster, 100, |_, _| random.percent(40)),
-            Self::LossyLinks => drop_packets(cluster, pick(&[5, 30], random), |_, _| true),
+            Self::LossyLinks => drop_packets(cluster, random.pick(&[5, 30]), |_, _| true),
             Self::DelayedLink => machine(cluster, victim).delay_packets(),
             Self::SlowDisk => {
                 while tokio::time::Instant::now() < over.deadline() {
@@ -117,10 +117,6 @@ impl Fault {
             }
         }
     }
-}
-
-fn pick<T: Copy>(choices: &[T], random: &mut Random) -> T {
-    choices[random.below_usize(choices.len())]
 }
 
 fn machine(cluster: &Cluster, node: usize) -> &Machine {
@@ -152,12 +148,12 @@ async fn replace_member(cluster: &mut Cluster, leaving: usize, random: &mut Rand
 
 async fn restart_any_within(milliseconds: u64, cluster: &mut Cluster, random: &mut Random) {
     sleep(Duration::from_millis(random.below(milliseconds))).await;
-    cluster.nodes[pick(&cluster.members, random)].stop(Signal::KILL);
+    cluster.nodes[random.pick(&cluster.members)].stop(Signal::KILL);
     cluster.start_stopped();
 }
 
 async fn remove(client: &Client, address: &str) {
-    eventually(async || {
+    eventually("the member is removed", async || {
         let members = client.cluster().members().await.map_err(|error| error.to_string())?.members;
         let Some(member) = members.iter().find(|member| member.address == address) else { return Ok(()) };
         client.cluster().remove(member.id).await.map(drop).map_err(|error| error.to_string())

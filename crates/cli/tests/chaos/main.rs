@@ -5,10 +5,6 @@
 
 #![forbid(unsafe_code)]
 
-#[expect(dead_code, reason = "only the crash tests use all of it")]
-#[path = "../crash/random.rs"]
-mod random;
-
 #[path = "../support/replica.rs"]
 mod replica;
 

@@ -2,13 +2,13 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus, Stdio};
 
+use pentad_testkit::{Process, until};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::machine::Machine;
-use crate::settings::{self, TIMEOUT};
+use crate::settings::{self};
 
 /// The limits are small, so that a node that was away for seconds needs a snapshot.
 const SERVE: &str =
@@ -21,7 +21,7 @@ pub(crate) struct Node {
     pub(crate) machine: Option<Machine>,
     /// Holds `certs`, `disk` and `log`.
     home: PathBuf,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Node {
@@ -46,7 +46,7 @@ impl Node {
             .args(options);
         let log = File::options().create(true).append(true).open(self.home.join("log")).unwrap();
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-        self.process = Some(command.spawn().unwrap());
+        self.process = Some(Process::spawn(&mut command).unwrap());
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -56,11 +56,7 @@ impl Node {
     /// Sends a signal, and waits for the end of the process.
     pub(crate) fn stop(&mut self, signal: Signal) {
         self.signal(signal);
-        let began = Instant::now();
-        while self.exit_status().is_none() {
-            assert!(began.elapsed() < TIMEOUT, "{} does not end after {signal:?}", self.address);
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until(&format!("{} ends after {signal:?}", self.address), || self.exit_status());
     }
 
     /// The status of a process that has ended since the last call.
@@ -78,9 +74,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if self.is_started() {
-            self.stop(Signal::KILL);
-        }
+        self.process = None;
         if std::thread::panicking() {
             let log = fs::read_to_string(self.home.join("log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();

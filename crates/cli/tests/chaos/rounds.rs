@@ -1,17 +1,15 @@
 //! Rounds of faults under load, and the checks after them.
 
-#[path = "../../../traits/tests/support/skip.rs"]
-mod skip;
-
 use std::collections::BTreeMap;
 use std::env;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use pentad_testkit::{eventually, skip};
 use pentad_traits::ClientApi as _;
 
 use crate::clients::Load;
-use crate::cluster::{Cluster, eventually};
+use crate::cluster::Cluster;
 use crate::faults::Fault;
 use crate::{machine, saved, settings};
 
@@ -31,7 +29,7 @@ fn f19_f20_f21_f23_clients_see_a_linearizable_history_amid_faults() {
             assert!(directory.path().join("ca").exists(), "the test in the namespaces did not run");
         }
         Err(why) => {
-            skip::skip("faults of links, disks and clocks", &why);
+            skip("faults of links, disks and clocks", &why);
             run(directory.path(), false);
         }
     }
@@ -59,10 +57,10 @@ async fn run(directory: &Path, has_machines: bool) {
             deck.clone_from(&kinds);
             load.take_new_keys();
         }
-        let fault = deck.swap_remove(random.below_usize(deck.len()));
+        let fault = deck.swap_remove(random.index(deck.len()));
         println!("round {round}: {fault:?}, led by {}", cluster.nodes[leader].address);
         let put = async || client.put_with_ttl("session", "", LIVES_SECONDS).await;
-        eventually(async || put().await.map_err(|error| error.to_string())).await;
+        eventually("the session is written", async || put().await).await;
         fault.strike(&mut cluster, leader, &mut random).await;
         let repaired = Instant::now();
         leader = cluster.wait_for_service().await;
@@ -70,8 +68,7 @@ async fn run(directory: &Path, has_machines: bool) {
         (*count, *longest) = (*count + 1, repaired.elapsed().max(*longest));
         // A cluster that answers nothing would pass every other check.
         load.wait_for_answers(50).await;
-        let session =
-            eventually(async || client.get("session").await.map_err(|error| error.to_string())).await;
+        let session = eventually("the session is read", async || client.get("session").await).await;
         // Restarted nodes have only their wall clocks, until they hear from a node that kept the time.
         let may_lose_time = matches!(fault, Fault::PowerCut | Fault::KillTwo | Fault::RollingRestart);
         assert!(session.is_some() || may_lose_time, "a key has expired early");

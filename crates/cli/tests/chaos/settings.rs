@@ -5,10 +5,7 @@ use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::random::Random;
-
-/// The time limit for a cluster to recover once it can. Generous, because a slow machine is not a defect.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
+use pentad_testkit::Random;
 
 /// Another build of the command.
 const PROGRAM: &str = "PENTAD_CHAOS_PROGRAM";

@@ -11,10 +11,10 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 
 use pentad_engine::{Batch, Options};
+use pentad_testkit::skip;
 use rustix::fs::statvfs;
 
 use crate::health::{self, Rows};
-use crate::settings;
 use crate::support::Sandbox;
 use crate::syscalls::strace;
 
@@ -54,7 +54,7 @@ pub(crate) fn on_a_small_disk(name: &str, inner: &str) {
     let directory = tempfile::tempdir().unwrap();
     let namespace = match namespace(directory.path()) {
         Ok(namespace) => namespace,
-        Err(why) => return settings::skip(name, &why),
+        Err(why) => return skip(name, &why),
     };
     let elsewhere = tempfile::tempdir().unwrap();
     let this = env::current_exe().unwrap();
@@ -79,7 +79,7 @@ fn f09_a_disk_filled_by_the_program_is_emptied_compacted_and_filled_again() {
 #[test]
 fn f08_f09_a_disk_that_reserves_nothing_is_full_amid_a_write_and_loses_nothing() {
     if let Some(why) = strace::unavailable() {
-        return settings::skip("disk::unreserved", &why);
+        return skip("disk::unreserved", &why);
     }
     on_a_small_disk("disk::unreserved", "disk::fill_without_reserving");
 }

@@ -2,18 +2,16 @@
 
 use std::env;
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use pentad_testkit::{Process, until};
+
 use crate::disk::{ELSEWHERE, free_bytes, import_without_end, on_a_small_disk};
 use crate::support::Sandbox;
-
-/// How often to ask a node for something that it should do soon, and the pause in between.
-const TRIES: usize = 300;
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// openraft stops a node after any error of its log. Such a node ended, and did not start again.
 #[test]
@@ -37,13 +35,9 @@ fn fill_up(sandbox: &Sandbox) -> PathBuf {
 }
 
 /// Starts a node on the disk. Returns its process and its address.
-fn start(sandbox: &Sandbox) -> (Child, String) {
-    let mut serve = sandbox.pentad_on("node", &["serve", "--listen", "127.0.0.1:0", "--insecure", "--json"]);
-    let mut node = serve.stderr(Stdio::inherit()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(node.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let said: serde_json::Value = serde_json::from_str(&line).expect("it says where it listens");
-    (node, said["listening"].as_str().unwrap().to_owned())
+fn start(sandbox: &Sandbox) -> (Process, String) {
+    let mut serve = sandbox.pentad_on("node", &["serve", "--listen", "127.0.0.1:0", "--insecure"]);
+    Process::serve(serve.stderr(Stdio::inherit()))
 }
 
 /// The command with the node at `address` as its endpoint.
@@ -75,10 +69,9 @@ fn fill_a_node() {
     assert!(ask(&address, &["get", "round0/000000"]).0, "reads go on");
 
     fill_up(&sandbox);
-    thread::sleep(PAUSE);
+    thread::sleep(Duration::from_millis(100));
     assert!(node.try_wait().unwrap().is_none(), "it runs on");
-    node.kill().unwrap();
-    node.wait().unwrap();
+    node.kill();
     // The node may have freed some blocks meanwhile.
     let filler = fill_up(&sandbox);
     assert_eq!(free_bytes(&sandbox.path("")), 0);
@@ -88,15 +81,11 @@ fn fill_a_node() {
     fs::remove_file(filler).unwrap();
     let (is_done, said) = ask(&address, &["del", "--prefix", "round0/"]);
     assert!(is_done, "{said}");
-    let tries = (0..TRIES).take_while(|_| {
-        thread::sleep(PAUSE);
-        !ask(&address, &["put", "after", "it"]).0
+    until("puts are taken again", || {
+        assert!(node.try_wait().unwrap().is_none(), "it runs on");
+        let (is_done, said) = ask(&address, &["put", "after", "it"]);
+        is_done.then_some(()).ok_or(said)
     });
-    let tries = tries.count();
-    let (said, is_running) = (ask(&address, &["put", "after", "it"]).1, node.try_wait().unwrap().is_none());
-    node.kill().unwrap();
-    node.wait().unwrap();
-    assert!(tries < TRIES && is_running, "puts are not taken again: {said}");
     println!("\nfinished: a node of a full disk took puts again");
 }
 
@@ -106,7 +95,7 @@ fn fill_a_node() {
 fn purge_on_a_full_disk() {
     let Some(elsewhere) = env::var_os(ELSEWHERE) else { return };
     let sandbox = Sandbox::new();
-    let (mut node, address) = start(&sandbox);
+    let (_node, address) = start(&sandbox);
     // The last segment of the store becomes longer than the ballast.
     let rows = PathBuf::from(elsewhere).join("rows.tsv");
     fs::write(&rows, (0..1_800).map(|row| format!("{row}\t{row:01000}\n")).collect::<String>()).unwrap();
@@ -117,13 +106,6 @@ fn purge_on_a_full_disk() {
     };
     assert!(!is_purged(), "there was free space so far");
     fill_up(&sandbox);
-    let tries = (0..TRIES).take_while(|_| {
-        thread::sleep(PAUSE);
-        !is_purged()
-    });
-    let tries = tries.count();
-    node.kill().unwrap();
-    node.wait().unwrap();
-    assert!(tries < TRIES, "the log was not purged");
+    until("the log is purged", is_purged);
     println!("\nfinished: a node purged its log on a full disk");
 }

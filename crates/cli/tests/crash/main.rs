@@ -16,7 +16,6 @@ mod health;
 mod kill;
 mod load;
 mod other_user;
-mod random;
 mod settings;
 mod syscalls;
 mod three_machines;

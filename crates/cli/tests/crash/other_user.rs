@@ -6,7 +6,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use crate::settings;
+use pentad_testkit::skip;
+
 use crate::support::Sandbox;
 
 const ROOT: u32 = 0;
@@ -26,7 +27,7 @@ fn walk(path: &Path, visit: &dyn Fn(&Path)) {
 #[test]
 fn f27_the_owner_still_opens_a_store_and_its_backups_after_another_user_has_written() {
     if !rustix::process::geteuid().is_root() {
-        return settings::skip("other_user", "only root can act as other users");
+        return skip("other_user", "only root can act as other users");
     }
     let sandbox = Sandbox::new();
     // The users need not be able to reach the target directory.

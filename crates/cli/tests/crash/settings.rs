@@ -1,13 +1,9 @@
-//! The length and the seed of a run, and the message of a test that cannot run.
-
-#[path = "../../../traits/tests/support/skip.rs"]
-mod skip;
+//! The length and the seed of a run.
 
 use std::env;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 
-use crate::random::Random;
-pub(crate) use skip::skip;
+use pentad_testkit::Random;
 
 /// The number of kills per load. If set, every system call is made to fail instead of a sample.
 const ROUNDS: &str = "PENTAD_CRASH_ROUNDS";

@@ -9,11 +9,10 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
 
-use crate::settings;
+use pentad_testkit::{Process, skip, until};
 
 const NAME: &str = "three_machines";
 /// Set in the part that runs in the namespace.
@@ -22,9 +21,6 @@ const INSIDE: &str = "PENTAD_CRASH_THREE_MACHINES";
 const NAMESPACES: &[&[&str]] = &[&["--user", "--map-root-user", "--net"], &["--net"]];
 /// Checks that `ip` can do what the test needs.
 const TRIAL: &str = "ip link add br0 type bridge && ip link add one type veth peer name other";
-/// The time limit for the cluster to do something by itself. On an idle machine it takes seconds.
-const TIMEOUT: Duration = Duration::from_secs(90);
-const PAUSE: Duration = Duration::from_millis(200);
 const ENDPOINTS: &str = "10.0.0.1:7420,10.0.0.2:7420,10.0.0.3:7420";
 
 #[test]
@@ -38,7 +34,7 @@ fn f21_f23_f25_one_machine_is_lost_then_two_then_all_and_everything_comes_back()
             Err(error) => why = format!("unshare cannot be started: {error}"),
         }
     }
-    settings::skip(NAME, &format!("no network can be built in a namespace here: {why}"));
+    skip(NAME, &format!("no network can be built in a namespace here: {why}"));
 }
 
 fn operate_in(namespace: &[&str]) {
@@ -66,14 +62,14 @@ fn run(program: &str, arguments: &[&str]) {
 /// A machine: a network namespace, kept by a sleeping process, with its files and its node.
 struct Machine {
     number: usize,
-    holder: Child,
+    holder: Process,
     files: PathBuf,
-    node: Option<Child>,
+    node: Option<Process>,
 }
 
 impl Machine {
     fn new(number: usize, place: &Path) -> Self {
-        let holder = Command::new("unshare").args(["--net", "sleep", "1000"]).spawn().unwrap();
+        let holder = Process::spawn(Command::new("unshare").args(["--net", "sleep", "1000"])).unwrap();
         let files = place.join(format!("machine{number}"));
         fs::create_dir(&files).unwrap();
         let machine = Self { number, holder, files, node: None };
@@ -82,7 +78,7 @@ impl Machine {
         run("ip", &["link", "set", &cable, "master", "br0", "up"]);
         // The process is in its own namespace once `unshare` has become `sleep`.
         let name = Path::new("/proc").join(&process).join("comm");
-        wait("the machine's namespace", || fs::read_to_string(&name).unwrap() == "sleep\n");
+        until("the machine's namespace", || fs::read_to_string(&name).unwrap() == "sleep\n");
         run("ip", &["link", "set", &format!("plug{number}"), "netns", &process]);
         let address = format!(
             "ip addr add 10.0.0.{number}/24 dev plug{number} && ip link set plug{number} up && ip link set lo up"
@@ -112,16 +108,13 @@ impl Machine {
         serve.extend(["--advertise", &advertise, "--http", &http]);
         serve.extend(join.iter().flat_map(|join| ["--join", join]));
         let log = fs::File::options().create(true).append(true).open(self.files.join("log")).unwrap();
-        let node = self.pentad(&serve).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+        let node = Process::spawn(self.pentad(&serve).stdout(Stdio::null()).stderr(log)).unwrap();
         self.node = Some(node);
     }
 
     /// Cuts the power of the machine.
     fn stop(&mut self) {
-        if let Some(mut node) = self.node.take() {
-            node.kill().unwrap();
-            node.wait().unwrap();
-        }
+        self.node = None;
     }
 
     /// Cuts the power and destroys the disk.
@@ -133,23 +126,10 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        for process in self.node.iter_mut().chain([&mut self.holder]) {
-            // The process may have ended already.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
         if thread::panicking() {
             let log = fs::read_to_string(self.files.join("log")).unwrap_or_default();
             eprintln!("machine {}:\n{log}", self.number);
         }
-    }
-}
-
-fn wait(what: &str, is_done: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !is_done() {
-        assert!(begun.elapsed() < TIMEOUT, "{what} did not come");
-        thread::sleep(PAUSE);
     }
 }
 
@@ -179,7 +159,7 @@ impl Operator {
 
     fn wait_for_voters(&self, count: usize) {
         let members = ["--endpoints", ENDPOINTS, "--json", "cluster", "members"];
-        wait(&format!("a cluster of {count} voters"), || {
+        until(&format!("a cluster of {count} voters"), || {
             let output = self.pentad(&members);
             let text = String::from_utf8_lossy(&output.stdout);
             let voters =
@@ -233,7 +213,7 @@ fn operate() {
         "--scope",
         "admin",
     ];
-    wait("the first token", || {
+    until("the first token", || {
         let output = machines[0].pentad(&token).output().unwrap();
         output.status.success() && fs::write(place.path().join("ops.token"), &output.stdout).is_ok()
     });
@@ -257,7 +237,7 @@ fn operate() {
     operator.cluster(&["backup", "backups"]);
     operator.cluster(&["put", "third", "3"]);
     // The surviving machine must have the last write before the others go.
-    wait("the last write on machine 3", || {
+    until("the last write on machine 3", || {
         let get = ["--endpoints", "10.0.0.3:7420", "get", "third", "--consistency", "eventual"];
         operator.pentad(&get).stdout == b"3"
     });
@@ -277,7 +257,7 @@ fn operate() {
     let recover = [&recover[..], &["--yes"]].concat();
     assert!(machines[2].pentad(&recover).stdout(Stdio::null()).status().unwrap().success());
     machines[2].start(None);
-    wait("the recovered node", || {
+    until("the recovered node", || {
         operator.pentad(&["--endpoints", "10.0.0.3:7420", "get", "third"]).stdout == b"3"
     });
     machines[0].start(Some(3));

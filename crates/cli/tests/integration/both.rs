@@ -1,15 +1,17 @@
 //! Runs the same verbs on a store and on a node, and compares the results.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, Command, Stdio};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use pentad_testkit::Process;
 
 use crate::run::Ran;
 use crate::support::Sandbox;
 
 /// A store in a directory, and a cluster of one node on a free port of the loopback interface.
 pub(crate) struct Both {
+    node: Process,
     pub(crate) sandbox: Sandbox,
-    node: Child,
     pub(crate) address: String,
 }
 
@@ -18,12 +20,7 @@ impl Both {
         let sandbox = Sandbox::new();
         let mut serve = Command::new(env!("CARGO_BIN_EXE_pentad"));
         serve.current_dir(sandbox.path("")).args(["serve", "--store", "node", "--listen", "127.0.0.1:0"]);
-        serve.args(["--insecure", "--json"]).env("PENTAD_LOG", "off");
-        let mut node = serve.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(node.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let said: serde_json::Value = serde_json::from_str(&line).unwrap();
-        let address = said["listening"].as_str().unwrap().to_owned();
+        let (node, address) = Process::serve(serve.arg("--insecure").env("PENTAD_LOG", "off"));
         let both = Self { sandbox, node, address };
         both.sandbox.done(&["put", "first", "1"]);
         assert_eq!(both.remote(&["put", "first", "1"], b"").code, 0);
@@ -32,13 +29,8 @@ impl Both {
 
     /// Ends the node. Its files are in `node` of the sandbox.
     pub(crate) fn into_files(mut self) -> Sandbox {
-        self.stop();
-        std::mem::replace(&mut self.sandbox, Sandbox::new())
-    }
-
-    fn stop(&mut self) {
-        drop(self.node.kill());
-        drop(self.node.wait());
+        self.node.kill();
+        self.sandbox
     }
 
     pub(crate) fn local(&self, arguments: &[&str], input: &[u8]) -> Ran {
@@ -76,12 +68,6 @@ impl Both {
         let (local, remote) = (self.local(arguments, input), self.remote(arguments, input));
         assert_eq!(settled(&remote), settled(&local), "{arguments:?}");
         local
-    }
-}
-
-impl Drop for Both {
-    fn drop(&mut self) {
-        self.stop();
     }
 }
 

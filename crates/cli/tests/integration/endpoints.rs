@@ -1,9 +1,7 @@
 //! Verbs print the same output and messages, and exit with the same code, on a store in a directory and on a
 //! node.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use pentad_testkit::read_tree;
 
 use crate::both::Both;
 use crate::run::Ran;
@@ -100,20 +98,6 @@ fn rows_are_imported_listed_and_exported_alike() {
     assert_eq!((&local, pages), (&remote, 3));
 }
 
-/// The files below a directory, by path.
-fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut files = BTreeMap::new();
-    for entry in fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            files.extend(self::files(&path).into_iter().map(|(inner, bytes)| (path.join(inner), bytes)));
-        } else {
-            files.insert(path.clone(), fs::read(path).unwrap());
-        }
-    }
-    files.into_iter().map(|(path, bytes)| (path.strip_prefix(directory).unwrap().to_owned(), bytes)).collect()
-}
-
 #[test]
 fn a_tree_comes_back_from_a_cluster_as_from_a_store() {
     let both = Both::new();
@@ -126,8 +110,8 @@ fn a_tree_comes_back_from_a_cluster_as_from_a_store() {
     assert_eq!(both.local(&["export", "here"], b"").code, 0);
     let there = both.remote(&["export", "there", "--json"], b"");
     assert_eq!((there.code, &there.json()[0]["exported"]), (0, &4.into()));
-    let exported = files(&both.sandbox.path("there"));
-    assert_eq!(exported, files(&both.sandbox.path("here")));
+    let exported = read_tree(&both.sandbox.path("there"));
+    assert_eq!(exported, read_tree(&both.sandbox.path("here")));
     assert_eq!(exported.len(), 4);
     // A key below another key cannot be in a tree, and neither can a key that leads out of the tree.
     for key in ["README.md/x", "../out"] {

@@ -1,7 +1,8 @@
 //! Tests `log`, `stats`, `verify` and `compact`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+
+use pentad_testkit::read_tree;
 
 use crate::support::Sandbox;
 
@@ -14,22 +15,6 @@ fn filled() -> Sandbox {
     sandbox.done(&["put", "needle", NEEDLE]);
     sandbox.done(&["del", "a", "b"]);
     sandbox
-}
-
-/// Every file below a directory, with its contents.
-fn contents(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            files.extend(contents(&path));
-        } else {
-            let bytes = fs::read(&path).unwrap();
-            files.push((path, bytes));
-        }
-    }
-    files.sort();
-    files
 }
 
 #[test]
@@ -86,13 +71,13 @@ fn a_sound_store_verifies() {
 fn f03_a_flipped_bit_is_reported_by_file_and_offset_and_never_returned() {
     let sandbox = filled();
     let is_needle = |window: &[u8]| window == NEEDLE.as_bytes();
-    let (path, mut bytes) = contents(&sandbox.path("store"))
+    let (path, mut bytes) = read_tree(&sandbox.path("store"))
         .into_iter()
         .find(|(_, bytes)| bytes.windows(NEEDLE.len()).any(is_needle))
         .expect("values are stored as they are");
     let at = bytes.windows(NEEDLE.len()).position(is_needle).unwrap();
     bytes[at + 7] ^= 0x10;
-    fs::write(&path, bytes).unwrap();
+    fs::write(sandbox.path("store").join(&path), bytes).unwrap();
 
     let verified = sandbox.run(&["verify"]);
     assert_eq!(verified.code, 3, "{verified:?}");
@@ -138,8 +123,7 @@ fn compacting_gives_space_back() {
     sandbox.done(&["compact"]);
     // Of four times the tree, the newest 64 MiB stay readable as commits, together with whatever shares their
     // segments.
-    let on_disk =
-        |path| contents(&sandbox.path(path)).iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>();
+    let on_disk = |path| read_tree(&sandbox.path(path)).values().map(|bytes| bytes.len() as u64).sum::<u64>();
     assert!(on_disk("store") < 3 * TREE, "{} bytes", on_disk("store"));
     assert_eq!(sandbox.done(&["get", "needle"]).bytes, NEEDLE.as_bytes());
     assert!(sandbox.done(&["get", "39"]).bytes == vec![3; 1 << 20]);
@@ -155,8 +139,7 @@ fn f09_compacting_with_prune_gives_all_dead_space_back_and_leaves_no_commits() {
     sandbox.done(&["import", "big", "--format", "lines"]);
     sandbox.done(&["del", "000000000001"]);
     let before = sandbox.done(&["scan"]).bytes;
-    let on_disk =
-        || contents(&sandbox.path("store")).iter().map(|(_, bytes)| bytes.len() as u64).sum::<u64>();
+    let on_disk = || read_tree(&sandbox.path("store")).values().map(|bytes| bytes.len() as u64).sum::<u64>();
     sandbox.done(&["compact"]);
     assert!(on_disk() > 4 << 20, "{} bytes", on_disk());
     let report = &sandbox.done(&["compact", "--prune", "--json"]).json()[0];
@@ -195,7 +178,7 @@ fn compacting_keeps_what_is_live() {
 fn f05_a_directory_that_is_not_a_store_is_refused_untouched() {
     let sandbox = Sandbox::new();
     sandbox.write("store/notes.txt", "mine");
-    let before = contents(&sandbox.path("store"));
+    let before = read_tree(&sandbox.path("store"));
     for arguments in [
         &["get", "k"][..],
         &["put", "k", "v"],
@@ -207,7 +190,7 @@ fn f05_a_directory_that_is_not_a_store_is_refused_untouched() {
         let ran = sandbox.run(arguments);
         assert_eq!(ran.code, 3, "{arguments:?}: {ran:?}");
         assert!(ran.errors.starts_with("pentad: "), "{}", ran.errors);
-        assert_eq!(contents(&sandbox.path("store")), before, "{arguments:?}");
+        assert_eq!(read_tree(&sandbox.path("store")), before, "{arguments:?}");
     }
 }
 

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use pentad_client::wire::{self, reply};
 use pentad_cluster_backend::{ErrorKind, Node, Retention};
+use pentad_testkit::eventually;
+use pentad_testkit_nodes::digest;
 
-use crate::support::{call, digest, get, get_at, log, put, set, until};
+use crate::support::{call, get, get_at, log, put, set};
 
 #[tokio::test]
 async fn a_node_alone_writes_reads_and_remembers() {
@@ -79,7 +81,7 @@ async fn a_node_that_was_dropped_replays_its_log() {
     let path = dir.path().join("node");
     for round in 0..3 {
         let mut node = None;
-        until("the lock is free", Duration::from_secs(10), async || {
+        eventually("the lock is free", async || {
             node = Node::builder(&path).start().ok();
             node.is_some()
         })
@@ -98,16 +100,22 @@ async fn f18_entries_end_by_the_time_that_is_replicated() {
     log();
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder(dir.path().join("node")).start().unwrap();
-    let when = wire::expiry::When::AfterNs(300_000_000);
-    let put =
-        wire::Put { key: "a".into(), value: "1".into(), expiry: Some(wire::Expiry { when: Some(when) }) };
-    call(&node, crate::support::write(vec![wire::operation::Kind::Put(put)])).await.unwrap();
-    assert_eq!(get(&node, "a").await.as_deref(), Some("1"));
+    eventually("a read comes before the deadline", async || {
+        let when = wire::expiry::When::AfterNs(300_000_000);
+        let put =
+            wire::Put { key: "a".into(), value: "1".into(), expiry: Some(wire::Expiry { when: Some(when) }) };
+        call(&node, crate::support::write(vec![wire::operation::Kind::Put(put)])).await.unwrap();
+        get(&node, "a").await.as_deref() == Some("1")
+    })
+    .await;
     // The key expires although nobody writes.
-    until("the entry ends", Duration::from_secs(5), async || get(&node, "a").await.is_none()).await;
-    let applied = node.status().applied_index;
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(node.status().applied_index, applied, "time goes on only when something ends");
+    eventually("the entry ends", async || get(&node, "a").await.is_none()).await;
+    eventually("time goes on only when something ends", async || {
+        let applied = node.status().applied_index;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        node.status().applied_index == applied
+    })
+    .await;
     node.shutdown().await;
 }
 

@@ -1,7 +1,6 @@
 //! Runs all rules of the conformance suites with the network client of a node. Skipped rules are listed by
 //! name.
 
-mod nodes;
 mod remote;
 
 use pentad_traits::conformance::{Report, Verdict};

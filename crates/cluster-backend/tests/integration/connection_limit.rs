@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use pentad_testkit::eventually_within;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::support::{Trio, get, log, set, until};
+use crate::support::{get, set, three_with};
 
 /// The start of every HTTP/2 connection. It requests nothing.
 const BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -13,8 +14,7 @@ const CONNECTIONS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f24_nodes_that_are_full_of_clients_before_they_find_each_other_elect_a_leader() {
-    log();
-    let mut trio = Trio::start_with_connections_max(CONNECTIONS).await;
+    let mut trio = three_with(|builder| builder.connections_max(CONNECTIONS)).await;
     set(trio.node(0), "before", "1").await;
     trio.agree().await;
     (0..3).for_each(|number| trio.kill(number));
@@ -38,7 +38,7 @@ async fn f24_nodes_that_are_full_of_clients_before_they_find_each_other_elect_a_
     for number in [1, 2] {
         trio.restart(number).await;
     }
-    until("there is a leader again", Duration::from_secs(10), async || {
+    eventually_within(Duration::from_secs(15), "there is a leader again", async || {
         trio.all().any(|node| node.status().leader_id.is_some_and(|leader| leader != 1))
     })
     .await;

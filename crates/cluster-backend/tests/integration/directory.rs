@@ -2,27 +2,12 @@
 //!
 //! A node once wrote by path, so it put its snapshots and catalogs into the directory that had taken its place.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use pentad_cluster_backend::Node;
+use pentad_testkit::{eventually, read_tree};
 
-use crate::support::{Trio, call, get, log, put, set, until};
-
-/// All files below `dir`, with their contents.
-fn image(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut files = BTreeMap::new();
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() {
-            files.extend(image(&path));
-        } else {
-            files.insert(path.clone(), fs::read(path).unwrap());
-        }
-    }
-    files
-}
+use crate::support::{call, get, log, put, set, three};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f27_a_moved_node_goes_on_in_its_own_directory_and_spares_its_successor() {
@@ -37,13 +22,13 @@ async fn f27_a_moved_node_goes_on_in_its_own_directory_and_spares_its_successor(
     node.snapshot().await.unwrap();
     fs::rename(&data, &old).unwrap();
     fs::rename(&rebuilt, &data).unwrap();
-    let successor = image(&data);
+    let successor = read_tree(&data);
 
     set(&node, "after", &"long".repeat(10_000)).await;
     assert!(node.snapshot().await.unwrap().is_some());
     node.shutdown().await;
 
-    assert!(image(&data) == successor, "the successor was changed");
+    assert!(read_tree(&data) == successor, "the successor was changed");
     let node = Node::builder(&old).start().unwrap();
     assert!(get(&node, "before").await.is_some() && get(&node, "after").await.is_some());
     node.shutdown().await;
@@ -51,8 +36,7 @@ async fn f27_a_moved_node_goes_on_in_its_own_directory_and_spares_its_successor(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f27_a_moved_leader_sends_its_snapshot() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     trio.kill(2);
     for number in 0..2 {
         fs::rename(trio.path(number), trio.path(number).with_extension("moved")).unwrap();
@@ -64,7 +48,7 @@ async fn f27_a_moved_leader_sends_its_snapshot() {
         node.snapshot().await.unwrap();
     }
     let is_purged = |node: &Node| node.status().purged_index > Some(100);
-    until("the logs are purged", Duration::from_secs(20), async || trio.all().all(is_purged)).await;
+    eventually("the logs are purged", async || trio.all().all(is_purged)).await;
     trio.restart(2).await;
     trio.agree().await;
     assert!(!trio.path(0).exists() && !trio.path(1).exists(), "a node made its old path again");

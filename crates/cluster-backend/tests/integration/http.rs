@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use pentad_cluster_backend::{ErrorKind, Node};
+use pentad_testkit::eventually;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::{Trio, get, log, set, until};
+use crate::support::{get, log, set, three};
 
 /// Sends a request and returns the complete response.
 async fn ask(address: SocketAddr, request: &str) -> String {
@@ -116,23 +117,21 @@ async fn f24_idle_connections_do_not_block_the_http_pages() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f21_without_a_majority_a_node_lives_and_is_not_ready_and_says_why() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     set(trio.node(0), "k", "v").await;
     let survivor = trio.node(0).clone();
     let ready = || fetch(&survivor, "/readyz");
-    assert!(ready().await.starts_with("HTTP/1.1 200 "));
+    eventually("it is ready", async || ready().await.starts_with("HTTP/1.1 200 ")).await;
     trio.kill(1);
     trio.kill(2);
-    until("it is not ready", Duration::from_secs(20), async || ready().await.starts_with("HTTP/1.1 503 "))
-        .await;
+    eventually("it is not ready", async || ready().await.starts_with("HTTP/1.1 503 ")).await;
     assert!(fetch(&survivor, "/livez").await.starts_with("HTTP/1.1 200 "));
     let writability = survivor.health().await.unwrap().writability.unwrap();
     assert!(!writability.is_writable);
     assert!(writability.why_not.starts_with("1 of 3 voters answer, and 2 are needed"), "{writability:?}");
     let page = fetch(&survivor, "/").await;
     assert!(page.contains("The cluster accepts no writes.</strong> 1 of 3 voters answer"), "{page}");
-    until("the leader says that it accepts no writes", Duration::from_secs(20), async || {
+    eventually("the leader says that it accepts no writes", async || {
         metric(&fetch(&survivor, "/metrics").await, "pentad_accepts_writes") == Some(0.0)
     })
     .await;

@@ -1,14 +1,13 @@
 //! Tests that a client at its limits waits or is refused, while others are served.
 
-use std::time::Duration;
-
 use pentad_client::wire::keys_client::KeysClient;
 use pentad_client::wire::{GetRequest, WatchRequest};
 use pentad_client::{Client, ClientApi as _, Failure, FailureKind};
 use pentad_cluster_backend::Node;
+use pentad_testkit::{PATIENCE, eventually};
 use tonic::transport::Channel;
 
-use crate::support::{set, text, until};
+use crate::support::{set, text};
 
 async fn connect(node: &Node) -> KeysClient<Channel> {
     KeysClient::connect(format!("http://{}", node.address().unwrap())).await.unwrap()
@@ -28,10 +27,7 @@ async fn f24_a_watch_beyond_the_limit_is_refused_until_one_ends() {
     let healthy = Client::connect([node.address().unwrap().to_string()]).await.unwrap();
     healthy.put("k", "w").await.unwrap();
     drop(first);
-    until("another watch is accepted", Duration::from_secs(20), async || {
-        keys.watch(WatchRequest::default()).await.is_ok()
-    })
-    .await;
+    eventually("another watch is accepted", async || keys.watch(WatchRequest::default()).await.is_ok()).await;
     node.shutdown().await;
 }
 
@@ -52,8 +48,7 @@ async fn f24_a_connection_with_all_its_streams_waits_and_others_do_not() {
     }
     assert!(!waiting.is_finished(), "its connection has as many streams as it may have");
     drop(first);
-    let answered =
-        tokio::time::timeout(Duration::from_secs(20), waiting).await.expect("a stream is free again");
+    let answered = tokio::time::timeout(PATIENCE, waiting).await.expect("a stream is free again");
     assert_eq!(answered.unwrap().unwrap().into_inner().value, Some(text("v")));
     node.shutdown().await;
 }

@@ -6,23 +6,20 @@
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
-use pentad_client::wire;
-use pentad_cluster_backend::Node;
+use pentad_cluster_backend::NodeBuilder;
+use pentad_testkit::free_port;
+use pentad_testkit_nodes::Cluster;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::support::{digest, until};
-
 /// The sending and the receiving node.
 type Link = (usize, usize);
 
-/// The nodes, numbered from 0. The first one is the leader at the beginning.
+/// The nodes and their links.
 pub(crate) struct Linked {
-    _dir: tempfile::TempDir,
-    nodes: Vec<Node>,
+    pub(crate) trio: Cluster,
     cut: watch::Sender<HashSet<Link>>,
 }
 
@@ -32,39 +29,16 @@ fn ip_of(number: usize) -> IpAddr {
 
 impl Linked {
     pub(crate) async fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
         let cut = watch::Sender::new(HashSet::new());
-        let (mut nodes, mut first) = (Vec::<Node>::new(), None);
-        for number in 0..3 {
-            let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = front.local_addr().unwrap().to_string();
-            let free = TcpListener::bind((ip_of(number), 0)).await.unwrap();
-            let back = free.local_addr().unwrap();
-            drop(free);
-            tokio::spawn(serve(front, back, number, cut.subscribe()));
-            let mut builder = Node::builder(dir.path().join(format!("node-{number}")))
-                .listen(back.to_string())
-                .advertise(&address)
-                .threads(2);
-            if let Some(first) = &first {
-                builder = builder.join(first);
-            }
-            first.get_or_insert(address);
-            let node = builder.start().unwrap();
-            node.ready(Duration::from_secs(20)).await.unwrap();
-            nodes.push(node);
-        }
-        let linked = Self { _dir: dir, nodes, cut };
-        until("all three vote", Duration::from_secs(20), async || {
-            let members = linked.node(0).members().await.unwrap().members;
-            members.len() == 3 && members.iter().all(|member| member.role() != wire::Role::Learner)
-        })
-        .await;
-        linked
-    }
-
-    pub(crate) fn node(&self, number: usize) -> &Node {
-        &self.nodes[number]
+        let behind_proxy = |builder: NodeBuilder, number, address: &str| {
+            let (front, back) =
+                (std::net::TcpListener::bind(address).unwrap(), (ip_of(number), free_port()).into());
+            front.set_nonblocking(true).unwrap();
+            tokio::spawn(serve(TcpListener::from_std(front).unwrap(), back, number, cut.subscribe()));
+            builder.listen(back.to_string()).advertise(address).threads(2)
+        };
+        let trio = Cluster::start(3, &behind_proxy).await;
+        Self { trio, cut }
     }
 
     pub(crate) fn cut(&self, links: &[Link]) {
@@ -74,15 +48,6 @@ impl Linked {
     /// Restores all links. Delayed data arrives.
     pub(crate) fn heal(&self) {
         self.cut.send_modify(HashSet::clear);
-    }
-
-    /// Waits until all nodes have the same state at the same index.
-    pub(crate) async fn agree(&self) {
-        until("all nodes have the same", Duration::from_secs(30), async || {
-            let digests: Vec<_> = self.nodes.iter().map(digest).collect();
-            digests.iter().all(|digest| *digest == digests[0])
-        })
-        .await;
     }
 }
 

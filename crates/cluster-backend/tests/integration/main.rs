@@ -17,6 +17,7 @@ mod one_copy;
 mod partition;
 mod replica_check;
 mod snapshots;
+mod stores;
 mod support;
 mod three;
 mod turns;

@@ -6,20 +6,17 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use pentad_client::{Client, ClientApi as _, WatchEvent, WatchFilter, WatchFrom};
 use pentad_cluster_backend::{ErrorKind, Node};
+use pentad_testkit::{PATIENCE, eventually};
 
-use crate::support::{Trio, log, set, until};
-
-const SOON: Duration = Duration::from_secs(20);
+use crate::support::{log, set, three};
 
 /// Regression: after the first node had lost its disk, the same command line started it again, and it founded
 /// a new cluster. Clients with the addresses of all three nodes wrote to both clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f23_an_empty_directory_at_the_address_of_a_member_begins_no_cluster() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     set(trio.node(1), "a", "1").await;
-    trio.node(0).shutdown().await;
-    trio.kill(0);
+    trio.stop(0).await;
     let again = || Node::builder(trio.path(7)).listen(trio.address(0)).threads(2);
     let started = tokio::task::spawn_blocking({
         let again = again();
@@ -64,8 +61,7 @@ async fn f19_f23_a_node_that_waits_is_passed_over() {
 /// received nothing more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f23_watches_on_a_leader_that_is_removed_go_on_elsewhere() {
-    log();
-    let trio = Trio::start().await;
+    let trio = three().await;
     // At first the client knows only the leader, so the watches start there.
     let client = Client::connect([trio.address(0)]).await.unwrap();
     let mut watches: Vec<_> = (0..6).map(|_| client.watch(WatchFilter::All, WatchFrom::now())).collect();
@@ -73,14 +69,14 @@ async fn f23_watches_on_a_leader_that_is_removed_go_on_elsewhere() {
         assert!(matches!(watch.next().await, Some(Ok(WatchEvent::Watching(_)))));
     }
     trio.node(1).remove(1).await.unwrap();
-    until("the removed node refuses calls", SOON, async || {
+    eventually("the removed node refuses calls", async || {
         let call = crate::support::get_at(trio.node(0), "a", pentad_client::Consistency::Eventual).await;
         call.is_err_and(|failure| failure.kind() == pentad_client::FailureKind::Stopped)
     })
     .await;
     set(trio.node(1), "a", "1").await;
     for watch in &mut watches {
-        let event = tokio::time::timeout(SOON, watch.next()).await.expect("the commit is reported");
+        let event = tokio::time::timeout(PATIENCE, watch.next()).await.expect("the commit is reported");
         assert!(matches!(event, Some(Ok(WatchEvent::Commit(_)))), "{event:?}");
     }
 }
@@ -89,16 +85,17 @@ async fn f23_watches_on_a_leader_that_is_removed_go_on_elsewhere() {
 /// more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f23_without_a_majority_a_change_of_the_members_is_refused_in_time() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     trio.node(0).remove(3).await.unwrap();
     let node = trio.node(0).clone();
-    let asked = async |node: &Node| tokio::time::timeout(SOON, node.remove(2)).await.expect("it is answered");
+    let asked = async |node: &Node| {
+        tokio::time::timeout(Duration::from_secs(60), node.remove(2)).await.expect("it is answered")
+    };
     trio.kill(1);
     let refused = asked(&node).await.unwrap_err();
     assert!(!refused.is_outcome_unknown() && refused.to_string().contains("majority"), "{refused}");
     trio.restart(1).await;
-    until("there is a leader again", SOON, async || node.members().await.unwrap().leader_id.is_some()).await;
+    eventually("there is a leader again", async || node.members().await.unwrap().leader_id.is_some()).await;
     set(&node, "a", "1").await;
     assert_eq!(node.members().await.unwrap().members.len(), 2, "it did not take place later");
 }

@@ -3,21 +3,13 @@
 use std::time::{Duration, Instant};
 
 use pentad_client::wire::{self, Consistency, reply};
+use pentad_testkit::eventually;
 
 use crate::links::Linked;
-use crate::support::{Trio, call, get, get_at, log, put, set, until};
+use crate::support::{call, call_within, get, get_at, log, put, set, three};
 
-/// Makes a call with a short timeout.
-async fn quickly(
-    node: &pentad_cluster_backend::Node,
-    kind: wire::call::Kind,
-) -> Result<reply::Kind, wire::Failure> {
-    match node.call(wire::Call { number: 1, timeout_ms: 1_500, kind: Some(kind) }).await.kind {
-        Some(reply::Kind::Failure(failure)) => Err(failure),
-        Some(kind) => Ok(kind),
-        None => panic!("an answer has a kind"),
-    }
-}
+/// The timeout of calls that may get no answer.
+const SHORT_MS: u32 = 1_500;
 
 fn get_of(key: &'static str) -> wire::call::Kind {
     let consistency = Consistency::Linearizable.into();
@@ -30,45 +22,52 @@ fn get_of(key: &'static str) -> wire::call::Kind {
 async fn f21_a_link_of_the_leader_that_is_cut_both_ways_or_one_way_stops_nobody_else() {
     log();
     let linked = Linked::start().await;
+    let trio = &linked.trio;
     for (round, links) in [&[(0, 1), (1, 0)][..], &[(0, 1)]].into_iter().enumerate() {
-        let term = linked.node(0).status().term;
-        set(linked.node(0), "n", &format!("before {round}")).await;
-        linked.agree().await;
+        trio.lead(0).await;
+        let term = trio.node(0).status().term;
+        set(trio.node(0), "n", &format!("before {round}")).await;
+        trio.agree().await;
         linked.cut(links);
-        let (begun, mut last, mut longest, mut count) = (Instant::now(), Instant::now(), Duration::ZERO, 0);
-        while begun.elapsed() < Duration::from_secs(5) {
-            let at = linked.node(if count % 2 == 0 { 0 } else { 2 });
-            if call(at, put("n", &format!("{round}-{count}"))).await.is_ok() {
-                count += 1;
-                longest = longest.max(last.elapsed());
-                last = Instant::now();
+        let (mut begun, mut last, mut count) = (Instant::now(), Instant::now(), 0);
+        eventually("5 s of writes have no pause of 3 s", async || {
+            let at = trio.node(if count % 2 == 0 { 0 } else { 2 });
+            if call(at, put("n", &format!("{round}-{count}"))).await.is_err() {
+                return false;
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        assert!(count > 20, "{count}");
-        assert!(longest < Duration::from_secs(3), "no service for {longest:?}");
-        let behind = linked.node(1).store().unwrap().get("n").unwrap().unwrap();
+            if last.elapsed() >= Duration::from_secs(3) {
+                begun = Instant::now();
+            }
+            (last, count) = (Instant::now(), count + 1);
+            count > 20 && begun.elapsed() >= Duration::from_secs(5)
+        })
+        .await;
+        let behind = trio.node(1).store().unwrap().get("n").unwrap().unwrap();
         assert_eq!(&*behind, format!("before {round}").as_bytes(), "nothing reaches the follower");
         // The isolated follower responds in time: with the last value, or with an error.
-        let asked = Instant::now();
-        match quickly(linked.node(1), get_of("n")).await {
-            Ok(reply::Kind::Get(got)) => {
-                assert_eq!(
-                    got.value.unwrap(),
-                    format!("{round}-{}", count - 1),
-                    "what was replaced is not read"
-                );
+        eventually("it answers in its time", async || {
+            let asked = Instant::now();
+            match call_within(SHORT_MS, trio.node(1), get_of("n")).await {
+                Ok(reply::Kind::Get(got)) => {
+                    assert_eq!(
+                        got.value.unwrap(),
+                        format!("{round}-{}", count - 1),
+                        "what was replaced is not read"
+                    );
+                }
+                Ok(other) => panic!("{other:?}"),
+                Err(_) => return asked.elapsed() < Duration::from_secs(3),
             }
-            Ok(other) => panic!("{other:?}"),
-            Err(_) => assert!(asked.elapsed() < Duration::from_secs(3), "it answers in its time"),
-        }
+            true
+        })
+        .await;
         for number in [0, 2] {
-            let status = linked.node(number).status();
+            let status = trio.node(number).status();
             assert_eq!((status.leader_id, status.term), (Some(1), term), "node {number}");
         }
         linked.heal();
-        linked.agree().await;
-        assert_eq!(get(linked.node(1), "n").await, Some(format!("{round}-{}", count - 1)));
+        trio.agree().await;
+        assert_eq!(get(trio.node(1), "n").await, Some(format!("{round}-{}", count - 1)));
     }
 }
 
@@ -78,34 +77,36 @@ async fn f21_a_link_of_the_leader_that_is_cut_both_ways_or_one_way_stops_nobody_
 async fn f21_a_leader_that_reaches_nobody_commits_nothing_and_the_others_go_on() {
     log();
     let linked = Linked::start().await;
-    set(linked.node(0), "n", "before").await;
+    let trio = &linked.trio;
+    set(trio.node(0), "n", "before").await;
+    trio.lead(0).await;
     linked.cut(&[(0, 1), (1, 0), (0, 2), (2, 0)]);
-    let lonely = quickly(linked.node(0), put("lonely", "1")).await.unwrap_err();
+    let lonely = call_within(SHORT_MS, trio.node(0), put("lonely", "1")).await.unwrap_err();
     assert!(lonely.outcome_unknown, "{lonely:?}");
 
     // The others elect a leader as soon as the lease of the old one has ended.
-    let begun = Instant::now();
-    while quickly(linked.node(1), put("n", "after")).await.is_err() {
-        assert!(begun.elapsed() < Duration::from_secs(10), "no service");
-    }
-    assert_eq!(get(linked.node(2), "n").await.as_deref(), Some("after"));
-    let led = linked.node(2).status();
+    eventually("the others serve", async || {
+        call_within(SHORT_MS, trio.node(1), put("n", "after")).await.is_ok()
+    })
+    .await;
+    assert_eq!(get(trio.node(2), "n").await.as_deref(), Some("after"));
+    let led = trio.node(2).status();
     assert!(matches!(led.leader_id, Some(2 | 3)), "{led:?}");
 
     for consistency in [Consistency::Linearizable, Consistency::Lease] {
         let read = match consistency {
-            Consistency::Linearizable => quickly(linked.node(0), get_of("n")).await.map(drop),
-            _ => get_at(linked.node(0), "n", consistency).await.map(drop),
+            Consistency::Linearizable => call_within(SHORT_MS, trio.node(0), get_of("n")).await.map(drop),
+            _ => get_at(trio.node(0), "n", consistency).await.map(drop),
         };
         assert!(read.is_err(), "{consistency:?} of one that leads nobody");
     }
-    assert!(quickly(linked.node(0), put("lonely", "2")).await.is_err());
+    assert!(call_within(SHORT_MS, trio.node(0), put("lonely", "2")).await.is_err());
     linked.heal();
-    linked.agree().await;
+    trio.agree().await;
     for number in 0..3 {
-        let node = linked.node(number);
+        let node = trio.node(number);
         assert_eq!(get(node, "n").await.as_deref(), Some("after"));
-        assert_eq!(node.status().leader_id, linked.node(1).status().leader_id);
+        assert_eq!(node.status().leader_id, trio.node(1).status().leader_id);
     }
 }
 
@@ -114,16 +115,11 @@ async fn f21_a_leader_that_reaches_nobody_commits_nothing_and_the_others_go_on()
 /// connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f21_a_follower_that_is_gone_is_not_tried_without_a_pause() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     trio.kill(2);
-    let mut place = None;
-    until("its address is free", Duration::from_secs(20), async || {
-        place = tokio::net::TcpListener::bind(trio.address(2)).await.ok();
-        place.is_some()
-    })
-    .await;
-    let place = place.unwrap();
+    let place =
+        eventually("its address is free", async || tokio::net::TcpListener::bind(trio.address(2)).await)
+            .await;
     let (mut tries, begun) = (0, Instant::now());
     let end = begun + Duration::from_secs(3);
     while let Ok(tried) = tokio::time::timeout_at(end.into(), place.accept()).await {

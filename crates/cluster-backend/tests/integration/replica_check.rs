@@ -1,28 +1,25 @@
 //! Tests that the cluster finds a replica that was changed outside of it.
 
-use std::time::Duration;
-
 use pentad_cluster_backend::Node;
 use pentad_engine::Store;
+use pentad_testkit::eventually;
 
-use crate::support::{Trio, log, set, until};
+use crate::support::{STEADY, set, three_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_finds_the_replica_that_was_changed() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three_with(|builder| builder.timing(STEADY)).await;
     for number in 0..50 {
         set(trio.node(0), &format!("k{number}"), "v").await;
     }
     // After a clean shutdown the store needs no replay of the Raft log.
-    trio.node(2).shutdown().await;
-    trio.kill(2);
+    trio.stop(2).await;
     let store = Store::open(trio.path(2).join("groups/0/store-0001")).unwrap();
     store.put("k7", "another value").unwrap();
     store.close().unwrap();
     trio.restart(2).await;
     let differing = |node: &Node| node.full_status().differing;
-    until("the leader says which replica differs", Duration::from_secs(30), async || {
+    eventually("the leader says which replica differs", async || {
         // Later commits are applied by all nodes and do not hide the difference.
         set(trio.node(0), "later", "v").await;
         trio.all().any(|node| differing(node) == [3])

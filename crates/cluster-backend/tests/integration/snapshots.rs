@@ -6,14 +6,15 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use pentad_client::wire::{self, operation};
 use pentad_cluster_backend::Node;
+use pentad_testkit::{PATIENCE, eventually, free_address};
+use pentad_testkit_nodes::digest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::{call, digest, log, until, write};
+use crate::support::{call, log, write};
 
 /// The length of each value in the snapshot. Each value repeats a single byte.
 const VALUE_BYTES: usize = 1 << 20;
@@ -112,14 +113,9 @@ async fn join_amid(fault: Option<Fault>) -> u64 {
         call(&first, write(vec![operation::Kind::Put(put)])).await.unwrap();
     }
     first.snapshot().await.unwrap();
-    until("the log is given up", Duration::from_secs(20), async || {
-        first.status().purged_index > Some(VALUES as u64 / 2)
-    })
-    .await;
+    eventually("the log is given up", async || first.status().purged_index > Some(VALUES as u64 / 2)).await;
 
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let back = free.local_addr().unwrap();
-    drop(free);
+    let back: SocketAddr = free_address().parse().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let front = Arc::new(Front { carried: AtomicU64::new(0), fault: Mutex::new(fault) });
@@ -127,7 +123,7 @@ async fn join_amid(fault: Option<Fault>) -> u64 {
     let joined = Node::builder(dir.path().join("second")).listen(back.to_string()).advertise(&address);
     let first_address = first.address().unwrap().to_string();
     let second = joined.join(first_address).threads(2).start().unwrap();
-    until("both have the same", Duration::from_secs(60), async || {
+    eventually("both have the same", async || {
         second.store().is_ok() && digest(&second) == digest(&first) && second.status().applied_index.is_some()
     })
     .await;
@@ -181,10 +177,11 @@ async fn f22_namespaces_are_alike_on_a_node_that_never_heard_of_those_that_were_
             .unwrap();
     }
     first.snapshot().await.unwrap();
+    eventually("the log is purged", async || first.status().purged_index.is_some()).await;
     let second = start("second").join(first.address().unwrap().to_string()).start().unwrap();
-    second.ready(Duration::from_secs(20)).await.unwrap();
+    second.ready(PATIENCE).await.unwrap();
     call(&second, make("new")).await.unwrap();
-    until("both have the same", Duration::from_secs(20), async || {
+    eventually("both have the same", async || {
         second.store().is_ok_and(|store| store.namespaces() == ["kept", "new"])
             && digest(&second) == digest(&first)
     })
@@ -204,7 +201,7 @@ async fn a_snapshot_purges_long_entries_although_they_are_few() {
     }
     let last = node.status().applied_index.unwrap();
     node.snapshot().await.unwrap();
-    until("the log is purged", Duration::from_secs(20), async || node.status().purged_index.is_some()).await;
+    eventually("the log is purged", async || node.status().purged_index.is_some()).await;
     let kept = last - node.status().purged_index.unwrap();
     assert!((4..=5).contains(&kept), "{kept} entries were kept");
     node.shutdown().await;

@@ -6,16 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use pentad_client::wire::{self, Consistency};
-use pentad_cluster_backend::{ErrorKind, Node, Timing};
+use pentad_cluster_backend::{ErrorKind, Node};
+use pentad_testkit::{PATIENCE, copy_tree, eventually, eventually_within, free_address};
+use pentad_testkit_nodes::digest;
 
-use crate::support::{Trio, call, digest, get, get_at, log, put, set, until};
-
-const SOON: Duration = Duration::from_secs(20);
+use crate::support::{STEADY, call, call_within, get, get_at, log, put, set, three, three_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_join_become_voters_and_every_one_answers() {
-    log();
-    let trio = Trio::start().await;
+    let trio = three_with(|builder| builder.timing(STEADY)).await;
     for (number, node) in trio.all().enumerate() {
         set(node, &format!("k{number}"), "v").await;
     }
@@ -27,21 +26,23 @@ async fn nodes_that_join_become_voters_and_every_one_answers() {
                 Some("v")
             );
         }
-        let members = node.members().await.unwrap();
+        let answers = |member: &wire::Member| member.reachable && member.applied_index.is_some();
+        let members = eventually("all members answer", async || {
+            Some(node.members().await.unwrap()).filter(|all| all.members.iter().all(answers))
+        })
+        .await;
         let roles: Vec<_> =
             members.members.iter().map(|member| (member.id, member.role(), member.status())).collect();
         let active = wire::MemberStatus::Active;
         let (leader, follower) = (wire::Role::Leader, wire::Role::Follower);
         assert_eq!(roles, [(1, leader, active), (2, follower, active), (3, follower, active)]);
-        assert!(members.members.iter().all(|member| member.reachable && member.applied_index.is_some()));
     }
     trio.agree().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f20_f21_a_lost_leader_takes_no_acknowledged_write_along() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     let stop = Arc::new(AtomicBool::new(false));
     // Two clients write to the nodes that stay, and count the acknowledged writes.
     let written = [1, 2].map(|at| (at, Arc::new(AtomicU64::new(0))));
@@ -60,7 +61,7 @@ async fn f20_f21_a_lost_leader_takes_no_acknowledged_write_along() {
     let both_write = async || {
         let before = counts();
         let have_written = async || counts().iter().zip(before).all(|(now, before)| *now > before + 20);
-        until("both clients write", Duration::from_secs(60), have_written).await;
+        eventually("both clients write", have_written).await;
     };
     both_write().await;
     trio.kill(0);
@@ -84,8 +85,7 @@ async fn f20_f21_a_lost_leader_takes_no_acknowledged_write_along() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f19_leadership_moves_while_counters_are_raised_and_none_counts_twice() {
-    log();
-    let trio = Trio::start().await;
+    let trio = three().await;
     let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = trio
         .all()
@@ -104,8 +104,11 @@ async fn f19_leadership_moves_while_counters_are_raised_and_none_counts_twice() 
         })
         .collect();
     for to in [2, 3, 1] {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        let leader = trio.node(0).transfer_leadership(Some(to)).await.unwrap().leader.unwrap();
+        let sequence = || trio.node(0).status().applied_sequence;
+        let before = sequence();
+        eventually("the counter rises", async || sequence() > before + 50).await;
+        let transfer = async || trio.node(0).transfer_leadership(Some(to)).await;
+        let leader = eventually("the leadership moves", transfer).await.leader.unwrap();
         assert_eq!(leader.id, to);
     }
     stop.store(true, Ordering::Relaxed);
@@ -122,16 +125,11 @@ async fn f25_a_leader_that_is_shut_down_hands_over_first() {
     log();
     // Without a handover by the old leader, the others would wait 15 s: for the end of its lease and the
     // election timeout.
-    let timing = Timing {
-        heartbeat: Duration::from_millis(500),
-        election_min: Duration::from_secs(7),
-        election_max: Duration::from_secs(8),
-    };
-    let trio = Trio::start_with(timing).await;
+    let trio = three_with(|builder| builder.timing(STEADY)).await;
     set(trio.node(0), "a", "1").await;
     let leader = trio.node(0).clone();
     let shutting_down = tokio::spawn(async move { leader.shutdown().await });
-    until("someone else leads", Duration::from_secs(12), async || {
+    eventually_within(Duration::from_secs(12), "someone else leads", async || {
         trio.node(1).status().leader_id.is_some_and(|leader| leader != 1)
     })
     .await;
@@ -141,21 +139,20 @@ async fn f25_a_leader_that_is_shut_down_hands_over_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f22_a_node_that_is_behind_the_log_gets_a_snapshot() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     trio.kill(2);
     for number in 0..300 {
         set(trio.node(0), &format!("k{number}"), &"x".repeat(2_000)).await;
     }
     assert!(trio.node(0).snapshot().await.unwrap().is_some());
-    until("the log is given up", SOON, async || trio.node(0).status().purged_index > Some(100)).await;
+    eventually("the log is given up", async || trio.node(0).status().purged_index > Some(100)).await;
     trio.restart(2).await;
     // A fourth node joins in the same way during writes.
     let fourth = Node::builder(trio.path(3)).listen("127.0.0.1:0").join(trio.address(0)).start().unwrap();
     for number in 0..100 {
         set(trio.node(1), &format!("late{number}"), "y").await;
     }
-    until("the fourth votes", SOON, async || {
+    eventually("the fourth votes", async || {
         trio.node(0)
             .members()
             .await
@@ -166,15 +163,14 @@ async fn f22_a_node_that_is_behind_the_log_gets_a_snapshot() {
     })
     .await;
     trio.agree().await;
-    until("the fourth has it all", SOON, async || digest(&fourth) == digest(trio.node(0))).await;
+    eventually("the fourth has it all", async || digest(&fourth) == digest(trio.node(0))).await;
     assert_eq!(get(&fourth, "k7").await.unwrap().len(), 2_000);
     fourth.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f23_the_leader_is_removed_and_one_node_is_left() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     set(trio.node(0), "a", "1").await;
     let members = trio.node(1).remove(1).await.unwrap();
     assert_eq!(members.members.iter().map(|member| member.id).collect::<Vec<_>>(), [2, 3]);
@@ -182,13 +178,10 @@ async fn f23_the_leader_is_removed_and_one_node_is_left() {
     set(trio.node(2), "b", "2").await;
     // A removed node cannot return with its directory, and its id is not reused.
     trio.restart(0).await;
-    let write = wire::Call { number: 1, timeout_ms: 1_000, kind: Some(put("c", "3")) };
-    let Some(wire::reply::Kind::Failure(_)) = trio.node(0).call(write).await.kind else {
-        panic!("it was accepted")
-    };
+    call_within(1_000, trio.node(0), put("c", "3")).await.unwrap_err();
     trio.kill(0);
 
-    let leader = trio.node(1).status().leader_id.unwrap();
+    let leader = eventually("a node leads", async || trio.node(1).status().leader_id).await;
     let other = if leader == 2 { 3 } else { 2 };
     trio.node(1).remove(other).await.unwrap();
     let left = trio.node(usize::try_from(leader - 1).unwrap());
@@ -200,15 +193,14 @@ async fn f23_the_leader_is_removed_and_one_node_is_left() {
         .join(trio.address(leader as usize - 1))
         .start()
         .unwrap();
-    fresh.ready(SOON).await.unwrap();
+    fresh.ready(PATIENCE).await.unwrap();
     assert_eq!(fresh.status().node.unwrap().node_id, 4);
     fresh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f23_without_a_majority_a_voter_is_not_removed_and_no_write_is_accepted() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     set(trio.node(0), "a", "1").await;
     trio.kill(2);
     tokio::time::sleep(Duration::from_secs(4)).await;
@@ -217,10 +209,7 @@ async fn f23_without_a_majority_a_voter_is_not_removed_and_no_write_is_accepted(
     // The dead node can be removed.
     trio.node(0).remove(3).await.unwrap();
     trio.kill(1);
-    let write = wire::Call { number: 1, timeout_ms: 1_000, kind: Some(put("b", "2")) };
-    let Some(wire::reply::Kind::Failure(failure)) = trio.node(0).call(write).await.kind else {
-        panic!("it was accepted")
-    };
+    let failure = call_within(1_000, trio.node(0), put("b", "2")).await.unwrap_err();
     assert!(failure.outcome_unknown, "{failure:?}");
     let read = get_at(trio.node(0), "a", Consistency::Lease).await.unwrap_err();
     assert!(
@@ -232,21 +221,19 @@ async fn f23_without_a_majority_a_voter_is_not_removed_and_no_write_is_accepted(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f23_copies_strangers_and_wiped_members_are_refused() {
-    log();
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     set(trio.node(0), "a", "1").await;
     // A copy of a directory at another address is refused with the reason. The node is stopped while its
     // directory is copied.
-    trio.node(2).shutdown().await;
-    trio.kill(2);
-    assert!(trio.copy(2, 5));
+    trio.stop(2).await;
+    copy_tree(&trio.path(2), &trio.path(5));
     let copy = Node::builder(trio.path(5)).listen("127.0.0.1:0").join(trio.address(0)).start();
     let refused = copy.map(drop).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Mismatch, "{refused}");
 
     // An empty directory at the address of a member is refused.
     let wiped = Node::builder(trio.path(6)).listen(trio.address(2)).join(trio.address(0)).start().unwrap();
-    let refused = wiped.ready(SOON).await.unwrap_err();
+    let refused = wiped.ready(PATIENCE).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Mismatch, "{refused}");
     assert!(refused.to_string().contains("cluster remove 3"), "{refused}");
     wiped.shutdown().await;
@@ -260,9 +247,9 @@ async fn f23_copies_strangers_and_wiped_members_are_refused() {
     // After the removal, the address can be used again, under a new id.
     trio.node(0).remove(3).await.unwrap();
     let fresh = Node::builder(trio.path(8)).listen(trio.address(2)).join(trio.address(1)).start().unwrap();
-    fresh.ready(SOON).await.unwrap();
+    fresh.ready(PATIENCE).await.unwrap();
     assert_eq!(fresh.status().node.unwrap().node_id, 4);
-    until("it has everything", SOON, async || digest(&fresh) == digest(trio.node(0))).await;
+    eventually("it has everything", async || digest(&fresh) == digest(trio.node(0))).await;
     fresh.shutdown().await;
 }
 
@@ -277,12 +264,12 @@ async fn a_cluster_is_begun_of_a_list_and_one_is_invited() {
     let addresses: Vec<_> = nodes.iter().map(|node| node.address().unwrap().to_string()).collect();
     nodes[1].bootstrap(&addresses).await.unwrap();
     for node in &nodes {
-        node.ready(SOON).await.unwrap();
+        node.ready(PATIENCE).await.unwrap();
     }
     set(&nodes[0], "a", "1").await;
     let fourth = start("d");
     nodes[2].add(&fourth.address().unwrap().to_string(), false).await.unwrap();
-    fourth.ready(SOON).await.unwrap();
+    fourth.ready(PATIENCE).await.unwrap();
     assert_eq!(get(&fourth, "a").await.as_deref(), Some("1"));
     let members = nodes[0].members().await.unwrap().members;
     assert_eq!(members[3].status(), wire::MemberStatus::ReadOnly);
@@ -303,12 +290,12 @@ async fn f21_f23_a_learner_that_is_dead_does_not_become_a_voter() {
     let leader = start("leader").start().unwrap();
     let address = leader.address().unwrap().to_string();
     let learner = start("learner").join(address).becomes_voter(false).start().unwrap();
-    learner.ready(SOON).await.unwrap();
+    learner.ready(PATIENCE).await.unwrap();
     set(&leader, "a", "1").await;
-    until("it has all", SOON, async || digest(&learner) == digest(&leader)).await;
+    eventually("it has all", async || digest(&learner) == digest(&leader)).await;
     learner.shutdown().await;
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let promoted = tokio::time::timeout(SOON, leader.promote(2)).await.expect("it is answered");
+    let promoted = tokio::time::timeout(PATIENCE, leader.promote(2)).await.expect("it is answered");
     let refused = promoted.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Refused);
     assert!(refused.to_string().contains("node 2 does not answer"), "{refused}");
@@ -327,11 +314,8 @@ async fn f23_a_list_that_is_wrong_does_not_bind_the_node() {
     let stranger = start("stranger").start().unwrap();
     let address = |node: &Node| node.address().unwrap().to_string();
     let (first, second) = (address(&nodes[0]), address(&nodes[1]));
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = free.local_addr().unwrap().to_string();
-    drop(free);
     for (wrong, kind) in [
-        (nobody, ErrorKind::Unavailable),
+        (free_address(), ErrorKind::Unavailable),
         (address(&stranger), ErrorKind::Mismatch),
         ("localhost".to_owned(), ErrorKind::InvalidInput),
     ] {

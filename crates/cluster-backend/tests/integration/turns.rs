@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use pentad_client::Client;
 use pentad_keyspace::{Batch, ErrorKind, Expiry, KeyRange, Keyspace, Transaction};
 
-use crate::support::{Trio, get, set};
+use crate::support::{STEADY, get, set, three_with};
 
 /// Increments a counter depending on the key `noise`, and returns the number of attempts.
 async fn increment(keyspace: &Arc<dyn Keyspace>) -> u32 {
@@ -30,7 +30,7 @@ async fn increment(keyspace: &Arc<dyn Keyspace>) -> u32 {
 /// conflicts, and beside a stream of plain writes all transactions did.
 #[tokio::test]
 async fn transactions_of_all_nodes_get_through_a_stream_of_plain_writes() {
-    let trio = Trio::start().await;
+    let trio = three_with(|builder| builder.timing(STEADY)).await;
     let client = Client::connect([trio.address(1)]).await.unwrap();
     let places = Vec::from_iter(trio.all().map(|node| node.keyspace()).chain([client.keyspace()]));
     let noise = join_all(trio.all().chain(trio.all()).map(async |node| {
@@ -56,7 +56,7 @@ async fn transactions_of_all_nodes_get_through_a_stream_of_plain_writes() {
 
 #[tokio::test]
 async fn f24_turns_that_nobody_ends_do_not_block_a_key() {
-    let trio = Trio::start().await;
+    let trio = three_with(|builder| builder.timing(STEADY)).await;
     let (keyspace, key) = (trio.node(1).keyspace(), [KeyRange::only("hot".into())]);
     let first = keyspace.turn(&key).await.unwrap().expect("the queue is empty");
     // One after the other, these turns would last much longer than a call.

@@ -9,18 +9,20 @@ use pentad_cluster_backend::Node;
 use pentad_keyspace::{
     At, Batch, Consistency, ErrorKind, Event, KeyRange, Lookup, Row, Scan, Values, WatchRequest, key_hash,
 };
+use pentad_testkit::{PATIENCE, eventually, eventually_within};
 
 use crate::keyspace::{put, start};
-use crate::support::{Trio, until};
-
-const LIMIT: Duration = Duration::from_secs(30);
+use crate::support::three;
 
 fn long(length: usize, seed: u8) -> Bytes {
     Vec::from_iter((0..251).map(|byte| byte ^ seed)).repeat(length.div_ceil(251)).into()
 }
 
 async fn all_released(node: &Node) {
-    until("the node holds no view", LIMIT, async || node.store().unwrap().stats().snapshots == 0).await;
+    eventually_within(Duration::from_secs(30), "the node holds no view", async || {
+        node.store().unwrap().stats().snapshots == 0
+    })
+    .await;
 }
 
 /// Regression: a view of a cluster only named a commit, so it was lost with the next prune.
@@ -87,8 +89,9 @@ async fn f24_a_node_releases_abandoned_reads_and_the_views_of_a_dead_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f17_a_view_and_its_reads_continue_at_another_node() {
-    let mut trio = Trio::start().await;
-    let client = Client::builder().deadline(LIMIT).connect((0..3).map(|number| trio.address(number))).await;
+    let mut trio = three().await;
+    let client =
+        Client::builder().deadline(PATIENCE).connect((0..3).map(|number| trio.address(number))).await;
     let keyspace = client.unwrap().keyspace();
     let value = long(3 << 20, 1);
     let mut batch = Batch::new();
@@ -98,7 +101,7 @@ async fn f17_a_view_and_its_reads_continue_at_another_node() {
         Duration::from_millis(300),
     );
     keyspace.commit(batch).await.unwrap();
-    until("the key expires", LIMIT, async || {
+    eventually("the key expires", async || {
         keyspace.status(Consistency::Linearizable).await.unwrap().entries == 3
     })
     .await;
@@ -162,7 +165,7 @@ async fn many_lookups_and_long_listings_come_in_pages() {
 #[tokio::test]
 async fn f14_replies_that_are_longer_than_a_message_come_in_pieces() {
     let (_dir, node, addresses) = start();
-    let keyspace = Client::builder().deadline(LIMIT).connect(addresses).await.unwrap().keyspace();
+    let keyspace = Client::builder().deadline(PATIENCE).connect(addresses).await.unwrap().keyspace();
     let (a, b) = (long(65 << 20, 3), long(2 << 20, 4));
     put(&*node.keyspace(), "a", &b);
     let sequence = put(&*node.keyspace(), "a", &a);
@@ -181,7 +184,7 @@ async fn f14_replies_that_are_longer_than_a_message_come_in_pieces() {
 #[tokio::test]
 async fn f31_streams_of_a_node_never_end_cleanly_after_a_failure() {
     let (_dir, node, addresses) = start();
-    let client = Client::builder().deadline(LIMIT).connect(addresses.clone()).await.unwrap();
+    let client = Client::builder().deadline(PATIENCE).connect(addresses.clone()).await.unwrap();
     put(&*node.keyspace(), "a", "1");
     let mut backup = client.cluster().backup_from(&addresses[0]).await.unwrap();
     // The backup has no such part.

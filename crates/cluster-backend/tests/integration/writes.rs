@@ -8,11 +8,11 @@ use bytes::Bytes;
 use pentad_client::Client;
 use pentad_cluster_backend::Node;
 use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Outcome, Result, Upload};
+use pentad_testkit::{PATIENCE, eventually, free_address};
+use pentad_testkit_nodes::Cluster;
 use tokio::task::block_in_place;
 
-use crate::support::{Trio, until};
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::three;
 
 async fn connect(addresses: impl IntoIterator<Item = String>) -> Arc<dyn Keyspace> {
     Client::connect(addresses).await.unwrap().with_deadline(PATIENCE).keyspace()
@@ -48,13 +48,13 @@ fn has_uploads(node: &Node) -> bool {
     !node.store().unwrap().system_entries("raft/uploads/").unwrap().is_empty()
 }
 
-fn leader(trio: &Trio) -> usize {
+fn leader(trio: &Cluster) -> usize {
     trio.all().find_map(|node| node.status().leader_id).map_or(0, |id| id as usize - 1)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_survives_the_loss_of_the_leader_and_a_snapshot() {
-    let mut trio = Trio::start().await;
+    let mut trio = three().await;
     let keyspace = connect((0..3).map(|number| trio.address(number))).await;
     let value = pattern((9 << 20) + 5);
     let mut upload = keyspace.upload().unwrap();
@@ -68,11 +68,10 @@ async fn an_upload_survives_the_loss_of_the_leader_and_a_snapshot() {
     }
     for node in trio.all() {
         let index = node.snapshot().await.unwrap();
-        until("the log is purged", PATIENCE, async || node.status().purged_index.map(|at| at + 10) >= index)
-            .await;
+        eventually("the log is purged", async || node.status().purged_index.map(|at| at + 10) >= index).await;
     }
     trio.restart(lost).await;
-    until("it has a snapshot", PATIENCE, async || trio.node(lost).status().snapshots_installed > 0).await;
+    eventually("it has a snapshot", async || trio.node(lost).status().snapshots_installed > 0).await;
     send(&mut upload, &value[7 << 20..]);
     let staged = block_in_place(|| upload.finish()).unwrap();
     let before = tail(&keyspace).await.unwrap();
@@ -103,7 +102,7 @@ async fn a_dropped_upload_leaves_nothing() {
     send(&mut upload, &pattern(5 << 20));
     assert!(has_uploads(&node));
     drop(upload);
-    until("it is discarded", PATIENCE, async || !has_uploads(&node)).await;
+    eventually("it is discarded", async || !has_uploads(&node)).await;
     assert_eq!(tail(&keyspace).await.unwrap(), 0);
     node.shutdown().await;
 }
@@ -167,24 +166,20 @@ impl Drop for Older {
     }
 }
 
-fn free_address() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a release without commands of level 1 in PENTAD_OLDER"]
 async fn new_commands_wait_until_the_older_member_is_upgraded() {
-    let (trio, dir, address) = (Trio::start().await, tempfile::tempdir().unwrap(), free_address());
+    let (trio, dir, address) = (three().await, tempfile::tempdir().unwrap(), free_address());
     let older = Older::start(&dir.path().join("older"), &address, &trio.address(0));
     let first = trio.node(0);
-    until("it votes", PATIENCE, async || {
+    eventually("it votes", async || {
         let members = first.members().await.unwrap().members;
         members.get(3).is_some_and(|member| member.role() == pentad_client::wire::Role::Follower)
     })
     .await;
     let places = [first.keyspace(), trio.node(1).keyspace(), connect([address.clone()]).await];
     for leader in [1, 4] {
-        until("it leads", PATIENCE, async || first.transfer_leadership(Some(leader)).await.is_ok()).await;
+        eventually("it leads", async || first.transfer_leadership(Some(leader)).await.is_ok()).await;
         for keyspace in &places {
             for error in [
                 tail(keyspace).await.unwrap_err(),
@@ -201,16 +196,16 @@ async fn new_commands_wait_until_the_older_member_is_upgraded() {
                 .unwrap();
         }
     }
-    until("it leads", PATIENCE, async || first.transfer_leadership(Some(2)).await.is_ok()).await;
+    eventually("it leads", async || first.transfer_leadership(Some(2)).await.is_ok()).await;
     drop(older);
     let error = tail(&places[0]).await.unwrap_err();
     assert!(error.to_string().contains(&format!("node 4 at {address}")), "{error}");
 
     let upgraded = Node::builder(dir.path().join("older")).listen(&address).start().unwrap();
-    until("all know the commands", PATIENCE, async || tail(&places[0]).await.is_ok()).await;
+    eventually("all know the commands", async || tail(&places[0]).await.is_ok()).await;
     assert_eq!(tail(&upgraded.keyspace()).await.unwrap(), 6 * 16);
     assert!(*upgraded.store().unwrap().get("k").unwrap().unwrap() == pattern(3 << 20));
     let mut late = Older::start(&dir.path().join("late"), &free_address(), &trio.address(0));
-    until("an older node is refused", PATIENCE, async || late.0.try_wait().unwrap().is_some()).await;
+    eventually("an older node is refused", async || late.0.try_wait().unwrap().is_some()).await;
     assert_eq!(first.members().await.unwrap().members.len(), 4);
 }

@@ -228,11 +228,9 @@ mod tests {
             threads.serve_watches(&maintenance).unwrap();
             assert!(state.wakeups.has_task());
             (0..10).for_each(|_| drop(store.put("key", "value").unwrap()));
-            let is_merged = (0..3_000).any(|_| {
-                std::thread::sleep(Duration::from_millis(10));
+            pentad_testkit::until_within(Duration::from_secs(45), "a merge", || {
                 state.index.current_records() == 1
             });
-            assert!(is_merged);
             threads.join();
             assert!(!state.wakeups.has_task() && Arc::strong_count(&maintenance) == 1);
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pentad_engine::env::sim::{HookedDisk, Op, SimDisk};
 use pentad_engine::env::{Clock, Environment, SystemClock};
 use pentad_engine::{Options, Retention, Store, WatchEvent, WatchFilter};
+use pentad_testkit::until_within;
 
 /// A store normally falls asleep within this time.
 const AFTER_SLEEP: Duration = Duration::from_secs(4);
@@ -35,7 +36,7 @@ impl Clock for Probe {
 impl Probe {
     /// Waits until no task reads the clock any more. Returns the number of writes so far.
     fn wait_for_sleep(&self) -> u64 {
-        eventually("the store sleeps", || {
+        until_within(LIMIT, "the store sleeps", || {
             let before = self.readings.load(Ordering::SeqCst);
             std::thread::sleep(Duration::from_millis(400));
             self.readings.load(Ordering::SeqCst) == before
@@ -44,7 +45,7 @@ impl Probe {
     }
 
     fn wait_for_writes(&self, count: u64) {
-        eventually("the store writes a marker", || self.writes.load(Ordering::SeqCst) >= count);
+        until_within(LIMIT, "the store writes a marker", || self.writes.load(Ordering::SeqCst) >= count);
     }
 
     fn jump(&self, time: Duration) {
@@ -52,14 +53,8 @@ impl Probe {
     }
 }
 
-/// The limit is well below a minute, after which an idle store checks everything anyway.
-fn eventually(expected: &str, mut holds: impl FnMut() -> bool) {
-    let held = (0..300).any(|_| {
-        std::thread::sleep(Duration::from_millis(100));
-        holds()
-    });
-    assert!(held, "{expected}");
-}
+/// Below a minute, after which an idle store checks everything anyway.
+const LIMIT: Duration = Duration::from_secs(45);
 
 fn open(retention: Retention) -> (Store, Arc<Probe>) {
     let probe = Arc::new(Probe::default());
@@ -90,21 +85,21 @@ fn a_dropped_snapshot_wakes_the_compaction() {
     probe.wait_for_sleep();
     let before = store.disk_bytes();
     drop(snapshot);
-    eventually("the space is free", || store.disk_bytes() + 100_000 < before);
+    until_within(LIMIT, "the space is free", || store.disk_bytes() + 100_000 < before);
 }
 
 #[test]
 fn a_sleeping_store_frees_expired_keys() {
     let (store, _) = open(Retention::Commits(0));
     (0..40_u8).for_each(|key| drop(store.put_expiring([key], vec![7; 4_000], AFTER_SLEEP).unwrap()));
-    eventually("the space is free", || store.disk_bytes() < 160_000);
+    until_within(LIMIT, "the space is free", || store.disk_bytes() < 160_000);
 }
 
 #[test]
 fn a_sleeping_store_drops_commits_by_their_age() {
     let (store, _) = open(Retention::Age(AFTER_SLEEP));
     store.put("key", "value").unwrap();
-    eventually("the commit is dropped", || store.oldest_batch().is_none());
+    until_within(LIMIT, "the commit is dropped", || store.oldest_batch().is_none());
 }
 
 #[test]

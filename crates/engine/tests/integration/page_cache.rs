@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use pentad_engine::{Batch, ErrorKind, Options, Store};
+use pentad_testkit::until;
 use rustix::fs::{Advice, fadvise};
 
 fn bytes(length: usize) -> Vec<u8> {
@@ -68,17 +69,6 @@ fn mapped_bytes(dir: &Path) -> usize {
     bytes
 }
 
-/// Waits for a background thread. Only a failure takes long.
-fn until_mapped(dir: &Path, bytes: usize) {
-    for _ in 0..1200 {
-        if mapped_bytes(dir) >= bytes {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    panic!("{} of {bytes} bytes are mapped", mapped_bytes(dir));
-}
-
 const ROWS: usize = 12_000;
 const VALUE_BYTES: usize = 2000;
 
@@ -97,8 +87,15 @@ fn loaded() -> (tempfile::TempDir, Store) {
 
 #[test]
 fn an_idle_store_maps_the_pages_that_it_has_written() {
-    let (dir, store) = loaded();
-    until_mapped(dir.path(), 20 << 20);
+    // The store maps each page once, and a busy system may evict pages. Then a new store gets another attempt.
+    let (_dir, store) = until("the pages are mapped", || {
+        let (dir, store) = loaded();
+        let is_mapped = |_| {
+            std::thread::sleep(Duration::from_millis(50));
+            mapped_bytes(dir.path()) >= 20 << 20
+        };
+        (0..600).any(is_mapped).then_some((dir, store))
+    });
     assert_eq!(
         store.iter().map(Result::unwrap).filter(|(_, value)| value.len() == VALUE_BYTES).count(),
         ROWS
@@ -124,7 +121,7 @@ fn f03_a_few_gets_have_their_segment_preloaded_and_its_damage_still_shows() {
     assert!(store.get(0_usize.to_be_bytes()).unwrap().is_some());
     assert!(mapped_bytes(dir.path()) < 8 << 20, "one get has loaded the segment");
     (0..100_usize).for_each(|row| assert!(store.get(row.to_be_bytes()).unwrap().is_some()));
-    until_mapped(dir.path(), 14 << 20);
+    until("the segment is mapped", || mapped_bytes(dir.path()) >= 14 << 20);
     assert_eq!(store.get(damaged.to_be_bytes()).unwrap_err().kind(), ErrorKind::Damaged);
     assert!(store.get(7000_usize.to_be_bytes()).unwrap().unwrap() == bytes(VALUE_BYTES));
 }
@@ -146,11 +143,7 @@ fn a_few_gets_have_the_slot_table_preloaded_and_one_does_not() {
     assert!(store.stats().index_bytes < 2 << 20, "one get has loaded the table");
     // The table has 64 groups of 72 KiB.
     (1..20).for_each(get);
-    let is_loaded = |_| {
-        std::thread::sleep(Duration::from_millis(50));
-        store.stats().index_bytes > 64 * (72 << 10)
-    };
-    assert!((0..1200).any(is_loaded), "{:?}", store.stats());
+    until("the table is loaded", || store.stats().index_bytes > 64 * (72 << 10));
     (0..KEYS).for_each(get);
 }
 

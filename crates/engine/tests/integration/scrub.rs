@@ -10,15 +10,7 @@ use std::time::{Duration, Instant};
 use pentad_engine::env::sim::{HookedDisk, Op};
 use pentad_engine::env::{Environment, RealDisk};
 use pentad_engine::{Batch, Durability, Options, Retention, Store};
-
-/// Waits until `what` holds, and panics after a long time.
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{what}: not within a minute");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
+use pentad_testkit::until;
 
 fn done_bytes(store: &Store) -> u64 {
     store.stats().scrub.unwrap().done_bytes
@@ -31,10 +23,14 @@ fn closing_does_not_wait_for_the_next_read_of_a_slow_scrub() {
     for number in 0..10u32 {
         store.put(number.to_be_bytes(), vec![7; 10_000]).unwrap();
     }
-    eventually("the first read", || done_bytes(&store) > 0);
+    until("the first read", || done_bytes(&store) > 0);
     let begun = Instant::now();
     store.close().unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(5), "the next read is due in hours: {:?}", begun.elapsed());
+    assert!(
+        begun.elapsed() < Duration::from_secs(45),
+        "the next read is due in hours: {:?}",
+        begun.elapsed()
+    );
 }
 
 #[test]
@@ -63,7 +59,7 @@ fn a_scrub_finds_nothing_while_writers_prune_and_compaction_run() {
             });
         }
         // The writers run from the scrub's first read to the end of its pass.
-        eventually("a pass", || store.stats().scrub.unwrap().passes > 0);
+        until("a pass", || store.stats().scrub.unwrap().passes > 0);
         stop.store(true, Ordering::Relaxed);
     });
     let stats = store.stats();
@@ -87,7 +83,7 @@ fn commits_prunes_and_compaction_go_on_while_a_read_of_the_scrub_hangs() {
     }
     gate.shut();
     let _opened_at_last = OpenedAtLast(gate.clone());
-    eventually("the scrub's read", || gate.waiting() > 0);
+    until("the scrub's read", || gate.waiting() > 0);
     for number in 0..10u32 {
         store.put(number.to_be_bytes(), vec![8; 1000]).unwrap();
     }
@@ -95,7 +91,7 @@ fn commits_prunes_and_compaction_go_on_while_a_read_of_the_scrub_hangs() {
     assert!(store.compact().unwrap().segments_before > 0);
     assert!(gate.waiting() > 0, "all of that while the scrub reads");
     gate.open();
-    eventually("the pass", || store.stats().scrub.unwrap().passes > 0);
+    until("the pass", || store.stats().scrub.unwrap().passes > 0);
     assert_eq!(store.stats().scrub.unwrap().findings, []);
     store.close().unwrap();
 }

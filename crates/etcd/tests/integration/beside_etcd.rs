@@ -10,34 +10,30 @@ use pentad_etcd::wire::{
     CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
     TxnRequest, TxnResponse, WatchCreateRequest,
 };
+use pentad_testkit::Random;
 use tonic::transport::Channel;
 
 use crate::real_etcd::RealEtcd;
 use crate::support::{Served, Watching, delete, end_of, everything, get, put};
 
-/// Reproducible pseudorandom numbers.
-pub(crate) struct Numbers(pub(crate) u64);
+/// Random requests.
+pub(crate) struct Requests(pub(crate) Random);
 
-impl Numbers {
-    pub(crate) fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).unwrap() % end
-    }
-
+impl Requests {
     fn is(&mut self, one_in: usize) -> bool {
-        self.below(one_in) == 0
+        self.0.index(one_in) == 0
     }
 
     fn number(&mut self, end: usize) -> i64 {
-        i64::try_from(self.below(end)).unwrap()
+        i64::try_from(self.0.index(end)).unwrap()
     }
 
     pub(crate) fn key(&mut self) -> &'static str {
-        ["a/1", "a/2", "a/3", "b", "c"][self.below(5)]
+        ["a/1", "a/2", "a/3", "b", "c"][self.0.index(5)]
     }
 
     fn put(&mut self) -> PutRequest {
-        let (key, value) = (self.key(), ["x", "y", "", "long value"][self.below(4)]);
+        let (key, value) = (self.key(), ["x", "y", "", "long value"][self.0.index(4)]);
         let ignore_value = self.is(10);
         PutRequest {
             prev_kv: self.is(3),
@@ -54,7 +50,7 @@ impl Numbers {
 
     fn range(&mut self, now: i64) -> RangeRequest {
         let mut request = get(self.key());
-        match self.below(4) {
+        match self.0.index(4) {
             0 => (request.key, request.range_end) = ("a/".into(), end_of("a/")),
             1 => (request.key, request.range_end) = (vec![0].into(), vec![0].into()),
             _ => {}
@@ -73,8 +69,8 @@ impl Numbers {
                 SortTarget::Mod,
                 SortTarget::Value,
             ];
-            request.sort_target = targets[self.below(5)].into();
-            request.sort_order = [SortOrder::Ascend, SortOrder::Descend][self.below(2)].into();
+            request.sort_target = targets[self.0.index(5)].into();
+            request.sort_order = [SortOrder::Ascend, SortOrder::Descend][self.0.index(2)].into();
         }
         request.keys_only = self.is(5);
         request.min_mod_revision = if self.is(6) { (now - 3).max(0) } else { 0 };
@@ -83,7 +79,7 @@ impl Numbers {
     }
 
     fn compare(&mut self, now: i64) -> Compare {
-        let (target, union) = match self.below(4) {
+        let (target, union) = match self.0.index(4) {
             0 => (CompareTarget::Version, TargetUnion::Version(self.number(4))),
             1 => (CompareTarget::Create, TargetUnion::CreateRevision((now - self.number(9)).max(0))),
             2 => (CompareTarget::Mod, TargetUnion::ModRevision((now - self.number(9)).max(0))),
@@ -94,7 +90,7 @@ impl Numbers {
         let (key, range_end) =
             if self.is(4) { ("a/", end_of("a/")) } else { (self.key(), bytes::Bytes::new()) };
         Compare {
-            result: results[self.below(4)].into(),
+            result: results[self.0.index(4)].into(),
             target: target.into(),
             key: key.into(),
             target_union: Some(union),
@@ -103,18 +99,18 @@ impl Numbers {
     }
 
     fn branch(&mut self, now: i64) -> Vec<RequestOp> {
-        let count = self.below(4);
-        let operation = |numbers: &mut Self| match numbers.below(6) {
-            0 | 1 => Request::RequestPut(numbers.put()),
-            2 => Request::RequestDeleteRange(numbers.delete()),
-            3 => Request::RequestTxn(numbers.transaction(now)),
-            _ => Request::RequestRange(numbers.range(now)),
+        let count = self.0.index(4);
+        let operation = |random: &mut Self| match random.0.index(6) {
+            0 | 1 => Request::RequestPut(random.put()),
+            2 => Request::RequestDeleteRange(random.delete()),
+            3 => Request::RequestTxn(random.transaction(now)),
+            _ => Request::RequestRange(random.range(now)),
         };
         (0..count).map(|_| RequestOp { request: Some(operation(self)) }).collect()
     }
 
     fn transaction(&mut self, now: i64) -> TxnRequest {
-        let compares = self.below(3);
+        let compares = self.0.index(3);
         TxnRequest {
             compare: (0..compares).map(|_| self.compare(now)).collect(),
             success: self.branch(now),
@@ -180,14 +176,14 @@ async fn answers_are_those_of_etcd() {
     let Some(etcd) = RealEtcd::start("answers_are_those_of_etcd").await else { return };
     let served = Served::start().await;
     let (mut theirs, mut ours) = (KvClient::new(etcd.channel.clone()), served.kv());
-    let mut numbers = Numbers(11);
+    let mut random = Requests(Random::new(11));
     for round in 0..4_000 {
         let now = theirs.range(get("a")).await.unwrap().into_inner().header.unwrap().revision;
-        let call = match numbers.below(5) {
-            0 | 1 => Request::RequestPut(numbers.put()),
-            2 => Request::RequestDeleteRange(numbers.delete()),
-            3 => Request::RequestRange(numbers.range(now)),
-            _ => Request::RequestTxn(numbers.transaction(now)),
+        let call = match random.0.index(5) {
+            0 | 1 => Request::RequestPut(random.put()),
+            2 => Request::RequestDeleteRange(random.delete()),
+            3 => Request::RequestRange(random.range(now)),
+            _ => Request::RequestTxn(random.transaction(now)),
         };
         let (expected, found) = (ask(&mut theirs, &call).await, ask(&mut ours, &call).await);
         assert_eq!(found, expected, "call {round}, at revision {now}: {call:#?}");

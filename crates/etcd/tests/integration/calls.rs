@@ -1,7 +1,5 @@
 //! The calls that programs make: keys, the transactions of Kubernetes, watches and leases.
 
-use std::time::Duration;
-
 use pentad_cluster_backend::ClientApi as _;
 use pentad_etcd::wire::compare::{CompareTarget, TargetUnion};
 use pentad_etcd::wire::lease_client::LeaseClient;
@@ -14,6 +12,7 @@ use pentad_etcd::wire::{
     CompactionRequest, Compare, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
     RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use pentad_testkit::{PATIENCE, eventually};
 use tokio_stream::StreamExt as _;
 
 use crate::support::{Served, delete, end_of, get, prefix, put};
@@ -94,7 +93,7 @@ async fn the_transactions_of_kubernetes_work() {
 }
 
 async fn next(watching: &mut tonic::Streaming<WatchResponse>) -> WatchResponse {
-    let next = tokio::time::timeout(Duration::from_secs(30), watching.next()).await;
+    let next = tokio::time::timeout(PATIENCE, watching.next()).await;
     next.expect("it comes in time").expect("the stream goes on").unwrap()
 }
 
@@ -143,9 +142,9 @@ async fn a_watch_reports_old_and_new_changes_with_previous_values() {
 async fn keys_end_with_their_lease_unless_they_were_written_again() {
     let served = Served::start().await;
     let (mut kv, mut leases) = (served.kv(), LeaseClient::new(served.channel.clone()));
-    let lease = leases.lease_grant(LeaseGrantRequest { ttl: 2, id: 7 }).await.unwrap().into_inner();
-    assert_eq!((lease.id, lease.ttl), (7, 2));
-    let twice = leases.lease_grant(LeaseGrantRequest { ttl: 2, id: 7 }).await.unwrap_err();
+    let lease = leases.lease_grant(LeaseGrantRequest { ttl: 8, id: 7 }).await.unwrap().into_inner();
+    assert_eq!((lease.id, lease.ttl), (7, 8));
+    let twice = leases.lease_grant(LeaseGrantRequest { ttl: 8, id: 7 }).await.unwrap_err();
     assert_eq!(twice.message(), "etcdserver: lease already exists");
     for key in ["a", "b"] {
         kv.put(PutRequest { lease: 7, ..put(key, "x") }).await.unwrap();
@@ -157,13 +156,11 @@ async fn keys_end_with_their_lease_unless_they_were_written_again() {
     assert_eq!(kv.range(get("b")).await.unwrap().into_inner().kvs[0].lease, 0);
     let reported =
         leases.lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: true }).await.unwrap().into_inner();
-    assert_eq!((reported.granted_ttl, reported.keys), (2, vec![bytes::Bytes::from_static(b"a")]));
-    let gone = async {
-        while !kv.range(get("a")).await.unwrap().into_inner().kvs.is_empty() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), gone).await.expect("the key ends with its lease");
+    assert_eq!((reported.granted_ttl, reported.keys), (8, vec![bytes::Bytes::from_static(b"a")]));
+    eventually("the key ends with its lease", async || {
+        kv.range(get("a")).await.unwrap().get_ref().kvs.is_empty()
+    })
+    .await;
     assert_eq!(&served.kv().range(get("b")).await.unwrap().into_inner().kvs[0].value[..], b"stays");
     served.node.shutdown().await;
 }
@@ -207,7 +204,7 @@ async fn a_key_ends_with_its_newest_lease_and_leaves_no_note() {
         assert_eq!(found.kvs.first().map(|row| row.lease), left);
     }
     let records = served.node.store().unwrap().find_namespace("etcd-leases").unwrap().unwrap();
-    crate::support::until(async || records.contains_key("n").unwrap()).await;
+    eventually("a lessor is chosen", async || records.contains_key("n").unwrap()).await;
     assert_eq!(records.len(), 1, "only the record of the lessor stays");
     served.node.shutdown().await;
 }

@@ -4,10 +4,11 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use pentad_etcd::wire::RangeRequest;
+use pentad_testkit::PATIENCE;
 use serde_json::Value;
 
 use crate::real_etcd::RealEtcd;
-use crate::support::{PATIENCE, Served, prefix, put};
+use crate::support::{Served, prefix, put};
 
 /// The status and the body of a response. A stream of several messages, or of none, becomes an array.
 pub(crate) fn http(address: &str, line: &str, headers: &str, body: &str) -> (u16, Value) {

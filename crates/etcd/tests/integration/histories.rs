@@ -12,14 +12,15 @@ use pentad_etcd::wire::{
     CompactionRequest, Event, KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, TxnRequest,
     WatchCreateRequest, kv_client::KvClient, lease_client::LeaseClient,
 };
+use pentad_testkit::{Random, eventually};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::beside_etcd::Numbers;
+use crate::beside_etcd::Requests;
 use crate::calls::{operation, unchanged_since};
 use crate::real_etcd::RealEtcd;
-use crate::support::{Served, Watching, delete, everything, get, put, until};
+use crate::support::{Served, Watching, delete, everything, get, put};
 
 /// A claim of an answer about the log at its revision.
 #[derive(Debug)]
@@ -44,10 +45,10 @@ struct History {
 }
 
 impl History {
-    async fn call(&self, channel: &Channel, numbers: &mut Numbers) -> Result<(), Status> {
+    async fn call(&self, channel: &Channel, random: &mut Requests) -> Result<(), Status> {
         let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
-        let (key, value, floor) = (numbers.key(), numbers.0.to_string(), self.answered.get());
-        let (header, claim) = match numbers.below(20) {
+        let (key, value, floor) = (random.key(), random.0.bits().to_string(), self.answered.get());
+        let (header, claim) = match random.0.index(20) {
             0 => {
                 return kv
                     .compact(CompactionRequest { revision: self.watched.get() - 2, physical: false })
@@ -153,11 +154,11 @@ impl History {
 async fn run(channels: &[Channel], asks_for_progress: bool, mut outage: impl AsyncFnMut(usize)) {
     let history = History::default();
     let clients = join_all((0..8).map(async |seed| {
-        let mut numbers = Numbers(seed);
+        let mut random = Requests(Random::new(seed));
         for channel in channels.iter().cycle() {
             // A failed call claims nothing.
             if !matches!(
-                timeout(Duration::from_secs(5), history.call(channel, &mut numbers)).await,
+                timeout(Duration::from_secs(5), history.call(channel, &mut random)).await,
                 Ok(Ok(()))
             ) {
                 sleep(Duration::from_millis(10)).await;
@@ -176,10 +177,10 @@ async fn run(channels: &[Channel], asks_for_progress: bool, mut outage: impl Asy
                 outage(round).await;
             }
             let before = history.claims.borrow().len();
-            until(async || history.claims.borrow().len() > before + 300).await;
+            eventually("the clients go on", async || history.claims.borrow().len() > before + 300).await;
         }
         let last = history.answered.get();
-        until(async || history.watched.get() >= last).await;
+        eventually("the watch catches up", async || history.watched.get() >= last).await;
         last
     };
     tokio::select! {

@@ -6,8 +6,9 @@ use futures_util::future::join_all;
 use futures_util::{TryStreamExt as _, stream};
 use pentad_etcd::wire::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, lease_client::LeaseClient};
 use pentad_keyspace::Batch;
+use pentad_testkit::eventually;
 
-use crate::support::{Served, get, put, until};
+use crate::support::{Served, get, put};
 
 const ID: i64 = 7;
 const TIME_TO_LIVE: Duration = Duration::from_secs(4);
@@ -15,7 +16,7 @@ const TIME_TO_LIVE: Duration = Duration::from_secs(4);
 /// Puts the key `a` with a lease. Repeats that if the lease expires first.
 async fn lease_a_key(served: &Served) {
     let grant = LeaseGrantRequest { ttl: TIME_TO_LIVE.as_secs().cast_signed(), id: ID };
-    until(async || {
+    eventually("the key has its lease", async || {
         LeaseClient::new(served.channel.clone()).lease_grant(grant).await.is_ok()
             && served.kv().put(PutRequest { lease: ID, ..put("a", "") }).await.is_ok()
     })
@@ -29,7 +30,10 @@ async fn renew(served: &Served, times: usize) -> Vec<i64> {
 }
 
 async fn until_the_key_is_gone(served: &Served) {
-    until(async || served.kv().range(get("a")).await.is_ok_and(|found| found.get_ref().count == 0)).await;
+    eventually("the key is gone", async || {
+        served.kv().range(get("a")).await.is_ok_and(|found| found.get_ref().count == 0)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -1,20 +1,18 @@
 //! A real etcd, for comparisons.
 
-#[path = "../../../traits/tests/support/skip.rs"]
-mod skip;
-
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use pentad_etcd::wire::kv_client::KvClient;
+use pentad_testkit::{Process, eventually, free_address, skip};
 use tonic::transport::Channel;
 
-use crate::support::{connect, free_address, get, until};
+use crate::support::{connect, get};
 
 pub(crate) struct RealEtcd {
     pub(crate) channel: Channel,
     pub(crate) address: String,
     command: Command,
-    process: Child,
+    process: Process,
     _directory: tempfile::TempDir,
 }
 
@@ -32,22 +30,18 @@ impl RealEtcd {
             .args(["--initial-cluster", &format!("default={peer_url}")])
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        let process = command.spawn().inspect_err(|_| skip::skip(test, "etcd is not installed")).ok()?;
+        let process =
+            Process::spawn(&mut command).inspect_err(|_| skip(test, "etcd is not installed")).ok()?;
         let etcd = Self { channel: connect(&address), address, command, process, _directory: directory };
-        until(async || KvClient::new(etcd.channel.clone()).range(get("a")).await.is_ok()).await;
+        eventually("etcd answers", async || {
+            KvClient::new(etcd.channel.clone()).range(get("a")).await.is_ok()
+        })
+        .await;
         Some(etcd)
     }
 
     pub(crate) fn restart(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-        self.process = self.command.spawn().unwrap();
-    }
-}
-
-impl Drop for RealEtcd {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
+        self.process.kill();
+        self.process = Process::spawn(&mut self.command).unwrap();
     }
 }

@@ -1,9 +1,8 @@
 //! A node that speaks the protocol, and clients of its services.
 
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use pentad_client::wire::Role;
 use pentad_cluster_backend::{Node, NodeBuilder};
 use pentad_etcd::Etcd;
@@ -12,60 +11,53 @@ use pentad_etcd::wire::{
     DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     WatchResponse, kv_client::KvClient, watch_client::WatchClient,
 };
+use pentad_testkit::{PATIENCE, eventually, free_address};
+use pentad_testkit_nodes::Member;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-/// How long a test waits before it reports a hang.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-
 /// A node in its own directory.
 pub(crate) struct Served {
-    pub(crate) node: Node,
+    pub(crate) node: Member,
     pub(crate) channel: Channel,
     pub(crate) address: String,
-    builder: NodeBuilder,
-    _directory: tempfile::TempDir,
 }
 
 impl Served {
     pub(crate) async fn start() -> Self {
-        Self::with(|builder| builder).await
+        Self::serve(Member::start(&Self::options).await).await
     }
 
-    async fn with(options: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
-        let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
-        let builder = options(Node::builder(directory.path()).whole_history(true));
-        let node = builder.clone().start().unwrap();
-        node.ready(PATIENCE).await.unwrap();
+    fn options(builder: NodeBuilder) -> NodeBuilder {
+        builder.whole_history(true)
+    }
+
+    async fn serve(node: Member) -> Self {
+        let address = free_address();
         node.serve_protocol(&address, Etcd::default()).await.unwrap();
-        Self { node, channel: connect(&address), address, builder, _directory: directory }
+        Self { node, channel: connect(&address), address }
     }
 
     /// Three voters. The first one leads.
     pub(crate) async fn three() -> Vec<Self> {
-        let first = Self::with(|builder| builder.listen(free_address()).new_cluster()).await;
-        let mut nodes = Self::join_two(&first.node).await;
-        nodes.insert(0, first);
-        nodes
+        join_all(Member::three(Self::options).await.map(Self::serve)).await
     }
 
     pub(crate) async fn join_two(first: &Node) -> Vec<Self> {
-        let join = || {
-            Self::with(|builder| builder.listen(free_address()).join(first.address().unwrap().to_string()))
-        };
-        let nodes = vec![join().await, join().await];
-        until(async || nodes.iter().all(|served| served.node.status().role() != Role::Learner)).await;
-        nodes
+        join_all(Member::join_two(first, Self::options).await.map(Self::serve)).await
     }
 
     pub(crate) async fn restart_after(&mut self, pause: Duration) {
         self.node.shutdown().await;
         sleep(pause).await;
-        self.node = self.builder.clone().start().unwrap();
-        until(async || self.node.serve_protocol(&self.address, Etcd::default()).await.is_ok()).await;
+        self.node.resume();
+        eventually("the port is free", async || {
+            self.node.serve_protocol(&self.address, Etcd::default()).await.is_ok()
+        })
+        .await;
     }
 
     pub(crate) fn is_leader(&self) -> bool {
@@ -77,26 +69,8 @@ impl Served {
     }
 }
 
-/// A port below those that the system assigns, so that it stays free while its server restarts.
-pub(crate) fn free_address() -> String {
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    let next = || {
-        format!("127.0.0.1:{}", 3_000 + std::process::id() % 30 * 100 + TRIED.fetch_add(1, Ordering::Relaxed))
-    };
-    std::iter::repeat_with(next).find(|address| TcpListener::bind(address).is_ok()).unwrap()
-}
-
 pub(crate) fn connect(address: &str) -> Channel {
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy()
-}
-
-pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(PATIENCE, waiting).await.expect("the condition holds in the end");
 }
 
 /// A stream of watches.

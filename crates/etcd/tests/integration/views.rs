@@ -1,10 +1,9 @@
 //! The view that a request reads: without a history, and after an expiry.
 
-use std::time::Duration;
-
 use pentad_client::Keys;
 use pentad_etcd::wire::lease_client::LeaseClient;
 use pentad_etcd::wire::{LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest};
+use pentad_testkit::eventually;
 
 use crate::support::{Served, get, put};
 
@@ -15,7 +14,7 @@ async fn f12_the_revision_of_a_first_page_stays_readable_without_a_history() {
     let served = Served::start().await;
     let mut kv = served.kv();
     kv.put(put("a", "1")).await.unwrap();
-    Keys::new(&served.node).prune(u64::MAX).await.unwrap();
+    Keys::new(&*served.node).prune(u64::MAX).await.unwrap();
     let revision = kv.range(get("a")).await.unwrap().into_inner().header.unwrap().revision;
     kv.put(put("a", "2")).await.unwrap();
     let older = kv.range(RangeRequest { revision, ..get("a") }).await.unwrap().into_inner();
@@ -30,13 +29,11 @@ async fn f17_a_lease_that_expired_after_the_last_commit_is_not_found() {
     let served = Served::start().await;
     let mut leases = LeaseClient::new(served.channel.clone());
     leases.lease_grant(LeaseGrantRequest { ttl: 1, id: 7 }).await.unwrap();
-    let expired = async {
-        let request = LeaseTimeToLiveRequest { id: 7, keys: false };
-        while leases.lease_time_to_live(request).await.unwrap().into_inner().ttl != -1 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), expired).await.expect("the lease expires");
+    let request = LeaseTimeToLiveRequest { id: 7, keys: false };
+    eventually("the lease expires", async || {
+        leases.lease_time_to_live(request).await.unwrap().get_ref().ttl == -1
+    })
+    .await;
     let refused = served.kv().put(PutRequest { lease: 7, ..put("a", "x") }).await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: requested lease not found");
     served.node.shutdown().await;

@@ -3,6 +3,7 @@
 use pentad_etcd::wire::{
     DeleteRangeRequest, MemberListRequest, WatchCreateRequest, cluster_client::ClusterClient,
 };
+use pentad_testkit::eventually;
 
 use crate::support::{Served, Watching, delete, everything, put};
 
@@ -52,7 +53,7 @@ async fn a_node_without_a_majority_ends_the_streams_that_require_a_leader() {
     let mut watching = Watching::open(&nodes[2].channel, everything(), true).await.unwrap();
     assert!(watching.next().await.unwrap().created);
     let expected = Vec::from_iter(nodes.iter().map(|served| format!("http://{}", served.address)));
-    crate::support::until(async || urls().await == expected).await;
+    eventually("all members are listed", async || urls().await == expected).await;
     nodes[1].node.shutdown().await;
     nodes[0].node.shutdown().await;
     assert_eq!(watching.next().await.unwrap_err().message(), "etcdserver: no leader");

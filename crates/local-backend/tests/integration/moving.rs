@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::stores::Stores;
 use pentad_engine::env::Environment;
@@ -17,6 +17,7 @@ use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
 use pentad_local_backend::{
     AsyncDataStoreReader, AsyncDataStoreWriter, Durability, KvBackend, LocalBackend, Options,
 };
+use pentad_testkit::{PATIENCE, Random};
 use pentad_traits::conformance::block_on;
 
 /// Above the limit for values outside streams in these tests, and not a multiple of any piece size.
@@ -24,12 +25,7 @@ const STREAMED_BYTES: usize = (9 << 20) + 17;
 
 /// Pseudorandom bytes, so that lost, repeated or swapped pieces show.
 fn payload(length: usize) -> Vec<u8> {
-    let mut state = 1_u32;
-    let mut next = || {
-        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        state.to_be_bytes()[0]
-    };
-    (0..length).map(|_| next()).collect()
+    Random::new(1).bytes(length)
 }
 
 fn read(backend: &LocalBackend, key: &[u8]) -> Option<Vec<u8>> {
@@ -217,7 +213,6 @@ fn f03_a_damaged_value_is_neither_copied_nor_deleted() {
 /// next piece.
 #[test]
 fn a_copy_whose_future_is_dropped_leaves_nothing_in_the_target() {
-    const TIMEOUT: Duration = Duration::from_secs(20);
     let stores = Stores::new();
     let (backend, target) = (stores.new_store(), stores.new_store());
     let payload = payload(STREAMED_BYTES);
@@ -226,7 +221,7 @@ fn a_copy_whose_future_is_dropped_leaves_nothing_in_the_target() {
     let wait_until = |what: &str, reached: &dyn Fn() -> bool| {
         let started = Instant::now();
         while !reached() {
-            assert!(started.elapsed() < TIMEOUT, "{what}");
+            assert!(started.elapsed() < PATIENCE, "{what}");
             thread::yield_now();
         }
     };

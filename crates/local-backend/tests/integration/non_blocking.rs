@@ -21,9 +21,8 @@ use pentad_local_backend::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, KvBackend, LocalBackend, Options, StoreEngine,
     key_hash,
 };
+use pentad_testkit::PATIENCE;
 use tempfile::TempDir;
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn open(gate: &Gate, path: &Path) -> LocalBackend {
     let environment = Environment { disk: Arc::new(gate.disk()), ..Environment::real() };
@@ -35,13 +34,13 @@ fn on_one_thread(gate: &Gate, test: impl Future<Output = ()>) {
     let (done, wait) = mpsc::channel::<()>();
     let watched = gate.clone();
     let watchdog = thread::spawn(move || {
-        let timed_out = wait.recv_timeout(TIMEOUT) == Err(RecvTimeoutError::Timeout);
+        let timed_out = wait.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout);
         watched.open();
         timed_out
     });
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(test);
     drop(done);
-    assert!(!watchdog.join().unwrap(), "the only thread of the runtime was held for {TIMEOUT:?}");
+    assert!(!watchdog.join().unwrap(), "the only thread of the runtime was held for {PATIENCE:?}");
 }
 
 /// Yields to other tasks and threads until a sync waits at the gate.

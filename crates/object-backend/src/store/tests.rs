@@ -8,10 +8,11 @@ use std::io::{Read as _, Write as _};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
+use pentad_testkit::until;
 use pentad_traits::conformance::block_on;
 use pentad_traits::{AsyncDataStoreReader as _, AsyncDataStoreWriter as _, StoreEngine as _};
 use slatedb::{IterationOrder, KeyValue};
@@ -127,11 +128,10 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
             store = open();
         }
         store.prune_batch_log(u64::MAX).unwrap();
-        let began = Instant::now();
-        while rows(&store) != "s" {
-            assert!(began.elapsed() < Duration::from_secs(60), "{}", rows(&store));
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        until("the unused rows are removed", || {
+            let left = rows(&store);
+            (left == "s").then_some(()).ok_or(left)
+        });
     }
 }
 

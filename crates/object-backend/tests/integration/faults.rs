@@ -327,14 +327,9 @@ fn damaged_objects_are_an_error_or_make_no_difference() {
 
 /// The tables of SlateDB below a directory.
 fn tables(directory: &std::path::Path) -> Vec<std::path::PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            found.extend(tables(&path));
-        } else if path.extension().is_some_and(|end| end == "sst") && path.metadata().unwrap().len() > 0 {
-            found.push(path);
-        }
-    }
-    found
+    let mut files = pentad_testkit::files_below(directory);
+    files.retain(|path| {
+        path.extension().is_some_and(|end| end == "sst") && path.metadata().unwrap().len() > 0
+    });
+    files
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use pentad_keyspace::{Bytes, ErrorKind};
 use pentad_object_backend::{Batch, Expiry, ObjectBackend, key_hash};
+use pentad_testkit::copy_tree;
 use pentad_traits::conformance::block_on;
 use pentad_traits::{AsyncDataStoreReader as _, AsyncDataStoreWriter as _, StoreEngine as _};
 use tempfile::TempDir;
@@ -41,17 +42,6 @@ fn fill(url: &str, format: u8) -> ObjectBackend {
     store
 }
 
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        if entry.path().is_dir() {
-            copy(&entry.path(), &to.join(entry.file_name()));
-        } else {
-            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
-        }
-    }
-}
-
 fn place() -> (TempDir, String) {
     let directory = TempDir::new().unwrap();
     let url = format!("file://{}", directory.path().display());
@@ -60,7 +50,10 @@ fn place() -> (TempDir, String) {
 
 fn image(format: u8) -> (TempDir, String) {
     let (directory, url) = place();
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/v{format}")), directory.path());
+    copy_tree(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/v{format}")),
+        directory.path(),
+    );
     (directory, url)
 }
 

@@ -2,18 +2,15 @@
 //!
 //! Invariant: the server and its clients use loopback addresses only, and the server ends with the test.
 
-#[path = "../../../traits/tests/support/skip.rs"]
-mod skip;
-
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::net::{Ipv4Addr, TcpStream};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use pentad_object_backend::{ObjectBackend, ObjectOptions};
+use pentad_testkit::{Process, free_port, skip, until};
 use tempfile::TempDir;
 
 /// The program. The package `seaweedfs` of conda-forge has it.
@@ -23,12 +20,10 @@ pub(crate) const KEY_ID: &str = "test-key";
 pub(crate) const SECRET_KEY: &str = "test-secret";
 /// The parts of the server. Each has two ports: one for HTTP and one for gRPC.
 const PARTS: [&str; 4] = ["master", "volume", "filer", "s3"];
-/// How long the server may take to start.
-const START_MAX: Duration = Duration::from_secs(90);
 
 /// A server with an empty bucket.
 pub(crate) struct Server {
-    process: Child,
+    process: Process,
     directory: TempDir,
     ports: Vec<u16>,
 }
@@ -39,7 +34,7 @@ impl Server {
         let installed =
             Command::new(PROGRAM).arg("version").stdout(Stdio::null()).stderr(Stdio::null()).status();
         if !installed.is_ok_and(|status| status.success()) {
-            skip::skip(test, &format!("there is no `{PROGRAM}`; install SeaweedFS"));
+            skip(test, &format!("there is no `{PROGRAM}`; install SeaweedFS"));
             return None;
         }
         let directory = tempfile::tempdir().unwrap();
@@ -49,10 +44,7 @@ impl Server {
         );
         std::fs::write(directory.path().join("identity.json"), identity).unwrap();
         std::fs::create_dir(directory.path().join("data")).unwrap();
-        // All of them are taken before the first is given back, so they differ.
-        let taken: Vec<_> = (0..8).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap()).collect();
-        let ports: Vec<u16> = taken.iter().map(|port| port.local_addr().unwrap().port()).collect();
-        drop(taken);
+        let ports: Vec<u16> = (0..8).map(|_| free_port()).collect();
         let process = run(&directory, &ports);
         let server = Self { process, directory, ports };
         server.wait_until_ready();
@@ -61,8 +53,7 @@ impl Server {
 
     /// Kills the server as `kill -9` does.
     pub(crate) fn kill(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
+        self.process.kill();
     }
 
     /// Starts the server again, at the same address and with the same data.
@@ -92,21 +83,17 @@ impl Server {
 
     /// Makes the bucket if necessary, and waits until a store in it can be written.
     fn wait_until_ready(&self) {
-        let begun = Instant::now();
-        loop {
-            let failed = match self.make_bucket() {
-                Err(error) => error.to_string(),
-                Ok(()) => match self.options().open(format!("{}/ready", self.url())) {
-                    Ok(backend) => return backend.close().unwrap(),
-                    Err(error) => error.to_string(),
-                },
-            };
-            if begun.elapsed() > START_MAX {
-                let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
-                panic!("the server is not ready: {failed}\n{log}");
-            }
-            thread::sleep(Duration::from_millis(200));
-        }
+        let with_log = |error: String| {
+            format!(
+                "{error}\n{}",
+                std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
+            )
+        };
+        let backend = until("the server is ready", || {
+            self.make_bucket().map_err(|error| with_log(error.to_string()))?;
+            self.options().open(format!("{}/ready", self.url())).map_err(|error| with_log(error.to_string()))
+        });
+        backend.close().unwrap();
     }
 
     /// A bucket is a directory of the server's file system.
@@ -127,9 +114,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // The process may have been killed by the test.
-        drop(self.process.kill());
-        drop(self.process.wait());
+        self.process.kill();
         // The server puts its other sockets into its own directory.
         for (part, port) in PARTS.iter().zip(self.ports.iter().skip(1).step_by(2)) {
             drop(std::fs::remove_file(format!("/tmp/seaweedfs-{part}-grpc-{port}.sock")));
@@ -137,7 +122,7 @@ impl Drop for Server {
     }
 }
 
-fn run(directory: &TempDir, ports: &[u16]) -> Child {
+fn run(directory: &TempDir, ports: &[u16]) -> Process {
     let place = directory.path().display();
     let mut line = format!(
         "-logdir={place} server -dir={place}/data -ip=127.0.0.1 -ip.bind=127.0.0.1 -volume.max=100 -master.volumeSizeLimitMB=64 \
@@ -154,13 +139,13 @@ fn run(directory: &TempDir, ports: &[u16]) -> Child {
         write!(line, " -{name}={port}").unwrap();
     }
     let log = File::options().create(true).append(true).open(directory.path().join("log")).unwrap();
-    Command::new(PROGRAM)
+    let mut command = Command::new(PROGRAM);
+    command
         .args(line.split_whitespace())
         .current_dir(directory.path())
         .env("HOME", directory.path())
         .stdin(Stdio::null())
         .stdout(log.try_clone().unwrap())
-        .stderr(log)
-        .spawn()
-        .unwrap()
+        .stderr(log);
+    Process::spawn(&mut command).unwrap()
 }

@@ -1,13 +1,13 @@
 //! Tests several writers and readers of one store.
 
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::{
     Batch, ClientApi, ClientApiError, Durability, ErrorKind, KvBackend, KvError, ObjectBackend, StoreEngine,
 };
+use pentad_testkit::until;
 use pentad_traits::conformance::block_on;
 
 use crate::stores::Stores;
@@ -44,13 +44,9 @@ fn a_second_writer_fences_off_the_first() {
     }
 }
 
-/// Waits until the reader sees `wanted`, for a minute at most.
+/// Waits until the reader sees `wanted`.
 fn wait_for(reader: &ObjectBackend, key: &str, wanted: &str) {
-    let began = Instant::now();
-    while get(reader, key).as_deref() != Some(wanted) {
-        assert!(began.elapsed() < Duration::from_secs(60), "the reader does not see {wanted:?}");
-        thread::sleep(Duration::from_millis(20));
-    }
+    until(&format!("the reader sees {wanted:?}"), || get(reader, key).as_deref() == Some(wanted));
 }
 
 #[test]

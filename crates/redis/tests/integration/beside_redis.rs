@@ -1,40 +1,43 @@
 //! Sends the same commands to a real Redis, if one is installed. Every reply and notification must be equal.
 
-#[path = "../../../traits/tests/support/skip.rs"]
-mod skip;
+use std::process::{Command, Stdio};
 
-use std::process::{Child, Command, Stdio};
+use pentad_testkit::{Process, Random, eventually, free_port, skip};
 
-use crate::random_commands::{Numbers, packet};
+use crate::random_commands::packet;
 use crate::scripts::eval;
-use crate::support::{Client, Served, shut_down, until};
+use crate::support::{Client, Served, shut_down};
 
 /// A Redis server on a free port, without persistence.
 struct Redis {
-    process: Child,
+    _process: Process,
     address: String,
 }
 
 impl Redis {
     /// `None` where Redis is not installed.
     async fn start() -> Option<Self> {
-        let port = std::net::TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
-        let process = Command::new("redis-server")
-            .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
-            .args(["--notify-keyspace-events", "KEA"])
-            .stdout(Stdio::null())
-            .spawn()
-            .ok()?;
-        let redis = Self { process, address: format!("127.0.0.1:{port}") };
-        until(async || tokio::net::TcpStream::connect(&redis.address).await.is_ok()).await;
+        let port = free_port();
+        let process = Process::spawn(
+            Command::new("redis-server")
+                .args([
+                    "--port",
+                    &port.to_string(),
+                    "--bind",
+                    "127.0.0.1",
+                    "--save",
+                    "",
+                    "--appendonly",
+                    "no",
+                ])
+                .args(["--notify-keyspace-events", "KEA"])
+                .stdout(Stdio::null()),
+        )
+        .ok()?;
+        let redis = Self { _process: process, address: format!("127.0.0.1:{port}") };
+        eventually("Redis listens", async || tokio::net::TcpStream::connect(&redis.address).await.is_ok())
+            .await;
         Some(redis)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
     }
 }
 
@@ -65,14 +68,14 @@ impl Pair {
 
 /// Three connections send random packets, and three others receive the notifications of one database each.
 async fn compare_at_random(redis: &Redis, nodes: &[Served], seed: u64) {
-    let (mut numbers, mut writers, mut listeners) = (Numbers(seed), Vec::new(), Vec::new());
+    let (mut random, mut writers, mut listeners) = (Random::new(seed), Vec::new(), Vec::new());
     for (number, served) in nodes.iter().cycle().take(3).enumerate() {
         writers.push(Pair::connect(redis, served, 2 + number % 2).await);
         let listener = listeners.push_mut(Pair::connect(redis, served, 3 - number % 2).await);
         listener.compare(&format!("PSUBSCRIBE __key*@{number}__:*")).await;
     }
     for _ in 0..500 {
-        let (writer, commands) = (numbers.below(3), packet(&mut numbers));
+        let (writer, commands) = (random.index(3), packet(&mut random));
         println!("{writer}: {commands}");
         writers[writer].compare(&commands).await;
     }
@@ -97,7 +100,7 @@ async fn compare_at_random(redis: &Redis, nodes: &[Served], seed: u64) {
 #[tokio::test]
 async fn replies_are_those_of_redis() {
     let Some(redis) = Redis::start().await else {
-        return skip::skip("replies_are_those_of_redis", "redis-server is not installed");
+        return skip("replies_are_those_of_redis", "redis-server is not installed");
     };
     let served = Served::start().await;
     compare_at_random(&redis, std::slice::from_ref(&served), 7).await;
@@ -109,7 +112,7 @@ async fn replies_are_those_of_redis() {
 #[tokio::test]
 async fn three_nodes_reply_like_one_redis() {
     let Some(redis) = Redis::start().await else {
-        return skip::skip("three_nodes_reply_like_one_redis", "redis-server is not installed");
+        return skip("three_nodes_reply_like_one_redis", "redis-server is not installed");
     };
     let nodes = Served::three().await;
     compare_at_random(&redis, &nodes, 9).await;
@@ -119,7 +122,7 @@ async fn three_nodes_reply_like_one_redis() {
 #[tokio::test]
 async fn rare_commands_and_errors_are_those_of_redis() {
     let Some(redis) = Redis::start().await else {
-        return skip::skip("rare_commands_and_errors_are_those_of_redis", "redis-server is not installed");
+        return skip("rare_commands_and_errors_are_those_of_redis", "redis-server is not installed");
     };
     let served = Served::start().await;
     for version in [2, 3] {
@@ -135,7 +138,7 @@ async fn rare_commands_and_errors_are_those_of_redis() {
 #[tokio::test]
 async fn f31_scripts_convert_values_as_in_redis() {
     let Some(redis) = Redis::start().await else {
-        return skip::skip("f31_scripts_convert_values_as_in_redis", "redis-server is not installed");
+        return skip("f31_scripts_convert_values_as_in_redis", "redis-server is not installed");
     };
     let served = Served::start().await;
     for version in [2, 3] {

@@ -2,10 +2,11 @@
 
 use pentad_cluster_backend::{ClientApi as _, Node};
 use pentad_keyspace::Batch;
+use pentad_testkit::{PATIENCE, eventually};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::support::{PATIENCE, Served, shut_down, until};
+use crate::support::{Served, shut_down};
 
 #[tokio::test]
 async fn messages_reach_all_nodes_in_order_without_a_commit() {
@@ -109,7 +110,7 @@ async fn a_subscriber_that_does_not_read_is_disconnected() {
         client.send_words(&message).await;
         client.reply().await;
     }
-    until(async || client.ask("PUBLISH news x").await == "(0)").await;
+    eventually("the subscriber is gone", async || client.ask("PUBLISH news x").await == "(0)").await;
     assert!(listener.rest().await < 128 << 20);
     served.node.shutdown().await;
 }

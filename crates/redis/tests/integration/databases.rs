@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::support::{Served, shut_down, until};
+use pentad_testkit::eventually;
+
+use crate::support::{Served, shut_down};
 
 fn integer(reply: &str) -> u64 {
     reply.rsplit('(').next().unwrap().trim_end_matches(')').parse().unwrap()
@@ -71,7 +73,7 @@ async fn times_to_live_follow_the_clock_without_writes() {
         assert!(left.abs_diff(100_000) < 10_000, "{left}");
         assert_eq!(client.pipeline("SET past v EXAT 1000; GET past").await, "OK; nil");
         let first = integer(&client.ask("PTTL k").await);
-        until(async || integer(&client.ask("PTTL k").await) < first).await;
+        eventually("the time to live falls", async || integer(&client.ask("PTTL k").await) < first).await;
     }
     shut_down(nodes).await;
 }
@@ -98,7 +100,7 @@ async fn randomkey_can_return_each_key() {
     let served = Served::start().await;
     let (mut client, mut keys) = (served.client().await, BTreeSet::new());
     client.ask(&(fill(70).replace(" k", " a-long-common-prefix") + " a v z v")).await;
-    until(async || {
+    eventually("each key has come", async || {
         keys.extend(client.pipeline(&["RANDOMKEY"; 200].join("; ")).await.split("; ").map(str::to_owned));
         keys.len() == 72
     })

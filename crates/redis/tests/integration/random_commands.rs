@@ -1,33 +1,21 @@
 //! Random commands, pipelines and transactions on a few keys.
 
-/// Reproducible pseudorandom numbers.
-pub(crate) struct Numbers(pub(crate) u64);
-
-impl Numbers {
-    pub(crate) fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).unwrap() % end
-    }
-
-    fn one<'a>(&mut self, of: &[&'a str]) -> &'a str {
-        of[self.below(of.len())]
-    }
-}
+use pentad_testkit::Random;
 
 const VALUES: &[&str] = &["0", "7", "-3", "text", "''", "3.5", "9223372036854775800", "'a b'"];
 const PLACES: &[&str] = &["0", "1", "-1", "-2", "-100", "5", "100", "x"];
 
-fn command(numbers: &mut Numbers) -> String {
-    let mut key = || numbers.one(&["a", "b", "c", "d"]);
+fn command(random: &mut Random) -> String {
+    let mut key = || random.pick(&["a", "b", "c", "d"]);
     let (first, second) = (key(), key());
-    let value = numbers.one(VALUES);
-    let (from, to) = (numbers.one(PLACES), numbers.one(PLACES));
+    let value = random.pick(VALUES);
+    let (from, to) = (random.pick(PLACES), random.pick(PLACES));
     // No key expires during the test, and no two times are so near that the speed of a server could decide
     // which is later.
-    let distant = ((1 + numbers.below(1_000_000)) * 1_000 + 100_000_000).to_string();
-    let time = numbers.one(&[&distant, &distant, "0", "-1", "x", "9223372036854775807"]);
-    let option = numbers.one(&["NX", "XX", "GT", "LT", "KEEPTTL", "GET", "PERSIST", "EX 90000"]);
-    match numbers.below(40) {
+    let distant = ((1 + random.index(1_000_000)) * 1_000 + 100_000_000).to_string();
+    let time = random.pick(&[distant.as_str(), &distant, "0", "-1", "x", "9223372036854775807"]);
+    let option = random.pick(&["NX", "XX", "GT", "LT", "KEEPTTL", "GET", "PERSIST", "EX 90000"]);
+    match random.index(40) {
         0..4 => format!("SET {first} {value}"),
         4 => format!("SET {first} {value} {option}"),
         5 => format!("SET {first} {value} PX {time}"),
@@ -56,9 +44,9 @@ fn command(numbers: &mut Numbers) -> String {
         28 => format!("RENAMENX {first} {second}"),
         29 => format!("COPY {first} {second}"),
         30 => "DBSIZE".to_owned(),
-        31 => format!("SELECT {}", numbers.below(3)),
-        32 => format!("SET {first} {value} {option} {}", numbers.one(&["NX", "XX", "EX x", "PX 0", "GET"])),
-        33 => numbers.one(&["PING", "ECHO x", "UNWATCH", "NOSUCH", "GET", "PUBLISH nobody x"]).to_owned(),
+        31 => format!("SELECT {}", random.index(3)),
+        32 => format!("SET {first} {value} {option} {}", random.pick(&["NX", "XX", "EX x", "PX 0", "GET"])),
+        33 => random.pick(&["PING", "ECHO x", "UNWATCH", "NOSUCH", "GET", "PUBLISH nobody x"]).to_owned(),
         34 => format!("KEYS {first}*"),
         35 => format!(
             "EVAL \"return {{type(redis.pcall('incr', KEYS[1])), redis.call('getset', KEYS[2], ARGV[1])}}\" 2 {first} {second} {value}"
@@ -68,12 +56,12 @@ fn command(numbers: &mut Numbers) -> String {
 }
 
 /// One packet of commands. It leaves no block open, but may leave keys watched.
-pub(crate) fn packet(numbers: &mut Numbers) -> String {
-    let commands = Vec::from_iter((0..=numbers.below(5)).map(|_| command(numbers))).join("; ");
-    match numbers.below(10) {
+pub(crate) fn packet(random: &mut Random) -> String {
+    let commands = Vec::from_iter((0..=random.index(5)).map(|_| command(random))).join("; ");
+    match random.index(10) {
         0..3 => format!("MULTI; {commands}; EXEC"),
         3 => format!("MULTI; {commands}; DISCARD"),
-        4 | 5 => format!("{commands}; WATCH {}", numbers.one(&["a", "b", "c d"])),
+        4 | 5 => format!("{commands}; WATCH {}", random.pick(&["a", "b", "c d"])),
         _ => commands,
     }
 }

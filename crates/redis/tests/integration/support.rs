@@ -1,22 +1,19 @@
 //! A node that speaks the protocol, and a client that shows replies as text.
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
-use pentad_cluster_backend::{Node, NodeBuilder};
+use futures_util::future::join_all;
+use pentad_cluster_backend::NodeBuilder;
 use pentad_redis::Redis;
-use tempfile::TempDir;
+use pentad_testkit::PATIENCE;
+use pentad_testkit_nodes::Member;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// How long a test waits before it reports a hang.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-
 /// A node in its own directory.
 pub(crate) struct Served {
-    pub(crate) node: Node,
+    pub(crate) node: Member,
     pub(crate) address: String,
-    directory: TempDir,
 }
 
 impl Served {
@@ -24,36 +21,18 @@ impl Served {
         Self::with(|builder| builder).await
     }
 
-    pub(crate) async fn with(options: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
-        Self::open(tempfile::tempdir().unwrap(), options).await
+    pub(crate) async fn with(options: fn(NodeBuilder) -> NodeBuilder) -> Self {
+        Self::serve(Member::start(&options).await).await
     }
 
-    async fn open(directory: TempDir, options: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
-        let node = options(Node::builder(directory.path())).start().unwrap();
-        node.ready(PATIENCE).await.unwrap();
+    async fn serve(node: Member) -> Self {
         let address = node.serve_protocol("127.0.0.1:0", Redis::default()).await.unwrap();
-        Self { node, address: address.to_string(), directory }
+        Self { node, address: address.to_string() }
     }
 
     /// Three voters. The first one leads.
     pub(crate) async fn three() -> Vec<Self> {
-        let mut nodes = vec![Self::with(|builder| builder.listen("127.0.0.1:0")).await];
-        let first = nodes[0].node.keyspace().place();
-        for _ in 0..2 {
-            nodes.push(Self::with(|builder| builder.listen("127.0.0.1:0").join(&first)).await);
-        }
-        let voters = async || {
-            nodes[0]
-                .node
-                .members()
-                .await
-                .unwrap()
-                .members
-                .iter()
-                .filter(|it| it.role() != pentad_client::wire::Role::Learner)
-                .count()
-        };
-        until(async || voters().await == 3).await;
+        let nodes = join_all(Member::three(|builder| builder).await.map(Self::serve)).await;
         for served in &nodes {
             // After a read the node has caught up, and knows all members.
             assert_eq!(served.client().await.ask("DBSIZE").await, "(0)");
@@ -61,10 +40,11 @@ impl Served {
         nodes
     }
 
-    pub(crate) async fn restart(self) -> Self {
+    pub(crate) async fn restart(mut self) -> Self {
         self.node.shutdown().await;
-        drop(self.node);
-        Self::open(self.directory, |builder| builder).await
+        self.node.resume();
+        self.node.ready(PATIENCE).await.unwrap();
+        Self::serve(self.node).await
     }
 
     pub(crate) async fn client(&self) -> Client {
@@ -72,18 +52,8 @@ impl Served {
     }
 }
 
-/// Waits until a condition holds.
-pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.expect("the condition holds in the end");
-}
-
 pub(crate) async fn shut_down(nodes: Vec<Served>) {
-    futures_util::future::join_all(nodes.iter().map(|served| served.node.shutdown())).await;
+    join_all(nodes.iter().map(|served| served.node.shutdown())).await;
 }
 
 /// A connection.

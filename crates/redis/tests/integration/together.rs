@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use pentad_keyspace::turns::{Claim, KeySet};
+use pentad_testkit::PATIENCE;
 
-use crate::support::{PATIENCE, Served, shut_down};
+use crate::support::{Served, shut_down};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn increments_of_many_clients_add_up() {

@@ -4,25 +4,16 @@
 //! directory into which `cargo xtask redis` has installed the programs.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use pentad_interop_clients::{Servers, output};
+use pentad_testkit::{Process, free_address, until_within};
 
 /// After this time a program counts as hanging.
 const PATIENCE: Duration = Duration::from_secs(300);
-
-/// A process that ends with this value.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
 
 fn main() -> io::Result<()> {
     let home = PathBuf::from(std::env::args_os().nth(1).expect("`cargo xtask redis` names the directory"));
@@ -36,22 +27,14 @@ fn main() -> io::Result<()> {
         exporter(&home, &ports[1])?;
         for (language, file) in [("python", "programs.py"), ("node", "programs.mjs")] {
             let mut command = Command::new(home.join("languages/bin").join(language));
-            let mut running = Running(command.arg(home.join(file)).args(&ports).spawn()?);
-            assert!(wait_for(file, || running.0.try_wait().transpose())?.success(), "{file} fails on {name}");
+            let mut running = Process::spawn(command.arg(home.join(file)).args(&ports))?;
+            assert!(
+                until_within(PATIENCE, file, || running.try_wait().transpose())?.success(),
+                "{file} fails on {name}"
+            );
         }
     }
     Ok(())
-}
-
-fn wait_for<T>(name: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{name} hangs");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 /// Leaves two keys behind.
@@ -64,8 +47,8 @@ fn redis_cli(home: &Path, servers: &Servers, server: usize) -> io::Result<()> {
         assert!(report.lines().any(names_it), "{report}");
     }
     // The program buffers its lines, and the short interval fills the buffer.
-    let mut running = Running(cli().args(["--stat", "-i", "0.001"]).stdout(Stdio::piped()).spawn()?);
-    let row = BufReader::new(running.0.stdout.take().expect("it is piped")).lines().nth(2).expect("a row")?;
+    let mut running = Process::spawn(cli().args(["--stat", "-i", "0.001"]).stdout(Stdio::piped()))?;
+    let row = BufReader::new(running.stdout.take().expect("it is piped")).lines().nth(2).expect("a row")?;
     // A missing field appears as a negative number.
     assert!(row.starts_with("2 ") && !row.contains('-'), "{row}");
     println!("  ok redis-cli");
@@ -73,11 +56,11 @@ fn redis_cli(home: &Path, servers: &Servers, server: usize) -> io::Result<()> {
 }
 
 fn exporter(home: &Path, port: &str) -> io::Result<()> {
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let address = free_address();
     let mut command = Command::new(home.join("exporter/usr/bin/prometheus-redis-exporter"));
     command.args([format!("-redis.addr=redis://127.0.0.1:{port}"), format!("-web.listen-address={address}")]);
-    let _running = Running(command.spawn()?);
-    let mut stream = wait_for("redis_exporter", || TcpStream::connect(address).ok());
+    let _running = Process::spawn(&mut command)?;
+    let mut stream = until_within(PATIENCE, "redis_exporter", || TcpStream::connect(&address));
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
     let metrics = io::read_to_string(stream)?;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use pentad_any::keyspace::{Transaction, wait};
 use pentad_any::{Batch, Bytes, ErrorKind, Expiry, KeyRange, TableDefinition, key_hash};
+use pentad_testkit::until;
 
 use super::app::App;
-use crate::site::until;
 
 pub(super) const ALL: [fn(&App); 5] = [
     random_calls_answer_like_a_map,

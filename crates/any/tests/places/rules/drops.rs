@@ -1,9 +1,9 @@
 //! Snapshots, watches and handles of a namespace that is dropped and created again.
 
 use pentad_any::{Database, ErrorKind, Event, WatchFilter};
+use pentad_testkit::PATIENCE;
 
 use super::{kind, listed};
-use crate::site::TIMEOUT;
 use crate::state::Case;
 
 fn recreate(case: &Case, name: &str) -> Database {
@@ -31,10 +31,10 @@ pub(super) fn f31_a_watch_fails_with_its_namespace(case: &Case) {
     let mut watch = old.watch(WatchFilter::All, None).unwrap();
     let sequence = old.put("k", "old").unwrap().sequence.unwrap();
     recreate(case, "watched");
-    let event = watch.next_timeout(TIMEOUT).unwrap();
+    let event = watch.next_timeout(PATIENCE).unwrap();
     assert!(matches!(event, Some(Event::Commit(commit)) if commit.sequence == sequence));
     for _ in 0..2 {
-        assert_eq!(kind(watch.next_timeout(TIMEOUT)), Some(ErrorKind::KeyNotFound));
+        assert_eq!(kind(watch.next_timeout(PATIENCE)), Some(ErrorKind::KeyNotFound));
     }
     assert!(watch.next().is_none());
 }

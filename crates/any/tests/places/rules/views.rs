@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use pentad_any::{ErrorKind, KeyRange};
+use pentad_testkit::until;
 
 use super::{commit, kind, listed};
-use crate::site::until;
 use crate::state::Case;
 
 pub(super) fn a_snapshot_outlives_writes_and_prunes(case: &Case) {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use pentad_any::{Bytes, Change, ErrorKind, Event, Expiry, Watch, WatchFilter, WatchRequest};
+use pentad_testkit::PATIENCE;
 
 use super::{commit, kind};
-use crate::site::TIMEOUT;
 use crate::state::{Case, DEADLINE};
 
 fn next(watch: &mut Watch) -> Event {
-    watch.next_timeout(TIMEOUT).unwrap().expect("an event comes")
+    watch.next_timeout(PATIENCE).unwrap().expect("an event comes")
 }
 
 fn next_commit(watch: &mut Watch) -> (Option<u64>, Vec<Change>) {
@@ -44,7 +44,7 @@ pub(super) fn a_watch_has_old_commits_and_then_new_ones(case: &Case) {
     assert_eq!(next_commit(&mut one), (new, vec![change("w/2", None, None)]));
     assert_eq!(all.resume_at(), new.unwrap() + 1);
     let early =
-        store.watch(WatchFilter::All, new.unwrap() + 2).and_then(|mut watch| watch.next_timeout(TIMEOUT));
+        store.watch(WatchFilter::All, new.unwrap() + 2).and_then(|mut watch| watch.next_timeout(PATIENCE));
     assert_eq!(kind(early), Some(ErrorKind::InvalidInput));
 }
 
@@ -62,7 +62,7 @@ pub(super) fn lost_commits_are_reported(case: &Case) {
     let store = case.fresh("losses");
     let [lost, kept] = ["1", "2"].map(|value| store.put("key", value).unwrap().sequence);
     store.prune(kept.unwrap()).unwrap();
-    let refused = store.watch(WatchFilter::All, lost).and_then(|mut watch| watch.next_timeout(TIMEOUT));
+    let refused = store.watch(WatchFilter::All, lost).and_then(|mut watch| watch.next_timeout(PATIENCE));
     assert_eq!(kind(refused), Some(ErrorKind::NotRetained));
     let mut watch =
         store.watch_with(WatchRequest { from: lost, skip_lost: true, ..WatchRequest::default() }).unwrap();

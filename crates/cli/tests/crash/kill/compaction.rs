@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use pentad_engine::{Batch, Durability, Options, Retention, Store};
+use pentad_testkit::Random;
 
 use crate::health::{self, Rows, difference};
-use crate::random::Random;
 use crate::settings;
 use crate::support::Sandbox;
 
@@ -23,7 +23,7 @@ fn churn(store: &Store, rows: &mut Rows, changes: u64, random: &mut Random) {
         for _ in 0..50 {
             let key = format!("key{:05}", random.below(KEYS));
             if random.percent(80) {
-                let length = random.below_usize(1_500);
+                let length = random.index(1_500);
                 let value = random.bytes(length);
                 batch.put(&key, value.as_slice());
                 rows.insert(key.into_bytes(), value);

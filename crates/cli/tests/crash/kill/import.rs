@@ -9,10 +9,10 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use pentad_testkit::Random;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::health;
-use crate::random::Random;
 use crate::settings;
 use crate::support::Sandbox;
 

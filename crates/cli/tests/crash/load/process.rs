@@ -13,9 +13,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use pentad_engine::{Options, Retention, Sequence, Store};
+use pentad_testkit::{PATIENCE, Random};
 
 use super::program::{Step, THREADS};
-use crate::random::Random;
 
 const DIR: &str = "PENTAD_CRASH_CHILD_DIR";
 const ROUND: &str = "PENTAD_CRASH_CHILD_ROUND";
@@ -23,8 +23,6 @@ const CHILD: &str = "load::process::child_process_that_does_the_load";
 /// How many commits the maintenance thread leaves in the batch log.
 const COMMITS_KEPT: u64 = 300;
 const KILLED: i32 = 9;
-/// A child that takes this long for a few steps hangs.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The options of both processes. Segments are small, so that everything that happens to segments happens
 /// often.
@@ -176,10 +174,10 @@ impl Load {
         let begun = Instant::now();
         while self.reports.acknowledged() < steps {
             let line =
-                TIMEOUT.checked_sub(begun.elapsed()).and_then(|left| self.lines.recv_timeout(left).ok());
+                PATIENCE.checked_sub(begun.elapsed()).and_then(|left| self.lines.recv_timeout(left).ok());
             let Some(line) = line else {
                 let done = self.kill_after(Duration::ZERO).acknowledged();
-                panic!("the load acknowledged only {done} of {steps} steps in {TIMEOUT:?}");
+                panic!("the load acknowledged only {done} of {steps} steps in {PATIENCE:?}");
             };
             self.reports.record(&line);
         }

@@ -5,8 +5,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use pentad_engine::{Batch, Durability, Expiry, Store};
-
-use crate::random::Random;
+use pentad_testkit::Random;
 
 /// The number of writing threads.
 pub(crate) const THREADS: u64 = 4;
@@ -29,7 +28,7 @@ pub(crate) struct Content {
 
 impl Content {
     fn draw(random: &mut Random, longest: usize) -> Self {
-        Self { seed: random.next(), length: random.below_usize(longest) }
+        Self { seed: random.bits(), length: random.index(longest) }
     }
 
     /// Its bytes.
@@ -72,7 +71,7 @@ impl Step {
     pub(crate) fn of(seed: u64, round: u64, thread: u64, number: u64) -> Self {
         let random = &mut Random::of(&[seed, round, thread, number]);
         let durability = if random.percent(20) { Durability::Disk } else { Durability::Os };
-        let mut first = random.below_usize(KEYS);
+        let mut first = random.index(KEYS);
         let mut key = || {
             first += 1;
             format!("{}{:02}", prefix(thread), first % KEYS)
@@ -96,7 +95,7 @@ impl Step {
                 vec![(key(), Change::PutForShort(Content::draw(random, longest), life))]
             }
             92..95 => {
-                let name = format!("{}stream{}", prefix(thread), random.below_usize(STREAMS));
+                let name = format!("{}stream{}", prefix(thread), random.index(STREAMS));
                 let stream = (name, Change::PutStream(Content::draw(random, 400_000)));
                 vec![stream, (key(), Change::Put(Content::draw(random, longest)))]
             }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use pentad_testkit::{Random, skip};
+
 use super::outcome::{End, May, check};
 use super::scenario::{self, Scenario, Stores};
 use super::strace::{self, Call, Injection};
-use crate::random::Random;
 use crate::settings;
 use crate::support::Sandbox;
 
@@ -40,7 +41,7 @@ struct Hit {
 /// Makes the store's calls fail one at a time: all of them in the long form, a sample in the quick one.
 fn inject(name: &str, faults: &[Fault], reads_too: bool) -> Vec<Hit> {
     if let Some(why) = strace::unavailable() {
-        settings::skip(name, &why);
+        skip(name, &why);
         return Vec::new();
     }
     let (seed, mut random) = settings::random(name);
@@ -48,7 +49,7 @@ fn inject(name: &str, faults: &[Fault], reads_too: bool) -> Vec<Hit> {
     let stores = Stores::new(&sandbox, seed);
     let mut fitting: Vec<_> = scenario::ALL.iter().filter(|(_, writes)| *writes || reads_too).collect();
     while !settings::everything() && fitting.len() > QUICK_SCENARIOS {
-        fitting.swap_remove(random.below_usize(fitting.len()));
+        fitting.swap_remove(random.index(fitting.len()));
     }
     let mut hits = Vec::new();
     let (mut runs, mut missed) = (0, 0);
@@ -111,7 +112,7 @@ fn concerns_the_store(call: &Call, sandbox: &Sandbox) -> bool {
 /// A limited number of the sites, or a single one in the quick form.
 fn chosen(sites: &[u64], random: &mut Random) -> Vec<u64> {
     if !settings::everything() {
-        return vec![sites[random.below_usize(sites.len())]];
+        return vec![sites[random.index(sites.len())]];
     }
     let count = sites.len().min(SITES_MAX);
     (0..count).map(|n| sites[n * sites.len() / count]).collect()

@@ -7,10 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use pentad_engine::{Batch, Durability, Options, Retention};
+use pentad_testkit::Random;
 
 use crate::health::{self, Rows};
 use crate::load::{History, Load};
-use crate::random::Random;
 use crate::support::Sandbox;
 
 const IMPORTED: u64 = 400;
@@ -191,7 +191,7 @@ fn closed_store(sandbox: &Sandbox, seed: u64) -> Template {
     for _ in 0..60 {
         let mut batch = Batch::new();
         for _ in 0..20 {
-            let length = random.below_usize(600);
+            let length = random.index(600);
             batch.put(format!("old/{:03}", random.below(300)), random.bytes(length));
         }
         store.commit(std::mem::take(batch.durability(Durability::Os))).unwrap();

@@ -7,17 +7,13 @@ use std::time::Duration;
 
 use pentad_client::wire::CompactRequest;
 use pentad_client::{Client, FailureKind};
+use pentad_testkit::{files_below, until};
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
-use super::processes::{Processes, pentad_at, until};
+use super::processes::{Processes, pentad_at};
 use crate::run::Ran;
-
-fn files(directory: &Path) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
-}
 
 /// The segments of the store of a node that contain `text`, each with the offset of the text.
 fn holding(node: &Path, text: &str) -> Vec<(PathBuf, usize)> {
@@ -25,7 +21,7 @@ fn holding(node: &Path, text: &str) -> Vec<(PathBuf, usize)> {
         let bytes = std::fs::read(&path).unwrap();
         bytes.windows(text.len()).position(|window| window == text.as_bytes()).map(|offset| (path, offset))
     };
-    files(&node.join("groups/0/store-0001")).into_iter().filter_map(find).collect()
+    files_below(&node.join("groups/0/store-0001")).into_iter().filter_map(find).collect()
 }
 
 fn done(cluster: &Processes, arguments: &[&str]) -> Ran {
@@ -95,7 +91,7 @@ fn f03_verify_names_the_node_with_damage_and_goes_on_after_one_that_is_down() {
 #[tokio::test]
 async fn the_deadline_of_the_client_does_not_end_the_work_and_an_older_node_is_named_as_that() {
     let mut cluster = Processes::new();
-    cluster.add(&[]);
+    cluster.add(&["--new-cluster"]);
     done(&cluster, &["put", "key", "value"]);
     let address = cluster.endpoints();
     let client = Client::connect([&address]).await.unwrap().with_deadline(Duration::ZERO);
@@ -124,7 +120,7 @@ fn f24_compact_and_verify_need_the_scope_admin() {
     sandbox.done(&["certs", "node", "--ca", "ca", "--out", "node", "127.0.0.1"]);
     sandbox.write("client/ca.crt", sandbox.read("ca/ca.crt"));
     let mut cluster = Processes::with_certs(sandbox.path("node"));
-    cluster.add(&[]);
+    cluster.add(&["--new-cluster"]);
     let (certs, token) = (sandbox.path("client"), sandbox.path("token"));
     for (scope, code) in [("read,write", 3), ("admin", 0)] {
         sandbox.write("token", done(&cluster, &["token", "create", "--scope", scope]).bytes);

@@ -9,3 +9,4 @@ mod recovery;
 mod scenarios;
 mod secure;
 mod views;
+mod writer;

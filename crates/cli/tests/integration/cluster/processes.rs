@@ -1,32 +1,27 @@
-//! Node processes on ports that were free a moment ago.
+//! Node processes, and the verbs that ask them.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output, Stdio};
 
+use pentad_testkit::{Process, free_address, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// The time limit for anything in these tests.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Nodes in one directory, each with its process.
 pub(crate) struct Processes {
+    pub(crate) nodes: Vec<Node>,
     dir: tempfile::TempDir,
     /// The directory of certificates for nodes and verbs; without one nothing is encrypted.
     certs: Option<PathBuf>,
-    pub(crate) nodes: Vec<Process>,
 }
 
 /// A node.
-pub(crate) struct Process {
+pub(crate) struct Node {
     pub(crate) address: String,
     store: PathBuf,
     certs: Option<PathBuf>,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 impl Processes {
@@ -41,19 +36,26 @@ impl Processes {
 
     /// Three nodes, started as in the manual: one begins, the others join.
     pub(crate) fn three() -> Self {
-        Self::new().with_three()
+        Self::new().with_three(&[])
     }
 
-    pub(crate) fn with_three(self) -> Self {
-        let mut processes = self;
-        processes.add(&[]);
-        let first = processes.nodes[0].address.clone();
-        processes.add(&["--join", &first]);
-        processes.add(&["--join", &first]);
-        until("all three vote", || {
-            processes.members().iter().filter(|member| member["status"] == "active").count() == 3
-        });
-        processes
+    pub(crate) fn with_three(mut self, arguments: &[&str]) -> Self {
+        self.add(&[&["--new-cluster"], arguments].concat());
+        self.grow_to(3, arguments);
+        self
+    }
+
+    /// Lets nodes join the first one, and waits until all vote.
+    pub(crate) fn grow_to(&mut self, count: usize, arguments: &[&str]) {
+        let first = self.nodes[0].address.clone();
+        while self.nodes.len() < count {
+            self.add(&[&["--join", &first], arguments].concat());
+        }
+        until("all vote", || self.voters() == count);
+    }
+
+    pub(crate) fn voters(&self) -> usize {
+        self.members().iter().filter(|member| member["status"] == "active").count()
     }
 
     /// Starts another node.
@@ -64,7 +66,7 @@ impl Processes {
     /// Starts another node in a directory of this name.
     pub(crate) fn add_in(&mut self, name: &str, arguments: &[&str]) {
         let store = self.dir.path().join(name);
-        let mut node = Process { address: free_address(), store, certs: self.certs.clone(), child: None };
+        let mut node = Node { address: free_address(), store, certs: self.certs.clone(), child: None };
         node.start(arguments);
         self.nodes.push(node);
     }
@@ -103,15 +105,12 @@ impl Processes {
 
     /// The index of the leader.
     pub(crate) fn leader(&self) -> usize {
-        let mut found = None;
         until("someone leads", || {
             let members = self.members();
             let leader = members.iter().find(|member| member["role"] == "leader");
             let address = leader.and_then(|leader| leader["address"].as_str()).unwrap_or_default();
-            found = self.nodes.iter().position(|node| node.address == address);
-            found.is_some()
-        });
-        found.unwrap()
+            self.nodes.iter().position(|node| node.address == address)
+        })
     }
 }
 
@@ -121,7 +120,7 @@ pub(crate) fn pentad_at(endpoints: &str, arguments: &[&str]) -> Output {
     command.args(["--endpoints", endpoints]).args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
-impl Process {
+impl Node {
     /// Starts the node, and returns when it prints its address.
     pub(crate) fn start(&mut self, arguments: &[&str]) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
@@ -131,9 +130,8 @@ impl Process {
             None => command.arg("--insecure"),
         };
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child = command.stderr(File::create(self.log_path()).unwrap()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let mut child = Process::spawn(command.stderr(File::create(self.log_path()).unwrap())).unwrap();
+        let line = child.first_line();
         let said: Value = serde_json::from_str(&line)
             .unwrap_or_else(|_| panic!("it says where it listens, not {line:?}: {}", self.log()));
         assert_eq!(said["listening"], self.address.as_str());
@@ -162,9 +160,7 @@ impl Process {
 
     /// Kills the node with SIGKILL.
     pub(crate) fn kill(&mut self) {
-        let mut child = self.child.take().unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
+        self.child.take().unwrap().kill();
     }
 
     /// Ends the node with SIGTERM and checks its exit code.
@@ -172,27 +168,5 @@ impl Process {
         let mut child = self.child.take().unwrap();
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         assert!(child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            drop(child.kill());
-            drop(child.wait());
-        }
-    }
-}
-
-pub(crate) fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
-}
-
-/// Waits until `done` returns true.
-pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !done() {
-        assert!(Instant::now() < end, "{what}: not within {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -1,14 +1,13 @@
 //! A cluster that has permanently lost nodes is recovered from a survivor or from a backup.
 
 use std::process::Output;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
+use pentad_testkit::{free_address, until};
 use serde_json::Value;
 
-use super::processes::{Process, Processes, free_address, pentad_at, until};
-use super::scenarios::{check, writer};
+use super::processes::{Node, Processes, pentad_at};
+use super::scenarios::check;
+use super::writer::Writer;
 
 fn text(output: &Output) -> String {
     let texts = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
@@ -20,12 +19,8 @@ fn done(output: Output) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn active(processes: &Processes) -> usize {
-    processes.members().iter().filter(|member| member["status"] == "active").count()
-}
-
 /// Term and index of the last entry, as `cluster recover` without `--yes` reports them for a stopped node.
-fn last_entry(node: &Process) -> (u64, u64) {
+fn last_entry(node: &Node) -> (u64, u64) {
     let output = node.pentad(&["--json", "cluster", "recover"]);
     assert_eq!(output.status.code(), Some(2), "{}", text(&output));
     assert!(text(&output).contains("--yes"), "{}", text(&output));
@@ -39,22 +34,12 @@ fn last_entry(node: &Process) -> (u64, u64) {
 #[test]
 fn f23_a_survivor_of_a_lost_majority_is_a_new_cluster_with_all_that_it_had() {
     let settings = ["--log-entries-kept", "20", "--snapshot-bytes", "20000"];
-    let mut processes = Processes::new();
-    processes.add(&settings);
-    let first = processes.nodes[0].address.clone();
-    for _ in 0..2 {
-        processes.add(&[&["--join", &first], &settings[..]].concat());
-    }
-    until("all three vote", || active(&processes) == 3);
-    let stop = Arc::new(AtomicBool::new(false));
-    let writing = writer(&processes.endpoints(), &stop);
-    until("the writer is under way", || processes.pentad(&["get", "w51"]).status.success());
+    let mut processes = Processes::new().with_three(&settings);
+    let writer = Writer::start(&processes.endpoints());
     for node in &mut processes.nodes {
         node.kill();
     }
-    stop.store(true, Ordering::Relaxed);
-    let (acknowledged, _) = writing.join().unwrap();
-    assert!(acknowledged > 50);
+    let acknowledged = writer.stop();
 
     let entries: Vec<_> = processes.nodes.iter().map(last_entry).collect();
     let furthest = (0..3).max_by_key(|node| entries[*node]).unwrap();
@@ -65,7 +50,7 @@ fn f23_a_survivor_of_a_lost_majority_is_a_new_cluster_with_all_that_it_had() {
             .contains("a new single-node cluster")
     );
     processes.nodes[0].start(&settings);
-    until("it leads", || active(&processes) == 1);
+    until("it leads", || processes.voters() == 1);
     check(&processes, acknowledged);
 
     // The lost nodes return. They still form the old cluster, and the new one does not accept them.
@@ -78,14 +63,14 @@ fn f23_a_survivor_of_a_lost_majority_is_a_new_cluster_with_all_that_it_had() {
     });
     let own = processes.nodes[0].address.clone();
     assert_eq!(pentad_at(&own, &["get", "of the old cluster"]).status.code(), Some(1));
-    assert_eq!(active(&processes), 1);
+    assert_eq!(processes.voters(), 1);
     drop(lost);
 
     // Two empty nodes join, so that the cluster has three members again.
     for name in ["new 1", "new 2"] {
         processes.add_in(name, &[&["--join", &own], &settings[..]].concat());
     }
-    until("all three vote", || active(&processes) == 3);
+    until("all three vote", || processes.voters() == 3);
     done(processes.pentad(&["put", "after", "2"]));
     check(&processes, acknowledged);
     let ids: Vec<_> = processes.members().iter().map(|member| member["id"].as_u64().unwrap()).collect();
@@ -138,7 +123,7 @@ fn f25_a_new_cluster_is_made_of_a_backup_of_a_node_and_of_one_of_a_store() {
         let first = restored.nodes[0].address.clone();
         restored.add(&["--join", &first]);
         restored.add(&["--join", &first]);
-        until("all three vote", || active(&restored) == 3);
+        until("all three vote", || restored.voters() == 3);
         check(&restored, 1);
         for node in &restored.nodes {
             let got = pentad_at(&node.address, &["get", "in", "--namespace", "n"]);
@@ -163,7 +148,7 @@ fn f25_f28_backups_go_on_after_a_recovery_and_a_restore_warns_of_revoked_tokens(
     assert!(back_up(&processes, "before").starts_with("backup 1:"));
     for name in ["lost first", "lost second"] {
         processes.add_in(name, &["--join", &own]);
-        until("both vote", || active(&processes) == 2);
+        until("both vote", || processes.voters() == 2);
         drop(processes.nodes.pop());
         processes.nodes[0].kill();
         done(processes.nodes[0].pentad(&["cluster", "recover", "--yes"]));
@@ -173,7 +158,7 @@ fn f25_f28_backups_go_on_after_a_recovery_and_a_restore_warns_of_revoked_tokens(
 
     // A later member continues the backups without the survivor.
     processes.add_in("later", &["--join", &own]);
-    until("both vote", || active(&processes) == 2);
+    until("both vote", || processes.voters() == 2);
     until("the survivor is removed", || {
         processes.pentad(&["cluster", "remove", "1"]);
         pentad_at(&processes.nodes[1].address, &["--json", "cluster", "members"])
@@ -206,7 +191,7 @@ fn f28_members_and_status_show_the_version_of_each_member() {
     processes.add(&["--new-cluster"]);
     let own = processes.nodes[0].address.clone();
     processes.add(&["--join", &own]);
-    until("both vote", || active(&processes) == 2);
+    until("both vote", || processes.voters() == 2);
     until("both report it", || {
         processes.members().iter().filter(|member| member["version"] == version).count() == 2
     });
@@ -217,7 +202,7 @@ fn f28_members_and_status_show_the_version_of_each_member() {
 }
 
 /// Stops a node and starts it at another address.
-fn move_node(node: &mut Process, arguments: &[&str]) {
+fn move_node(node: &mut Node, arguments: &[&str]) {
     node.end();
     node.address = free_address();
     node.start(&[&["--moved"], arguments].concat());
@@ -258,9 +243,7 @@ fn f25_a_cluster_is_backed_up_while_it_writes_and_comes_back_when_all_is_lost() 
     let backups = processes.path("backups");
     let backups = backups.to_str().unwrap();
     done(processes.pentad(&["put", "in", "a namespace", "--namespace", "n"]));
-    let stop = Arc::new(AtomicBool::new(false));
-    let writing = writer(&processes.endpoints(), &stop);
-    std::thread::sleep(Duration::from_secs(1));
+    let writer = Writer::start(&processes.endpoints());
     let take = |processes: &Processes, arguments: &[&str]| -> Value {
         let output = processes.pentad(&[&["--json", "backup", backups], arguments].concat());
         serde_json::from_str(&done(output)).unwrap()
@@ -268,8 +251,7 @@ fn f25_a_cluster_is_backed_up_while_it_writes_and_comes_back_when_all_is_lost() 
     let first = take(&processes, &[]);
     done(processes.pentad(&["put", "acknowledged", "before the backup"]));
     let second = take(&processes, &[]);
-    stop.store(true, Ordering::Relaxed);
-    writing.join().unwrap();
+    writer.stop();
     assert!(second["sequence"].as_u64() > first["sequence"].as_u64());
     done(processes.pentad(&["put", "after", "the backup"]));
 
@@ -291,7 +273,7 @@ fn f25_a_cluster_is_backed_up_while_it_writes_and_comes_back_when_all_is_lost() 
     restored.add(&[]);
     let own = restored.nodes[0].address.clone();
     restored.add(&["--join", &own]);
-    until("both vote", || active(&restored) == 2);
+    until("both vote", || restored.voters() == 2);
     for node in &restored.nodes {
         let get = |arguments: &[&str]| pentad_at(&node.address, &[&["get"], arguments].concat());
         assert_eq!(done(get(&["acknowledged"])), "before the backup");

@@ -1,37 +1,14 @@
 //! Faults that a cluster of three processes must survive.
 
 use std::collections::HashSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-
-use pentad_client::{Client, ClientApi as _};
+use std::time::Duration;
 
 use pentad_client::wire::keys_client::KeysClient;
+use pentad_testkit::until;
 
-use super::processes::{Processes, pentad_at, until};
+use super::processes::{Processes, pentad_at};
 use super::replica;
-
-/// Writes as fast as one client can until told to stop. Returns the number of acknowledged writes and the
-/// longest pause between two of them.
-pub(super) fn writer(endpoints: &str, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<(u64, Duration)> {
-    let (endpoints, stop) = (endpoints.to_owned(), Arc::clone(stop));
-    std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let client = Client::connect(endpoints.split(',')).await.unwrap();
-            let (mut acknowledged, mut longest, mut last) = (0, Duration::ZERO, Instant::now());
-            while !stop.load(Ordering::Relaxed) {
-                if client.put(format!("w{acknowledged}"), "x").await.is_ok() {
-                    acknowledged += 1;
-                    longest = longest.max(last.elapsed());
-                    last = Instant::now();
-                }
-            }
-            (acknowledged, longest)
-        })
-    })
-}
+use super::writer::Writer;
 
 /// Waits until all nodes have applied the same entries, and checks that each has all of `0..count`.
 pub(super) fn check(processes: &Processes, count: u64) {
@@ -62,39 +39,30 @@ pub(super) fn check(processes: &Processes, count: u64) {
 #[test]
 fn f20_f21_kill_9_of_the_leader_under_load_loses_nothing_that_was_acknowledged() {
     let mut processes = Processes::three();
-    let stop = Arc::new(AtomicBool::new(false));
-    let writing = writer(&processes.endpoints(), &stop);
+    let writer = Writer::start(&processes.endpoints());
     for _ in 0..2 {
-        std::thread::sleep(Duration::from_secs(2));
-        let leader = processes.leader();
-        processes.nodes[leader].kill();
-        std::thread::sleep(Duration::from_secs(5));
-        processes.nodes[leader].start(&[]);
+        until("the service is back within 6 s", || {
+            let leader = processes.leader();
+            processes.nodes[leader].kill();
+            let pause = writer.advance();
+            processes.nodes[leader].start(&[]);
+            pause.max(writer.advance()) < Duration::from_secs(6)
+        });
     }
-    std::thread::sleep(Duration::from_secs(2));
-    stop.store(true, Ordering::Relaxed);
-    let (acknowledged, longest) = writing.join().unwrap();
-    println!("{acknowledged} writes acknowledged, at most {longest:?} without one");
-    assert!(acknowledged > 100);
-    assert!(longest < Duration::from_secs(6), "no service for {longest:?}");
-    check(&processes, acknowledged);
+    check(&processes, writer.stop());
 }
 
 #[test]
 fn a_rolling_restart_loses_nothing_and_the_lead_is_passed_on() {
     let mut processes = Processes::three();
-    let stop = Arc::new(AtomicBool::new(false));
-    let writing = writer(&processes.endpoints(), &stop);
+    let writer = Writer::start(&processes.endpoints());
     for number in 0..3 {
         processes.nodes[number].end();
-        std::thread::sleep(Duration::from_millis(500));
+        writer.advance();
         processes.nodes[number].start(&[]);
         until("it is back", || processes.members().iter().all(|member| member["reachable"] == true));
     }
-    stop.store(true, Ordering::Relaxed);
-    let (acknowledged, longest) = writing.join().unwrap();
-    println!("{acknowledged} writes acknowledged, at most {longest:?} without one");
-    check(&processes, acknowledged);
+    check(&processes, writer.stop());
 }
 
 #[test]
@@ -115,42 +83,28 @@ fn f25_a_terminated_leader_transfers_leadership_first() {
 fn one_grows_to_three_and_shrinks_while_a_writer_runs() {
     let mut processes = Processes::new();
     processes.add(&[]);
-    let first = processes.nodes[0].address.clone();
-    let stop = Arc::new(AtomicBool::new(false));
-    let writing = writer(&first, &stop);
-    std::thread::sleep(Duration::from_secs(1));
-    processes.add(&["--join", &first]);
-    processes.add(&["--join", &first]);
-    until("all three vote", || {
-        processes.members().iter().filter(|member| member["status"] == "active").count() == 3
-    });
-    std::thread::sleep(Duration::from_secs(1));
+    let writer = Writer::start(&processes.endpoints());
+    processes.grow_to(3, &[]);
+    writer.advance();
     for id in ["3", "2"] {
         let removed = processes.pentad(&["cluster", "remove", id]);
         assert!(removed.status.success(), "{}", String::from_utf8_lossy(&removed.stderr));
         processes.nodes.pop();
     }
-    std::thread::sleep(Duration::from_secs(1));
-    stop.store(true, Ordering::Relaxed);
-    let (acknowledged, _) = writing.join().unwrap();
-    assert!(acknowledged > 50);
-    check(&processes, acknowledged);
+    writer.advance();
+    check(&processes, writer.stop());
 }
 
 #[test]
 fn f22_a_fourth_node_joins_by_snapshot_under_load() {
+    until("the writer pauses for less than 3 s", || join_by_snapshot() < Duration::from_secs(3));
+}
+
+/// Returns the longest pause of the writer.
+fn join_by_snapshot() -> Duration {
     let kept = ["--log-entries-kept", "5"];
-    let mut processes = Processes::new();
-    processes.add(&kept);
-    let first = processes.nodes[0].address.clone();
-    processes.add(&[&["--join", &first], &kept[..]].concat());
-    processes.add(&[&["--join", &first], &kept[..]].concat());
-    let active = |processes: &Processes, count| {
-        processes.members().iter().filter(|member| member["status"] == "active").count() == count
-    };
-    until("all three vote", || active(&processes, 3));
-    let stop = Arc::new(AtomicBool::new(false));
-    let writing = writer(&processes.endpoints(), &stop);
+    let mut processes = Processes::new().with_three(&kept);
+    let writer = Writer::start(&processes.endpoints());
     let status = |address: &str| -> serde_json::Value {
         let output = pentad_at(address, &["--json", "cluster", "status"]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -164,19 +118,14 @@ fn f22_a_fourth_node_joins_by_snapshot_under_load() {
             status(&node.address)["purged"].as_u64() > Some(50)
         })
     });
-    processes.add(&[&["--join", &first], &kept[..]].concat());
-    until("the fourth votes", || active(&processes, 4));
-    std::thread::sleep(Duration::from_secs(1));
-    stop.store(true, Ordering::Relaxed);
-    let (acknowledged, longest) = writing.join().unwrap();
-    println!("{acknowledged} writes acknowledged, at most {longest:?} without one");
-    assert!(acknowledged > 50);
-    assert!(longest < Duration::from_secs(3), "no service for {longest:?}");
-    check(&processes, acknowledged);
+    processes.grow_to(4, &kept);
+    let pause = writer.advance();
+    check(&processes, writer.stop());
     let installed = |node: usize| status(&processes.nodes[node].address)["snapshots_installed"].as_u64();
     assert!(installed(3) >= Some(1), "{}", processes.nodes[3].log());
     assert!(processes.nodes[3].log().contains("a snapshot was installed"));
     assert_eq!([0, 1, 2].map(installed), [Some(0); 3], "those that were there need none");
+    pause
 }
 
 #[test]

@@ -14,8 +14,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use pentad_testkit::until;
+
 use self::certs::{Certs, done, errors, refused};
-use super::processes::{Processes, pentad_at, until};
+use super::processes::{Processes, pentad_at};
 
 fn replace(path: &Path, contents: &str) {
     let new = path.with_extension("new");
@@ -26,7 +28,7 @@ fn replace(path: &Path, contents: &str) {
 #[test]
 fn three_nodes_encrypt_and_clients_do_what_their_tokens_allow() {
     let certs = Certs::new();
-    let cluster = Processes::with_certs(certs.path("node")).with_three();
+    let cluster = Processes::with_certs(certs.path("node")).with_three(&[]);
     let (all, client) = (cluster.endpoints(), certs.client());
 
     // A node's certificate gives the rights of an administrator, who can create the first token.
@@ -76,7 +78,7 @@ fn a_copy_takes_the_certificates_of_each_cluster_and_leaves_the_tokens_behind() 
     let [(from, from_certs, from_token), (to, to_certs, to_token)] = [(); 2].map(|()| {
         let certs = Certs::new();
         let mut cluster = Processes::with_certs(certs.path("node"));
-        cluster.add(&[]);
+        cluster.add(&["--new-cluster"]);
         let token = certs.keep("admin", &cluster.pentad(&["token", "create", "--scope", "admin"]));
         (cluster, certs, token)
     });
@@ -96,7 +98,7 @@ fn a_copy_takes_the_certificates_of_each_cluster_and_leaves_the_tokens_behind() 
 fn what_does_not_fit_is_named_with_its_remedy() {
     let (certs, others) = (Certs::new(), Certs::new());
     let mut cluster = Processes::with_certs(certs.path("node"));
-    cluster.add(&["--no-tokens"]);
+    cluster.add(&["--new-cluster", "--no-tokens"]);
     let address = cluster.endpoints();
     done(&pentad_at(&address, &["--certs", &certs.client(), "put", "a", "1"]));
     refused(&pentad_at(&address, &["--certs", &others.client(), "get", "a"]), "is not signed by the CA in");
@@ -121,7 +123,7 @@ fn what_does_not_fit_is_named_with_its_remedy() {
     refused(&ended, "is not valid for 10.0.0.9, but for node1.example");
 
     let mut plain = Processes::new();
-    plain.add(&[]);
+    plain.add(&["--new-cluster"]);
     refused(
         &pentad_at(&plain.endpoints(), &["--certs", &certs.client(), "get", "a"]),
         "answers without encryption",
@@ -139,7 +141,7 @@ fn what_does_not_fit_is_named_with_its_remedy() {
 #[test]
 fn certificates_are_replaced_while_nodes_run_and_bad_ones_are_not_taken() {
     let certs = Certs::new();
-    let mut cluster = Processes::with_certs(certs.path("node")).with_three();
+    let mut cluster = Processes::with_certs(certs.path("node")).with_three(&[]);
     done(&cluster.pentad(&["put", "a", "1"]));
     certs.node("node", &["127.0.0.1"]);
     until("all have the new certificates", || {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use pentad_client::wire::Bounds;
 use pentad_client::{Batch, Client, Expiry, PageRequest};
+use pentad_testkit::{PATIENCE, free_address, until};
 
-use super::processes::{Processes, TIMEOUT, free_address, until};
+use super::processes::Processes;
 use crate::run::Ran;
 
 /// Enough rows for several pages, and for a checkpoint when a node stops.
@@ -17,7 +18,7 @@ const ROWS: usize = 10_000;
 
 fn one(arguments: &[&str]) -> Processes {
     let mut cluster = Processes::new();
-    cluster.add(arguments);
+    cluster.add(&[&["--new-cluster"], arguments].concat());
     cluster.leader();
     cluster
 }
@@ -72,7 +73,7 @@ fn check_listings_while_writing(cluster: &Processes, rows: &str) {
 
 fn redis(address: &str, command: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let words: Vec<_> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
     write!(stream, "*{}\r\n{}", words.len(), words.concat()).unwrap();
     let mut reply = String::new();
@@ -147,7 +148,7 @@ fn f21_listings_and_the_log_are_whole_beside_a_node_that_lags() {
     let old = import(&cluster, 300);
     let leader = cluster.leader();
     let lagging = (leader + 1) % 3;
-    let sequence = |node: &super::processes::Process| {
+    let sequence = |node: &super::processes::Node| {
         let status = super::processes::pentad_at(&node.address, &["--json", "cluster", "status"]);
         Ran::from(status).json()[0]["sequence"].as_u64().unwrap()
     };

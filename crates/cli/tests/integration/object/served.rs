@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
@@ -11,15 +11,13 @@ use futures_util::StreamExt as _;
 use pentad_client::wire::{self, call, operation::Kind};
 use pentad_client::{Caller as _, Client};
 use pentad_keyspace::{Batch, Event, WatchRequest, wait};
+use pentad_testkit::{PATIENCE, Process, free_address, until};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::shell::Shell;
-use crate::cluster::processes::{free_address, until};
-
-const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Server {
-    child: Child,
+    child: Process,
     address: String,
     redis: String,
     http: String,
@@ -34,9 +32,8 @@ impl Server {
         );
         let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
         command.env_clear().envs(shell.variables.clone()).current_dir(shell.both.sandbox.path(""));
-        let mut child = command.args(line.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
-        let said = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-        Self { child, address: said.replace("listening on ", ""), redis, http }
+        let (child, address) = Process::serve(command.args(line.split(' ')));
+        Self { child, address, redis, http }
     }
 
     fn page(&self, path: &str) -> String {
@@ -50,13 +47,6 @@ impl Server {
 
     fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }
 
@@ -103,11 +93,8 @@ pub(super) fn a_counter_outlives_its_writers(shell: &Shell) {
         read.inspect(|read| assert!(*read >= floor, "read {read} after {floor}")).is_some()
     };
     let advance = || {
-        let (before, began) = (highest.load(SeqCst), std::time::Instant::now());
-        while highest.load(SeqCst) < before + 100 {
-            assert!(began.elapsed() < PATIENCE, "the counter stands still");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let before = highest.load(SeqCst);
+        until("the counter rises", || highest.load(SeqCst) >= before + 100);
     };
     std::thread::scope(|scope| {
         let _stop = Stop(&is_over);

@@ -5,9 +5,8 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
-use std::thread;
-use std::time::{Duration, Instant};
 
+use pentad_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::Sandbox;
@@ -53,15 +52,10 @@ fn f10_a_signal_that_another_process_sends_is_passed_on_without_a_word() {
     let mut child =
         sandbox.pentad(&["import", "--format", "tsv", "-"]).stdin(Stdio::piped()).spawn().unwrap();
     // The Rust runtime's own handler swallows the first signal and then removes itself.
-    let begun = Instant::now();
-    let status = loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            break status;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(30), "it lives on");
+    let status = until("it ends", || {
         kill_process(Pid::from_child(&child), Signal::BUS).unwrap();
-        thread::sleep(Duration::from_millis(20));
-    };
+        child.try_wait().unwrap()
+    });
     assert!(matches!(status.signal(), Some(7 | 10)), "{status:?}");
     let mut errors = String::new();
     child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();

@@ -1,7 +1,8 @@
 //! F25: the process may open almost no files.
 
-use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
+
+use pentad_testkit::Process;
 
 use crate::run::Ran;
 use crate::support::Sandbox;
@@ -51,16 +52,11 @@ fn f25_running_out_of_descriptors_refuses_and_corrupts_nothing() {
 #[test]
 fn f25_a_node_goes_on_when_nobody_reads_its_log() {
     let sandbox = Sandbox::new();
-    let mut serve = sandbox.pentad(&["serve", "--listen", "127.0.0.1:0", "--insecure", "--json"]);
+    let mut serve = sandbox.pentad(&["serve", "--listen", "127.0.0.1:0", "--insecure"]);
     let (reader, log) = std::io::pipe().unwrap();
     drop(reader);
-    let mut node = serve.stderr(log).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(node.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let said: serde_json::Value = serde_json::from_str(&line).expect("it says where it listens");
+    let (_node, address) = Process::serve(serve.stderr(log));
     let mut put = Command::new(env!("CARGO_BIN_EXE_pentad"));
-    let put = put.args(["--endpoints", said["listening"].as_str().unwrap(), "put", "key", "value"]).output();
-    node.kill().unwrap();
-    node.wait().unwrap();
+    let put = put.args(["--endpoints", &address, "put", "key", "value"]).output();
     assert!(put.as_ref().unwrap().status.success(), "{put:?}");
 }

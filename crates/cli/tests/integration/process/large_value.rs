@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use pentad_testkit::Random;
+
 use crate::support::Sandbox;
 
 const SHORT_BYTES: u64 = 96 << 20;
@@ -22,25 +24,19 @@ const BLOCK_BYTES: usize = 1 << 20;
 /// Generates the value block by block. Neighbouring blocks differ.
 struct Pattern {
     left: u64,
-    state: u64,
+    random: Random,
     block: Vec<u8>,
 }
 
 impl Pattern {
     fn new(bytes: u64) -> Self {
-        Self { left: bytes, state: 0x9e37_79b9_7f4a_7c15, block: Vec::new() }
+        Self { left: bytes, random: Random::new(1), block: Vec::new() }
     }
 
     fn next(&mut self) -> Option<&[u8]> {
         let length = usize::try_from(self.left.min(BLOCK_BYTES as u64)).unwrap();
         self.left -= length as u64;
-        self.block.clear();
-        while self.block.len() < length {
-            self.state =
-                self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            self.block.extend_from_slice(&self.state.to_le_bytes());
-        }
-        self.block.truncate(length);
+        self.block = self.random.bytes(length);
         (length > 0).then_some(&self.block)
     }
 

@@ -6,6 +6,7 @@ use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use pentad_testkit::{PATIENCE, until};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::ioctl_fionread;
 use rustix::process::{Pid, Signal, kill_process};
@@ -23,11 +24,7 @@ fn send(child: &Child, signal: Signal) {
 
 /// Waits until the import has created its store, which it does before it reads.
 fn wait_for_store(sandbox: &Sandbox) {
-    let begun = Instant::now();
-    while !sandbox.path("store").exists() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "no store was made");
-        thread::sleep(Duration::from_millis(5));
-    }
+    until("the store exists", || sandbox.path("store").exists());
 }
 
 #[test]
@@ -158,11 +155,7 @@ fn a_signal_stops_a_put_and_stores_nothing() {
     let child = sandbox.pentad(&["put", "k"]).stdin(reader.try_clone().unwrap()).spawn().unwrap();
     (&reader).write_all(b"half a val").unwrap();
     // When the pipe is empty, the command waits for the rest.
-    let begun = Instant::now();
-    while ioctl_fionread(&reader).unwrap() > 0 {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the pipe was not read");
-        thread::sleep(Duration::from_millis(5));
-    }
+    until("the pipe is read", || ioctl_fionread(&reader).unwrap() == 0);
     send(&child, Signal::INT);
     let ran = Ran::from(child.wait_with_output().unwrap());
     assert_eq!((ran.code, &*ran.errors), (130, "pentad: interrupted\npentad: nothing was stored\n"));
@@ -195,7 +188,7 @@ fn f25_a_repair_that_is_interrupted_takes_away_what_it_made() {
         let child = sandbox.pentad(&["repair", "new"]).spawn().unwrap();
         let begun = Instant::now();
         while half_made(&sandbox).is_none() {
-            assert!(begun.elapsed() < Duration::from_secs(60), "nothing was made");
+            assert!(begun.elapsed() < PATIENCE, "nothing was made");
         }
         // Paused, so that the repair cannot finish before the other signal arrives.
         send(&child, Signal::STOP);

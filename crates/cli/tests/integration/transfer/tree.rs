@@ -4,24 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use pentad_testkit::read_tree;
+
 use crate::support::Sandbox;
 
 /// Every file below a directory, with its path inside and its contents.
 fn files(root: &Path) -> BTreeMap<String, Vec<u8>> {
-    let mut found = BTreeMap::new();
-    let mut directories = vec![root.to_owned()];
-    while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory).unwrap() {
-            let path = entry.unwrap().path();
-            if fs::symlink_metadata(&path).unwrap().is_dir() {
-                directories.push(path);
-            } else {
-                let name = path.strip_prefix(root).unwrap().as_os_str().as_encoded_bytes();
-                found.insert(name.escape_ascii().to_string(), fs::read(&path).unwrap());
-            }
-        }
-    }
-    found
+    let name = |path: &Path| path.as_os_str().as_encoded_bytes().escape_ascii().to_string();
+    read_tree(root).into_iter().map(|(path, bytes)| (name(&path), bytes)).collect()
 }
 
 /// Creates a tree with an example of everything that an import keeps.

@@ -1,9 +1,10 @@
 //! Tests of membership changes: refused, abandoned by their caller, or left half done.
 
+use pentad_testkit::{PATIENCE, eventually};
+
 use super::*;
 use crate::node::Node;
 
-const SOON: Duration = Duration::from_secs(20);
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
 fn member(id: u32, is_voter: bool, matched: u64, heard_s: Option<u64>) -> MemberState {
@@ -70,14 +71,6 @@ fn f28_a_learner_is_promoted_when_it_has_applied_its_log() {
     assert!(may(None, 0), "an older version does not report it");
 }
 
-async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = tokio::time::Instant::now() + SOON;
-    while !done() {
-        assert!(tokio::time::Instant::now() < end, "{what}: not within {SOON:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 /// Regression: a joint configuration that a leader had left behind stayed for ever, and blocked all
 /// membership changes.
 #[tokio::test]
@@ -88,9 +81,9 @@ async fn f23_a_change_that_was_left_half_done_is_finished_by_the_next_leader() {
     let voters = || group.state().members.iter().filter(|member| member.is_voter).count();
     // A leader can change the membership only after its first entry, the one after the initial membership, is
     // committed.
-    until("its first entry is committed", || group.state().committed > Some(0)).await;
+    eventually("its first entry is committed", async || group.state().committed > Some(0)).await;
     group.change_by_half().await;
-    until("it is finished", || !group.state().is_changing).await;
+    eventually("it is finished", async || !group.state().is_changing).await;
     assert_eq!(voters(), 1);
     node.shutdown().await;
 }
@@ -103,17 +96,18 @@ async fn f23_a_change_that_nobody_waits_for_runs_to_its_end() {
     let leader = start("leader").start().unwrap();
     let address = leader.address().unwrap().to_string();
     let learner = start("learner").join(address).becomes_voter(false).start().unwrap();
-    learner.ready(SOON).await.unwrap();
+    learner.ready(PATIENCE).await.unwrap();
     let shared = leader.shared();
     let group = shared.group().unwrap();
     let silent_max = shared.timing.silent_max();
-    until("it can be promoted", || may_be_promoted(&group.state(), 2, 1, silent_max).is_ok()).await;
+    eventually("it can be promoted", async || may_be_promoted(&group.state(), 2, 1, silent_max).is_ok())
+        .await;
 
     let mut asked = Box::pin(shared.promote(2));
     assert!(futures_util::poll!(&mut asked).is_pending());
     drop(asked);
-    until("it is a voter", || group.state().member(2).is_some_and(|member| member.is_voter)).await;
-    until("the change is at its end", || !group.state().is_changing).await;
+    eventually("it is a voter", async || group.state().member(2).is_some_and(|member| member.is_voter)).await;
+    eventually("the change is at its end", async || !group.state().is_changing).await;
     learner.shutdown().await;
     leader.shutdown().await;
 }

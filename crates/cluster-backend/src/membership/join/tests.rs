@@ -1,11 +1,10 @@
 //! Tests of a cluster whose founding was interrupted.
 
+use pentad_testkit::{PATIENCE, free_address};
 use pentad_traits::ClientApi as _;
 
 use super::*;
 use crate::node::Node;
-
-const SOON: Duration = Duration::from_secs(20);
 
 /// Regression: a node that was stopped while it founded a cluster with others came back as a cluster of one.
 /// The others had already accepted its invitation, and waited for ever.
@@ -15,7 +14,7 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
     let start = |name: &str, listen: &str| {
         Node::builder(dir.path().join(name)).listen(listen).wait().start().unwrap()
     };
-    let nodes = ["a", "b", "c"].map(|name| start(name, "127.0.0.1:0"));
+    let nodes = ["a", "b", "c"].map(|name| start(name, &free_address()));
     let addresses = nodes.each_ref().map(|node| node.address().unwrap().to_string());
     let [first, second, third] = nodes;
     // The founding reaches the second node and then stops.
@@ -36,7 +35,7 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
     assert_eq!(refused.kind(), ErrorKind::Mismatch, "{refused}");
     let third = start("c", &addresses[2]);
     for node in [&first, &second, &third] {
-        node.ready(SOON).await.unwrap();
+        node.ready(PATIENCE).await.unwrap();
     }
     third.put("a", "1").await.unwrap();
     let members = first.members().await.unwrap().members;
@@ -47,7 +46,7 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
     }
     // After another restart the node is an ordinary member.
     let nodes = [start("a", &addresses[0]), start("b", &addresses[1])];
-    nodes[0].ready(SOON).await.unwrap();
+    nodes[0].ready(PATIENCE).await.unwrap();
     assert_eq!(nodes[1].get("a").await.unwrap().as_deref(), Some(&b"1"[..]));
     for node in &nodes {
         node.shutdown().await;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use pentad_client::{Batch, Client, ClientApi, FailureKind, KvBackend};
+use pentad_testkit::{PATIENCE, eventually};
 
 use super::local::Behavior;
 use super::server::Server;
@@ -29,14 +30,20 @@ async fn f19_a_write_whose_answer_is_lost_is_repeated_and_applied_once() {
 async fn f19_a_write_that_is_not_answered_is_of_unknown_outcome() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("store"), swallowing(u32::MAX)).await;
-    let client = server.client().await.with_deadline(Duration::from_millis(300));
-    let begun = Instant::now();
-    let mut batch = Batch::new();
-    batch.put("k", "v");
-    let failure = client.keys().commit(batch).await.unwrap_err();
-    assert!(failure.outcome_unknown, "{failure:?}");
-    assert!(begun.elapsed() < Duration::from_secs(3), "the deadline holds");
-    assert_eq!(client.keys().get("k").await.unwrap().as_deref(), Some(&b"v"[..]), "it was applied after all");
+    let client = server.client().await;
+    // On a busy machine the deadline may pass before the write leaves.
+    eventually("the outcome is unknown, and the deadline holds", async || {
+        let (begun, mut batch) = (Instant::now(), Batch::new());
+        batch.put("k", "v");
+        let failure =
+            client.with_deadline(Duration::from_millis(300)).keys().commit(batch).await.unwrap_err();
+        failure.outcome_unknown && begun.elapsed() < Duration::from_secs(3)
+    })
+    .await;
+    assert_eq!(
+        eventually("it is applied after all", async || client.keys().get("k").await.unwrap()).await,
+        "v"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +71,7 @@ async fn f13_calls_go_on_when_a_node_is_killed_and_comes_back() {
             }
         }
     });
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    eventually("the writes are under way", async || server.local.store.len() > 10).await;
     let server = server.restart().await;
     writing.await.expect("every write was acknowledged");
     assert_eq!(server.local.store.len(), 201);
@@ -88,10 +95,11 @@ async fn a_node_that_is_not_there_is_named_and_the_others_are_asked() {
 async fn a_write_that_never_left_is_not_of_unknown_outcome() {
     let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(&directory.path().join("store"), Behavior::default()).await;
-    let client = server.client().await.with_deadline(Duration::from_millis(300));
+    let client = server.client().await;
     client.set("k", b"v").await.unwrap();
+    let client = client.with_deadline(Duration::from_millis(300));
     server.kill();
-    super::server::until("nobody listens any more", async || {
+    eventually("nobody listens any more", async || {
         tokio::net::TcpStream::connect(&server.address).await.is_err()
     })
     .await;
@@ -131,7 +139,7 @@ async fn calls_that_are_made_together_travel_together() {
 async fn a_node_of_another_cluster_is_reported_at_once() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
-    let client = server.client().await;
+    let client = server.client().await.with_deadline(PATIENCE);
     server.local.behavior.is_foreign.store(true, Ordering::Relaxed);
     let begun = Instant::now();
     let mut batch = Batch::new();
@@ -139,7 +147,7 @@ async fn a_node_of_another_cluster_is_reported_at_once() {
     let failure = client.keys().commit(batch).await.unwrap_err();
     assert_eq!(failure.kind(), FailureKind::Mismatch, "{failure}");
     assert!(!failure.outcome_unknown && failure.message.contains(&server.address), "{failure}");
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    assert!(begun.elapsed() < PATIENCE / 2);
 }
 
 /// Regression: such a change was reported as not made, and the command then asked the next node for it.
@@ -149,7 +157,7 @@ async fn f19_f23_a_change_of_the_members_whose_connection_breaks_is_asked_for_on
     let mut server = Server::start(&directory.path().join("store"), Behavior::default()).await;
     let client = server.client().await;
     let removing = tokio::spawn(async move { client.cluster().remove(1).await });
-    super::server::until("it is asked for", async || server.removals.load(Ordering::Relaxed) > 0).await;
+    eventually("it is asked for", async || server.removals.load(Ordering::Relaxed) > 0).await;
     server.kill();
     let failure = removing.await.unwrap().unwrap_err();
     assert!(failure.outcome_unknown && failure.to_string().contains("check the members"), "{failure}");

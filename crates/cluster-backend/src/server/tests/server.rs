@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use pentad_client::wire::complete::cluster_server::{Cluster, ClusterServer};
 use pentad_client::wire::complete::{
@@ -11,6 +10,7 @@ use pentad_client::wire::complete::{
 };
 use pentad_client::{Client, Failure, FailureKind};
 use pentad_engine::Options;
+use pentad_testkit::{PATIENCE, eventually, free_address};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio_stream::wrappers::TcpListenerStream;
@@ -37,7 +37,7 @@ pub(super) struct Server {
 impl Server {
     /// Serves a new store at `path`.
     pub(super) async fn start(path: &Path, behavior: Behavior) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("there is a free port");
+        let listener = TcpListener::bind(free_address()).await.expect("there is a free port");
         Self::serve(path.to_owned(), behavior, listener)
     }
 
@@ -69,7 +69,7 @@ impl Server {
     pub(super) fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             // A task that ran on could still send the commits that follow. A runtime cannot wait inside another one.
-            let stop = move || runtime.shutdown_timeout(std::time::Duration::from_secs(60));
+            let stop = move || runtime.shutdown_timeout(PATIENCE);
             std::thread::spawn(stop).join().expect("the runtime ends");
         }
     }
@@ -78,16 +78,11 @@ impl Server {
     pub(super) async fn restart(mut self) -> Self {
         self.kill();
         self.local.store.close().expect("the store closes");
-        let mut listener = None;
-        until("the port is free", async || {
-            listener = TcpListener::bind(&self.address).await.ok();
-            listener.is_some()
-        })
-        .await;
+        let listener = eventually("the port is free", async || TcpListener::bind(&self.address).await).await;
         let path = self.path.clone();
         // Drops the last handle, which releases the lock on the store.
         drop(self);
-        Self::serve(path, Behavior::default(), listener.expect("it was bound"))
+        Self::serve(path, Behavior::default(), listener)
     }
 }
 
@@ -191,15 +186,4 @@ impl Cluster for TestCluster {
     ) -> Result<Response<Self::BackupStream>, Status> {
         no()
     }
-}
-
-/// Polls until `is_so` is true, for at most 10 seconds.
-pub(super) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    for _ in 0..1_000 {
-        if is_so().await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("it did not happen that {what}");
 }

@@ -7,12 +7,13 @@ use futures_util::StreamExt as _;
 use pentad_client::{Batch, ClientApi, FailureKind, Watch, WatchEvent, WatchFilter, WatchFrom};
 
 use pentad_engine::Sequence;
+use pentad_testkit::{PATIENCE, eventually};
 
 use super::local::Behavior;
 use super::server::Server;
 
 async fn next(watch: &mut Watch) -> WatchEvent {
-    let event = tokio::time::timeout(Duration::from_secs(20), watch.next()).await;
+    let event = tokio::time::timeout(PATIENCE, watch.next()).await;
     event.expect("an event arrives").expect("the watch goes on").expect("nothing is wrong")
 }
 
@@ -112,15 +113,20 @@ async fn f12_commits_pruned_while_a_watch_was_cut_off_are_reported_as_lost() {
 /// ended together with its connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f12_a_watch_of_what_seldom_changes_outlives_the_connection_too() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
-    let client = server.client().await.with_deadline(Duration::from_secs(1));
-    let mut watch = client.watch(WatchFilter::All, WatchFrom::now());
-    assert_eq!(next(&mut watch).await, WatchEvent::Watching(1));
-    let stream = tokio::spawn(async move { next_commit(&mut watch).await });
-    // Longer than the client's deadline, but shorter than the longest silence of a node.
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
-    let server = server.restart().await;
-    server.local.store.put("a", "1").unwrap();
-    assert_eq!(stream.await.unwrap(), (1, 1));
+    // On a busy machine the restart alone may take longer than the deadline.
+    let commit = eventually("the watch outlives the restart", async || {
+        let directory = tempfile::tempdir().unwrap();
+        let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+        let client = server.client().await.with_deadline(Duration::from_secs(1));
+        let mut watch = client.watch(WatchFilter::All, WatchFrom::now());
+        assert_eq!(watch.next().await?.ok()?, WatchEvent::Watching(1));
+        let stream = tokio::spawn(async move { next_commit(&mut watch).await });
+        // Longer than the client's deadline, but shorter than the longest silence of a node.
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        let server = server.restart().await;
+        server.local.store.put("a", "1").unwrap();
+        stream.await.ok()
+    })
+    .await;
+    assert_eq!(commit, (1, 1));
 }

@@ -62,13 +62,8 @@ mod tests {
 
     #[test]
     fn the_vector_and_the_scalar_comparison_agree() {
-        let mut random = 1_u64;
-        let mut next = || {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random
-        };
+        let mut random = pentad_testkit::Random::new(1);
+        let mut next = || random.bits();
         let mut agreed = 0;
         for _ in 0..20_000 {
             let wanted = u16::try_from(next() >> 51).unwrap() | 1;

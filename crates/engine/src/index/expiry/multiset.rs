@@ -304,11 +304,8 @@ mod tests {
     /// Few distinct items, so that each occurs several times. A merge lasts for several steps.
     #[test]
     fn the_set_follows_a_sorted_list_while_it_is_merged() {
-        let mut dice = 7_u64;
-        let mut roll = |below: u64| {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (dice >> 33) % below
-        };
+        let mut random = pentad_testkit::Random::new(7);
+        let mut roll = |end| random.below(end);
         let (scratch, mut merges) = (Scratch::unbounded(), 0);
         for _ in 0..40 {
             let mut model: Vec<[u64; 2]> = (0..roll(200)).map(|_| [roll(20), roll(3)]).collect();

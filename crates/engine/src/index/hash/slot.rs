@@ -186,7 +186,7 @@ mod tests {
     use super::{Fingerprint, KNOWN_MAX, Slot};
     use crate::format::address::Address;
     use crate::index::hash::secret::Mixed;
-    use crate::index::hash::tests::dice::{Dice, spread};
+    use pentad_testkit::{Random, spread};
 
     #[test]
     fn a_slot_has_the_filter_bits_of_exactly_the_matching_fingerprints() {
@@ -203,22 +203,22 @@ mod tests {
 
     #[test]
     fn matching_a_whole_line_agrees_with_matching_each_slot() {
-        let mut dice = Dice(7);
+        let mut random = Random::new(7);
         for number in 0..20_000 {
             let wanted = Fingerprint::new(Mixed(spread(number)), 3);
-            let slots: [Slot; 8] = std::array::from_fn(|_| match dice.roll(5) {
+            let slots: [Slot; 8] = std::array::from_fn(|_| match random.below(5) {
                 0 => Slot::EMPTY,
                 1 => Slot::DELETED,
                 2 => Slot::new(
-                    Fingerprint::new(Mixed(dice.roll(u64::MAX)), 3),
+                    Fingerprint::new(Mixed(random.below(u64::MAX)), 3),
                     9,
-                    Address::new(1 + dice.roll(1 << 40)),
+                    Address::new(1 + random.below(1 << 40)),
                 ),
                 _ => {
                     // An entry with a shorter fingerprint that matches.
-                    let dropped = u32::try_from(dice.roll(u64::from(KNOWN_MAX))).unwrap();
+                    let dropped = u32::try_from(random.below(u64::from(KNOWN_MAX))).unwrap();
                     let fingerprint = Fingerprint((wanted.0 >> 1 >> dropped << 1 | 1) << dropped);
-                    Slot::new(fingerprint, 0, Address::new(1 + dice.roll(1 << 47)))
+                    Slot::new(fingerprint, 0, Address::new(1 + random.below(1 << 47)))
                 }
             });
             let one_by_one: Vec<usize> = (0..8).filter(|at| wanted.matches(slots[*at])).collect();

@@ -168,11 +168,8 @@ mod tests {
     /// The model is a set of the one-byte keys that are known to be dead.
     #[test]
     fn gaps_grow_together_and_are_cut_like_a_set_of_keys() {
-        let mut dice = 11_u64;
-        let mut roll = |below: u64| {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            u8::try_from((dice >> 33) % below).unwrap()
-        };
+        let mut random = pentad_testkit::Random::new(11);
+        let mut roll = |end| u8::try_from(random.below(end)).unwrap();
         for _ in 0..200 {
             let gaps = Gaps::default();
             let mut dead = [false; 40];

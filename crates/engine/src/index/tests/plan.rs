@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use pentad_testkit::Random;
+
 use super::colliding_keys::{colliding_hash, colliding_key};
 use super::store::{DELETE, PLAIN, until};
 use crate::index::{VersionKind, View};
@@ -11,20 +13,6 @@ pub(super) const KEYS: u64 = 3000;
 pub(super) const COLLIDING: u64 = 40;
 /// The distance between the names of versions of consecutive commits.
 const NAMES: u64 = 10_000;
-
-/// A small generator (splitmix64, Sebastiano Vigna): the plan and the readers' choices come from seeds.
-#[derive(Debug)]
-pub(super) struct Dice(pub(super) u64);
-
-impl Dice {
-    pub(super) fn roll(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % sides
-    }
-}
 
 pub(super) fn key(number: u64) -> Vec<u8> {
     if number < COLLIDING {
@@ -60,21 +48,21 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(commits: u64) -> Self {
-        let mut dice = Dice(7);
+        let mut random = Random::new(7);
         let mut in_order: Vec<_> = (0..KEYS).map(|number| (key(number), number)).collect();
         in_order.sort();
         let mut plan = Self { commits: Vec::new(), keys: BTreeMap::new(), in_order };
         for sequence in 1..=commits {
             // Most commits are small; some take several slices of work.
-            let size = if sequence % 40 == 0 { 2500 } else { 1 + dice.roll(20) };
-            let start = dice.roll(KEYS);
+            let size = if sequence % 40 == 0 { 2500 } else { 1 + random.below(20) };
+            let start = random.below(KEYS);
             let mut changes: Vec<(u64, VersionKind)> = Vec::new();
             for step in 0..size {
                 let number =
-                    if size > 100 { (start + step) % KEYS } else { dice.roll(KEYS / 10) * 10 % KEYS };
-                let kind = match dice.roll(4) {
+                    if size > 100 { (start + step) % KEYS } else { random.below(KEYS / 10) * 10 % KEYS };
+                let kind = match random.below(4) {
                     0 => DELETE,
-                    1 => until(sequence + dice.roll(30)),
+                    1 => until(sequence + random.below(30)),
                     _ => PLAIN,
                 };
                 if size > 100 || changes.iter().all(|(taken, _)| *taken != number) {

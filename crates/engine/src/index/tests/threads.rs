@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use pentad_testkit::{PATIENCE, Random};
+
 use super::compaction;
 use super::fake_log::FakeLog;
-use super::plan::{COLLIDING, Dice, KEYS, Plan, flooded_hash, key, name, sequence_of};
+use super::plan::{COLLIDING, KEYS, Plan, flooded_hash, key, name, sequence_of};
 use super::store::{DELETE, PLAIN, hash_of, until};
 use super::views::Views;
 use crate::format::space::Space;
@@ -86,9 +88,9 @@ impl World {
         moved.iter().for_each(|moved| self.count(&moved.to.extent(), 1));
     }
 
-    fn check_keys(&self, plan: &Plan, view: View, dice: &mut Dice) {
+    fn check_keys(&self, plan: &Plan, view: View, random: &mut Random) {
         for _ in 0..20 {
-            let number = if dice.roll(4) == 0 { dice.roll(COLLIDING) } else { dice.roll(KEYS) };
+            let number = if random.below(4) == 0 { random.below(COLLIDING) } else { random.below(KEYS) };
             let key = key(number);
             let found = self.index.get(&key, hash_of(Space::Keys, &key), view);
             let found = found.map(|found| sequence_of(found.bytes));
@@ -106,9 +108,9 @@ impl World {
         );
     }
 
-    fn check_range(&self, plan: &Plan, view: View, dice: &mut Dice) {
-        let start = usize::try_from(dice.roll(KEYS)).unwrap();
-        let direction = if dice.roll(2) == 0 { Direction::Forward } else { Direction::Backward };
+    fn check_range(&self, plan: &Plan, view: View, random: &mut Random) {
+        let start = usize::try_from(random.below(KEYS)).unwrap();
+        let direction = if random.below(2) == 0 { Direction::Forward } else { Direction::Backward };
         let start_key = plan.in_order[start].0.clone();
         let (mut bounds, keys): (Bounds, Vec<_>) = match direction {
             Direction::Forward => {
@@ -137,11 +139,11 @@ impl World {
     }
 }
 
-/// Waits until every thread has made progress or failed. Threads may start late on a busy machine.
 type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
+/// Waits until every thread has made progress or failed. Threads may start late on a busy machine.
 fn wait_for(counters: &[&AtomicU64]) {
-    for _ in 0..10_000 {
+    for _ in 0..PATIENCE.as_millis() {
         if counters.iter().all(|counter| counter.load(Ordering::Relaxed) > 0) {
             return;
         }
@@ -165,12 +167,12 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
         for seed in 0..2 {
             let (world, plan, pinned) = (&world, &plan, &pinned);
             scope.spawn(move || {
-                let mut dice = Dice(100 + seed);
+                let mut random = Random::new(100 + seed);
                 while running() {
                     let view = world.views.pin();
-                    for _ in 0..1 + dice.roll(5) {
-                        world.check_keys(plan, view, &mut dice);
-                        world.check_range(plan, view, &mut dice);
+                    for _ in 0..1 + random.below(5) {
+                        world.check_keys(plan, view, &mut random);
+                        world.check_range(plan, view, &mut random);
                         pinned.fetch_add(1, Ordering::Relaxed);
                     }
                     world.views.unpin(view);
@@ -180,10 +182,10 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
         scope.spawn(|| {
             // Read without registering the view, as the store does. A hit always counts. A miss counts only
             // if the oldest snapshot has not passed the view meanwhile.
-            let mut dice = Dice(200);
+            let mut random = Random::new(200);
             while running() {
                 let view = world.views.published();
-                let number = dice.roll(KEYS);
+                let number = random.below(KEYS);
                 let key = key(number);
                 let found = world.index.get(&key, hash_of(Space::Keys, &key), view);
                 let found = found.map(|found| sequence_of(found.bytes));
@@ -204,9 +206,9 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
             }
         });
         scope.spawn(|| {
-            let mut dice = Dice(300);
+            let mut random = Random::new(300);
             while running() {
-                world.compact(dice.roll(60));
+                world.compact(random.below(60));
                 moved.fetch_add(1, Ordering::Relaxed);
             }
         });

@@ -2,9 +2,11 @@
 
 use std::collections::HashSet;
 use std::io::{Read as _, Write as _};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::SimClock;
 use pentad_engine::{Batch, Durability, ErrorKind, Expect, Expiry, Options, Retention, Sequence, Store};
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -231,7 +233,9 @@ fn compaction_keeps_what_is_alive_or_pinned_and_frees_the_rest() {
 fn f17_an_expired_entry_is_absent_at_once_and_everywhere() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
-    let store = Store::open(&path).unwrap();
+    let clock = Arc::new(SimClock::new(1 << 60));
+    let options = Options::new().environment(Environment { clock: clock.clone(), ..Environment::real() });
+    let store = options.open(&path).unwrap();
     let mut batch = Batch::new();
     batch.put_expiring("gone", "1", Expiry::After(Duration::ZERO));
     batch.put_expiring("soon", "2", Expiry::After(Duration::from_secs(2)));
@@ -241,7 +245,7 @@ fn f17_an_expired_entry_is_absent_at_once_and_everywhere() {
     assert!(store.get("soon").unwrap().is_some());
     assert_eq!(store.len(), 2);
     let snapshot = store.snapshot().unwrap();
-    std::thread::sleep(Duration::from_millis(2010));
+    clock.advance(2_010_000_000);
     assert!(store.get("soon").unwrap().is_none());
     assert!(store.entry_info("soon").unwrap().is_none());
     let seen = snapshot.entry_info("soon").unwrap().unwrap();
@@ -250,7 +254,7 @@ fn f17_an_expired_entry_is_absent_at_once_and_everywhere() {
     assert_eq!(rows(&store).len(), 1);
     assert_eq!(store.len(), 1);
     store.close().unwrap();
-    let store = Store::open(&path).unwrap();
+    let store = options.open(&path).unwrap();
     assert_eq!(store.len(), 1);
     assert_eq!(store.get("never").unwrap().unwrap(), b"3");
 }

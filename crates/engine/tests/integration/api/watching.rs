@@ -14,6 +14,7 @@ use pentad_engine::{
     Batch, Durability, ErrorKind, Expiry, Options, Retention, Sequence, Store, Watch, WatchEvent,
     WatchFilter, WatchedCommit,
 };
+use pentad_testkit::until;
 
 const START_NS: u64 = 1_700_000_000_000_000_000;
 
@@ -219,6 +220,7 @@ fn blocked_threads_wake_for_commits_and_for_the_close() {
     let store = Store::open(dir.path().join("store")).unwrap();
     const WATCHES: usize = 8;
     const COMMITS: u64 = 200;
+    let finished = &AtomicUsize::new(0);
     thread::scope(|scope| {
         let readers: Vec<_> = (0..WATCHES)
             .map(|_| {
@@ -229,6 +231,7 @@ fn blocked_threads_wake_for_commits_and_for_the_close() {
                         match watch.next().expect("an error comes before the end") {
                             Ok(WatchEvent::Commit(commit)) => {
                                 assert_eq!(commit.sequence, Sequence(expected));
+                                finished.fetch_add(usize::from(expected == COMMITS), Ordering::SeqCst);
                                 expected += 1;
                             }
                             Ok(other) => panic!("{other:?}"),
@@ -253,7 +256,8 @@ fn blocked_threads_wake_for_commits_and_for_the_close() {
         let mut last = store.watch(WatchFilter::All, Sequence(COMMITS)).unwrap();
         assert!(last.next_timeout(Duration::from_secs(10)).unwrap().is_some());
         assert!(last.next_timeout(Duration::from_millis(5)).unwrap().is_none());
-        // The readers have received everything and wait; the close wakes them.
+        until("the readers have everything", || finished.load(Ordering::SeqCst) == WATCHES);
+        // The readers wait; the close wakes them.
         thread::sleep(Duration::from_millis(50));
         store.close().unwrap();
         for reader in readers {

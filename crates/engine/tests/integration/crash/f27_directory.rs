@@ -5,12 +5,12 @@
 #![expect(clippy::disallowed_methods, reason = "the tests act as an administrator")]
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use pentad_engine::{Backups, Durability, ErrorKind, Options, RecordLogOptions, Retention, Store, verify};
+use pentad_testkit::read_tree;
 
 fn small() -> Options {
     Options::new().segment_bytes(4096).checkpoint_bytes(0).retention(Retention::Commits(1))
@@ -22,28 +22,15 @@ fn fill(store: &Store, prefix: &str) {
     }
 }
 
-/// All files below `dir`, with their contents.
-fn image(dir: &Path) -> BTreeMap<OsString, Vec<u8>> {
-    let mut files = BTreeMap::new();
-    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
-        if entry.path().is_dir() {
-            files.extend(image(&entry.path()));
-        } else {
-            files.insert(entry.file_name(), fs::read(entry.path()).unwrap());
-        }
-    }
-    files
-}
-
 fn paths<const N: usize>(root: &tempfile::TempDir, names: [&str; N]) -> [PathBuf; N] {
     names.map(|name| root.path().join(name))
 }
 
 /// Moves `path` to `old`, and `new` into its place. Returns the files of the newcomer.
-fn swap(path: &Path, old: &Path, new: &Path) -> BTreeMap<OsString, Vec<u8>> {
+fn swap(path: &Path, old: &Path, new: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     fs::rename(path, old).unwrap();
     fs::rename(new, path).unwrap();
-    image(path)
+    read_tree(path)
 }
 
 #[test]
@@ -65,7 +52,7 @@ fn f27_a_moved_store_goes_on_in_its_own_directory_and_spares_its_successor() {
     store.backup(&backups, &mut |_| ()).unwrap();
     store.close().unwrap();
 
-    assert!(image(&data) == successor, "the successor was changed");
+    assert!(read_tree(&data) == successor, "the successor was changed");
     Backups::open(&backups).unwrap().restore(None, &restored, &mut |_| ()).unwrap();
     for dir in [old, restored] {
         assert_eq!(verify(&dir, &small(), &mut |_| ()).unwrap().damage, []);
@@ -82,7 +69,7 @@ fn f27_a_removed_store_refuses_commits_and_spares_a_new_one_at_its_path() {
         store.put("first", "1").unwrap();
         fs::remove_dir_all(&data).unwrap();
         fill(&small().open(&data).unwrap(), "new");
-        let successor = image(&data);
+        let successor = read_tree(&data);
 
         // Without a sync, only the maintenance notices the removal.
         let lost = store.put("lost", "2").map(drop);
@@ -91,7 +78,7 @@ fn f27_a_removed_store_refuses_commits_and_spares_a_new_one_at_its_path() {
         assert!(error.contains("was removed while it was open"), "{error}");
         assert_eq!(store.put("later", "3").unwrap_err().kind(), ErrorKind::Poisoned);
         store.close().unwrap_err();
-        assert!(image(&data) == successor, "the new store was changed");
+        assert!(read_tree(&data) == successor, "the new store was changed");
     }
 }
 
@@ -109,7 +96,7 @@ fn f27_a_moved_record_log_goes_on_in_its_own_directory() {
         durable.recv().unwrap().unwrap();
     }
     log.close().unwrap();
-    assert!(image(&data) == successor, "the successor was changed");
+    assert!(read_tree(&data) == successor, "the successor was changed");
     assert_eq!(options.open(&old).unwrap().read(0..40, u64::MAX).unwrap().len(), 40);
 }
 
@@ -128,7 +115,7 @@ fn f27_moved_backups_are_read_and_removed_in_their_own_directory() {
     let successor = swap(&backups, &old, &other);
     assert_eq!(ours.keep_newest(1).unwrap(), 1);
     ours.restore(None, &restored, &mut |_| ()).unwrap();
-    assert!(image(&backups) == successor, "the other backups were changed");
+    assert!(read_tree(&backups) == successor, "the other backups were changed");
     assert!(Store::open(&restored).unwrap().contains_key("ours").unwrap());
 }
 

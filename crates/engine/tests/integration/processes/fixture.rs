@@ -1,12 +1,10 @@
 //! Options, random commits and comparisons for the tests of several processes.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pentad_engine::{Batch, Durability, Expect, Options, Range, Retention, StagedStream, Store};
-
-/// Only a hanging test waits this long.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+use pentad_testkit::Random;
 
 /// Small limits, so that segments, checkpoints, compactions and range tombstones are frequent.
 pub(super) fn small() -> Options {
@@ -18,24 +16,6 @@ pub(super) fn small() -> Options {
         .durability(Durability::Os)
 }
 
-pub(super) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "never true: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
-#[derive(Clone)]
-pub(super) struct Dice(pub(super) u64);
-
-impl Dice {
-    pub(super) fn below(&mut self, bound: usize) -> usize {
-        self.0 = pentad_engine::key_hash(&self.0.to_le_bytes());
-        usize::try_from(self.0 % bound as u64).unwrap()
-    }
-}
-
 pub(super) fn stream(store: &Store, bytes: &[u8]) -> StagedStream {
     let mut writer = store.stream().unwrap();
     writer.write_all(bytes).unwrap();
@@ -43,13 +23,13 @@ pub(super) fn stream(store: &Store, bytes: &[u8]) -> StagedStream {
 }
 
 /// A batch with any operations and conditions.
-pub(super) fn random_batch(store: &Store, dice: &mut Dice) -> Batch {
+pub(super) fn random_batch(store: &Store, random: &mut Random) -> Batch {
     let mut batch = Batch::new();
-    for _ in 0..=dice.below(4) {
-        let [key, other] = [dice.below(30), dice.below(30)].map(|number| format!("{number:02}"));
-        let value = dice.below(1000).to_string().repeat(1 + dice.below(2) * dice.below(400));
+    for _ in 0..=random.index(4) {
+        let [key, other] = [random.index(30), random.index(30)].map(|number| format!("{number:02}"));
+        let value = random.index(1000).to_string().repeat(1 + random.index(2) * random.index(400));
         let hash = pentad_engine::key_hash(key.as_bytes());
-        match dice.below(40) {
+        match random.index(40) {
             0 => batch.delete(key),
             1 => batch.delete_range(key..=other),
             2 => batch.rename(key, other),
@@ -60,8 +40,8 @@ pub(super) fn random_batch(store: &Store, dice: &mut Dice) -> Batch {
             7 => batch.delete_hashed(hash),
             8 => batch.delete_with_hashed(key),
             9..=11 => batch.in_namespace(&store.namespace(&key[..1]).unwrap()),
-            12 if dice.below(3) == 0 => batch.drop_namespace(&key[..1]),
-            13 if dice.below(3) == 0 => batch.put(key, stream(store, value.repeat(100).as_bytes())),
+            12 if random.index(3) == 0 => batch.drop_namespace(&key[..1]),
+            13 if random.index(3) == 0 => batch.put(key, stream(store, value.repeat(100).as_bytes())),
             14 => batch.when(key, Expect::Present),
             15 => batch.ensure(key, Expect::Absent),
             16 => {
@@ -74,7 +54,7 @@ pub(super) fn random_batch(store: &Store, dice: &mut Dice) -> Batch {
                     .unwrap()
                     .map_or(Expect::Absent, |info| Expect::Unmodified(info.sequence)),
             ),
-            18 => batch.when_range(key..other, dice.below(2) as u64, store.sequence()),
+            18 => batch.when_range(key..other, random.index(2) as u64, store.sequence()),
             19 => batch.put_system(key, value).delete_system(other),
             20 => batch.with_previous(),
             21 => batch.limit_keys(20).always(),

@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 use pentad_engine::{
     Backups, Batch, Durability, ErrorKind, Expect, Snapshot, Store, WatchEvent, WatchFilter,
 };
+use pentad_testkit::{Random, until};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::fixture::{Dice, eventually, rows, small, stream};
+use super::fixture::{rows, small, stream};
 
 fn number(value: Option<impl AsRef<[u8]>>) -> i64 {
     value.map_or(0, |value| std::str::from_utf8(value.as_ref()).unwrap().parse().unwrap())
@@ -36,14 +37,14 @@ fn acknowledged(dir: &Path) -> i64 {
 }
 
 fn write(dir: &Path, store: &Store, id: u64, mut history: File) {
-    let (own, mut dice) = (format!("own/{id}"), Dice(id));
+    let (own, mut random) = (format!("own/{id}"), Random::new(id));
     let newest = File::options().write(true).open(dir.join("acknowledged")).unwrap();
     for count in 1..100_000_i64 {
         let (before, mut refused, mut batch) = (acknowledged(dir), Batch::new(), Batch::new());
         // This condition would hold if a repeat checked it after the second batch.
         refused.ensure(&own, Expect::Value(count.to_string().into())).delete("total");
-        let key = format!("data/{}", dice.below(50));
-        match dice.below(100) {
+        let key = format!("data/{}", random.index(50));
+        match random.index(100) {
             0 => batch.put(key, stream(store, &[1; 70_000])),
             1 => batch.delete_prefix("data/1"),
             2..40 => batch.put(key, &[2; 1_000]).durability(Durability::Disk),
@@ -57,12 +58,12 @@ fn write(dir: &Path, store: &Store, id: u64, mut history: File) {
         newest.set_len(total.cast_unsigned()).unwrap();
         assert!(total > before, "an acknowledged commit was lost");
         assert_eq!(number(store.get(&own).unwrap()), count, "each commit is there once");
-        match dice.below(200) {
+        match random.index(200) {
             0 => drop(store.compact().unwrap()),
             1..30 => store
                 .transact(|transfer| {
                     for amount in [5, -5] {
-                        let account = format!("account/{}", dice.below(4));
+                        let account = format!("account/{}", random.index(4));
                         let balance = number(transfer.get(&account)?);
                         transfer.put(account, (balance + amount).to_string());
                     }
@@ -75,7 +76,7 @@ fn write(dir: &Path, store: &Store, id: u64, mut history: File) {
 }
 
 fn read(dir: &Path, store: &Store, id: u64, mut history: File) {
-    let (mut dice, mut last, mut watched) = (Dice(id), 0, None);
+    let (mut random, mut last, mut watched) = (Random::new(id), 0, None);
     let mut watch = store.watch(WatchFilter::prefix("total"), None).unwrap();
     let hold = |snapshot: Snapshot| (rows(snapshot.iter()), snapshot);
     let mut held = hold(store.snapshot().unwrap());
@@ -96,7 +97,7 @@ fn read(dir: &Path, store: &Store, id: u64, mut history: File) {
                 }
             }
         }
-        match dice.below(100) {
+        match random.index(100) {
             0 => {
                 let copy = tempfile::tempdir_in(dir).unwrap();
                 let [backups, restored] = ["backups", "restored"].map(|name| copy.path().join(name));
@@ -151,14 +152,14 @@ fn wait_for_progress(processes: &mut [Running]) {
     let before: Vec<u64> = processes.iter_mut().map(Running::progress).collect();
     for (process, before) in processes.iter_mut().zip(before) {
         // The first further step may have begun before the fault.
-        eventually("a process goes on", || process.progress() > before + 8);
+        until("a process goes on", || process.progress() > before + 8);
     }
 }
 
 /// The last role must be a reader.
 fn run(roles: &[&'static str]) {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, mut dice, mut started) = (dir.path(), Dice(std::process::id().into()), Vec::new());
+    let (dir, mut random, mut started) = (dir.path(), Random::new(std::process::id().into()), Vec::new());
     drop((small().open(dir.join("store")).unwrap(), File::create(dir.join("acknowledged")).unwrap()));
     let mut start = |role: &'static str| {
         let id = started.len().to_string();
@@ -173,15 +174,15 @@ fn run(roles: &[&'static str]) {
     let mut processes: Vec<Running> = roles.iter().map(|role| start(role)).collect();
     let mut slowest = Duration::ZERO;
     for _ in 0..std::env::var("PENTAD_KILLS").map_or(60, |kills| kills.parse().unwrap()) {
-        let longest = [3, 30, 200][dice.below(3)];
-        std::thread::sleep(Duration::from_millis(dice.below(longest) as u64));
-        let victim = dice.below(roles.len());
+        let longest = [3, 30, 200][random.index(3)];
+        std::thread::sleep(Duration::from_millis(random.index(longest) as u64));
+        let victim = random.index(roles.len());
         drop(processes.remove(victim));
         processes.insert(victim, start(roles[victim]));
-        if dice.below(3) == 0 {
+        if random.index(3) == 0 {
             let ((reader, others), begun) = (processes.split_last_mut().unwrap(), Instant::now());
             // A reader that has opened the store may stall at any point.
-            eventually("the reader has opened", || reader.progress() > 0);
+            until("the reader has opened", || reader.progress() > 0);
             reader.signal(Signal::STOP);
             wait_for_progress(others);
             reader.signal(Signal::CONT);

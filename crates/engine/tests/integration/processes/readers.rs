@@ -8,8 +8,9 @@ use std::time::Duration;
 use pentad_engine::env::sim::HookedDisk;
 use pentad_engine::env::{Environment, RealDisk};
 use pentad_engine::{ErrorKind, Options, Store, WatchEvent, WatchFilter};
+use pentad_testkit::{PATIENCE, Random, until};
 
-use super::fixture::{Dice, PATIENCE, contents, eventually, random_batch, rows, small, stream};
+use super::fixture::{contents, random_batch, rows, small, stream};
 
 fn compact_all(store: &Store) {
     store.prune(store.sequence().next()).unwrap();
@@ -19,14 +20,14 @@ fn compact_all(store: &Store) {
 #[test]
 fn f29_readers_agree_with_the_writer_through_compactions_and_restarts() {
     for seed in 0..3 {
-        let (dir, mut dice) = (tempfile::tempdir().unwrap(), Dice(seed));
+        let (dir, mut random) = (tempfile::tempdir().unwrap(), Random::new(seed));
         let mut writer = small().open(dir.path()).unwrap();
         let reader = small().open_read_only(dir.path()).unwrap();
         let environment = Environment { background: false, ..Environment::real() };
         let stalling = small().environment(environment).open_read_only(dir.path()).unwrap();
         let mut held = (reader.snapshot().unwrap(), Vec::new());
         for step in 0..500 {
-            match dice.below(60) {
+            match random.index(60) {
                 0 => compact_all(&writer),
                 1 => {
                     writer.close().unwrap();
@@ -35,7 +36,7 @@ fn f29_readers_agree_with_the_writer_through_compactions_and_restarts() {
                 2 => held = (reader.snapshot().unwrap(), rows(writer.iter())),
                 3 => assert_eq!(contents(&stalling), contents(&writer), "seed {seed}, step {step}"),
                 4 => assert_eq!(contents(&Store::open_read_only(dir.path()).unwrap()), contents(&writer)),
-                _ => drop(writer.commit(random_batch(&writer, &mut dice))),
+                _ => drop(writer.commit(random_batch(&writer, &mut random))),
             }
             assert_eq!(contents(&reader), contents(&writer), "seed {seed}, step {step}");
             assert_eq!(rows(held.0.iter()), held.1, "seed {seed}, step {step}");
@@ -88,7 +89,7 @@ fn f29_a_reader_holds_only_the_files_of_its_snapshots() {
     assert!(writer.stats().pinned_bytes > 100_000);
     assert_eq!(snapshot.get("film").unwrap().unwrap()[..], [7; 100_000]);
     drop(snapshot);
-    eventually("the space returns", || writer.stats().pinned_bytes == 0 && removed_maps(dir.path()) == 0);
+    until("the space returns", || writer.stats().pinned_bytes == 0 && removed_maps(dir.path()) == 0);
 }
 
 #[test]
@@ -134,9 +135,7 @@ fn f29_a_writer_that_publishes_nothing_suspends_readers_until_it_ends() {
     older.put("key", "").unwrap();
     assert_eq!(Store::open_read_only(dir.path()).unwrap_err().kind(), ErrorKind::Locked);
     assert_eq!(Options::new().shared(true).open(dir.path()).unwrap_err().kind(), ErrorKind::Locked);
-    eventually("the reader notices", || {
-        reader.get("key").is_err_and(|error| error.kind() == ErrorKind::Locked)
-    });
+    until("the reader notices", || reader.get("key").is_err_and(|error| error.kind() == ErrorKind::Locked));
     assert_eq!(reader.iter().next().unwrap().unwrap_err().kind(), ErrorKind::Locked);
     drop(older);
     assert!(reader.contains_key("key").unwrap());

@@ -4,8 +4,9 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use pentad_engine::{Batch, ErrorKind, Options, Outcome, Retention, Store, WatchEvent, WatchFilter};
+use pentad_testkit::{Random, until};
 
-use super::fixture::{Dice, contents, eventually, random_batch, small, stream};
+use super::fixture::{contents, random_batch, small, stream};
 
 fn comparable(result: pentad_engine::Result<Outcome>) -> Result<Outcome, ErrorKind> {
     let mut outcome = result.map_err(|error| error.kind())?;
@@ -16,29 +17,29 @@ fn comparable(result: pentad_engine::Result<Outcome>) -> Result<Outcome, ErrorKi
 #[test]
 fn f29_members_that_come_and_go_answer_like_a_single_store() {
     for seed in 0..3 {
-        let (dir, mut dice) = (tempfile::tempdir().unwrap(), Dice(seed));
+        let (dir, mut random) = (tempfile::tempdir().unwrap(), Random::new(seed));
         let open = || small().shared(true).open(dir.path()).unwrap();
         let (mut members, single) = ([open(), open(), open()], small().open_in_memory().unwrap());
         for step in 0..400 {
-            let member = &mut members[dice.below(3)];
-            match dice.below(30) {
+            let member = &mut members[random.index(3)];
+            match random.index(30) {
                 0 => drop(member.compact().unwrap()),
                 1 => member.checkpoint().unwrap(),
                 2 | 3 => *member = open(),
                 _ => {
-                    let count = 1 + dice.below(2) * dice.below(4);
-                    let commit = |store: &Store, dice: &mut Dice| {
-                        let batches = (0..count).map(|_| random_batch(store, dice)).collect();
+                    let count = 1 + random.index(2) * random.index(4);
+                    let commit = |store: &Store, random: &mut Random| {
+                        let batches = (0..count).map(|_| random_batch(store, random)).collect();
                         store.commit_all(batches).unwrap().into_iter().map(comparable).collect::<Vec<_>>()
                     };
                     assert_eq!(
-                        commit(member, &mut dice.clone()),
-                        commit(&single, &mut dice),
+                        commit(member, &mut random.clone()),
+                        commit(&single, &mut random),
                         "seed {seed}, step {step}"
                     );
                 }
             }
-            assert_eq!(contents(&members[dice.below(3)]), contents(&single), "seed {seed}, step {step}");
+            assert_eq!(contents(&members[random.index(3)]), contents(&single), "seed {seed}, step {step}");
         }
         drop(members);
         for options in [small(), small().whole_history(true)] {
@@ -114,7 +115,7 @@ fn a_member_has_futures_retention_and_limits() {
         let mut batch = Batch::new();
         batch.increment("n", 1);
         let mut future = pin!(member.submit(batch));
-        eventually("the future is ready", || {
+        until("the future is ready", || {
             future.as_mut().poll(&mut Context::from_waker(Waker::noop())).map(|done| done.unwrap().counter)
                 == Poll::Ready(Some(count))
         });

@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use pentad_engine::{Batch, Durability};
 use pentad_local_backend::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, KvBackend, StoreEngine, key_hash,
 };
+use pentad_testkit::PATIENCE;
 use pentad_traits::conformance::block_on;
 
 use super::reading::all_read;
@@ -144,7 +145,6 @@ fn an_entry_without_a_key_is_seen_by_its_own_interface_alone() {
 #[test]
 fn f13_a_batch_read_of_entries_with_and_without_a_key_is_of_one_commit() {
     const COMMITS_SEEN_MIN: usize = 50;
-    const TIMEOUT: Duration = Duration::from_secs(30);
     let stores = Stores::new();
     let backend = stores.new_store();
     let hash = key_hash(b"hash-only");
@@ -161,7 +161,7 @@ fn f13_a_batch_read_of_entries_with_and_without_a_key_is_of_one_commit() {
     let look = || {
         let mut seen = BTreeSet::new();
         let started = Instant::now();
-        while seen.len() < COMMITS_SEEN_MIN && started.elapsed() < TIMEOUT {
+        while seen.len() < COMMITS_SEEN_MIN && started.elapsed() < PATIENCE {
             let by_key = block_on(backend.batch_read(&[b"hash-only", b"keyed", b"hash-only"])).unwrap();
             let by_hash =
                 block_on(backend.batch_read_hashed_keys(&[key_hash(b"keyed"), hash], None)).unwrap();

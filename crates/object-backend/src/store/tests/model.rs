@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pentad_keyspace::{At, Batch, Blocking, Bytes, Expiry, Keyspace, Lookup, Values, View, wait};
+use pentad_testkit::Random;
 
 use crate::{ObjectOptions, key_hash};
 
@@ -10,15 +11,6 @@ use crate::{ObjectOptions, key_hash};
 type Entries = Vec<(Bytes, Bytes)>;
 
 const NAMES: [&str; 2] = ["", "n"];
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = key_hash(&self.0.to_le_bytes());
-        self.0 % end
-    }
-}
 
 /// Adds a random step, and returns its put.
 fn step(random: &mut Random, keys: u64, batch: &mut Batch, entries: &mut Entries) -> Option<(Bytes, Bytes)> {
@@ -70,7 +62,7 @@ fn run(seed: u64, keys: u64) {
     let reader = options.open_reader(&url).unwrap().keyspace();
     let readers: [Arc<dyn Keyspace>; 2] =
         NAMES.map(|name| wait(reader.namespace(name, false)).unwrap().unwrap());
-    let (mut random, mut spaces) = (Random(seed), <[Entries; 2]>::default());
+    let (mut random, mut spaces) = (Random::new(seed), <[Entries; 2]>::default());
     let (mut log, mut held) = (Vec::<(u64, [Entries; 2])>::new(), None);
     for sequence in 1..=36 {
         let (mut batch, mut puts) = (Batch::new(), <[Entries; 2]>::default());

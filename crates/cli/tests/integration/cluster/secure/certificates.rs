@@ -3,9 +3,11 @@
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use pentad_testkit::{free_address, until};
+
 use super::certs::{Certs, done, errors, refused};
 use super::protocols::{fetch, metric};
-use crate::cluster::processes::{Processes, free_address, pentad_at, until};
+use crate::cluster::processes::{Processes, pentad_at};
 
 const CA_FILES: [&str; 2] = ["ca.crt", "node-ca.crt"];
 
@@ -25,7 +27,7 @@ fn f28_three_nodes_change_their_ca_as_documented_and_none_is_cut_off() {
         }
         nodes.push(node);
     }
-    until("all three vote", || nodes[0].members().iter().filter(|it| it["status"] == "active").count() == 3);
+    until("all three vote", || nodes[0].voters() == 3);
     // Open connections are not checked again, so the node has to make new ones.
     let mut reconnects = |number: usize| {
         nodes[number].nodes[0].kill();

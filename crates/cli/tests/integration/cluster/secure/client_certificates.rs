@@ -7,10 +7,11 @@ use pentad_etcd::wire::watch_request::RequestUnion;
 use pentad_etcd::wire::{
     self as etcd, kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient,
 };
+use pentad_testkit::until;
 
 use super::certs::{Certs, done, refused};
 use super::protocols::{Served, field, with_header};
-use crate::cluster::processes::{pentad_at, until};
+use crate::cluster::processes::pentad_at;
 
 /// Gives the clients of `served` a certificate of the CA in `issuer`.
 fn certify(served: &Served, issuer: &Certs, name: &str) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use pentad_client::security::{Connector, Credentials, Role};
 use pentad_client::{Client, Security};
+use pentad_testkit::{PATIENCE, free_address};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -15,7 +16,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use super::certs::{Certs, done};
-use crate::cluster::processes::{Processes, TIMEOUT, free_address};
+use crate::cluster::processes::Processes;
 
 /// A single-node cluster.
 pub(super) struct Served {
@@ -60,7 +61,7 @@ impl Served {
     /// An encrypted connection for gRPC.
     pub(super) async fn channel(&self, address: &str) -> Channel {
         let credentials = Credentials::load(&Security::new().certs(self.certs.client()), Role::Client);
-        let connector = Connector::new(credentials.unwrap().unwrap(), None, TIMEOUT);
+        let connector = Connector::new(credentials.unwrap().unwrap(), None, PATIENCE);
         Endpoint::from_shared(format!("http://{address}"))
             .unwrap()
             .connect_with_connector(connector)
@@ -86,7 +87,7 @@ impl Served {
         };
         let tls = ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
         let tcp = TcpStream::connect(&self.redis).unwrap();
-        tcp.set_read_timeout(Some(TIMEOUT)).unwrap();
+        tcp.set_read_timeout(Some(PATIENCE)).unwrap();
         Redis(BufReader::new(StreamOwned::new(tls, tcp)))
     }
 
@@ -112,7 +113,7 @@ impl Served {
 /// The HTTP response to a request for `path`; empty if the node closes the connection.
 pub(super) fn fetch(address: &str, path: &str) -> String {
     let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let answered = stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut response));
     answered.map_or(String::new(), |_| response)

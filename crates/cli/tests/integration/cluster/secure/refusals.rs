@@ -1,31 +1,23 @@
 //! A node refuses clients and connections without harm, and reports that to its operator.
 
-use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use pentad_client::wire::complete::cluster_client::ClusterClient;
 use pentad_client::wire::keys_client::KeysClient;
 use pentad_client::wire::{PutRequest, SnapshotRequest};
+use pentad_testkit::{PATIENCE, Process, free_address, until};
 use tonic::transport::Endpoint;
 
 use super::certs::{Certs, refused};
 use super::protocols::{Served, fetch, field, metric};
-use crate::cluster::processes::{TIMEOUT, free_address, pentad_at, until};
+use crate::cluster::processes::pentad_at;
 
 /// The limit of open files for a node.
 const DESCRIPTORS: usize = 100;
 /// The start of an HTTP/2 connection. It requests nothing.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-
-struct KilledOnDrop(Child);
-
-impl Drop for KilledOnDrop {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
 
 /// Regression: idle connections took all file descriptors, and the node ended when it needed a new file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -45,9 +37,7 @@ async fn f25_idle_connections_on_any_listener_leave_descriptors_for_the_files_of
     {
         command.arg(option).arg(address);
     }
-    command.stdout(Stdio::piped()).stderr(std::fs::File::create(&log).unwrap());
-    let mut node = KilledOnDrop(command.spawn().unwrap());
-    BufReader::new(node.0.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let (_node, _) = Process::serve(command.stderr(std::fs::File::create(&log).unwrap()));
     let channel = Endpoint::from_shared(format!("http://{native}")).unwrap().connect().await.unwrap();
 
     for address in &addresses {
@@ -61,7 +51,7 @@ async fn f25_idle_connections_on_any_listener_leave_descriptors_for_the_files_of
         };
         let mut idle: Vec<_> = (0..DESCRIPTORS).map(connect).collect();
         let last = idle.last_mut().unwrap();
-        last.set_read_timeout(Some(TIMEOUT)).unwrap();
+        last.set_read_timeout(Some(PATIENCE)).unwrap();
         let read = last.read(&mut [0]).map_err(|error| error.kind());
         assert!(
             matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),

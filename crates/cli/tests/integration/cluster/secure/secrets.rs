@@ -5,9 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use pentad_client::security::Token;
+use pentad_testkit::free_address;
 
 use super::certs::{Certs, done, errors, refused};
-use crate::cluster::processes::{Processes, free_address, pentad_at};
+use crate::cluster::processes::{Processes, pentad_at};
 
 /// Regression: `--token-file "$TOKEN"` printed the token in its error, and so did every other option, variable
 /// and setting.

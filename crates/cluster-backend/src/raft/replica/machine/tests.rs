@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_client::wire::complete::{condition, expiry, operation};
 use pentad_engine::Store;
+use pentad_testkit::copy_tree;
 
 use super::super::directory::{GroupDirectory, open_store};
 use super::super::requests::Limits;
@@ -136,17 +137,6 @@ fn contents(store: &Store) -> Vec<(Bytes, Bytes)> {
     all
 }
 
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&entry.path(), &to.join(entry.file_name())),
-            false => drop(fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
-        }
-    }
-}
-
 /// Loads the state machine at `path`, with a table of requests that is so small that it is almost always
 /// full.
 fn loaded(path: &Path, create: bool) -> Machine {
@@ -177,7 +167,7 @@ fn f18_f19_f20_a_replica_that_stops_after_any_entry_replays_to_the_same() {
     for (entry, result) in log.iter().zip(&results) {
         assert_eq!(&killed.apply(entry).unwrap(), result, "entry {}", entry.log_id);
         let next = dir.path().join(format!("killed-{}", entry.log_id.index + 1));
-        copy(&path, &next);
+        copy_tree(&path, &next);
         killed = loaded(&next, false);
         assert_eq!(killed.applied(), Some(entry.log_id));
         path = next;
@@ -356,7 +346,7 @@ fn f22_a_snapshot_is_the_state_and_one_that_is_altered_is_refused() {
     };
     let arrive = |name: &str| {
         let arrived = receiver.incoming().join(name);
-        copy(&taken.path(), &arrived.join("files"));
+        copy_tree(&taken.path(), &arrived.join("files"));
         arrived
     };
 
@@ -402,20 +392,20 @@ fn f22_a_stop_amid_an_installation_leaves_the_old_state_or_the_new_one() {
     drop(receiver.open_current().unwrap());
 
     let arrived = receiver.incoming().join("s");
-    copy(&taken.path(), &arrived.join("files"));
+    copy_tree(&taken.path(), &arrived.join("files"));
     let data = SnapshotData::prepare(&receiver, &arrived, "s", taken.meta.clone()).unwrap();
     let (_, prepared) = data.into_prepared(&receiver).unwrap();
     let (installed, store) = prepared.take().unwrap();
 
     // The snapshot is prepared but not yet current: the old state remains, and the new store is removed.
-    copy(&path, &dir.path().join("before"));
+    copy_tree(&path, &dir.path().join("before"));
     let before = GroupDirectory::open(DiskPath::new(dir.path().join("before")), RETENTION).unwrap();
     assert_eq!(Machine::load(before.open_current().unwrap()).unwrap().applied(), None);
     assert!(!dir.path().join("before").join(store.file_name().unwrap()).exists());
 
     // The snapshot has become current: the new state is used, whatever has not been cleaned up.
     receiver.set_current(&store).unwrap();
-    copy(&path, &dir.path().join("after"));
+    copy_tree(&path, &dir.path().join("after"));
     let after = GroupDirectory::open(DiskPath::new(dir.path().join("after")), RETENTION).unwrap();
     let opened = Machine::load(after.open_current().unwrap()).unwrap();
     assert_eq!(opened.applied(), installed.applied());

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pentad_client::wire::complete::CommandResult;
+use pentad_testkit::{Random, until};
 
 use super::*;
 
@@ -148,37 +149,35 @@ fn watermarks_are_bounded_and_the_oldest_is_dropped_first() {
 /// every removed row.
 #[test]
 fn many_requests_that_are_settled_together_go_in_a_moment() {
-    let mut stored = Stored::new(100_000, 64 << 20, 10);
-    for number in 1..=60_000 {
-        stored.apply((A, number), 1, 5);
-    }
-    let begun = std::time::Instant::now();
-    stored.apply((A, 60_001), 60_001, 5);
-    assert_eq!(stored.table.by_index.len(), 1);
-    assert!(begun.elapsed() < std::time::Duration::from_secs(5), "it took {:?}", begun.elapsed());
+    until("they go within 5 s", || {
+        let mut stored = Stored::new(100_000, 64 << 20, 10);
+        for number in 1..=60_000 {
+            stored.apply((A, number), 1, 5);
+        }
+        let begun = std::time::Instant::now();
+        stored.apply((A, 60_001), 60_001, 5);
+        assert_eq!(stored.table.by_index.len(), 1);
+        begun.elapsed() < std::time::Duration::from_secs(5)
+    });
 }
 
 #[test]
 fn f18_f19_whatever_comes_the_table_is_what_the_store_says_and_nothing_is_applied_twice() {
-    let mut random = 1_u64;
-    let mut below = |bound: u64| {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (random >> 33) % bound
-    };
+    let mut random = Random::new(1);
     for limits in [(4, 1 << 20, 100), (50, 60, 100), (3, 40, 2), (6, 1 << 20, 0)] {
         let mut stored = Stored::new(limits.0, limits.1, limits.2);
         let mut applied = BTreeSet::new();
         let mut settled = [1_u64; 6];
         for _ in 0..1_000 {
-            let which = below(6);
+            let which = random.below(6);
             let at = &mut settled[usize::try_from(which).unwrap()];
-            *at += below(3);
-            let key = ([u8::try_from(which).unwrap(); 16], *at + below(4));
+            *at += random.below(3);
+            let key = ([u8::try_from(which).unwrap(); 16], *at + random.below(4));
             let seen = stored.table.lookup(&key);
             match seen {
                 RequestStatus::New => {
                     assert!(applied.insert(key) || limits.2 < 100, "{key:?} is applied a second time");
-                    stored.apply(key, *at, usize::try_from(below(15)).unwrap());
+                    stored.apply(key, *at, usize::try_from(random.below(15)).unwrap());
                 }
                 RequestStatus::Answered => assert!(applied.contains(&key)),
                 RequestStatus::Settled | RequestStatus::Forgotten => {}

@@ -10,14 +10,13 @@ use openraft::EntryPayload;
 use openraft::storage::RaftStateMachine as _;
 use pentad_client::wire::complete::{self as wire, command, operation};
 use pentad_engine::Retention;
+use pentad_testkit::{PATIENCE, copy_tree};
 
 use super::*;
 use crate::env::DiskPath;
 use crate::raft::replica::applier::Applier;
 use crate::raft::replica::snapshot::SnapshotData;
 use crate::raft::types::{Entry, LeaderId, LogId, NodeId};
-
-const SOON: Duration = Duration::from_secs(20);
 
 fn group(path: &Path) -> Arc<GroupDirectory> {
     GroupDirectory::open(DiskPath::new(path), Retention::Commits(0)).unwrap()
@@ -62,14 +61,16 @@ async fn f21_f22_entries_are_applied_while_a_snapshot_waits_for_a_compaction() {
         };
         store.compact_with(&mut hold).unwrap();
     });
-    begins.recv_timeout(SOON).expect("the compaction begins");
+    begins.recv_timeout(PATIENCE).expect("the compaction begins");
     let saving = tokio::spawn(async move { snapshotter.take().await });
     tokio::time::sleep(Duration::from_millis(100)).await;
-    tokio::time::timeout(SOON, apply(&mut applier, 300..400)).await.expect("entries are applied meanwhile");
+    tokio::time::timeout(PATIENCE, apply(&mut applier, 300..400))
+        .await
+        .expect("entries are applied meanwhile");
     assert!(!saving.is_finished(), "a snapshot waits for the compaction");
 
     release.send(()).unwrap();
-    let taken = tokio::time::timeout(SOON, saving).await.expect("it is taken then").unwrap().unwrap();
+    let taken = tokio::time::timeout(PATIENCE, saving).await.expect("it is taken then").unwrap().unwrap();
     assert_eq!(taken.meta.last_log_id.map(|id| id.index), Some(399));
     compaction.join().unwrap();
 }
@@ -97,7 +98,7 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
         last = taken.meta.last_log_id;
         let arrived = receiver.incoming().join(format!("{round}"));
         fs::create_dir_all(&arrived).unwrap();
-        copy(&taken.path(), &arrived.join("files"));
+        copy_tree(&taken.path(), &arrived.join("files"));
         // Open the snapshot and check it against its metadata.
         SnapshotData::prepare(&receiver, &arrived, "arrived", taken.meta.clone()).unwrap();
     }
@@ -110,15 +111,4 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     assert_eq!(kept, 1);
     let behind = view.progress().applied.unwrap().index - last.unwrap().index;
     assert!(view.unsaved_bytes() <= (behind + 2) * 3_000, "{} for {behind} entries", view.unsaved_bytes());
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&entry.path(), &to.join(entry.file_name())),
-            false => drop(fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
-        }
-    }
 }

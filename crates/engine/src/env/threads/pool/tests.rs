@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::time::Duration;
 
+use pentad_testkit::PATIENCE;
+
 use super::{Handle, Lane, Pool, Task};
 
-/// Only a failure takes this long.
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// Gives a wrong run the time to begin.
 const GRACE: Duration = Duration::from_millis(100);
 
@@ -32,7 +32,7 @@ impl Probe {
 
     #[track_caller]
     fn expect_run(&self) {
-        self.runs.recv_timeout(TIMEOUT).unwrap();
+        self.runs.recv_timeout(PATIENCE).unwrap();
     }
 }
 
@@ -80,7 +80,7 @@ fn a_task_ends_when_it_stops_itself_or_panics() {
         give.send(task.clone()).unwrap();
         task.wake();
         assert_eq!(
-            [(); 2].map(|()| runs.recv_timeout(TIMEOUT)),
+            [(); 2].map(|()| runs.recv_timeout(PATIENCE)),
             [Ok(()), Err(RecvTimeoutError::Disconnected)]
         );
     }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use pentad_testkit::{Random, spread};
+
 use super::checks::check;
-use super::dice::{Dice, spread};
 use crate::format::address::Address;
 use crate::index::hash::table::COLLISIONS_MAX;
 use crate::index::hash::{Probe, Set, SlotTable};
@@ -100,10 +101,10 @@ impl Pair {
     }
 
     /// Random steps. The given share of them, in tenths, adds a new key.
-    fn run(&mut self, dice: &mut Dice, steps: u64, keys: u64, growth: u64) {
+    fn run(&mut self, random: &mut Random, steps: u64, keys: u64, growth: u64) {
         for _ in 0..steps {
-            let key = dice.roll(keys);
-            match dice.roll(10) {
+            let key = random.below(keys);
+            match random.below(10) {
                 die if die < growth => self.set(key),
                 die if die % 2 == 0 => self.relocate(key),
                 _ => self.remove(key),
@@ -113,9 +114,9 @@ impl Pair {
 }
 
 fn run(secret: u64, hash: fn(u64) -> u64, keys: u64, steps: u64) -> Pair {
-    let (mut pair, mut dice) = (Pair::new(secret, hash), Dice(secret));
+    let (mut pair, mut random) = (Pair::new(secret, hash), Random::new(secret));
     for growth in [9, 5, 2, 7] {
-        pair.run(&mut dice, steps, keys, growth);
+        pair.run(&mut random, steps, keys, growth);
         pair.check(keys);
     }
     pair
@@ -141,9 +142,9 @@ fn f15_keys_that_share_few_hashes_agree_with_a_map_and_the_rest_is_refused() {
 
 #[test]
 fn nothing_is_left_of_keys_that_were_removed() {
-    let (mut pair, mut dice) = (Pair::new(5, spread), Dice(5));
+    let (mut pair, mut random) = (Pair::new(5, spread), Random::new(5));
     for _ in 0..20 {
-        pair.run(&mut dice, 20_000, 10_000, 6);
+        pair.run(&mut random, 20_000, 10_000, 6);
         (0..10_000).for_each(|key| pair.remove(key));
         let is_bare = |(_, page): (u64, &crate::index::hash::page::Page)| {
             (0..crate::index::hash::page::LINES)

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use pentad_testkit::spread;
+
 use super::checks::check;
-use super::dice::spread;
 use super::hashes::hashes_for;
 use crate::format::address::Address;
 use crate::index::hash::page::PAGE_SLOTS;

@@ -1,6 +1,7 @@
 //! A table that is written to while a checkpoint reads it.
 
-use super::dice::{Dice, spread};
+use pentad_testkit::{Random, spread};
+
 use crate::env::Scratch;
 use crate::format::address::Address;
 use crate::index::hash::SlotTable;
@@ -33,14 +34,14 @@ fn header(table: &SlotTable, mut between: impl FnMut()) -> Vec<u8> {
 #[test]
 fn a_checkpoint_has_the_table_of_its_beginning_whatever_is_changed_meanwhile() {
     for (changes, kinds) in [(10, 3), (1000, 100), (10_000, 2), (10_000, 1000)] {
-        let (mut keys, mut dice) = (23_000, Dice(changes));
+        let (mut keys, mut random) = (23_000, Random::new(changes));
         let table = table_of(keys);
         let expected = header(&table, || ());
         let mut change = || {
             // Few keys, so that a slot changes several times.
-            let key = 1 + dice.roll(500);
+            let key = 1 + random.below(500);
             let (here, there) = (Address::new(key), Address::new(key + MOVED));
-            match dice.roll(kinds) {
+            match random.below(kinds) {
                 2 => _ = table.remove(spread(key), here),
                 kind if kind.is_multiple_of(2) => {
                     keys += 1;

@@ -10,8 +10,6 @@ mod checks;
 #[cfg(not(loom))]
 mod corners;
 #[cfg(not(loom))]
-pub(super) mod dice;
-#[cfg(not(loom))]
 mod frozen;
 mod hashes;
 #[cfg(loom)]

@@ -1,6 +1,7 @@
 //! The costs of the table: bytes, reads of the log, and work per call.
 
-use super::dice::spread;
+use pentad_testkit::spread;
+
 use crate::format::address::Address;
 use crate::index::hash::{Probe, Set, SlotTable};
 

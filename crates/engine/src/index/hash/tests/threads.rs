@@ -6,7 +6,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use super::dice::{Dice, spread};
+use pentad_testkit::{Random, spread};
+
 use crate::format::address::Address;
 use crate::index::hash::{Probe, Set, SlotTable};
 
@@ -78,14 +79,14 @@ fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
             for reader in 0..3 {
                 let (table, versions, done, found, missed) = (&table, &versions, &done, &found, &missed);
                 scope.spawn(move || {
-                    let mut dice = Dice(reader);
+                    let mut random = Random::new(reader);
                     while !done.load(Ordering::Relaxed) {
                         // Most lookups are for keys near the writer.
                         let near = table.len().min(KEYS - 1) + 1;
-                        let sides = if dice.roll(2) == 0 { near } else { KEYS };
-                        let key = dice.roll(sides);
+                        let sides = if random.below(2) == 0 { near } else { KEYS };
+                        let key = random.below(sides);
                         let at_length = || table.find(spread(key), |candidate| key_at(candidate) == key);
-                        let is_there = if dice.roll(2) == 0 {
+                        let is_there = if random.below(2) == 0 {
                             versions.read(key, at_length)
                         } else {
                             versions.read(key, || find(table, key))
@@ -98,7 +99,7 @@ fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
                     }
                 });
             }
-            let mut dice = Dice(secret);
+            let mut random = Random::new(secret);
             let hash_of = |address| spread(key_at(address));
             for key in 0..KEYS {
                 // Continue until the readers have run, on both present and absent keys.
@@ -111,7 +112,7 @@ fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
                     let set = table.set(spread(key), address(key, new), |_| false, hash_of);
                     assert_eq!(set, Set::Inserted);
                 });
-                let other = dice.roll(key + 1);
+                let other = random.below(key + 1);
                 versions.write(other, |old, new| {
                     assert!(table.replace(spread(other), address(other, old), address(other, new)));
                 });
@@ -138,9 +139,9 @@ fn keys_that_stay_are_found_while_others_come_and_go_around_them() {
         for reader in 0..3 {
             let (table, done, looked) = (&table, &done, &looked);
             scope.spawn(move || {
-                let mut dice = Dice(reader);
+                let mut random = Random::new(reader);
                 while !done.load(Ordering::Relaxed) {
-                    let key = dice.roll(STAY) * 4;
+                    let key = random.below(STAY) * 4;
                     let found = table.find(spread(key), |candidate| key_at(candidate) == key);
                     assert_eq!(found, Some(address(key, 1)), "key {key}");
                     assert_eq!(find(table, key), Some(address(key, 1)), "key {key} on the fast path");
@@ -148,10 +149,10 @@ fn keys_that_stay_are_found_while_others_come_and_go_around_them() {
                 }
             });
         }
-        let mut dice = Dice(1);
+        let mut random = Random::new(1);
         let mut rounds = 0;
         while rounds < 300_000 || looked.load(Ordering::Relaxed) < 1000 {
-            let key = dice.roll(STAY) * 4 + 1 + dice.roll(3);
+            let key = random.below(STAY) * 4 + 1 + random.below(3);
             if !table.remove(spread(key), address(key, 1)) {
                 assert_eq!(set(key), Set::Inserted);
             }

@@ -80,13 +80,8 @@ mod tests {
 
     #[test]
     fn numbers_of_any_distribution_are_sorted_and_equal_ones_keep_their_order() {
-        let mut random = 1_u64;
-        let mut next = move || {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random
-        };
+        let mut random = pentad_testkit::Random::new(1);
+        let mut next = || random.bits();
         for length in [0, 1, 2, 63, 64, 65, 127, 128, 1000, 5000] {
             let spread: Vec<u64> = (0..length).map(|_| next()).collect();
             assert_sorts(spread.iter().copied());

@@ -1,29 +1,31 @@
 //! Random histories for every shape of key, compared with a map after every few steps.
 
-use super::log::{Dice, SHAPES, Shape};
+use pentad_testkit::Random;
+
+use super::log::{SHAPES, Shape};
 use super::model::Pair;
 use crate::index::ordered::list::Effort;
 
 /// One history; `seed` decides everything.
 fn history(shape: Shape, seed: u64, is_cold: bool) {
-    let mut dice = Dice(seed);
+    let mut random = Random::new(seed);
     let mut pair = Pair::default();
     (pair.log.is_cold, pair.is_buffered) = (is_cold, is_cold == (seed / 1000).is_multiple_of(2));
     let is_heavy = shape == Shape::Longest;
-    let variety = [5, 60, 700, 20_000][dice.roll(4)];
-    let push_max = if is_heavy { 12 } else { [1, 4, 90, 700][dice.roll(4)] };
+    let variety = [5, 60, 700, 20_000][random.index(4)];
+    let push_max = if is_heavy { 12 } else { [1, 4, 90, 700][random.index(4)] };
     for _ in 0..12 {
-        for _ in 0..dice.roll(12) {
-            let count = 1 + dice.roll(push_max);
-            pair.push_random(&mut dice, shape, count, variety);
+        for _ in 0..random.index(12) {
+            let count = 1 + random.index(push_max);
+            pair.push_random(&mut random, shape, count, variety);
         }
         if pair.keys.is_empty() {
             continue;
         }
-        for _ in 0..dice.roll(20) {
-            let key = pair.some_key(&mut dice);
-            let version = dice.roll(pair.keys[&key].len());
-            if dice.roll(3) == 0 {
+        for _ in 0..random.index(20) {
+            let key = pair.some_key(&mut random);
+            let version = random.index(pair.keys[&key].len());
+            if random.index(3) == 0 {
                 let address = pair.keys[&key][version].0;
                 // Versions are dropped oldest first, so that none of them uncovers another.
                 if version + 1 == pair.keys[&key].len() && version > 0 {
@@ -33,7 +35,7 @@ fn history(shape: Shape, seed: u64, is_cold: bool) {
                 pair.relocate(&key, version);
             }
         }
-        match dice.roll(6) {
+        match random.index(6) {
             0 => while pair.maintain(Effort::Full) {},
             1 => drop(pair.maintain(Effort::Rewrite)),
             2 => while pair.maintain(Effort::Due) {},
@@ -41,7 +43,7 @@ fn history(shape: Shape, seed: u64, is_cold: bool) {
             _ => {}
         }
         pair.check();
-        pair.check_at_random(&mut dice, shape, variety, if is_heavy { 4 } else { 20 });
+        pair.check_at_random(&mut random, shape, variety, if is_heavy { 4 } else { 20 });
     }
     let size = pair.runs.size();
     assert!(size.runs <= 48, "{size:?}");

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::log::{Dice, Log, SHAPES, Shape};
+use pentad_testkit::Random;
+
+use super::log::{Log, SHAPES, Shape};
 use crate::format::address::Address;
 use crate::index::ordered::list::{Effort, RunList};
 use crate::index::ordered::merge::{Direction, KeepAll};
@@ -31,9 +33,9 @@ impl Corrupted {
         self.runs.push(&records, &self.log, &KeepAll);
     }
 
-    fn damage(&mut self, dice: &mut Dice, count: usize) {
+    fn damage(&mut self, random: &mut Random, count: usize) {
         for _ in 0..count {
-            let address = Address::new(dice.roll(self.keys.len()) as u64 + 1);
+            let address = Address::new(random.index(self.keys.len()) as u64 + 1);
             self.log.damage(address);
             self.damaged.insert(address);
         }
@@ -87,18 +89,18 @@ impl Corrupted {
         assert!(seen.iter().all(|key| is_above(key) && is_below(key)), "outside: {seen:?}");
     }
 
-    fn check_all(&self, dice: &mut Dice) {
+    fn check_all(&self, random: &mut Random) {
         let keys: Vec<_> = self.versions.keys().collect();
         for direction in [Direction::Forward, Direction::Backward] {
             self.check(Bound::Unbounded, Bound::Unbounded, direction);
             for _ in 0..8 {
-                let bound = |dice: &mut Dice| {
-                    let key = &keys[dice.roll(keys.len())][..];
-                    if dice.roll(2) == 0 { Bound::Included(key) } else { Bound::Excluded(key) }
+                let bound = |random: &mut Random| {
+                    let key = &keys[random.index(keys.len())][..];
+                    if random.index(2) == 0 { Bound::Included(key) } else { Bound::Excluded(key) }
                 };
-                self.check(bound(dice), bound(dice), direction);
-                self.check(Bound::Unbounded, bound(dice), direction);
-                self.check(bound(dice), Bound::Unbounded, direction);
+                self.check(bound(random), bound(random), direction);
+                self.check(Bound::Unbounded, bound(random), direction);
+                self.check(bound(random), Bound::Unbounded, direction);
             }
         }
         for (key, versions) in &self.versions {
@@ -115,41 +117,41 @@ fn nothing_old_shows_and_nothing_is_lost_where_entries_are_damaged() {
     for shape in SHAPES {
         // Comparing the longest keys takes most of the time.
         for seed in 0..if shape == Shape::Longest { 2 } else { 12 } {
-            let mut dice = Dice(seed);
+            let mut random = Random::new(seed);
             let mut corrupted = Corrupted::default();
             let (variety, most) = if seed % 3 == 0 { (400, 150) } else { (12, 6) };
             for round in 0..9 {
-                let count = 1 + dice.roll(most);
-                let keys = (0..count).map(|_| shape.key(&mut dice, variety)).collect();
+                let count = 1 + random.index(most);
+                let keys = (0..count).map(|_| shape.key(&mut random, variety)).collect();
                 corrupted.push(&keys);
                 if round > 2 {
-                    corrupted.damage(&mut dice, 1 + count / 8);
-                    corrupted.check_all(&mut dice);
+                    corrupted.damage(&mut random, 1 + count / 8);
+                    corrupted.check_all(&mut random);
                 }
                 // Ends although some runs cannot be merged.
                 while corrupted.runs.maintain(&corrupted.log, &KeepAll, Effort::Due) {}
             }
             while corrupted.runs.maintain(&corrupted.log, &KeepAll, Effort::Full) {}
-            corrupted.check_all(&mut dice);
+            corrupted.check_all(&mut random);
         }
     }
 }
 
 #[test]
 fn a_list_with_damaged_runs_stays_short() {
-    let mut dice = Dice(5);
+    let mut random = Random::new(5);
     let mut corrupted = Corrupted::default();
     let keys: BTreeSet<Vec<u8>> = (0..40)
         .map(|number| format!("group {} of many keys, number {number}", number % 3).into_bytes())
         .collect();
     for round in 0..600 {
-        corrupted.push(&keys.iter().filter(|_| dice.roll(3) == 0).cloned().collect());
+        corrupted.push(&keys.iter().filter(|_| random.index(3) == 0).cloned().collect());
         if round == 7 {
-            corrupted.damage(&mut dice, 20);
+            corrupted.damage(&mut random, 20);
         }
     }
     while corrupted.runs.maintain(&corrupted.log, &KeepAll, Effort::Full) {}
     let runs = corrupted.runs.size().runs;
     assert!((2..48).contains(&runs), "{runs} runs");
-    corrupted.check_all(&mut dice);
+    corrupted.check_all(&mut random);
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use pentad_testkit::Random;
+
 use crate::format::address::Address;
 use crate::index::ordered::run::{Keys, Missing, Tuning};
 
@@ -70,24 +72,6 @@ impl Keys for Log {
     }
 }
 
-/// A small generator (splitmix64, Sebastiano Vigna).
-#[derive(Debug)]
-pub(super) struct Dice(pub(super) u64);
-
-impl Dice {
-    pub(super) fn roll(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((mixed ^ (mixed >> 31)) % sides as u64).unwrap()
-    }
-
-    fn bytes_of(&mut self, count: usize, from: &[u8]) -> Vec<u8> {
-        (0..count).map(|_| from[self.roll(from.len())]).collect()
-    }
-}
-
 /// The shape of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
@@ -122,19 +106,19 @@ pub(super) const SHAPES: [Shape; 8] = [
 
 impl Shape {
     /// A key of this shape, one of about `variety`.
-    pub(super) fn key(self, dice: &mut Dice, variety: usize) -> Vec<u8> {
+    pub(super) fn key(self, random: &mut Random, variety: usize) -> Vec<u8> {
         match self {
             Self::Tiny => {
-                let length = dice.roll(7);
-                dice.bytes_of(length, &[0, 1, b'a', 0xFF])
+                let length = random.index(7);
+                random.picks(length, &[0, 1, b'a', 0xFF])
             }
             Self::Random => {
-                let mut seeded = Dice(dice.roll(variety) as u64);
-                (0..16).map(|_| u8::try_from(seeded.roll(256)).unwrap()).collect()
+                let mut seeded = Random::new(random.index(variety) as u64);
+                (0..16).map(|_| u8::try_from(seeded.index(256)).unwrap()).collect()
             }
-            Self::User => format!("user:{:012}", dice.roll(variety)).into_bytes(),
+            Self::User => format!("user:{:012}", random.index(variety)).into_bytes(),
             Self::Path => {
-                let number = dice.roll(variety);
+                let number = random.index(variety);
                 let (tenant, project, file) = (number % 7, number / 7 % 11, number / 77);
                 format!(
                     "/srv/objects/tenant-{tenant:06}/projects/project-{project:04}/reports/{file:08}.parquet"
@@ -142,24 +126,24 @@ impl Shape {
                 .into_bytes()
             }
             Self::Shared => {
-                let length = dice.roll(20);
-                [vec![b'x'; 40], dice.bytes_of(length, &[0, 0xFF])].concat()
+                let length = random.index(20);
+                [vec![b'x'; 40], random.picks(length, &[0, 0xFF])].concat()
             }
             Self::Far => {
-                let (length, fork) = (dice.roll(4), dice.roll(3));
+                let (length, fork) = (random.index(4), random.index(3));
                 let block_prefix = [vec![b'y'; 10 + fork], vec![b'z'; 600]].concat();
-                [block_prefix, dice.bytes_of(length, &[0, 7, 9, 0xFF])].concat()
+                [block_prefix, random.picks(length, &[0, 7, 9, 0xFF])].concat()
             }
             Self::Longest => {
-                let number = dice.roll(variety.min(9));
+                let number = random.index(variety.min(9));
                 let mut key = vec![b'l'; 65_535];
                 key[65_535 - number * 7 - 1] = b'k' + u8::try_from(number % 3).unwrap();
                 key
             }
             Self::Any => {
                 let shapes = [Self::Tiny, Self::Random, Self::User, Self::Path, Self::Shared, Self::Far];
-                let shape = if dice.roll(200) == 0 { Self::Longest } else { shapes[dice.roll(6)] };
-                shape.key(dice, variety)
+                let shape = if random.index(200) == 0 { Self::Longest } else { shapes[random.index(6)] };
+                shape.key(random, variety)
             }
         }
     }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
 
-use super::log::{Dice, Log, Shape};
+use pentad_testkit::Random;
+
+use super::log::{Log, Shape};
 use crate::format::address::Address;
 use crate::index::ordered::list::{Effort, RunList};
 use crate::index::ordered::merge::{Direction, MergeFilter, SeenBy};
@@ -58,11 +60,12 @@ impl Pair {
     }
 
     /// Pushes some keys of a shape.
-    pub(super) fn push_random(&mut self, dice: &mut Dice, shape: Shape, count: usize, variety: usize) {
+    pub(super) fn push_random(&mut self, random: &mut Random, shape: Shape, count: usize, variety: usize) {
         let keys: Vec<_> = (0..count)
             .map(|_| {
-                let record_kind = if dice.roll(5) == 0 { RecordKind::Tombstone } else { RecordKind::Value };
-                (shape.key(dice, variety), record_kind)
+                let record_kind =
+                    if random.index(5) == 0 { RecordKind::Tombstone } else { RecordKind::Value };
+                (shape.key(random, variety), record_kind)
             })
             .collect();
         self.push(&keys);
@@ -86,8 +89,8 @@ impl Pair {
     }
 
     /// A random key of the model.
-    pub(super) fn some_key(&self, dice: &mut Dice) -> Vec<u8> {
-        self.keys.keys().nth(dice.roll(self.keys.len())).unwrap().clone()
+    pub(super) fn some_key(&self, random: &mut Random) -> Vec<u8> {
+        self.keys.keys().nth(random.index(self.keys.len())).unwrap().clone()
     }
 
     /// Compares everything.
@@ -98,12 +101,12 @@ impl Pair {
     }
 
     /// Compares lookups of present and absent keys, and ranges that start and end at or near such keys.
-    pub(super) fn check_at_random(&self, dice: &mut Dice, shape: Shape, variety: usize, rounds: usize) {
+    pub(super) fn check_at_random(&self, random: &mut Random, shape: Shape, variety: usize, rounds: usize) {
         for _ in 0..rounds {
             let mut ends = [Vec::new(), Vec::new()];
             for end in &mut ends {
-                *end = if dice.roll(2) == 0 { self.some_key(dice) } else { shape.key(dice, variety) };
-                match dice.roll(4) {
+                *end = if random.index(2) == 0 { self.some_key(random) } else { shape.key(random, variety) };
+                match random.index(4) {
                     0 => end.push(0),
                     1 => drop(end.pop()),
                     _ => {}
@@ -114,8 +117,8 @@ impl Pair {
                 self.compare(end, &found, self.keys.get(end).map_or(&[], Vec::as_slice));
             }
             let [lower, upper] = &ends;
-            let direction = if dice.roll(2) == 0 { Direction::Forward } else { Direction::Backward };
-            self.check_range(bound(dice, lower), bound(dice, upper), direction);
+            let direction = if random.index(2) == 0 { Direction::Forward } else { Direction::Backward };
+            self.check_range(bound(random, lower), bound(random, upper), direction);
         }
     }
 
@@ -181,8 +184,8 @@ impl Pair {
     }
 }
 
-fn bound<'a>(dice: &mut Dice, key: &'a [u8]) -> Bound<&'a [u8]> {
-    match dice.roll(5) {
+fn bound<'a>(random: &mut Random, key: &'a [u8]) -> Bound<&'a [u8]> {
+    match random.index(5) {
         0 => Bound::Unbounded,
         1 | 2 => Bound::Included(key),
         _ => Bound::Excluded(key),

@@ -5,7 +5,9 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::ops::Bound;
 
-use super::log::{Dice, Log, SHAPES, Shape};
+use pentad_testkit::Random;
+
+use super::log::{Log, SHAPES, Shape};
 use super::model::{MayGo, Pair};
 use crate::env::Scratch;
 use crate::format::address::Address;
@@ -130,10 +132,10 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
         runs.push(&records, &log, &KeepAll);
         addresses.extend(records.iter().map(|(key, address, _)| (key.to_vec(), *address)));
     }
-    let mut dice = Dice(5);
+    let mut random = Random::new(5);
     let (mut gone, mut left) = (Vec::new(), Vec::new());
     for (key, address) in addresses {
-        if dice.roll(3) == 0 {
+        if random.index(3) == 0 {
             log.remove(address);
             gone.push((key, address));
         } else {
@@ -249,8 +251,8 @@ fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
         [(Shape::Random, 150), (Shape::User, 20), (Shape::Path, 20), (Shape::Path, 150), (Shape::Far, 20)]
     {
         let (runs, log) = (RunList::default(), Log::default());
-        let mut dice = Dice(3);
-        let mut keys: Vec<_> = (0..6000).map(|_| shape.key(&mut dice, 100_000)).collect();
+        let mut random = Random::new(3);
+        let mut keys: Vec<_> = (0..6000).map(|_| shape.key(&mut random, 100_000)).collect();
         keys.sort();
         keys.dedup();
         keys.truncate(keys.len() / 2 * 2);
@@ -278,17 +280,17 @@ fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
 #[test]
 fn a_record_takes_eighteen_bytes_at_most_and_a_seek_few_reads() {
     for shape in [Shape::Random, Shape::User, Shape::Path] {
-        let mut dice = Dice(11);
+        let mut random = Random::new(11);
         let mut pair = Pair::default();
         for _ in 0..30 {
-            pair.push_random(&mut dice, shape, 1000, 1 << 40);
+            pair.push_random(&mut random, shape, 1000, 1 << 40);
         }
         apply_deltas(&pair);
         let size: Size = pair.runs.size();
         assert!(size.bytes <= size.records * 18, "{shape:?} {size:?}");
         pair.log.take_reads();
         for _ in 0..1000 {
-            let key = pair.some_key(&mut dice);
+            let key = pair.some_key(&mut random);
             let mut cursor =
                 pair.runs.cursor(&pair.log, Bound::Included(&key), Bound::Unbounded, Direction::Forward);
             assert!(cursor.next(&pair.runs, &pair.log).unwrap().is_some());
@@ -344,12 +346,12 @@ fn a_lookahead_returns_the_next_addresses_without_advancing() {
 #[test]
 fn entries_of_every_shape_are_built_into_a_run() {
     for shape in SHAPES {
-        let mut dice = Dice(21);
+        let mut random = Random::new(21);
         let count = if shape == Shape::Longest { 60 } else { 9000 };
         let log = Log::default();
         let mut expected = Vec::new();
         for _ in 0..count {
-            let key = shape.key(&mut dice, 7000);
+            let key = shape.key(&mut random, 7000);
             expected.push((key.clone(), std::cmp::Reverse(log.append(&key))));
         }
         expected.sort();
@@ -363,7 +365,7 @@ fn entries_of_every_shape_are_built_into_a_run() {
             pair.keys.entry(key).or_default().push((address.0, RecordKind::Value));
         }
         pair.check();
-        pair.check_at_random(&mut dice, shape, 7000, 10);
+        pair.check_at_random(&mut random, shape, 7000, 10);
     }
 }
 

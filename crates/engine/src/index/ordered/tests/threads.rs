@@ -6,7 +6,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use super::log::{Dice, Log, Shape};
+use pentad_testkit::Random;
+
+use super::log::{Log, Shape};
 use crate::format::address::Address;
 use crate::index::ordered::cursor::Recheck;
 use crate::index::ordered::list::{Effort, RunList};
@@ -39,8 +41,8 @@ struct World {
 
 impl World {
     fn new(shape: Shape) -> Self {
-        let mut dice = Dice(99);
-        let mut keys: Vec<_> = (0..KEYS).map(|_| shape.key(&mut dice, 1 << 30)).collect();
+        let mut random = Random::new(99);
+        let mut keys: Vec<_> = (0..KEYS).map(|_| shape.key(&mut random, 1 << 30)).collect();
         keys.sort();
         keys.dedup();
         let (runs, mut log) = (RunList::default(), Log::default());
@@ -54,10 +56,10 @@ impl World {
 
     /// Overwrites keys, in commits of different sizes; older versions stay where they are until a merge.
     fn push(&self, rounds: usize) {
-        let mut dice = Dice(1);
+        let mut random = Random::new(1);
         for _ in 0..rounds {
-            let size = if dice.roll(10) == 0 { 1 + dice.roll(400) } else { 1 + dice.roll(4) };
-            let mut numbers: Vec<_> = (0..size).map(|_| dice.roll(self.keys.len())).collect();
+            let size = if random.index(10) == 0 { 1 + random.index(400) } else { 1 + random.index(4) };
+            let mut numbers: Vec<_> = (0..size).map(|_| random.index(self.keys.len())).collect();
             numbers.sort_unstable();
             numbers.dedup();
             let mut newest = self.newest.lock().unwrap();
@@ -82,9 +84,9 @@ impl World {
 
     /// Moves newest versions, and removes their old entries at once.
     fn compact(&self) {
-        let mut dice = Dice(2);
+        let mut random = Random::new(2);
         while !self.is_over.load(Ordering::Acquire) {
-            let number = dice.roll(self.keys.len());
+            let number = random.index(self.keys.len());
             for number in number..self.keys.len().min(number + 300) {
                 let mut newest = self.newest.lock().unwrap();
                 let (from, to) = (newest[number], self.log.append(&self.keys[number]));

@@ -4,13 +4,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
+
+use pentad_testkit::PATIENCE;
 
 use crate::env::lock::Mutex;
 use crate::write::queue::{Closed, Leader, Offered, Queue, Ticket, WaiterId};
-
-/// Everything here takes milliseconds, so a thread that waits this long waits for ever.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 type Jobs = Queue<u64, Result<u64, String>>;
 
@@ -88,7 +86,7 @@ fn poll(queue: &Jobs, ticket: &QueuedTicket, waker: &Waker, leader: &Doubler) ->
 fn with_timeout<T: Send + 'static>(what: &str, work: impl FnOnce() -> T + Send + 'static) -> T {
     let (done, result) = channel();
     let thread = std::thread::Builder::new().spawn(move || done.send(work()).unwrap()).unwrap();
-    let result = result.recv_timeout(TIMEOUT).unwrap_or_else(|error| panic!("{what}: {error}"));
+    let result = result.recv_timeout(PATIENCE).unwrap_or_else(|error| panic!("{what}: {error}"));
     thread.join().unwrap();
     result
 }
@@ -106,7 +104,7 @@ fn lead_meanwhile(queue: &Arc<Jobs>) -> (Sender<()>, std::thread::JoinHandle<()>
             });
         })
         .unwrap();
-    begun.recv_timeout(TIMEOUT).unwrap();
+    begun.recv_timeout(PATIENCE).unwrap();
     (end, thread)
 }
 

@@ -1,4 +1,4 @@
-//! The only way in which a test says that this machine cannot run it. Test programs include it with `#[path]`.
+//! The only way in which a test says that this machine cannot run it.
 //!
 //! The test runner counts such a test as passed. `cargo xtask` reads the line instead: `ci` names the test and
 //! does not remember the check, and `ci --all` fails.
@@ -6,7 +6,7 @@
 use std::io::{self, Write as _};
 
 /// Reports that `test` cannot run here. The caller then returns.
-pub(crate) fn skip(test: &str, why: &str) {
+pub fn skip(test: &str, why: &str) {
     let line = format!("\nskipped: {test}: {}\n", why.trim().replace('\n', "; "));
     // The test runner hides the output of `println!` if the test passes.
     io::stdout().write_all(line.as_bytes()).unwrap();

@@ -1,0 +1,59 @@
+//! A child process that ends with its test.
+
+use std::io::{self, BufRead as _, BufReader};
+use std::ops::{Deref, DerefMut};
+use std::process::{Child, Command, Stdio};
+
+/// A child process. Dropping it kills the process, also after a failed assertion.
+#[derive(Debug)]
+pub struct Process(Child);
+
+impl Process {
+    /// Starts `command`.
+    pub fn spawn(command: &mut Command) -> io::Result<Self> {
+        command.spawn().map(Self)
+    }
+
+    /// Starts a `pentad serve` without `--json`, and waits until it listens. Also returns its address.
+    pub fn serve(command: &mut Command) -> (Self, String) {
+        let mut process = Self::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped())).unwrap();
+        let line = process.first_line();
+        let Some(address) = line.trim_end().strip_prefix("listening on ") else {
+            panic!("{command:?} printed {line:?} instead of its address");
+        };
+        (process, address.to_owned())
+    }
+
+    /// Waits for the first line of the piped output. The line is empty if the process ends without one.
+    pub fn first_line(&mut self) -> String {
+        let mut line = String::new();
+        BufReader::new(self.0.stdout.as_mut().expect("the output is piped")).read_line(&mut line).unwrap();
+        line
+    }
+
+    /// Kills the process with SIGKILL, unless it has ended, and waits for it.
+    pub fn kill(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+impl Deref for Process {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        &self.0
+    }
+}
+
+impl DerefMut for Process {
+    fn deref_mut(&mut self) -> &mut Child {
+        &mut self.0
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
