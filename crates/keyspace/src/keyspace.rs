@@ -19,6 +19,7 @@ use pentad_turns::{Claim, Cut, KeySet};
 use crate::batch::{Batch, Outcome, Staged};
 use crate::blocking::wait;
 use crate::error::{Error, ErrorKind, Result};
+use crate::extended::{ExtendedStatus, ExtendedStep};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 use crate::watch::{Commit, Watch, WatchRequest};
@@ -196,6 +197,15 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         wait(self.commit(batch))
     }
 
+    /// Commits `batch` with `steps` after its own. An implementation converts the steps that it does not know with
+    /// `try_into`, before it writes anything.
+    async fn commit_extended(&self, mut batch: Batch, steps: Vec<ExtendedStep>) -> Result<Outcome> {
+        for step in steps {
+            batch.push(step.try_into()?);
+        }
+        self.commit(batch).await
+    }
+
     /// [`Keyspace::claim`] for `ranges` of this keyspace, and for one second. `None` if there is no turn to be had.
     async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
         let mut keys = KeySet::default();
@@ -239,6 +249,14 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
 
     /// The current key count and the range of the batch log.
     async fn status(&self, consistency: Consistency) -> Result<Status>;
+
+    /// The status with further fields, which may be read at different moments.
+    async fn status_extended(&self, consistency: Consistency) -> Result<ExtendedStatus> {
+        Ok(ExtendedStatus {
+            basic: self.status(consistency).await?,
+            stored_bytes: self.stored_bytes().await?,
+        })
+    }
 
     /// The highest sequence that this handle has seen. It never decreases, and the call never waits.
     fn sequence_seen(&self) -> u64;

@@ -26,8 +26,8 @@
 //! }
 //! ```
 //!
-//! Times are nanoseconds since 1970-01-01 UTC. The enums and structs are exhaustive on purpose: a new
-//! condition or operation does not compile until every backend implements it.
+//! Times are nanoseconds since 1970-01-01 UTC. The exhaustive enums and structs never change, and the traits gain
+//! only provided methods. Additions go into [`ExtendedStep`], [`ExtendedScan`] and [`ExtendedStatus`].
 
 #![forbid(unsafe_code)]
 
@@ -37,6 +37,7 @@ mod blocking;
 mod bucket;
 mod copies;
 mod error;
+mod extended;
 mod handoff;
 mod hash;
 mod interfaces;
@@ -53,6 +54,7 @@ pub use blocking::{Blocking, ValueReader, wait, wait_for};
 pub use bucket::SharedBucket;
 pub use copies::{carry, copy, transfer};
 pub use error::{Error, ErrorKind, Result, escape_key};
+pub use extended::{ExtendedScan, ExtendedStatus, ExtendedStep};
 pub use handoff::{Caller, on_thread};
 pub use hash::key_hash;
 pub use interfaces::Interfaces;

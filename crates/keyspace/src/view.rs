@@ -11,6 +11,7 @@ use futures_util::future::try_join;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 
 use crate::error::Result;
+use crate::extended::ExtendedScan;
 use crate::range::KeyRange;
 
 /// The longest value that [`Values::Short`] always lists.
@@ -166,6 +167,12 @@ pub trait View: Debug + Send + Sync + 'static {
 
     /// Rows in the order of their keys. The backend reads them lazily.
     fn scan(&self, scan: Scan) -> Items<Row>;
+
+    /// [`View::scan`] with further options. An implementation serves a request itself only if the request equals
+    /// one that it builds from the options it knows. It passes all others to [`ExtendedScan::emulate`].
+    fn scan_extended(&self, scan: ExtendedScan) -> Items<Row> {
+        scan.emulate(self)
+    }
 
     /// The number of keys in `range`.
     async fn count(&self, range: KeyRange) -> Result<u64> {
