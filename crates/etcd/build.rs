@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The JSON gateway reads them at run time.
     let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("descriptors");
     std::fs::write(path, prost::Message::encode_to_vec(&descriptors))?;
-    tonic_prost_build::configure().bytes(".").build_client(true).compile_fds(descriptors)?;
+    let builder = tonic_prost_build::configure().bytes(".").build_client(true);
+    builder.enum_attribute("AlarmAction", "#[non_exhaustive]").compile_fds(descriptors)?;
     Ok(())
 }

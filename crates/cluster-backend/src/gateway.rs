@@ -326,7 +326,13 @@ impl Guest {
 
     /// The node as it sees itself and its cluster now. It has the number of keys and the free space only for
     /// a client that [covers all keys](Self::covers_all_keys).
-    pub fn status(&self) -> wire::StatusResponse {
+    pub fn status(&self) -> pentad_client::wire::latest::StatusResponse {
+        self.complete_status().into()
+    }
+
+    /// The same with every field, for the other crates of Pentad.
+    #[doc(hidden)]
+    pub fn complete_status(&self) -> wire::StatusResponse {
         self.access.restrict_status(self.shared.status())
     }
 

@@ -51,7 +51,7 @@ impl Membership {
         let mut snapshot = last.take().map(|last| last.snapshot).unwrap_or_default();
         if snapshot.voters != voters || snapshot.learners != learners {
             let committed_index =
-                caller.status().committed_index.unwrap_or(0).max(snapshot.committed_index + 1);
+                caller.complete_status().committed_index.unwrap_or(0).max(snapshot.committed_index + 1);
             snapshot = MembershipSnapshot { voters, learners, committed_index };
         }
         Ok(last.insert(Observation { time: Instant::now(), response, snapshot }).clone())

@@ -64,7 +64,7 @@ impl Maintenance for Session {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let caller = self.caller(&request).await?;
-        let status = caller.status();
+        let status = caller.complete_status();
         let extent = call::Kind::Extent(ExtentRequest { consistency: Consistency::Eventual.into() });
         let stats = caller.replica_for(&extent).await.map_err(errors::of)?.stats();
         let shows_sizes = caller.covers_all_keys();

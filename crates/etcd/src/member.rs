@@ -63,7 +63,7 @@ impl Member {
     }
 
     pub(crate) fn id(&self) -> u32 {
-        self.trusted.status().node.map_or(0, |node| node.node_id)
+        self.trusted.complete_status().node.map_or(0, |node| node.node_id)
     }
 
     pub(crate) fn url(&self, address: &str) -> String {

@@ -88,7 +88,7 @@ pub(crate) fn is_undecided(kind: FailureKind) -> bool {
 
 /// The header of an answer as of a revision.
 pub(crate) fn header(caller: &Guest, revision: i64) -> Option<ResponseHeader> {
-    let status = caller.status();
+    let status = caller.complete_status();
     let node = status.node.unwrap_or_default();
     let cluster_id = node.cluster_id.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
     Some(ResponseHeader { cluster_id, member_id: node.node_id.into(), revision, raft_term: status.term })
@@ -96,7 +96,7 @@ pub(crate) fn header(caller: &Guest, revision: i64) -> Option<ResponseHeader> {
 
 /// The header of an answer about the newest revision that this node has.
 pub(crate) fn header_now(caller: &Guest) -> Option<ResponseHeader> {
-    header(caller, revision(caller.status().applied_sequence))
+    header(caller, revision(caller.complete_status().applied_sequence))
 }
 
 /// The revision of a commit. An empty store is at revision 1.

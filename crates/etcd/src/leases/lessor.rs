@@ -108,7 +108,7 @@ pub(crate) async fn run(member: &Member) {
 
 async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<Waiting>) -> Result<()> {
     let Some((lessor, seen)) = recorded(member).await? else { return Ok(()) };
-    let (me, Some(leader)) = (member.id(), member.trusted.status().leader_id) else { return Ok(()) };
+    let (me, Some(leader)) = (member.id(), member.trusted.complete_status().leader_id) else { return Ok(()) };
     if leader != me {
         if !matches!(member.ask(leader, None).await, Ok(None)) {
             return Ok(());
@@ -128,7 +128,7 @@ async fn serve(
     queries: &mut mpsc::Receiver<Waiting>,
 ) -> Result<()> {
     let (records, mut has_leader) = (member.trusted.keyspace_of(NAMESPACE), member.has_leader.subscribe());
-    let (mut term, mut waiting) = (member.trusted.status().term, Vec::new());
+    let (mut term, mut waiting) = (member.trusted.complete_status().term, Vec::new());
     loop {
         // Every renewal that has arrived by now precedes the next expiries.
         let now = Instant::now();
@@ -142,7 +142,7 @@ async fn serve(
         let view = records.view(At::Now(consistency)).await?;
         deadlines.follow(&*view).await?;
         let had_outage = has_leader.borrow_and_update().has_changed() || now.elapsed() > STALL_MAX;
-        if std::mem::replace(&mut term, member.trusted.status().term) != term || had_outage {
+        if std::mem::replace(&mut term, member.trusted.complete_status().term) != term || had_outage {
             deadlines.extend_all();
         }
         for (Query { ids, renews }, sender) in waiting.drain(..) {
