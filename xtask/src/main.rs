@@ -1,13 +1,15 @@
 //! The tasks of this project. `cargo xtask ci` decides whether a change is good; the other tasks are parts of
 //! it or tools.
 //!
-//! Invariant: no task changes tracked files, except `fix`, `faults --write`, `golden` and `bench --publish`.
-//! This file only declares the tasks; each is implemented in a file in `commands`.
+//! Invariant: no task changes tracked files, except `fix`, `faults --write`, `golden`, `compat --record` and
+//! `bench --publish`. This file only declares the tasks; each is implemented in a file in `commands`.
 #![forbid(unsafe_code)]
 
 mod commands;
+mod compat;
 mod error;
 mod faults;
+mod files;
 mod finding;
 mod layers;
 mod passed;
@@ -23,7 +25,7 @@ use clap::{Parser, Subcommand};
 
 use crate::commands::{
     bench, chaos, ci, crash, doc, etcd, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
-    packages, planted, python, redis, sanitize, sim,
+    packages, planted, python, redis, sanitize, sim, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -60,6 +62,14 @@ enum Task {
     Doc,
     /// Build every crate from its package and treat warnings as errors
     Packages,
+    /// Fail if an item, a feature, a flag or a protocol field of a release has changed
+    Compat {
+        /// Then record the current commit as the last release
+        #[arg(long)]
+        record: bool,
+    },
+    /// Upgrade three nodes of the last release under load, with old and new clients
+    Upgrade(upgrade::Arguments),
     /// Explore the interleavings of the lock-free parts with Loom
     Loom(loom::Arguments),
     /// Check that the engine, the traits and the local backend compile for macOS; runs nothing
@@ -105,7 +115,8 @@ impl Task {
             Self::Links => "links",
             Self::Layers => "layers",
             Self::Faults { .. } => "faults",
-            Self::Doc | Self::Packages => "packages",
+            Self::Packages => "packages",
+            Self::Doc | Self::Compat { .. } => "compat",
             Self::Loom(_) => "loom",
             Self::Macos(_) => "macos",
             Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) => "test",
@@ -117,7 +128,13 @@ impl Task {
             Self::Etcd(_) => "etcd",
             Self::Examples => "examples",
             Self::Python(_) => "python",
-            Self::Ci(_) | Self::Fix | Self::Fuzz(_) | Self::Sanitize(_) | Self::Bench(_) | Self::Golden => {
+            Self::Ci(_)
+            | Self::Upgrade(_)
+            | Self::Fix
+            | Self::Fuzz(_)
+            | Self::Sanitize(_)
+            | Self::Bench(_)
+            | Self::Golden => {
                 return None;
             }
         })
@@ -161,6 +178,9 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         }
         Task::Doc => commands::print_passed(doc::check(workspace)),
         Task::Packages => commands::print_passed(packages::check(workspace)),
+        Task::Compat { record: false } => commands::print_passed(compat::check(workspace)),
+        Task::Compat { record: true } => commands::print_passed(compat::record(workspace)),
+        Task::Upgrade(arguments) => commands::print_passed(upgrade::perform(workspace, arguments)),
         Task::Loom(arguments) => commands::print_passed(loom::perform(workspace, arguments)),
         Task::Macos(arguments) => commands::print_passed(macos::perform(workspace, arguments)),
         Task::Sim(arguments) => commands::print_passed(sim::perform(workspace, arguments)),

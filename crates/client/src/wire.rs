@@ -27,9 +27,6 @@ pub mod latest {
 /// The whole protocol, for the other crates of Pentad. Any version may add fields, variants and calls here.
 #[doc(hidden)]
 pub mod complete {
-    // The attribute has no effect on builds. Without it, cargo-semver-checks takes the released traits for sealed,
-    // because they also have this hidden path.
-    #[deprecated(note = "programs import these items from `wire`")]
     pub use super::*;
 
     include!(concat!(env!("OUT_DIR"), "/complete/pentad.v1.rs"));

@@ -6,8 +6,8 @@ use crate::workspace::Workspace;
 
 /// Runs clippy.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    // Neither `cargo test` nor `--all-targets` includes the last two.
-    let targets = ["--all-targets", "--test", "crash", "--test", "chaos"];
+    // Neither `cargo test` nor `--all-targets` includes the last three.
+    let targets = ["--all-targets", "--test", "crash", "--test", "chaos", "--test", "upgrade"];
     let arguments = [&["clippy", "--locked", "--workspace"], &targets[..], &["--", "--deny", "warnings"]];
     workspace.cargo(&arguments.concat()).run()?;
     Ok(String::new())

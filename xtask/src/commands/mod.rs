@@ -28,5 +28,6 @@ pub(crate) mod redis;
 pub(crate) mod sanitize;
 pub(crate) mod sim;
 pub(crate) mod test;
+pub(crate) mod upgrade;
 
 pub(crate) use print_passed::print_passed;

@@ -58,8 +58,13 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
         tests.add(test(program, arguments.quick).run_tests()?);
     }
     tests.add(cargo(&["test", "--lib"]).run_tests()?);
-    tests.add(cargo(&["test", "--doc"]).run_tests()?);
+    tests.add(doc_tests(workspace).run_tests()?);
     Ok(tests.note())
+}
+
+/// The doc tests of the crates that have features for object storage.
+pub(crate) fn doc_tests(workspace: &Workspace) -> Task {
+    workspace.cargo(&[&["test", "--doc"], SELECTION].concat()).with_clippy()
 }
 
 /// The tests of object storage in `program`. Those in a module `bucket` start a server.

@@ -1,13 +1,13 @@
-//! Checks that every crate and its documentation build from its package without warnings, as they do for
-//! users without this repository.
+//! Checks that every crate builds from its package without warnings, as it does for users without this
+//! repository. `compat` checks the documentation.
 //!
 //! The packages are unpacked side by side and checked as a separate workspace. So a file that is missing from
 //! a package is an error, and so is dead code that only the tests of this workspace use.
 
-use std::fs;
-use std::path::Path;
+use cargo_metadata::{Metadata, Package};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::files::{self, read, text, write};
 use crate::run::Task;
 use crate::workspace::Workspace;
 
@@ -30,20 +30,16 @@ serde_json = { version = "*", features = ["unbounded_depth"] }
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let place = workspace.target().join("packages");
     // Otherwise leftovers of an earlier run could replace missing files.
-    if place.exists() {
-        fs::remove_dir_all(&place).map_err(|source| Error::File { path: place.clone(), source })?;
+    files::remove(&place)?;
+    let mut pack = vec!["package", "--no-verify", "--allow-dirty", "--locked", "--quiet"];
+    pack.extend(["--target-dir", text(&place)?]);
+    let mut packages = Vec::new();
+    for package in published(workspace.members()) {
+        pack.extend(["--package", &package.name]);
+        packages.push(format!("{}-{}", package.name, package.version));
     }
-    let directory = place.to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
-    let pack = ["package", "--workspace", "--exclude", "xtask", "--no-verify", "--allow-dirty", "--locked"];
-    workspace.cargo(&[&pack[..], &["--quiet", "--target-dir", directory]].concat()).run()?;
+    workspace.cargo(&pack).run()?;
 
-    let packages: Vec<_> = workspace
-        .members()
-        .workspace_packages()
-        .into_iter()
-        .filter(|package| package.name.as_str() != "xtask")
-        .map(|package| format!("{}-{}", package.name, package.version))
-        .collect();
     let mut manifest =
         String::from("[workspace]\nresolver = \"3\"\nmembers = [\"*-*.*.*\"]\n\n[patch.crates-io]\n");
     for package in &packages {
@@ -62,17 +58,12 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     manifest.push_str(&workspace.profiles()?);
     write(&place.join("Cargo.toml"), &manifest)?;
     write(&place.join("Cargo.lock"), &read(&workspace.root().join("Cargo.lock"))?)?;
-    let target =
-        workspace.target().to_str().ok_or(Error::MissingMetadata("target directory that is UTF-8"))?;
-    Task::cargo(&["check", "--workspace", "--target-dir", target]).directory(&place).run()?;
-    Task::cargo(&["doc", "--workspace", "--no-deps", "--target-dir", target]).directory(&place).run()?;
+    let check = ["check", "--workspace", "--target-dir", text(workspace.target())?];
+    Task::cargo(&check).directory(&place).run()?;
     Ok(format!("{} packages", packages.len()))
 }
 
-fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).map_err(|source| Error::File { path: path.to_owned(), source })
-}
-
-fn write(path: &Path, text: &str) -> Result<()> {
-    fs::write(path, text).map_err(|source| Error::File { path: path.to_owned(), source })
+/// The members without `publish = false`.
+pub(crate) fn published(metadata: &Metadata) -> impl Iterator<Item = &Package> {
+    metadata.workspace_packages().into_iter().filter(|package| package.publish != Some(Vec::new()))
 }

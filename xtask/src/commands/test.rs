@@ -27,7 +27,7 @@ pub(crate) fn build(workspace: &Workspace) -> Result<String> {
 
 /// The path of `pentad` for tests outside the workspace: the value of `variable`, or else a build with the
 /// features of the tests, which `ci` has made already.
-pub(super) fn command(workspace: &Workspace, variable: &str) -> Result<String> {
+pub(crate) fn command(workspace: &Workspace, variable: &str) -> Result<String> {
     if let Ok(path) = env::var(variable) {
         return Ok(workspace.root().join(path).to_string_lossy().into_owned());
     }
@@ -43,8 +43,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let mut built = programs::of(workspace, BUILD, |artifact| artifact.profile.test)?;
     // The longest ones first.
     built.sort_by_key(|program| (program.name != "integration", program.directory.clone()));
-    let doc = workspace.cargo(&["test", "--workspace", "--locked", "--doc", "--no-fail-fast"]);
-    let queue = Mutex::new([doc].into_iter().chain(built.iter().map(task)));
+    let queue = Mutex::new([doc_tests(workspace)].into_iter().chain(built.iter().map(task)));
     let next = || queue.lock().expect("no thread panics with the queue").next();
     let run = |task: Task| {
         let (output, tests) = task.run_tests_apart();
@@ -78,6 +77,11 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
         return Err(Error::NoTest { command: "cargo test --workspace".to_owned() });
     }
     Ok(all.note())
+}
+
+/// The doc tests, with the libraries of [`build`].
+pub(crate) fn doc_tests(workspace: &Workspace) -> Task {
+    workspace.cargo(&["test", "--workspace", "--locked", "--doc", "--no-fail-fast"])
 }
 
 /// A test program in the environment that `cargo test` provides.

@@ -1,48 +1,18 @@
-//! Writes of level 1 on several nodes: offsets, uploads, long writes, and members of an older version.
+//! Writes of level 1 on several nodes: offsets, uploads and long writes.
 
-use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+mod calls;
+
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::Client;
 use pentad_cluster_backend::Node;
-use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, KeyRange, Keyspace, Outcome, Result, Upload};
-use pentad_testkit::{PATIENCE, eventually, free_address};
+use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, KeyRange, Keyspace};
+use pentad_testkit::eventually;
 use pentad_testkit_nodes::Cluster;
 use tokio::task::block_in_place;
 
+use self::calls::{commit, connect, pattern, send, tail};
 use crate::support::three;
-
-async fn connect(addresses: impl IntoIterator<Item = String>) -> Arc<dyn Keyspace> {
-    Client::connect(addresses).await.unwrap().with_deadline(PATIENCE).keyspace()
-}
-
-async fn commit(
-    keyspace: &Arc<dyn Keyspace>,
-    fill: impl FnOnce(&mut Batch) -> &mut Batch,
-) -> Result<Outcome> {
-    let mut batch = Batch::new();
-    fill(&mut batch);
-    keyspace.commit(batch).await
-}
-
-async fn tail(keyspace: &Arc<dyn Keyspace>) -> Result<u64> {
-    let mut batch = Batch::new();
-    batch.tail = true;
-    Ok(keyspace.commit(batch).await?.tail)
-}
-
-/// Bytes in which a misplaced piece shows.
-fn pattern(length: usize) -> Bytes {
-    let mut bytes = Vec::from_iter(0..251_u8).repeat(length / 251 + 1);
-    bytes.truncate(length);
-    bytes.into()
-}
-
-fn send(upload: &mut Box<dyn Upload>, bytes: &[u8]) {
-    block_in_place(|| upload.write(bytes)).unwrap();
-}
 
 fn has_uploads(node: &Node) -> bool {
     !node.store().unwrap().system_entries("raft/uploads/").unwrap().is_empty()
@@ -140,72 +110,4 @@ async fn f14_a_write_beyond_a_message_is_one_commit_and_ends_where_a_directory_d
         assert!(error.to_string().contains(&expected.to_string()), "{error} and {expected}");
     }
     node.shutdown().await;
-}
-
-/// A node of the program that `PENTAD_OLDER` names.
-struct Older(Child);
-
-impl Older {
-    fn start(directory: &std::path::Path, address: &str, join: &str) -> Self {
-        let mut command = Command::new(std::env::var("PENTAD_OLDER").expect("PENTAD_OLDER names a program"));
-        command.arg("serve").arg("--store").arg(directory).args([
-            "--insecure",
-            "--listen",
-            address,
-            "--join",
-            join,
-        ]);
-        Self(command.stdout(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Older {
-    fn drop(&mut self) {
-        _ = self.0.kill();
-        self.0.wait().unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a release without commands of level 1 in PENTAD_OLDER"]
-async fn new_commands_wait_until_the_older_member_is_upgraded() {
-    let (trio, dir, address) = (three().await, tempfile::tempdir().unwrap(), free_address());
-    let older = Older::start(&dir.path().join("older"), &address, &trio.address(0));
-    let first = trio.node(0);
-    eventually("it votes", async || {
-        let members = first.members().await.unwrap().members;
-        members.get(3).is_some_and(|member| member.role() == pentad_client::wire::Role::Follower)
-    })
-    .await;
-    let places = [first.keyspace(), trio.node(1).keyspace(), connect([address.clone()]).await];
-    for leader in [1, 4] {
-        eventually("it leads", async || first.transfer_leadership(Some(leader)).await.is_ok()).await;
-        for keyspace in &places {
-            for error in [
-                tail(keyspace).await.unwrap_err(),
-                commit(keyspace, |batch| batch.delete_hashed(1)).await.unwrap_err(),
-            ] {
-                assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-                assert!(error.to_string().contains(&format!("upgrade node 4 at {address}")), "{error}");
-            }
-            let mut upload = keyspace.upload().unwrap();
-            send(&mut upload, &pattern(3 << 20));
-            let staged = block_in_place(|| upload.finish()).unwrap();
-            commit(keyspace, |batch| batch.delete_with_hashed("k").put_content("k", staged, Expiry::Never))
-                .await
-                .unwrap();
-        }
-    }
-    eventually("it leads", async || first.transfer_leadership(Some(2)).await.is_ok()).await;
-    drop(older);
-    let error = tail(&places[0]).await.unwrap_err();
-    assert!(error.to_string().contains(&format!("node 4 at {address}")), "{error}");
-
-    let upgraded = Node::builder(dir.path().join("older")).listen(&address).start().unwrap();
-    eventually("all know the commands", async || tail(&places[0]).await.is_ok()).await;
-    assert_eq!(tail(&upgraded.keyspace()).await.unwrap(), 6 * 16);
-    assert!(*upgraded.store().unwrap().get("k").unwrap().unwrap() == pattern(3 << 20));
-    let mut late = Older::start(&dir.path().join("late"), &free_address(), &trio.address(0));
-    eventually("an older node is refused", async || late.0.try_wait().unwrap().is_some()).await;
-    assert_eq!(first.members().await.unwrap().members.len(), 4);
 }
