@@ -9,6 +9,7 @@ from pathlib import Path
 
 
 def list_parameters(path: str, parameters: ast.arguments) -> None:
+    """Lists the name, the default and the position of each."""
     positional = parameters.posonlyargs + parameters.args
     defaults = [None] * (len(positional) - len(parameters.defaults)) + parameters.defaults + parameters.kw_defaults
     for position, (parameter, default) in enumerate(zip(positional + parameters.kwonlyargs, defaults, strict=True)):
@@ -23,6 +24,7 @@ def list_parameters(path: str, parameters: ast.arguments) -> None:
 
 
 def list_body(path: str, body: list[ast.stmt], classes: dict[str, ast.ClassDef]) -> None:
+    """Lists the members of a module or a class."""
     for node in body:
         match node:
             case ast.Assign(targets=[ast.Name("__all__")]):
@@ -49,6 +51,7 @@ def list_class(path: str, node: ast.ClassDef, classes: dict[str, ast.ClassDef]) 
 
 
 def is_public(name: str) -> bool:
+    """Special methods count as public."""
     return not name.startswith("_") or (name.endswith("__") and name not in ("__slots__", "__module__"))
 
 
