@@ -25,13 +25,13 @@ use clap::{Parser, Subcommand};
 
 use crate::commands::{
     bench, chaos, ci, crash, doc, etcd, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
-    packages, planted, python, redis, sanitize, sim, upgrade,
+    packages, planted, python, redis, sanitize, sim, test, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
 use crate::workspace::Workspace;
 
-/// Tasks of the Pentad workspace. `ci` runs every check, and `fix` corrects what can be corrected
+/// Tasks of the Pentad workspace. `ci` runs the checks, and `fix` corrects what can be corrected
 /// automatically.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", disable_help_subcommand = true)]
@@ -42,8 +42,10 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run every check, cheapest first, and stop at the first failure
+    /// Run the quick checks, or with `--all` every check
     Ci(ci::Arguments),
+    /// Run tests by name, with the build of `ci`
+    Test(test::Arguments),
     /// Apply the suggestions of clippy, format, and update the lock files and the tests of the guarantees
     Fix,
     /// Check the conventions that no compiler checks: file headers, sizes, names, manifests, committed files
@@ -119,10 +121,11 @@ impl Task {
             Self::Doc | Self::Compat { .. } => "compat",
             Self::Loom(_) => "loom",
             Self::Macos(_) => "macos",
-            Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) => "test",
+            Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) | Self::Object(_) => "test-all",
+            Self::Test(arguments) if arguments.all => "test-all",
+            Self::Test(_) => "test",
             Self::Crash(_) => "crash",
             Self::Chaos(_) => "chaos",
-            Self::Object(_) => "object",
             Self::Interop(_) => "interop",
             Self::Redis(_) => "redis",
             Self::Etcd(_) => "etcd",
@@ -166,6 +169,7 @@ fn run(task: &Task) -> Result<()> {
 fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
     match task {
         Task::Ci(arguments) => ci::perform(workspace, arguments),
+        Task::Test(arguments) => commands::print_passed(test::perform(workspace, arguments)),
         Task::Fix => fix::perform(workspace),
         Task::Tidy => commands::print_passed(tidy::check(workspace)),
         Task::Links => commands::print_passed(tidy::check_links(workspace)),

@@ -1,57 +1,53 @@
 //! Finds the programs that cargo has built, from its messages.
 
-use std::io::Cursor;
+use std::io;
 use std::path::PathBuf;
 
-use cargo_metadata::{Artifact, Message};
+use cargo_metadata::Message;
 
-use crate::error::{Error, Result};
 use crate::run::Task;
-use crate::workspace::Workspace;
 
 /// A program and its package.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program {
-    /// The name of the target, such as an example, a test program or a library.
+    /// The name of the target. Unit tests have the name of their library.
     pub(crate) name: String,
+    pub(crate) kind: Kind,
     pub(crate) path: PathBuf,
     /// The directory of the package's manifest.
     pub(crate) directory: PathBuf,
 }
 
-/// Runs the cargo command `build` and returns the programs that `is_wanted` accepts. A second run, which
-/// finds everything built, provides the messages.
-pub(crate) fn of(
-    workspace: &Workspace,
-    build: &[&str],
-    is_wanted: impl Fn(&Artifact) -> bool,
-) -> Result<Vec<Program>> {
-    built_by(|line| workspace.cargo(line), build, is_wanted)
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Command,
+    Example,
+    Test,
 }
 
-/// The same, where `cargo` makes the commands.
-pub(crate) fn built_by(
-    cargo: impl Fn(&[&str]) -> Task,
-    build: &[&str],
-    is_wanted: impl Fn(&Artifact) -> bool,
-) -> Result<Vec<Program>> {
-    cargo(build).run()?;
-    let quiet = [build, &["--quiet", "--message-format", "json-render-diagnostics"]].concat();
-    read(&cargo(&quiet).answer()?, &build.join(" "), is_wanted)
+impl Program {
+    /// A test program in the environment that `cargo test` provides.
+    pub(crate) fn test(&self, arguments: &[&str]) -> Task {
+        Task::program(&self.path, arguments)
+            .directory(&self.directory)
+            .variable("CARGO_MANIFEST_DIR", &self.directory.to_string_lossy())
+    }
 }
 
-fn read(messages: &str, build: &str, is_wanted: impl Fn(&Artifact) -> bool) -> Result<Vec<Program>> {
+/// The programs in the output of `--message-format=json`.
+pub(crate) fn read(messages: &[u8]) -> io::Result<Vec<Program>> {
     let mut found = Vec::new();
-    for message in Message::parse_stream(Cursor::new(messages)) {
-        let message =
-            message.map_err(|source| Error::Output { command: format!("cargo {build}"), source })?;
-        if let Message::CompilerArtifact(artifact) = message
-            && is_wanted(&artifact)
+    for message in Message::parse_stream(messages) {
+        if let Message::CompilerArtifact(artifact) = message?
             && let Some(path) = artifact.executable
         {
-            let manifest = artifact.manifest_path.into_std_path_buf();
-            let directory = manifest.parent().map(PathBuf::from).unwrap_or_default();
-            found.push(Program { name: artifact.target.name, path: path.into_std_path_buf(), directory });
+            let kind = match (artifact.profile.test, artifact.target.is_example()) {
+                (true, _) => Kind::Test,
+                (false, true) => Kind::Example,
+                (false, false) => Kind::Command,
+            };
+            let directory = artifact.manifest_path.parent().map(PathBuf::from).unwrap_or_default();
+            found.push(Program { name: artifact.target.name, kind, path: path.into(), directory });
         }
     }
     Ok(found)
@@ -59,9 +55,7 @@ fn read(messages: &str, build: &str, is_wanted: impl Fn(&Artifact) -> bool) -> R
 
 #[cfg(test)]
 mod tests {
-    use cargo_metadata::TargetKind;
-
-    use super::{Program, read};
+    use super::{Kind, Program, read};
 
     #[test]
     fn programs_are_read_from_the_messages_of_cargo() {
@@ -76,13 +70,14 @@ mod tests {
             artifact("example", "null"),
             r#"{"reason":"build-finished","success":true}"#.to_owned(),
         ];
-        let is_example = |artifact: &cargo_metadata::Artifact| artifact.target.is_kind(TargetKind::Example);
-        let found = read(&messages.join("\n"), "build", is_example).unwrap();
+        let found = read(messages.join("\n").as_bytes()).unwrap();
         let tour = Program {
             name: "tour".to_owned(),
+            kind: Kind::Example,
             path: "/w/target/debug/examples/tour".into(),
             directory: "/w/a".into(),
         };
-        assert_eq!(found, [tour]);
+        let command = Program { kind: Kind::Command, path: "/w/target/debug/tour".into(), ..tour.clone() };
+        assert_eq!(found, [tour, command]);
     }
 }

@@ -8,9 +8,11 @@ use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::commands::build::BUILT;
 use crate::error::{Error, Result};
 use crate::workspace;
 
@@ -82,7 +84,13 @@ impl Task {
 
     /// A cargo command.
     pub(crate) fn cargo(arguments: &[&str]) -> Self {
-        Self::program(workspace::cargo(), arguments).for_cargo()
+        let mut task = Self::program(workspace::cargo(), arguments);
+        // Beside tests, a compiler gets only the time in which they wait.
+        if env::var_os(BUILT).is_some() && !matches!(arguments.first(), Some(&("test" | "run"))) {
+            task.command = Self::program("nice", &[]).command;
+            task.command.arg(workspace::cargo()).args(arguments);
+        }
+        task.for_cargo()
     }
 
     /// Prepares the variables for cargo, or for a program that starts it.
@@ -231,6 +239,21 @@ impl Task {
     fn lost_output(&self, source: io::Error) -> Error {
         Error::Output { command: self.shown.clone(), source }
     }
+}
+
+/// Calls `work` for each item, in their order and on `threads` threads.
+pub(crate) fn side_by_side<T: Send, R: Send>(
+    threads: usize,
+    items: Vec<T>,
+    work: impl Fn(T) -> R + Sync,
+) -> Vec<R> {
+    let queue = Mutex::new(items.into_iter());
+    let next = || queue.lock().expect("no thread panics with the queue").next();
+    thread::scope(|scope| {
+        let worker = || Vec::from_iter(std::iter::from_fn(next).map(&work));
+        let workers = Vec::from_iter((0..threads).map(|_| scope.spawn(worker)));
+        workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
+    })
 }
 
 /// Forwards every line and adds up the summaries of the test runners: those of Rust, and pytest.

@@ -10,17 +10,14 @@ use crate::workspace::Workspace;
 
 /// The directory of each workspace, and the check of `ci --all` that lints it.
 const WORKSPACES: &[(&str, &str)] = &[
-    (".", "clippy"),
+    (".", "build-all"),
     ("bench", "bench"),
-    ("bench/d-engine", "bench"),
+    ("bench/d-engine", "adapters"),
     ("bindings/python", "python"),
     ("fuzz", "fuzz"),
     ("interop", "interop"),
-    ("interop/exoware-2026.4", "interop"),
+    ("interop/exoware-2026.4", "adapters"),
 ];
-
-/// The engine takes long to optimise, and does little work in the tests of other workspaces.
-pub(crate) const UNOPTIMISED_ENGINE: &str = "--config=profile.dev.package.pentad-engine.opt-level=0";
 
 /// Selects all members of a workspace, with all features.
 pub(crate) const EVERYTHING: &[&str] = &["--workspace", "--all-features"];
@@ -48,7 +45,6 @@ pub(crate) fn shared_build(workspace: &Workspace) -> Result<Vec<String>> {
         "--locked".to_owned(),
         format!("--target-dir={}", target.display()),
         format!("--config={}", profiles.display()),
-        UNOPTIMISED_ENGINE.to_owned(),
     ])
 }
 
@@ -85,7 +81,9 @@ impl<'a> Other<'a> {
     /// Builds and lints the same targets, and runs their tests. `selection` must not need RocksDB.
     pub(crate) fn lint_and_test(&self, selection: &[&str]) -> Result<Tests> {
         self.cargo("build", &[selection, &["--all-targets"]].concat()).with_clippy().run()?;
-        self.cargo("test", &[selection, &["--no-fail-fast"]].concat()).with_clippy().run_tests()
+        self.cargo("test", &[selection, &["--profile=dev", "--no-fail-fast"]].concat())
+            .with_clippy()
+            .run_tests()
     }
 
     /// Builds and runs the program that `selection` names.

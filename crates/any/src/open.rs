@@ -87,7 +87,7 @@ impl Options {
     }
 }
 
-#[cfg(not(all(feature = "directory", feature = "cluster", feature = "object")))]
+#[cfg(any(test, not(all(feature = "directory", feature = "cluster", feature = "object"))))]
 fn not_built_in(address: &Address) -> crate::Error {
     let needs = |place, feature| {
         let text =
@@ -111,5 +111,14 @@ fn not_built_in(address: &Address) -> crate::Error {
             );
             crate::Error::new(crate::ErrorKind::InvalidInput, text)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_missing_place_names_its_feature() {
+        let error = super::not_built_in(&super::Address::Bucket("s3://bucket/prefix".to_owned()));
+        assert!(error.to_string().contains("the feature `s3`"), "{error}");
     }
 }

@@ -12,7 +12,7 @@ use clap::Args;
 use crate::commands::interop;
 use crate::error::{Error, Result};
 use crate::workspace::Workspace;
-use crate::workspaces::{EVERYTHING, Other};
+use crate::workspaces::Other;
 
 /// Left out unless it is named or built already, because building it takes most of an hour.
 const ROCKSDB: &str = "rocksdb";
@@ -73,9 +73,6 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let bench = Other::at(workspace, "bench")?.variable("RUST_TEST_THREADS", "1");
     let tests = bench.lint_and_test(&["--workspace", "--features", FEATURES])?;
     bench.lint(&["--features", ROCKSDB, "--features", FEATURES])?;
-    Other::at(workspace, "bench/d-engine")?
-        .variable("PROTOC", &interop::protoc(workspace)?)
-        .lint(EVERYTHING)?;
     Ok(tests.note())
 }
 

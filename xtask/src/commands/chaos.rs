@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::commands::build;
 use crate::error::{Error, Result};
+use crate::programs::Kind;
 use crate::workspace::Workspace;
 
 /// The length and the seed of a run.
@@ -31,8 +33,6 @@ pub(crate) struct Arguments {
     check: Option<PathBuf>,
 }
 
-const LINE: &[&str] = &["test", "--workspace", "--test", "chaos", "--locked", "--", "--nocapture"];
-
 /// The short form.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     perform(
@@ -43,10 +43,13 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 
 /// Runs the tests.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
+    let tests = build::program(workspace, Kind::Test, "chaos")?;
     if let Some(dir) = &arguments.check {
-        return check_again(workspace, dir);
+        let task = tests.test(&["--nocapture", "--ignored", "the_histories_of_an_earlier_run"]);
+        task.variable("PENTAD_CHAOS_CHECK", &absolute(dir)?).run_tests()?;
+        return Ok(String::new());
     }
-    let mut task = workspace.cargo(&[LINE, &["--test-threads=1"]].concat());
+    let mut task = tests.test(&["--nocapture", "--test-threads=1"]);
     if !arguments.quick {
         task = task.variable("PENTAD_CHAOS_ROUNDS", &arguments.rounds.to_string());
     }
@@ -66,12 +69,4 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
 fn absolute(path: &Path) -> Result<String> {
     let found = path.canonicalize().map_err(|source| Error::File { path: path.to_owned(), source })?;
     Ok(found.to_string_lossy().into_owned())
-}
-
-/// Checks saved histories.
-fn check_again(workspace: &Workspace, dir: &Path) -> Result<String> {
-    let test = ["--ignored", "the_histories_of_an_earlier_run"];
-    let task = workspace.cargo(&[LINE, &test].concat());
-    task.variable("PENTAD_CHAOS_CHECK", &absolute(dir)?).run_tests()?;
-    Ok(String::new())
 }

@@ -1,23 +1,23 @@
-//! Runs the checks of the main workspace, the cheapest first. With `--all`, those of everything else follow.
+//! Runs the quick checks, or with `--all` those of the whole repository.
 //!
 //! Invariant: no tracked file is changed, including the lock file. Build results go to the target directory.
 //! A failure ends the run after its stage, and names the failed command and the remedy.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
+use crate::commands::build::{BUILT, Scope};
 use crate::commands::{
-    bench, chaos, clippy, crash, etcd, examples, fetch, format, fuzz, interop, loom, macos, object, packages,
-    print_passed, python, redis, test,
+    bench, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, macos, packages, print_passed,
+    python, redis, test,
 };
 use crate::error::{Error, Result};
 use crate::passed::Passed;
-use crate::run::{Task, Tests};
+use crate::run::{Task, Tests, side_by_side};
 use crate::workspace::Workspace;
-use crate::{faults, layers, tidy};
+use crate::{compat, faults, layers, tidy};
 
 /// Printed before the first check. Measured on two idle processors.
 const DURATION: &str =
@@ -28,7 +28,7 @@ const DURATION_OF_ALL: &str = "about an hour from a fresh clone, most of them to
 /// The options of `ci`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Also check macOS, object storage, Python, fuzz/, bench/ and interop/, and fail if a test is skipped
+    /// Run every check and test of the repository, and fail if a test is skipped
     #[arg(long)]
     all: bool,
     /// Repeat checks that have already passed on exactly these files
@@ -46,7 +46,8 @@ struct Step {
     check: fn(&Workspace) -> Result<String>,
 }
 
-const STEPS: &[Step] = &[
+/// The checks that compile nothing.
+const FIRST: &[Step] = &[
     Step { name: "format", remedy: "`cargo xtask fix` formats every file", check: format::check },
     Step {
         name: "tidy",
@@ -63,23 +64,46 @@ const STEPS: &[Step] = &[
         remedy: "each line above names its remedy; `cargo xtask faults` prints every case with its tests",
         check: faults::check,
     },
-    Step {
-        name: "clippy",
-        remedy: "`cargo xtask fix` applies clippy's suggestions; fix the rest by hand, or add `#[expect(lint, reason = \"…\")]`",
-        check: clippy::check,
-    },
-    Step { name: "build", remedy: "see the errors of the compiler above", check: test::build },
 ];
 
-/// These checks run at the same time, because each of them leaves processors idle.
-const SIDE_BY_SIDE: &[Step] = &[
-    Step {
-        name: "test",
-        remedy: "run the failing test alone: `cargo test --workspace NAME`; a failing crash test prints its seed for \
-               `cargo xtask sim --seed S`; a planted bug that is not caught means that the crash tests have become \
-               weaker; `INSTA_UPDATE=always` accepts a changed snapshot",
-        check: test::check,
-    },
+const LINTS: &str = "see the errors above; `cargo xtask fix` applies clippy's suggestions, and \
+                     `#[expect(lint, reason = \"…\")]` silences a lint";
+const TESTS: &str = "`cargo xtask test [--all] NAME` runs one test; a failing crash test prints its seed for \
+                     `cargo xtask sim --seed S`; a planted bug that is not caught means that the crash tests have \
+                     become weaker; `INSTA_UPDATE=always` accepts a changed snapshot";
+/// The remedy for the checks that need programs and libraries of the system.
+const INSTALL: &str = "see above; .ci/install installs missing programs and libraries";
+
+const BUILD: Step = Step { name: "build", remedy: LINTS, check: |workspace| Scope::Quick.check(workspace) };
+const BUILD_ALL: Step =
+    Step { name: "build-all", remedy: LINTS, check: |workspace| Scope::All.check(workspace) };
+const LOOM: Step = Step {
+    name: "loom",
+    remedy: "docs/internals/fault-injection.md#loom explains how to replay a model",
+    check: loom::check,
+};
+
+/// The further stages without `--all`.
+const QUICK: &[&[Step]] = &[
+    &[BUILD],
+    &[Step { name: "test", remedy: TESTS, check: |workspace| test::check(workspace, Scope::Quick) }, LOOM],
+];
+
+/// The further stages of `--all`.
+const ALL: &[&[Step]] = &[
+    &[Step { name: "fetch", remedy: "`cargo xtask fix` updates every lock file", check: fetch::check }],
+    &[Step { name: "links", remedy: INSTALL, check: tidy::check_links }],
+    &[BUILD_ALL],
+    AFTER_BUILD,
+];
+
+/// How many steps of a stage run at once.
+const STEPS_AT_ONCE: usize = 3;
+
+/// Checks that wait alternate with checks that compile, so that no processor is idle.
+const AFTER_BUILD: &[Step] = &[
+    Step { name: "test-all", remedy: TESTS, check: |workspace| test::check(workspace, Scope::All) },
+    Step { name: "interop", remedy: INSTALL, check: interop::check },
     Step {
         name: "crash",
         remedy: "the seed is printed above, and `cargo xtask crash --quick --seed S PART` repeats the run",
@@ -91,58 +115,43 @@ const SIDE_BY_SIDE: &[Step] = &[
         check: chaos::check,
     },
     Step {
-        name: "loom",
-        remedy: "docs/internals/fault-injection.md#loom explains how to replay a model",
-        check: loom::check,
-    },
-    Step {
         name: "examples",
         remedy: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
                [package.metadata.examples]",
         check: examples::check,
     },
     Step {
-        name: "packages",
-        remedy: "a missing file is outside its crate; dead code is used only by tests; `cargo xtask doc` repeats \
-               the warnings of rustdoc, and `cargo xtask packages` the whole check",
-        check: packages::check,
-    },
-];
-
-/// The first check of `--all`.
-const FETCH: &[Step] = &[Step {
-    name: "fetch",
-    remedy: "`cargo xtask fix` brings every lock file up to date",
-    check: fetch::check,
-}];
-
-/// The remedy for the checks that need programs and libraries of the system.
-const INSTALL: &str = "see above; .ci/install installs missing programs and libraries";
-
-/// The last checks of `--all`.
-const FURTHER: &[Step] = &[
-    Step { name: "macos", remedy: "see above; `cargo xtask macos` repeats this check", check: macos::check },
-    Step {
         name: "python",
         remedy: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",
         check: python::check,
     },
-    Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
-    Step { name: "bench", remedy: INSTALL, check: bench::check },
-    Step { name: "interop", remedy: INSTALL, check: interop::check },
     Step { name: "redis", remedy: "see above; `cargo xtask redis` repeats this check", check: redis::check },
+    Step { name: "bench", remedy: INSTALL, check: bench::check },
     Step { name: "etcd", remedy: "see above; `cargo xtask etcd PART` repeats a part", check: etcd::check },
-    Step { name: "object", remedy: INSTALL, check: object::check },
+    LOOM,
+    Step {
+        name: "compat",
+        remedy: "keep the released item, and add a new one beside it; `cargo xtask compat` repeats this check",
+        check: compat::check,
+    },
+    Step {
+        name: "packages",
+        remedy: "a missing file is outside its crate; only tests use the dead code",
+        check: packages::check,
+    },
+    Step { name: "macos", remedy: "see above; `cargo xtask macos` repeats this check", check: macos::check },
+    Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
+    Step { name: "adapters", remedy: INSTALL, check: interop::lint_adapters },
 ];
 
-/// The stages of a run. The steps of one stage run at once.
+/// The stages of a run. The steps of one stage run side by side.
 fn stages(all: bool) -> Vec<&'static [Step]> {
-    let (first, last) = if all { (FETCH, FURTHER) } else { (&[][..], &[][..]) };
-    first.chunks(1).chain(STEPS.chunks(1)).chain([SIDE_BY_SIDE]).chain(last.chunks(1)).collect()
+    FIRST.chunks(1).chain(if all { ALL } else { QUICK }.iter().copied()).collect()
 }
 
 fn all() -> impl Iterator<Item = &'static Step> {
-    stages(true).into_iter().flatten()
+    let quick = QUICK.iter().copied().flatten().filter(|step| step.name != LOOM.name);
+    stages(true).into_iter().flatten().chain(quick)
 }
 
 /// Runs all checks, or the selected one.
@@ -151,6 +160,8 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
     if let Some(step) = all().find(|step| arguments.only.as_deref() == Some(step.name)) {
         return print_passed(attempt(step, || (step.check)(workspace), &passed, arguments));
     }
+    // Another build may have replaced the programs since.
+    passed.forget(BUILD.name).and(passed.forget(BUILD_ALL.name))?;
     let stages = stages(arguments.all);
     let duration = if arguments.all { DURATION_OF_ALL } else { DURATION };
     println!("{} checks: {duration}.", stages.iter().copied().flatten().count());
@@ -173,7 +184,7 @@ fn attempt(
 /// Runs a check in a process of its own, and prints its output in one piece.
 fn run_apart(step: &Step) -> Result<String> {
     let program = std::env::args_os().next().ok_or(Error::MissingMetadata("path of xtask"))?;
-    let output = Task::program(program, &["ci", "--only", step.name]).run_apart()?;
+    let output = Task::program(program, &["ci", "--only", step.name]).variable(BUILT, "1").run_apart()?;
     // The note names the skipped tests, so an output without its last line must not pass.
     let note = output
         .lines()
@@ -182,7 +193,7 @@ fn run_apart(step: &Step) -> Result<String> {
     note.map(str::to_owned).ok_or(Error::NoTest { command: format!("cargo xtask ci --only {}", step.name) })
 }
 
-/// Runs one stage after the other, and the steps of a stage at once, up to the first stage with a failure.
+/// Runs one stage after the other, and the steps of a stage side by side, up to the first stage with a failure.
 /// Returns the summary. Skips steps that `passed` knows, unless `--again` is given.
 fn walk(
     stages: &[&[Step]],
@@ -211,10 +222,7 @@ fn walk(
             println!("{}", line.trim_end());
             (line, outcome.is_err().then_some(step.name))
         };
-        let results: Vec<_> = thread::scope(|scope| {
-            let running: Vec<_> = stage.iter().map(|step| scope.spawn(|| check(step))).collect();
-            running.into_iter().map(|thread| thread.join().expect("a check does not panic")).collect()
-        });
+        let results = side_by_side(STEPS_AT_ONCE, stage.iter().collect(), check);
         summary.extend(results.iter().flat_map(|(line, _)| [line.trim_end(), "\n"]));
         done += stage.len();
         if let Some(step) = results.iter().find_map(|(_, failed)| *failed) {

@@ -6,7 +6,9 @@
 
 use clap::Args;
 
+use crate::commands::build;
 use crate::error::Result;
+use crate::programs::Kind;
 use crate::run::Tests;
 use crate::workspace::Workspace;
 
@@ -34,12 +36,9 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 
 /// Runs the selected tests one after the other, because they measure time.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
-    // The whole workspace, as for the other tests. With a single package, cargo would build the third-party
-    // crates again with other features.
-    let mut line = vec!["test", "--workspace", "--test", "crash", "--locked", "--"];
-    line.extend(["--nocapture", "--test-threads=1"]);
+    let mut line = vec!["--nocapture", "--test-threads=1"];
     line.extend(arguments.part.as_deref());
-    let mut task = workspace.cargo(&line);
+    let mut task = build::program(workspace, Kind::Test, "crash")?.test(&line);
     if !arguments.quick {
         task = task.variable("PENTAD_CRASH_ROUNDS", &arguments.rounds.to_string());
     }

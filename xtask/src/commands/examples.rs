@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use cargo_metadata::{Package, TargetKind};
 
+use crate::commands::build::Scope;
 use crate::error::{Error, Result};
-use crate::programs;
+use crate::programs::Kind;
 use crate::run::Task;
 use crate::workspace::Workspace;
 
@@ -17,25 +18,17 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Builds and runs the examples.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    let packages = workspace.members().workspace_packages();
-    if packages.iter().all(|package| examples_of(package).next().is_none()) {
-        return Ok("the workspace has no example".to_owned());
-    }
-    let built =
-        programs::of(workspace, super::test::BUILD, |artifact| artifact.target.is_kind(TargetKind::Example))?;
+    let built = Scope::All.targets(workspace, &["--examples"])?;
     let (mut ran, mut only_built) = (0, 0);
-    for package in packages {
+    for package in workspace.members().workspace_packages() {
         let need_input = need_input(package);
         for name in examples_of(package) {
             if need_input.contains(&name) {
                 only_built += 1;
                 continue;
             }
-            // Examples that need a non-default feature are neither built nor run here.
-            let Some(program) = built.iter().find(|program| program.name == name) else {
-                only_built += 1;
-                continue;
-            };
+            let program = built.iter().find(|program| program.kind == Kind::Example && program.name == name);
+            let program = program.ok_or(Error::MissingMetadata("program for an example"))?;
             let place = tempfile::tempdir().map_err(|source| Error::File {
                 path: std::env::temp_dir().join("(a new directory)"),
                 source,

@@ -4,7 +4,7 @@ use std::env::{self, consts::ARCH, consts::OS};
 
 use clap::Args;
 
-use crate::commands::test;
+use crate::commands::build;
 use crate::error::{Error, Result};
 use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
@@ -40,20 +40,42 @@ pub(crate) struct Arguments {
     rocksdb: bool,
 }
 
-/// Lints all crates with all features, and runs the tests that are quick to build.
+/// The crates that no check tests, and their workspaces.
+const ADAPTERS: [(&str, &[&str]); 3] = [
+    ("interop", &["interop/exoware", "interop/zlayer"]),
+    ("interop/exoware-2026.4", &["interop/exoware-2026.4"]),
+    ("bench/d-engine", &["bench/d-engine", "bench/build.rs"]),
+];
+/// A commit at which they passed clippy. After a change to one of them has passed too, name its commit here.
+const ADAPTERS_LINTED: &str = "130569ae";
+
+/// Lints and tests the crates that are quick to build.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    let (command, protoc) = (test::command(workspace, "PENTAD")?, protoc(workspace)?);
-    let interop = Other::at(workspace, "interop")?.variable("PROTOC", &protoc);
-    interop.lint(EVERYTHING)?;
-    Other::at(workspace, "interop/exoware-2026.4")?.variable("PROTOC", &protoc).lint(EVERYTHING)?;
+    let (command, protoc) = (build::command(workspace, "PENTAD")?, protoc(workspace)?);
+    let interop = Other::at(workspace, "interop")?.variable("PROTOC", &protoc).variable("PENTAD", &command);
     let packages = TESTED.map(|name| format!("--package={}", package(name)));
-    Ok(interop.variable("PENTAD", &command).lint_and_test(&packages.each_ref().map(String::as_str))?.note())
+    Ok(interop.lint_and_test(&packages.each_ref().map(String::as_str))?.note())
+}
+
+/// Lints the other crates if they have changed, or if git cannot tell. That compiles 600 crates. The check
+/// `compat` guards the released interfaces that they call.
+pub(crate) fn lint_adapters(workspace: &Workspace) -> Result<String> {
+    let mut unchanged = 0;
+    for (directory, paths) in ADAPTERS {
+        let diff = [&["diff", "--quiet", ADAPTERS_LINTED, "--", ":!*.lock", ":!*.md"], paths].concat();
+        if Task::program("git", &diff).directory(workspace.root()).answer().is_ok() {
+            unchanged += 1;
+        } else {
+            Other::at(workspace, directory)?.variable("PROTOC", &protoc(workspace)?).lint(EVERYTHING)?;
+        }
+    }
+    Ok(format!("{} linted, {unchanged} unchanged since {ADAPTERS_LINTED}", ADAPTERS.len() - unchanged))
 }
 
 /// Tests each system in a build of its own, so that no adapter depends on features that another one turns on.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     install_needs(&arguments.names)?;
-    let (command, protoc) = (test::command(workspace, "PENTAD")?, protoc(workspace)?);
+    let (command, protoc) = (build::command(workspace, "PENTAD")?, protoc(workspace)?);
     let mut tests = Tests::default();
     for system in chosen(&arguments.names) {
         let (manifest, name) = (format!("interop/{system}/Cargo.toml"), package(system));

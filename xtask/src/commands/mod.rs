@@ -2,9 +2,9 @@
 //! the summary. The others have a function `perform`.
 
 pub(crate) mod bench;
+pub(crate) mod build;
 pub(crate) mod chaos;
 pub(crate) mod ci;
-pub(crate) mod clippy;
 pub(crate) mod crash;
 pub(crate) mod doc;
 pub(crate) mod etcd;

@@ -11,21 +11,6 @@ use crate::files::{self, read, text, write};
 use crate::run::Task;
 use crate::workspace::Workspace;
 
-/// An empty package with the features that tests add to two crates, so that their dependants are already built.
-const SAME_FEATURES: &str = r#"
-[package]
-name = "same-features"
-edition = "2024"
-
-[lib]
-path = "empty.rs"
-doc = false
-
-[dependencies]
-regex-syntax = "*"
-serde_json = { version = "*", features = ["unbounded_depth"] }
-"#;
-
 /// Packages all published crates and checks them.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let place = workspace.target().join("packages");
@@ -52,9 +37,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
         let name = package.rsplit_once('-').map_or(package.as_str(), |(name, _)| name);
         manifest.push_str(&format!("{name} = {{ path = \"{package}\" }}\n"));
     }
-    manifest.push_str(SAME_FEATURES);
-    write(&place.join("empty.rs"), "")?;
-    // The same profiles and third-party versions as in the workspace, so that these crates are already built.
+    // The same profiles and third-party versions as in the workspace, so that the macros are already built.
     manifest.push_str(&workspace.profiles()?);
     write(&place.join("Cargo.toml"), &manifest)?;
     write(&place.join("Cargo.lock"), &read(&workspace.root().join("Cargo.lock"))?)?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use crate::commands::test;
+use crate::commands::build;
 use crate::error::{Error, Result};
 use crate::run::Task;
 use crate::workspace::Workspace;
@@ -18,7 +18,7 @@ const RECIPE: [&str; 3] = ["install", "requirements.txt", "package-lock.json"];
 /// The path of `pentad`. The variable `PENTAD` names a command that is already built.
 pub(crate) fn command(workspace: &Workspace, is_optimised: bool) -> Result<String> {
     if !is_optimised || env::var_os("PENTAD").is_some() {
-        return test::command(workspace, "PENTAD");
+        return build::command(workspace, "PENTAD");
     }
     workspace.cargo(&["build", "--release", "--locked", "--bin", "pentad"]).run()?;
     Ok(workspace.target().join("release/pentad").display().to_string())

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::commands::test;
+use crate::commands::build;
 use crate::error::{Error, Result};
 use crate::run::{Task, quoted};
 use crate::tidy::Tree;
@@ -80,7 +80,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     // The types are those of the compiled module.
     environment.run(&home, &["-m", "mypy.stubtest", "pentad"]).run()?;
     // The tests of the network run nodes.
-    let command = test::command(workspace, COMMAND)?;
+    let command = build::command(workspace, COMMAND)?;
     // `-ra` names the skipped tests.
     let tests = environment.run(&home, &[&["-m", "pytest", "-ra", "--color=no"], &others[..]].concat());
     Ok(tests.variable(COMMAND, &command).run_tests()?.note())

@@ -1,61 +1,82 @@
-//! Runs all tests of the workspace: unit, integration and doc tests, the same as `cargo test --workspace`.
+//! Runs the unit, integration and doc tests of the main workspace.
 //!
 //! `cargo test` runs one test program after the other, but the tests of a cluster mostly wait for elections,
 //! time-outs and other processes. So this task runs several programs at once.
 
-use std::sync::Mutex;
-use std::{env, thread};
+use std::env;
 
-use cargo_metadata::TargetKind;
+use clap::Args;
 
+use crate::commands::build::{self, APART, Scope};
 use crate::error::{Error, Result};
-use crate::programs::{self, Program};
-use crate::run::{Task, Tests};
+use crate::programs::{Kind, Program};
+use crate::run::{Task, Tests, side_by_side};
 use crate::workspace::Workspace;
 
-/// Builds the examples too.
-pub(super) const BUILD: &[&str] = &["test", "--workspace", "--locked", "--no-run"];
 /// How many test programs run at the same time.
 const PROGRAMS_AT_ONCE: usize = 4;
 
-/// Builds all test programs and examples.
-pub(crate) fn build(workspace: &Workspace) -> Result<String> {
-    workspace.cargo(BUILD).run()?;
-    workspace.cargo(&[BUILD, &["--test", "crash", "--test", "chaos"]].concat()).run()?;
-    Ok(String::new())
+/// Parts of the names of the tests that [`Scope::Quick`] leaves out, by the directory of their crate. They take
+/// too long with an unoptimised engine.
+const SLOW: &[(&str, &str)] = &[
+    (
+        "engine",
+        "crash:: over_time:: planted:: replay:: busy_recovery:: index_files:: page_cache:: processes:: index:: \
+         sort::tests:: segment_table:: api::by_hash:: api::concurrency:: api::key_revisions:: api::listing:: \
+         api::ranges::f12 an_ordered_map with_a_model more_keys_than three_hundred_idle",
+    ),
+    ("local-backend", "conforms_ collisions:: more_operations"),
+    ("cli", "cluster::recovery:: cluster::secure:: cluster::views:: f22_ process:: spreadsheets:: a_million"),
+];
+
+/// The selection of tests.
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// Use the build of `ci --all`, and not that of `ci`
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Only the tests whose names contain one of these
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
 }
 
-/// The path of `pentad` for tests outside the workspace: the value of `variable`, or else a build with the
-/// features of the tests, which `ci` has made already.
-pub(crate) fn command(workspace: &Workspace, variable: &str) -> Result<String> {
-    if let Ok(path) = env::var(variable) {
-        return Ok(workspace.root().join(path).to_string_lossy().into_owned());
-    }
-    let built = programs::of(workspace, &[BUILD, &["--test", "chaos"]].concat(), |artifact| {
-        artifact.target.is_kind(TargetKind::Bin) && artifact.target.name == "pentad"
-    })?;
-    let program = built.first().ok_or(Error::MissingMetadata("program `pentad`"))?;
-    Ok(program.path.to_string_lossy().into_owned())
+/// Runs all tests of `scope`.
+pub(crate) fn check(workspace: &Workspace, scope: Scope) -> Result<String> {
+    perform(workspace, &Arguments { all: scope == Scope::All, names: Vec::new() })
+}
+
+/// Builds and runs the selected tests.
+pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Arguments) -> Result<String> {
+    let scope = if *all { Scope::All } else { Scope::Quick };
+    let mut built = scope.programs(workspace)?;
+    built.retain(|program| program.kind == Kind::Test && !APART.contains(&&*program.name));
+    // The longest ones first.
+    built.sort_by_key(|it| (!matches!(&*it.name, "integration" | "places"), it.directory.clone()));
+    let task = |program: &Program| {
+        let mut arguments = Vec::from_iter(names.iter().map(String::as_str));
+        if !all && names.is_empty() {
+            let slow = SLOW.iter().filter(|(directory, _)| program.directory.ends_with(directory));
+            arguments.extend(slow.flat_map(|(_, names)| names.split(' ')).flat_map(|name| ["--skip", name]));
+        }
+        program
+            .test(&arguments)
+            .variable("PENTAD_WITHOUT_BUCKETS", &build::without_buckets(workspace).to_string_lossy())
+            // A different snapshot fails its test, but is not written beside the old one, because a check changes
+            // nothing.
+            .variable("INSTA_UPDATE", env::var("INSTA_UPDATE").as_deref().unwrap_or("no"))
+    };
+    let doc =
+        (*all && names.is_empty()).then(|| scope.cargo(workspace, &["test", "--doc", "--no-fail-fast"]));
+    run(doc.into_iter().chain(built.iter().map(task)).collect())
 }
 
 /// Runs all test programs, even after a failure, so that one run shows all failures.
-pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    let mut built = programs::of(workspace, BUILD, |artifact| artifact.profile.test)?;
-    // The longest ones first.
-    built.sort_by_key(|program| (program.name != "integration", program.directory.clone()));
-    let queue = Mutex::new([doc_tests(workspace)].into_iter().chain(built.iter().map(task)));
-    let next = || queue.lock().expect("no thread panics with the queue").next();
-    let run = |task: Task| {
+pub(super) fn run(tasks: Vec<Task>) -> Result<String> {
+    let outcomes = side_by_side(PROGRAMS_AT_ONCE, tasks, |task| {
         let (output, tests) = task.run_tests_apart();
         println!("{output}");
         tests
-    };
-    let outcomes: Vec<_> = thread::scope(|scope| {
-        let work = || Vec::from_iter(std::iter::from_fn(next).map(run));
-        let workers: Vec<_> = (0..PROGRAMS_AT_ONCE).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
     });
-
     let mut all = Tests::default();
     let mut failed = Vec::new();
     for outcome in outcomes {
@@ -74,23 +95,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
         return Err(first);
     }
     if all.passed == 0 {
-        return Err(Error::NoTest { command: "cargo test --workspace".to_owned() });
+        return Err(Error::NoTest { command: "cargo xtask test".to_owned() });
     }
     Ok(all.note())
-}
-
-/// The doc tests, with the libraries of [`build`].
-pub(crate) fn doc_tests(workspace: &Workspace) -> Task {
-    workspace.cargo(&["test", "--workspace", "--locked", "--doc", "--no-fail-fast"])
-}
-
-/// A test program in the environment that `cargo test` provides.
-fn task(program: &Program) -> Task {
-    let directory = program.directory.to_string_lossy();
-    Task::program(&program.path, &[])
-        .directory(&program.directory)
-        .variable("CARGO_MANIFEST_DIR", &directory)
-        // A different snapshot fails its test, but is not written beside the old one, because a check changes
-        // nothing.
-        .variable("INSTA_UPDATE", "no")
 }

@@ -2,13 +2,15 @@
 
 use clap::Args;
 
-use crate::commands::test;
+use crate::commands::build;
 use crate::compat;
 use crate::error::{Error, Result};
 use crate::files::text;
+use crate::programs::Kind;
 use crate::run::Task;
 use crate::workspace::Workspace;
-use crate::workspaces::UNOPTIMISED_ENGINE;
+
+const UNOPTIMISED_ENGINE: &str = "--config=profile.dev.package.pentad-engine.opt-level=0";
 
 /// The two versions.
 #[derive(Debug, Args)]
@@ -37,15 +39,15 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
         (None, Some(commit)) => build(workspace, commit)?,
         (None, None) => build(workspace, &compat::last_release(workspace)?)?,
     };
-    let new = arguments.new.clone().map_or_else(|| test::command(workspace, "PENTAD_COMMAND"), Ok)?;
+    let new = arguments.new.clone().map_or_else(|| build::command(workspace, "PENTAD_COMMAND"), Ok)?;
     let version = Task::program(&old, &["--version"]).answer()?;
-    let mut line = vec!["test", "--workspace", "--locked", "--test=upgrade", "--", "--nocapture"];
+    let mut line = vec!["--nocapture"];
     // Later versions know all commands, so none has to wait for their upgrade.
     if !version.starts_with("pentad 0.1.0") {
         line.push("--skip=levels::");
     }
-    let tests =
-        workspace.cargo(&line).variable("PENTAD_OLD", &old).variable("PENTAD_NEW", &new).run_tests()?;
+    let tests = build::program(workspace, Kind::Test, "upgrade")?.test(&line);
+    let tests = tests.variable("PENTAD_OLD", &old).variable("PENTAD_NEW", &new).run_tests()?;
     Ok(format!("from {}: {}", version.trim(), tests.note()))
 }
 

@@ -1,13 +1,14 @@
 //! Lists the interfaces of the tree, and compares them with the records of the releases.
 //!
-//! Invariant: the check compiles no release and needs no git history. It uses the builds of `test` and `object`.
+//! Invariant: the check compiles no release and needs no git history. It uses the build of the tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::command;
 use super::listing::Listing;
-use crate::commands::{object, packages, test};
+use crate::commands::build::{self, Scope};
+use crate::commands::packages;
 use crate::error::Result;
 use crate::files::{self, read, text, write};
 use crate::finding::{Finding, report_findings};
@@ -71,10 +72,8 @@ fn compare(workspace: &Workspace, current: &Listings) -> Result<String> {
 fn listings(workspace: &Workspace) -> Result<Listings> {
     let (rustdoc, json) = (workspace.root().join("compat/rustdoc-json"), workspace.target().join("compat"));
     files::remove(&json)?;
-    // The second replaces the files of the crates that have more items with object storage.
-    for task in [test::doc_tests(workspace), object::doc_tests(workspace)] {
-        task.variable("RUSTDOC", text(&rustdoc)?).variable("PENTAD_JSON", text(&json)?).run()?;
-    }
+    let task = Scope::All.cargo(workspace, &["test", "--doc"]);
+    task.variable("RUSTDOC", text(&rustdoc)?).variable("PENTAD_JSON", text(&json)?).run()?;
     let mut listings = Listings::new();
     let mut add = |name: &str, lines: &str| {
         listings.entry(format!("{RECORDS}/{name}.txt")).or_default().push_str(lines);
@@ -100,7 +99,7 @@ fn listings(workspace: &Workspace) -> Result<Listings> {
     for line in workspace.cargo(&run).with_clippy().answer()?.split_inclusive('\n') {
         add(line.split([':', ' ']).next().unwrap_or(line), line);
     }
-    add("command", &command::list(&test::command(workspace, "PENTAD_COMMAND")?, &[])?);
+    add("command", &command::list(&build::command(workspace, "PENTAD_COMMAND")?, &[])?);
     let python = Task::program("python3", &["compat/list_python.py", "bindings/python/python/pentad"]);
     add("python", &python.directory(workspace.root()).answer()?);
     Ok(listings)

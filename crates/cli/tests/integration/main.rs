@@ -31,5 +31,4 @@ mod run;
 mod transfer;
 mod typed;
 mod watch;
-#[cfg(not(feature = "object"))]
 mod without_object;

@@ -10,6 +10,9 @@ pub(crate) struct Interpreter {}
 
 impl Interpreter {
     pub(super) async fn run(&self, _: Script, _: Option<(Invocation, usize)>, _: &mut Attempt) -> Outcome {
-        wrong("this node runs no scripts; build it with the Cargo feature `scripts`")
+        wrong(
+            "this node runs no scripts; build it with the Cargo feature `scripts`, as in \
+             `cargo install --locked --path crates/cli`",
+        )
     }
 }
