@@ -38,8 +38,11 @@ pub(crate) fn checks() -> impl Iterator<Item = &'static str> {
 pub(crate) fn shared_build(workspace: &Workspace) -> Result<Vec<String>> {
     let (target, profiles) = (workspace.target(), workspace.target().join("profiles.toml"));
     let text = workspace.profiles()?;
+    // Another check may be reading the file.
+    let new = profiles.with_extension(std::process::id().to_string());
     fs::create_dir_all(target)
-        .and_then(|()| fs::write(&profiles, text))
+        .and_then(|()| fs::write(&new, text))
+        .and_then(|()| fs::rename(&new, &profiles))
         .map_err(|source| Error::File { path: profiles.clone(), source })?;
     Ok(vec![
         "--locked".to_owned(),

@@ -52,13 +52,14 @@ impl Scope {
 
     /// The check of `ci`.
     pub(super) fn check(self, workspace: &Workspace) -> Result<String> {
-        Ok(format!("{} programs pass clippy", self.programs(workspace)?.len()))
+        let tests = self.programs(workspace)?.into_iter().filter(|program| program.kind == Kind::Test);
+        Ok(format!("{} test programs", tests.count()))
     }
 
     /// Builds all programs.
     pub(super) fn programs(self, workspace: &Workspace) -> Result<Vec<Program>> {
         if self == Self::Quick {
-            return self.targets(workspace, &["--tests"]);
+            return self.targets(workspace, &[&["--tests"]]);
         }
         if env::var_os(BUILT).is_none() {
             // With an example, the dependencies have the features of the tests.
@@ -67,18 +68,24 @@ impl Scope {
             let path = without_buckets(workspace);
             fs::copy(path.with_file_name("pentad"), &path).map_err(|source| Error::File { path, source })?;
         }
+        // Beside `--all-targets` or `--tests`, cargo ignores the name of a test.
         let apart = APART.map(|name| ["--test", name]);
-        self.targets(workspace, &[&["--all-targets"], apart.as_flattened()].concat())
+        self.targets(workspace, &[&["--all-targets"], apart.as_flattened()])
     }
 
-    /// Builds at least these targets.
-    pub(super) fn targets(self, workspace: &Workspace, targets: &[&str]) -> Result<Vec<Program>> {
+    /// Builds at least these targets, with one call of cargo for each selection.
+    pub(super) fn targets(self, workspace: &Workspace, selections: &[&[&str]]) -> Result<Vec<Program>> {
         let path = workspace.target().join("built.json");
         let failed = |source| Error::File { path: path.clone(), source };
         if env::var_os(BUILT).is_none() {
-            self.cargo(workspace, &[&["build", "--keep-going"], targets].concat()).run()?;
-            let list = self.cargo(workspace, &[&["build", "--message-format=json"], targets].concat());
-            fs::write(&path, list.answer()?).map_err(failed)?;
+            let mut messages = String::new();
+            for &targets in selections {
+                self.cargo(workspace, &[&["build", "--keep-going"], targets].concat()).run()?;
+                messages += &self
+                    .cargo(workspace, &[&["build", "--message-format=json"], targets].concat())
+                    .answer()?;
+            }
+            fs::write(&path, messages).map_err(failed)?;
         }
         fs::read(&path).and_then(|messages| programs::read(&messages)).map_err(failed)
     }
@@ -97,7 +104,7 @@ pub(super) fn program(workspace: &Workspace, kind: Kind, name: &'static str) -> 
         // A test brings the command, with the features of all tests.
         Kind::Command => ["--test", "chaos"],
     };
-    let mut built = Scope::All.targets(workspace, &target)?.into_iter();
+    let mut built = Scope::All.targets(workspace, &[&target])?.into_iter();
     built.find(|program| program.kind == kind && program.name == name).ok_or(Error::MissingMetadata(name))
 }
 

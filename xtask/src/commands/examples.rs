@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Builds and runs the examples.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    let built = Scope::All.targets(workspace, &["--examples"])?;
+    let built = Scope::All.targets(workspace, &[&["--examples"]])?;
     let (mut ran, mut only_built) = (0, 0);
     for package in workspace.members().workspace_packages() {
         let need_input = need_input(package);

@@ -40,11 +40,20 @@ pub(crate) struct Arguments {
     rocksdb: bool,
 }
 
-/// The crates that no check tests, and their workspaces.
+/// The workspaces with crates that no check tests, each with these crates and the unreleased ones that they call.
 const ADAPTERS: [(&str, &[&str]); 3] = [
-    ("interop", &["interop/exoware", "interop/zlayer"]),
-    ("interop/exoware-2026.4", &["interop/exoware-2026.4"]),
-    ("bench/d-engine", &["bench/d-engine", "bench/build.rs"]),
+    (
+        "interop",
+        &[
+            "interop/exoware",
+            "interop/zlayer",
+            "interop/Cargo.toml",
+            "interop/exoware-import",
+            "interop/test-cluster",
+        ],
+    ),
+    ("interop/exoware-2026.4", &["interop/exoware-2026.4", "interop/exoware-import", "interop/test-cluster"]),
+    ("bench/d-engine", &["bench/d-engine", "bench/build.rs", "bench/callers"]),
 ];
 /// A commit at which they passed clippy. After a change to one of them has passed too, name its commit here.
 const ADAPTERS_LINTED: &str = "130569ae";

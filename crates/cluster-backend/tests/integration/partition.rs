@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use pentad_client::wire::{self, Consistency, reply};
-use pentad_testkit::eventually;
+use pentad_testkit::{eventually, eventually_within};
 
 use crate::links::Linked;
 use crate::support::{call, call_within, get, get_at, log, put, set, three};
@@ -30,7 +30,8 @@ async fn f21_a_link_of_the_leader_that_is_cut_both_ways_or_one_way_stops_nobody_
         trio.agree().await;
         linked.cut(links);
         let (mut begun, mut last, mut count) = (Instant::now(), Instant::now(), 0);
-        eventually("5 s of writes have no pause of 3 s", async || {
+        // The limit leaves room for one stall of the machine.
+        eventually_within(Duration::from_secs(20), "5 s of writes have no pause of 3 s", async || {
             let at = trio.node(if count % 2 == 0 { 0 } else { 2 });
             if call(at, put("n", &format!("{round}-{count}"))).await.is_err() {
                 return false;
@@ -85,7 +86,7 @@ async fn f21_a_leader_that_reaches_nobody_commits_nothing_and_the_others_go_on()
     assert!(lonely.outcome_unknown, "{lonely:?}");
 
     // The others elect a leader as soon as the lease of the old one has ended.
-    eventually("the others serve", async || {
+    eventually_within(Duration::from_secs(20), "the others serve", async || {
         call_within(SHORT_MS, trio.node(1), put("n", "after")).await.is_ok()
     })
     .await;

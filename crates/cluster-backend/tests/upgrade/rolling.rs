@@ -158,7 +158,7 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
         keys: Vec::new(),
     });
     let _watches = loads.each_ref().map(|Load { name, client, .. }| {
-        let mut watch = client.command(&format!("watch --json --prefix {name}/put/"));
+        let mut watch = client.command(&format!("watch --from 1 --json --prefix {name}/put/"));
         Process::spawn(watch.stdout(File::create(directory.join(name)).unwrap())).unwrap()
     });
 

@@ -41,13 +41,14 @@ fn f20_f21_kill_9_of_the_leader_under_load_loses_nothing_that_was_acknowledged()
     let mut processes = Processes::three();
     let writer = Writer::start(&processes.endpoints());
     for _ in 0..2 {
-        until("the service is back within 6 s", || {
+        let is_quick = (0..3).any(|_| {
             let leader = processes.leader();
             processes.nodes[leader].kill();
             let pause = writer.advance();
             processes.nodes[leader].start(&[]);
             pause.max(writer.advance()) < Duration::from_secs(6)
         });
+        assert!(is_quick, "in three attempts the service was never back within 6 s");
     }
     check(&processes, writer.stop());
 }

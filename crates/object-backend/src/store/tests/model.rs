@@ -31,7 +31,7 @@ fn step(random: &mut Random, keys: u64, batch: &mut Batch, entries: &mut Entries
             (key, value)
         }
         (kind, _) => {
-            let value = random.0.to_string().repeat(if kind == 3 { 1 } else { 3 });
+            let value = random.bits().to_string().repeat(if kind == 3 { 1 } else { 3 });
             batch.put(&key, &value);
             (key, value.into())
         }

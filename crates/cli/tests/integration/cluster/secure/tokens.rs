@@ -276,6 +276,7 @@ fn a_refused_command_of_redis_fails_alone() {
 }
 
 /// Regression: a token with a prefix could not subscribe to the changes of its own keys.
+#[cfg_attr(not(feature = "scripts"), ignore = "needs Lua")]
 #[test]
 fn scripts_blocks_and_channels_of_redis_stay_within_the_token() {
     let served = Served::start();
