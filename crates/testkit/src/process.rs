@@ -26,8 +26,15 @@ impl Process {
 
     /// Waits for the first line of the piped output. The line is empty if the process ends without one.
     pub fn first_line(&mut self) -> String {
-        let mut line = String::new();
-        BufReader::new(self.0.stdout.as_mut().expect("the output is piped")).read_line(&mut line).unwrap();
+        let mut output = self.0.stdout.take().expect("the output is piped");
+        let reader = std::thread::spawn(move || {
+            let mut line = String::new();
+            BufReader::new(&mut output).read_line(&mut line).unwrap();
+            (line, output)
+        });
+        crate::until("the process prints a line", || reader.is_finished());
+        let (line, output) = reader.join().unwrap();
+        self.0.stdout = Some(output);
         line
     }
 
