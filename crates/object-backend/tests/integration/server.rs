@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -105,7 +105,8 @@ impl Server {
             "POST /buckets/{BUCKET}/ HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
         )?;
         let mut answer = String::new();
-        connection.read_to_string(&mut answer)?;
+        // Only the status, because the server may keep the connection open.
+        BufReader::new(connection).read_line(&mut answer)?;
         // After a restart there is a conflict with the existing bucket.
         let is_there = answer.starts_with("HTTP/1.1 201") || answer.starts_with("HTTP/1.1 409");
         if is_there { Ok(()) } else { Err(io::Error::other(answer)) }
