@@ -19,11 +19,10 @@ use crate::run::{Task, Tests, side_by_side};
 use crate::workspace::Workspace;
 use crate::{compat, faults, layers, tidy};
 
-/// Printed before the first check. Measured on two idle processors.
-const DURATION: &str =
-    "about 20 minutes from a fresh clone, half of them to build; seconds where nothing has changed";
+/// Printed before the first check, for two processors.
+const DURATION: &str = "10 to 15 minutes from a fresh clone; seconds where nothing has changed";
 /// The same for `--all`.
-const DURATION_OF_ALL: &str = "about an hour from a fresh clone, most of them to build";
+const DURATION_OF_ALL: &str = "about an hour from a fresh clone";
 
 /// The options of `ci`.
 #[derive(Debug, Args)]
