@@ -1,5 +1,8 @@
 //! The network client of Pentad, and the wire protocol that clients and nodes share.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate to
+//! administer a cluster, or to use the wire protocol directly.
+//!
 //! ```no_run
 //! use pentad_client::{Client, ClientApi};
 //!

@@ -1,5 +1,8 @@
 //! A replicated node of Pentad, embedded in your program or served over the network.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Add this crate to run a
+//! node inside your program.
+//!
 //! ```no_run
 //! use std::time::Duration;
 //!

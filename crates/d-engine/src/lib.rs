@@ -1,5 +1,8 @@
 //! The client protocol of d-engine 0.2.4 on a node of Pentad: its clients use the same keys as all others.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Add this crate to serve
+//! d-engine's clients from a node inside your program.
+//!
 //! ```no_run
 //! use pentad_cluster_backend::Node;
 //! use pentad_d_engine::DEngine;

@@ -1,5 +1,9 @@
 //! An embedded, crash-safe key-value store: one append-only log in a directory, and indexes into that log.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate if the
+//! store will always be a directory, and you want the fewest dependencies or direct control of compaction and
+//! repair.
+//!
 //! ```no_run
 //! let store = pentad_engine::Store::open("data")?;
 //! store.put("user:1", "Ada")?; // durable when it returns

@@ -1,5 +1,8 @@
 //! The etcd v3 protocol on a Pentad node. etcd clients read and write the same keys as all other clients.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Add this crate to serve
+//! etcd's clients from a node inside your program.
+//!
 //! ```no_run
 //! use pentad_cluster_backend::Node;
 //! use pentad_etcd::Etcd;

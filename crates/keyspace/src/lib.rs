@@ -1,5 +1,8 @@
 //! The keyspace of Pentad as one trait.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate to
+//! implement another backend or a protocol server.
+//!
 //! A directory, a node, a client of a cluster and a bucket each implement [`Keyspace`] once. The command, the
 //! Python package and the protocol servers are written against it, and so is everything else in this crate:
 //!
@@ -11,7 +14,7 @@
 //! | [`Interfaces`], [`forward!`] | the five traits of `pentad-traits` |
 //! | [`wait`], [`Blocking`] | blocking calls, without a runtime |
 //!
-//! The crate names no engine, no runtime and no protocol. Programs usually open a store with `pentad-any`.
+//! The crate names no engine, no runtime and no protocol.
 //!
 //! ```
 //! use pentad_keyspace::{At, Batch, Expect, Keyspace, Lookup, Result};

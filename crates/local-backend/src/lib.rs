@@ -1,5 +1,8 @@
 //! All five interfaces of Pentad over one store on this machine.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate if you
+//! need only the five traits on a directory.
+//!
 //! [`LocalBackend`] implements the traits of `pentad-traits` with the engine. A value that is written through
 //! one of the five interfaces can be read through every other one. All of them share one sequence of commits,
 //! and a key expires for all of them at the same instant.

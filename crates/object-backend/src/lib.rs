@@ -1,5 +1,8 @@
 //! All five interfaces of Pentad over object storage: a bucket, a directory, or memory.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate to tune a
+//! store in a bucket, or to supply your own `ObjectStore`.
+//!
 //! The crate is empty without a feature.
 //!
 //! | feature | URLs |

@@ -1,5 +1,8 @@
 //! The Redis protocol on a Pentad node: Redis clients read and write the same keys as all others.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Add this crate to serve
+//! Redis clients from a node inside your program.
+//!
 //! ```no_run
 //! use pentad_cluster_backend::Node;
 //! use pentad_redis::Redis;

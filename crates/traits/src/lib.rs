@@ -1,5 +1,8 @@
 //! The five traits of Pentad and the types in their signatures.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate to
+//! implement a trait, or to write a library that depends on no backend.
+//!
 //! A program that is written against a trait runs unchanged on a local store, on a node of a cluster, and
 //! over the network:
 //!

@@ -1,6 +1,7 @@
 //! Turns: short leases on keys, with which an optimistic transaction finishes under contention.
 //!
-//! This crate serves the other crates of Pentad. Programs call `transact` of `pentad-any` or `pentad-engine`.
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. This crate only serves
+//! the other crates of Pentad: programs call `transact`.
 //!
 //! | item | job |
 //! | --- | --- |

@@ -1,5 +1,8 @@
 //! The operations of the core workloads A to F of YCSB, the Yahoo! Cloud Serving Benchmark.
 //!
+//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate only to
+//! write a benchmark.
+//!
 //! `pentad bench` and the comparison with other stores both draw their operations here, so they do the same
 //! work. An operation names a row by its number, and the caller turns the number into a key.
 //!
