@@ -1,37 +1,66 @@
 //! The tables of the headline, and its summary for the README.
 //!
-//! Invariant: a lost row shows as plainly as a won row.
+//! Invariant: a lost row shows as plainly as a won row. Goals appear in the report of a run, and not in the manual.
 
-use pentad_bench_results::{Goal, Results, Row, Sample, digits, show, table};
+use pentad_bench_results::{Goal, Results, Row, Sample, digits, grouped, show, table};
 
 use super::session::Group;
 use crate::report::{Layout, Report};
 
-pub(super) const LAYOUT: Layout = Layout { json: "headline.json", markdown: "headline.md", text: figures };
+pub(super) const LAYOUT: Layout = Layout {
+    json: "headline.json",
+    markdown: "headline.md",
+    text: |report| missed_goals(&report.results) + &figures(report),
+};
 
-/// The headline, the rows behind its lines, and the conditions of the run.
+const HEAD: &str = "row | beside | Pentad | the other | ratio | range";
+const NOT_MEASURED: &str = "not measured";
+
+/// The headline, the costs, the rows behind the headline, and the conditions of the run.
 pub(super) fn figures(report: &Report) -> String {
-    let headings = report.results.by_heading();
-    let headline = headings.iter().filter_map(|rows| {
-        let worst = rows.iter().min_by(|one, other| margin(one).total_cmp(&margin(other)))?;
-        let Sample { heading, name, rival, goal, .. } = worst.first();
-        let name = if name == heading { String::new() } else { format!(": {name}") };
+    let (speeds, costs): (Vec<_>, _) =
+        report.results.by_heading().into_iter().partition(|it| is_speed(it[0]));
+    let headline = speeds.iter().map(|rows| {
         let count = if rows.len() > 1 { format!(" (worst of {})", rows.len()) } else { String::new() };
-        Some(format!("{heading}{name}{count} | {rival} | {} | {goal}", cells(worst)))
+        let row = slowest(rows);
+        line(&(title(row) + &count), row)
     });
-    let rows = headings.iter().filter(|rows| rows.len() > 1).flatten();
+    let rows = speeds.iter().filter(|rows| rows.len() > 1).flatten();
     let (methods, others): (Vec<&Row>, _) = rows.partition(|row| row.group == Group::Methods.name());
     let methods = methods.iter().map(|row| format!("{} | {}", row.first().name, cells(row)));
-    let others =
-        others.iter().map(|it| format!("{} | {} | {}", it.first().name, it.first().rival, cells(it)));
-    table("## The headline", "row | beside | Pentad | the other | ratio | range | goal", headline)
+    table("## The headline", HEAD, headline)
+        + &table("## Costs", HEAD, costs.iter().flatten().map(|row| line(&title(row), row)))
         + &table("## Every method", "method | trait | engine | ratio | range", methods)
-        + &table("## The other rows", "row | beside | Pentad | the other | ratio | range", others)
+        + &table("## The other rows", HEAD, others.iter().map(|row| line(&row.first().name, row)))
         + &report.conditions(|_| true)
 }
 
-fn margin(row: &Row) -> f64 {
-    row.ratios().map_or(f64::INFINITY, |ratios| row.first().goal.margin(ratios.median))
+fn missed_goals(results: &Results) -> String {
+    let lines = results.rows.iter().filter_map(|row| {
+        let goal @ (Goal::AtLeast(_) | Goal::AtMost(_)) = row.first().goal else { return None };
+        let is_missed = row.ratios().is_none_or(|it| goal.margin(it.median) < 1.0);
+        is_missed.then(|| format!("{} | {goal}", line(&title(row), row)))
+    });
+    table("## Missed goals", &format!("{HEAD} | goal"), lines)
+}
+
+/// Whether the ratio divides speeds, and not costs.
+fn is_speed(row: &Row) -> bool {
+    matches!(row.first().goal, Goal::None | Goal::AtLeast(_))
+}
+
+fn slowest<'r>(rows: &[&'r Row]) -> &'r Row {
+    let speed = |row: &Row| row.ratios().map_or(f64::INFINITY, |it| it.median);
+    rows.iter().min_by(|one, other| speed(one).total_cmp(&speed(other))).expect("a heading has a row")
+}
+
+fn title(row: &Row) -> String {
+    let Sample { heading, name, .. } = row.first();
+    if name == heading { name.clone() } else { format!("{heading}: {name}") }
+}
+
+fn line(title: &str, row: &Row) -> String {
+    format!("{title} | {} | {}", row.first().rival, cells(row))
 }
 
 /// Both figures, the median ratio and its range.
@@ -39,15 +68,15 @@ fn cells(row: &Row) -> String {
     let ours = show(row.values().median, row.first().unit);
     let theirs = row.theirs().map(|it| show(it.median, row.first().unit)).unwrap_or_default();
     let range = row.ratios().map(|it| format!("{}–{}", number(it.low), number(it.high)));
-    format!("{ours} | {theirs} | {} | {}", ratio(row, margin(row)), range.unwrap_or_default())
+    format!("{ours} | {theirs} | {} | {}", ratio(row), range.unwrap_or_default())
 }
 
-/// The median ratio. It is bold if `margin` is below 1.
-fn ratio(row: &Row, margin: f64) -> String {
-    match row.ratios().map(|it| number(it.median)) {
+/// The median ratio. It is bold if Pentad is slower.
+fn ratio(row: &Row) -> String {
+    match row.ratios() {
         None => "**no figure**".to_owned(),
-        Some(median) if row.first().goal != Goal::Cost && margin < 1.0 => format!("**{median}**"),
-        Some(median) => median,
+        Some(it) if is_speed(row) && it.median < 1.0 => format!("**{}**", number(it.median)),
+        Some(it) => number(it.median),
     }
 }
 
@@ -55,28 +84,47 @@ fn number(ratio: f64) -> String {
     if ratio < 0.01 { format!("{ratio:.4}") } else { digits(ratio) }
 }
 
-/// A line for each other system, with the ratios of speed of the headline. A lost row is bold.
+/// The ratios of speed, one in each cell: a table for the engines, and a table for the other systems.
 pub(super) fn summary(results: &Results) -> String {
-    let mut lines = Vec::new();
-    let headings = results.by_heading();
-    for (group, name) in [
-        (Group::Engines, "the best of LMDB, redb, fjall and RocksDB"),
-        (Group::SimdRDrive, "simd-r-drive"),
-        (Group::Exoware, "exoware's `RocksStore`"),
-        (Group::Zlayer, "zlayer's store in memory"),
-        (Group::Etcd, "etcd, three nodes"),
-        (Group::DEngine, "d-engine, three nodes that answer before a sync"),
-    ] {
-        let is_speed = |row: &&Row| matches!(row.first().goal, Goal::None | Goal::AtLeast(_));
-        let speed = |row: &Row| row.ratios().map_or(f64::INFINITY, |it| it.median);
-        let cells = headings.iter().filter(|rows| rows[0].group == group.name()).filter_map(|rows| {
-            let row = rows.iter().copied().filter(is_speed).min_by(|a, b| speed(a).total_cmp(&speed(b)))?;
-            Some(format!("{}: {}", row.first().heading, ratio(row, speed(row))))
+    let speeds = |group: Group| {
+        let rows = results.rows.iter().filter(|row| row.group == group.name() && is_speed(row));
+        grouped(rows, |row| &row.first().heading)
+    };
+    let [heed, redb, fjall, rocksdb] =
+        ["heed", "redb", "fjall", "rocksdb"].map(|package| with_version(results, Group::Engines, package));
+    let engines = speeds(Group::Engines).into_iter().map(|rows| {
+        let cells = ["lmdb", "redb", "fjall", "rocksdb"].map(|rival| {
+            rows.iter().find(|row| row.first().rival == rival).map_or(NOT_MEASURED.into(), |row| ratio(row))
         });
-        let cells = Vec::from_iter(cells).join("; ");
-        lines.push(format!("{name} | {}", if cells.is_empty() { "not measured" } else { &cells }));
+        format!("{} | {}", rows[0].first().heading, cells.join(" | "))
+    });
+    let mut others = Vec::new();
+    for (group, package, remark) in [
+        (Group::SimdRDrive, "simd-r-drive", ""),
+        (Group::Exoware, "exoware-simulator", ""),
+        (Group::Zlayer, "zlayer-agent", ""),
+        (Group::Etcd, "etcd", ", three nodes"),
+        (Group::DEngine, "d-engine", ", three nodes"),
+    ] {
+        let (name, headings) = (with_version(results, group, package) + remark, speeds(group));
+        if headings.is_empty() {
+            others.push(format!("{name} |  | {NOT_MEASURED}"));
+        }
+        for (at, rows) in headings.iter().enumerate() {
+            let name = if at == 0 { &name } else { "" };
+            others.push(format!("{name} | {} | {}", rows[0].first().heading, ratio(slowest(rows))));
+        }
     }
-    table("", "beside | Pentad's speed ÷ the other's", lines)
+    table("", &format!("work | LMDB ({heed}) | {redb} | {fjall} | RocksDB ({rocksdb})"), engines)
+        + &table("", "beside | work | ratio", others)
+}
+
+/// `package`, with the version that follows it in the notes of `group`. A saved run keeps its own versions there.
+fn with_version(results: &Results, group: Group, package: &str) -> String {
+    let notes = results.list_notes(|name| name == group.name());
+    let words = Vec::from_iter(notes.split_whitespace().map(|word| word.trim_end_matches([':', ',', '.'])));
+    let pair = words.windows(2).find(|pair| pair[0] == package && pair[1].starts_with(char::is_numeric));
+    pair.map_or(package.to_owned(), |pair| pair.join(" "))
 }
 
 #[cfg(test)]
@@ -98,17 +146,50 @@ mod tests {
             results.add("etcd", calls.sample("calls", Unit::PerSecond, ours, "etcd", None));
         }
         results.note("etcd", "not installed");
-        let text = figures(&report) + &summary(&report.results);
+        let (text, missed) = (figures(&report), missed_goals(&report.results));
         for line in [
-            "| calls: slow (worst of 2) | it | 100 /s | 100 /s | **1.05** | 0.50–3.00 | ≥ 1.1 |",
+            "| calls: slow (worst of 2) | it | 100 /s | 100 /s | 1.05 | 0.50–3.00 |\n",
             "| fast | it | 200 /s | 100 /s | 2.10 | 1.00–6.00 |",
-            "| put | a sync | 200 µs | 100 µs | 2.00 | 2.00–2.00 | ≤ 3 |",
+            &table("## Costs", HEAD, ["put | a sync | 200 µs | 100 µs | 2.00 | 2.00–2.00".to_owned()]),
             "| calls | etcd | 100 /s |  | **no figure** |",
             "- etcd: not installed.",
-            "| simd-r-drive | calls: 1.05 |",
-            "`RocksStore` | not measured |",
         ] {
             assert!(text.contains(line), "{line}\n{text}");
         }
+        let lines =
+            "--- |\n| calls: slow | it | 100 /s | 100 /s | 1.05 | 0.50–3.00 | ≥ 1.1 |\n| calls | etcd |";
+        assert!(missed.contains(lines), "{missed}");
+    }
+
+    #[test]
+    fn the_summary_has_one_speed_in_a_cell_and_the_versions_of_the_run() {
+        let mut results = Results::default();
+        for (group, heading, name, rival, theirs) in [
+            ("engines", Heading("get", Goal::None), "get", "redb", 50.0),
+            ("engines", Heading("get", Goal::None), "get", "lmdb", 200.0),
+            ("etcd", Heading("time", Goal::AtMost(3.0)), "time", "a sync", 100.0),
+            ("etcd", Heading("puts", Goal::AtLeast(3.0)), "fast", "etcd", 10.0),
+            ("etcd", Heading("puts", Goal::AtLeast(3.0)), "slow", "etcd", 80.0),
+            ("etcd", Heading("reads", Goal::None), "reads", "etcd", 25.0),
+        ] {
+            results.add(group, heading.sample(name, Unit::PerSecond, 100.0, rival, Some(theirs)));
+        }
+        results.note("engines", "heed 0.1.2, redb 3.4.5-alpha");
+        results.note("etcd", "3.5.0");
+        results.note("d-engine", "**not measured**: no program");
+        let expected = "\
+| work | LMDB (heed 0.1.2) | redb 3.4.5-alpha | fjall | RocksDB (rocksdb) |
+| --- | --- | --- | --- | --- |
+| get | **0.50** | 2.00 | not measured | not measured |
+
+| beside | work | ratio |
+| --- | --- | --- |
+| simd-r-drive |  | not measured |
+| exoware-simulator |  | not measured |
+| zlayer-agent |  | not measured |
+| etcd 3.5.0, three nodes | puts | 1.25 |
+|  | reads | 4.00 |
+| d-engine, three nodes |  | not measured |";
+        assert_eq!(summary(&results).trim_end(), expected);
     }
 }
