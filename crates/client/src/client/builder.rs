@@ -29,7 +29,7 @@ pub struct ClientBuilder {
     pub(super) attempt: Duration,
     pub(super) in_flight_bytes_max: u32,
     pub(super) limits: InterfaceLimits,
-    pub(super) security: Security,
+    pub(super) security: Option<Security>,
 }
 
 impl Default for ClientBuilder {
@@ -39,7 +39,7 @@ impl Default for ClientBuilder {
             attempt: Duration::from_secs(3),
             in_flight_bytes_max: 64 << 20,
             limits: InterfaceLimits::default(),
-            security: Security::default(),
+            security: None,
         }
     }
 }
@@ -79,7 +79,14 @@ impl ClientBuilder {
     /// Encrypts the connections and authenticates the client. Nodes accept connections without this only from
     /// their own machine.
     pub fn security(mut self, security: Security) -> Self {
-        self.security = security;
+        self.security = Some(security);
+        self
+    }
+
+    /// As [`ClientBuilder::security`], unless the builder has such settings already. The two are never merged, and a
+    /// later call of `security` replaces these.
+    pub fn default_security(mut self, security: Security) -> Self {
+        self.security.get_or_insert(security);
         self
     }
 
@@ -115,5 +122,21 @@ impl ClientBuilder {
         let background = Background::start()?;
         let runtime = background.handle.clone();
         pentad_keyspace::wait(drive(Some(&runtime), connect(self, &addresses, Some(background))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a builder that set only a deadline lost the certificates of the environment.
+    #[test]
+    fn only_explicit_security_replaces_the_default() {
+        let (builder, default) = (Client::builder().deadline(Duration::ZERO), Security::new().certs("certs"));
+        assert_eq!(builder.clone().default_security(default.clone()).security, Some(default.clone()));
+        assert_eq!(
+            builder.security(Security::new()).default_security(default).security,
+            Some(Security::new())
+        );
     }
 }
