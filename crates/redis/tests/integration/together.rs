@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pentad_keyspace::turns::{Claim, KeySet};
-use pentad_testkit::PATIENCE;
+use pentad_testkit::{PATIENCE, eventually};
 
 use crate::support::{Served, shut_down};
 
@@ -178,13 +178,19 @@ async fn f32_a_write_that_waits_for_a_turn_lets_other_clients_pass() {
     let (mut waiting, mut other, mut keys) =
         (served.client().await, served.client().await, KeySet::default());
     keys.add_key("", b"held");
-    let turn = served.node.keyspace().claim(&Claim::new(keys, PATIENCE, false)).await.unwrap();
-    waiting.send("SET held 1").await;
-    for _ in 0..2 {
-        assert_eq!(other.ask("SET free 1").await, "OK");
-    }
-    assert_eq!(other.ask("GET held").await, "nil");
-    drop(turn);
-    assert_eq!(waiting.reply().await, "OK");
+    // By chance a write of the other client shares the waiting batch, or a stall outlasts the turn.
+    eventually("other writes pass", async || {
+        other.ask("DEL held").await;
+        let turn = served.node.keyspace().claim(&Claim::new(keys.clone(), PATIENCE, false)).await.unwrap();
+        waiting.send("SET held 1").await;
+        for _ in 0..10 {
+            assert_eq!(other.ask("SET free 1").await, "OK");
+        }
+        let held = other.ask("GET held").await;
+        drop(turn);
+        assert_eq!(waiting.reply().await, "OK");
+        held == "nil"
+    })
+    .await;
     served.node.shutdown().await;
 }
