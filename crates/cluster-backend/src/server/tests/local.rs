@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
 use pentad_client::wire::complete::{
     self as wire, Call, NewestFirstRequest, Reply, RequestId, WatchRequest, Write, WriteResult, call,
     condition, expiry, operation, reply,
@@ -18,8 +20,8 @@ use crate::error::failure_of;
 use crate::handler::CallHandler;
 use crate::reads::{NewestFirst, Watching, answer, engine_bounds, keyspace};
 
-/// Results by client and request number.
-type Results = HashMap<(Vec<u8>, u64), WriteResult>;
+/// Results by client and request number. A repeated write may arrive while the first one still runs.
+type Results = HashMap<(Vec<u8>, u64), Shared<BoxFuture<'static, Result<WriteResult, Failure>>>>;
 
 /// The store, and its misbehaviour.
 #[derive(Clone, Debug)]
@@ -53,31 +55,11 @@ impl Local {
 
     async fn write(self, write: Write, request: Option<RequestId>) -> Result<WriteResult, Failure> {
         self.behavior.writes.fetch_add(1, Ordering::Relaxed);
-        let name = request.map(|request| (request.client.to_vec(), request.number));
-        let first = name.as_ref().and_then(|name| self.results.lock().unwrap().get(name).cloned());
-        let result = match first {
-            Some(first) => first,
-            None => {
-                let outcome = self
-                    .store
-                    .submit(batch_of(&self.store, &write)?)
-                    .await
-                    .map_err(|error| failure_of(&error))?;
-                let previous = outcome.previous.into_iter().map(|value| wire::Previous { value }).collect();
-                WriteResult {
-                    applied: outcome.applied,
-                    sequence: outcome.sequence.map(u64::from),
-                    deleted: outcome.deleted,
-                    counter: outcome.counter,
-                    renewed: outcome.renewed,
-                    previous,
-                    ..WriteResult::default()
-                }
-            }
-        };
-        if let Some(name) = name {
-            self.results.lock().unwrap().insert(name, result.clone());
+        let mut result = apply(self.store.clone(), write).boxed().shared();
+        if let Some(RequestId { client, number, .. }) = request {
+            result = self.results.lock().unwrap().entry((client.to_vec(), number)).or_insert(result).clone();
         }
+        let result = result.await?;
         if takes_one(&self.behavior.swallows) {
             tokio::time::sleep(Duration::from_secs(3_600)).await;
         }
@@ -142,6 +124,19 @@ impl CallHandler for Local {
 /// Decrements a count if it is above 0.
 fn takes_one(count: &AtomicU32) -> bool {
     count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
+}
+
+async fn apply(store: Store, write: Write) -> Result<WriteResult, Failure> {
+    let outcome = store.submit(batch_of(&store, &write)?).await.map_err(|error| failure_of(&error))?;
+    Ok(WriteResult {
+        applied: outcome.applied,
+        sequence: outcome.sequence.map(u64::from),
+        deleted: outcome.deleted,
+        counter: outcome.counter,
+        renewed: outcome.renewed,
+        previous: outcome.previous.into_iter().map(|value| wire::Previous { value }).collect(),
+        ..WriteResult::default()
+    })
 }
 
 fn batch_of(store: &Store, write: &Write) -> Result<Batch, Failure> {
