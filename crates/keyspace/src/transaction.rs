@@ -10,10 +10,9 @@ mod rows;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_turns::{Claim, Retries, Span};
 
-use self::part::{Part, READS_AT_ONCE, Write};
+use self::part::{Part, Write};
 use self::rows::Dependency;
 pub use self::rows::Rows;
 use crate::batch::{Batch, Durability, Expiry, Outcome, Step};
@@ -235,7 +234,7 @@ impl Transaction {
         Ok(value)
     }
 
-    /// Like [`Transaction::get`] for each key, in their order. The reads overlap.
+    /// Like [`Transaction::get`] for each key, in their order. A cluster reads them in one call.
     ///
     /// # Errors
     ///
@@ -247,17 +246,17 @@ impl Transaction {
         self.check_running()?;
         let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
         let part = self.part();
-        let reads = stream::iter(keys).map(|key| async move {
-            if let Some(value) = part.own_value(&key) {
-                return Ok((value, None));
-            }
-            let (value, info) = part.view.entry(Lookup::Key(&key)).await?.unzip();
-            Ok((value, Some((key, info))))
-        });
-        let (values, read): (_, Vec<_>) =
-            self.checked(reads.buffered(READS_AT_ONCE).boxed().try_collect().await)?;
-        self.parts[self.selected].keys.extend(read.into_iter().flatten());
-        Ok(values)
+        let stored = keys.iter().filter(|key| part.own_value(key).is_none());
+        let lookups = Vec::from_iter(stored.map(|key| Lookup::Key(key)));
+        let mut entries = self.checked(part.view.entry_many(&lookups).await)?.into_iter();
+        let part = &mut self.parts[self.selected];
+        Ok(Vec::from_iter(keys.into_iter().map(|key| {
+            part.own_value(&key).unwrap_or_else(|| {
+                let (value, info) = entries.next().flatten().unzip();
+                part.keys.insert(key, info);
+                value
+            })
+        })))
     }
 
     /// Like [`Transaction::get`], but the commit does not depend on the value.

@@ -17,6 +17,9 @@ use crate::range::KeyRange;
 /// The longest value that [`Values::Short`] always lists.
 pub const SHORT_BYTES_MAX: u64 = 1 << 20;
 
+/// The most reads that one call has in flight.
+pub(crate) const READS_AT_ONCE: usize = 32;
+
 /// A stream that holds its view. Further items may follow an error: those after a damaged entry, or all the
 /// rest once a cluster answers again. If the stream cannot go on, an error is its last item.
 pub type Items<T> = BoxStream<'static, Result<T>>;
@@ -158,6 +161,12 @@ pub trait View: Debug + Send + Sync + 'static {
     async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
         let (value, info) = try_join(self.get(lookup), self.info(lookup)).await?;
         Ok(value.zip(info))
+    }
+
+    /// [`View::entry`] for several entries, in the order of `lookups`. The reads overlap.
+    async fn entry_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<(Bytes, Info)>>> {
+        let reads = stream::iter(0..lookups.len()).map(|at| self.entry(lookups[at]));
+        reads.buffered(READS_AT_ONCE).boxed().try_collect().await
     }
 
     /// The value of an entry piece by piece, in bounded memory.

@@ -78,6 +78,11 @@ pub(super) fn info_of(entry: &ViewEntry) -> Option<Info> {
     })
 }
 
+fn value_and_info(entry: ViewEntry) -> Option<(Bytes, Info)> {
+    let info = info_of(&entry);
+    entry.value.zip(info)
+}
+
 fn values_of(values: Values) -> i32 {
     i32::from(match values {
         Values::All => ViewValues::Unspecified,
@@ -139,9 +144,15 @@ impl View for Held {
 
     async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
         let entry = self.reading(lookups(true, true)).of(&[lookup]).entry().await;
-        let entry = entry
-            .map(|entry| entry.and_then(|entry| info_of(&entry).and_then(|info| Some((entry.value?, info)))));
-        or_older(entry, self.base.entry(lookup)).await
+        or_older(entry.map(|entry| value_and_info(entry?)), self.base.entry(lookup)).await
+    }
+
+    async fn entry_many(&self, wanted: &[Lookup<'_>]) -> Result<Vec<Option<(Bytes, Info)>>> {
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let entries = self.reading(lookups(true, true)).of(wanted).entries().map_ok(value_and_info);
+        or_older(entries.try_collect().await, self.base.entry_many(wanted)).await
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {

@@ -12,10 +12,7 @@ use super::rows::{RangeRead, Ranges, lock};
 use crate::batch::{Batch, Content, Expect, Expiry, Step};
 use crate::error::{ErrorKind, Result};
 use crate::range::KeyRange;
-use crate::view::{Info, Lookup, SHORT_BYTES_MAX, Scan, View};
-
-/// The most reads that one call has in flight.
-pub(super) const READS_AT_ONCE: usize = 32;
+use crate::view::{Info, Lookup, READS_AT_ONCE, SHORT_BYTES_MAX, Scan, View};
 
 #[derive(Clone, Debug)]
 pub(super) enum Write {
