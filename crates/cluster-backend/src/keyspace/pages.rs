@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A page ends after 1 MiB, or with the first piece of a long value. Each further piece is a page.
-//! - A scan of a held view without a limit begins with short pages, because its caller may need only a few rows.
+//! - A scan without a limit begins with short pages, because its caller may need only a few rows.
 //! - A cursor only saves work: a new one answers the same request with the same page. It holds no copy of a value.
 
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use super::view::ReplicaView;
 use crate::bucket::reads::LANES;
 use crate::reads::range_of;
 
-/// The rows in the first pages of a scan that begins with short pages.
-const FIRST_PAGES_ROWS: [usize; 3] = [16, 256, 4_096];
+/// The rows and the bytes after which the first pages of a scan without a limit end.
+const FIRST_PAGES: [(usize, usize); 3] = [(16, 16 << 10), (256, 64 << 10), (4_096, 256 << 10)];
 
 /// The position of a read between two pages.
 #[derive(Default)]
@@ -100,16 +100,17 @@ impl Cursor {
         match &request.kind {
             Some(Kind::Open(_)) => {}
             Some(Kind::Lookups(wanted)) => {
-                _ = self.fill(&mut page, &mut lookups(view, wanted)?, skip).await?
+                _ = self.fill(&mut page, &mut lookups(view, wanted)?, skip, PAGE_BYTES_MAX).await?
             }
             Some(Kind::Scan(scan)) => {
-                let rows_max = rows_max(request, scan);
-                self.fill(&mut page, &mut rows(view, scan)?.take(rows_max).boxed(), skip).await?;
+                let (rows_max, bytes_max) = page_limits(request, scan);
+                self.fill(&mut page, &mut rows(view, scan)?.take(rows_max).boxed(), skip, bytes_max).await?;
                 page.has_more |= page.entries.len() == rows_max;
             }
             Some(Kind::NewestFirst(ages)) => {
                 let mut listing = self.listing.take().map_or_else(|| by_age(view, ages, listings), Ok)?;
-                self.listing = self.fill(&mut page, &mut listing, skip).await?.then_some(listing);
+                self.listing =
+                    self.fill(&mut page, &mut listing, skip, PAGE_BYTES_MAX).await?.then_some(listing);
             }
             Some(Kind::Count(bounds)) => page.keys = view.count(range_of(Some(bounds))?).await?,
             Some(Kind::Estimate(bounds)) => {
@@ -141,6 +142,7 @@ impl Cursor {
         page: &mut ViewResponse,
         entries: &mut BoxStream<'_, Result<Found>>,
         mut skip: u64,
+        bytes_max: usize,
     ) -> Result<bool> {
         let mut bytes = 0;
         while !page.has_more {
@@ -158,7 +160,7 @@ impl Cursor {
                     return Ok(false);
                 }
             }
-            page.has_more |= bytes >= PAGE_BYTES_MAX;
+            page.has_more |= bytes >= bytes_max;
         }
         Ok(true)
     }
@@ -232,12 +234,16 @@ async fn look_up(
     Ok(found)
 }
 
-/// The most rows in this page of a scan.
-fn rows_max(request: &ViewRequest, scan: &ViewScan) -> usize {
+/// The rows and the bytes after which this page of a scan ends.
+fn page_limits(request: &ViewRequest, scan: &ViewScan) -> (usize, usize) {
     // The limit of an unlimited scan counts down from the client's `usize::MAX`.
-    let is_lazy = scan.limit > u64::from(u32::MAX / 2) && request.view.is_some_and(|view| view.holder != 0);
-    let page = usize::try_from(request.page).ok().filter(|_| is_lazy);
-    page.and_then(|page| FIRST_PAGES_ROWS.get(page).copied()).unwrap_or(usize::MAX)
+    let page = usize::try_from(request.page).ok().filter(|_| scan.limit > u64::from(u32::MAX / 2));
+    match page.and_then(|page| FIRST_PAGES.get(page)) {
+        Some(&limits) if request.view.is_some_and(|view| view.holder != 0) => limits,
+        // Callers without a view often collect all rows, so a short listing keeps its single round trip.
+        Some(&(_, bytes)) => (usize::MAX, bytes),
+        None => (usize::MAX, PAGE_BYTES_MAX),
+    }
 }
 
 fn rows(view: &ReplicaView, wanted: &ViewScan) -> Result<Items<Found>> {
