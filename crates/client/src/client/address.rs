@@ -19,9 +19,14 @@ const CONNECT: Duration = Duration::from_secs(2);
 /// disappears silently, for example when its machine loses the network.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
-/// HTTP/2 flow-control windows in bytes: per stream and per connection.
-const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// The flow-control windows of HTTP/2.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Windows {
+    pub(super) stream_bytes: u32,
+    pub(super) connection_bytes: u32,
+}
+
+const CALL_WINDOWS: Windows = Windows { stream_bytes: 4 << 20, connection_bytes: 16 << 20 };
 
 /// A connection that adds the token to every request.
 pub(super) type Route = InterceptedService<Channel, Bearer>;
@@ -44,16 +49,21 @@ impl Dialer {
 
     /// A connection to the node at `address`, established at the first request.
     pub(super) fn route(&self, address: &str) -> Result<Route, Failure> {
+        self.route_with(address, CALL_WINDOWS)
+    }
+
+    /// The same with other windows.
+    pub(super) fn route_with(&self, address: &str, windows: Windows) -> Result<Route, Failure> {
         let bearer = Bearer(self.credentials.clone());
         let channel = match &self.credentials {
-            None => endpoint(address)?.connect_timeout(CONNECT).connect_lazy(),
+            None => endpoint(address, windows)?.connect_timeout(CONNECT).connect_lazy(),
             Some(credentials) => {
                 let address = address.strip_prefix("https://").unwrap_or(address);
                 let origin = Uri::try_from(format!("https://{address}"));
                 let origin = origin
                     .map_err(|error| Failure::invalid(format!("{address:?} is not an address: {error}")))?;
                 let connector = Connector::new(Arc::clone(credentials), None, CONNECT);
-                endpoint(address)?.origin(origin).connect_with_connector_lazy(connector)
+                endpoint(address, windows)?.origin(origin).connect_with_connector_lazy(connector)
             }
         };
         Ok(InterceptedService::new(channel, bearer))
@@ -74,7 +84,7 @@ impl Interceptor for Bearer {
 }
 
 /// The endpoint for `address`.
-fn endpoint(address: &str) -> Result<Endpoint, Failure> {
+fn endpoint(address: &str, windows: Windows) -> Result<Endpoint, Failure> {
     let invalid = |what: &str| {
         let text = format!("{address:?} is not an address: {what}; write host:port");
         Failure::new(FailureKind::InvalidInput, text).with_code(ErrorCode::InvalidAddress)
@@ -94,8 +104,8 @@ fn endpoint(address: &str) -> Result<Endpoint, Failure> {
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(false)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
+        .initial_stream_window_size(windows.stream_bytes)
+        .initial_connection_window_size(windows.connection_bytes))
 }
 
 #[cfg(test)]
@@ -105,10 +115,10 @@ mod tests {
     #[test]
     fn what_is_no_address_is_refused_with_what_to_write() {
         for good in ["127.0.0.1:7421", "http://node-1.example:80", "[::1]:7421"] {
-            endpoint(good).unwrap();
+            endpoint(good, CALL_WINDOWS).unwrap();
         }
         for bad in ["", "localhost", "localhost:", "localhost:0", "localhost:99999", "https://a:1", "a b:1"] {
-            let failure = endpoint(bad).unwrap_err();
+            let failure = endpoint(bad, CALL_WINDOWS).unwrap_err();
             assert_eq!(failure.code, i32::from(ErrorCode::InvalidAddress), "{bad}");
             assert!(failure.message.contains("host:port"), "{failure}");
         }

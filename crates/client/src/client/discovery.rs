@@ -166,7 +166,15 @@ pub(super) async fn status(link: Arc<Link>) -> (Arc<Link>, Result<StatusResponse
         Ok(answered) => answered.map(tonic::Response::into_inner).map_err(failure_of_request),
         Err(_) => Err(Failure::new(FailureKind::TimedOut, "no answer in time")),
     };
+    if answered.as_ref().is_err_and(is_silence) {
+        link.mark_silent();
+    }
     (link, answered)
+}
+
+/// Whether a request failed for lack of an answer. A refusal, such as of a token, is an answer.
+pub(super) fn is_silence(failure: &Failure) -> bool {
+    matches!(failure.kind(), FailureKind::TimedOut | FailureKind::Unavailable)
 }
 
 /// Requests the members from a node.

@@ -10,7 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use bytes::Bytes;
 
 use super::address::Dialer;
-use super::link::Link;
+use super::link::{Link, Readiness};
 use crate::wire::complete::{Failure, LeaderHint, MembersResponse};
 
 /// The known nodes.
@@ -82,18 +82,29 @@ impl KnownNodes {
     /// The leader, or the next node if the leader is unknown or has just failed.
     pub(super) fn leader_or_next(&self) -> Arc<Link> {
         let leader = self.read().leader.clone();
-        leader.filter(|leader| !leader.is_backing_off()).unwrap_or_else(|| self.next())
+        leader.filter(|leader| leader.readiness() == Readiness::Ready).unwrap_or_else(|| self.next())
     }
 
-    /// The next node in turn. Nodes that have just failed are skipped, unless all have.
+    /// The next node in turn, among those with the best [`Readiness`].
     pub(super) fn next(&self) -> Arc<Link> {
+        self.next_avoiding(&[])
+    }
+
+    /// The same, but the nodes at `avoided` come only before the silent ones.
+    pub(super) fn next_avoiding(&self, avoided: &[String]) -> Arc<Link> {
         let state = self.read();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let count = state.links.len();
-        let mut in_turn = (0..count).map(|step| &state.links[turn.wrapping_add(step) % count]);
-        let ready = in_turn.clone().find(|link| !link.is_backing_off());
-        let link = ready.or_else(|| in_turn.next()).expect("there is a node at least");
-        Arc::clone(link)
+        let in_turn = (0..count).map(|step| &state.links[turn.wrapping_add(step) % count]);
+        let best = in_turn.min_by_key(|link| {
+            let readiness = link.readiness();
+            (
+                readiness == Readiness::Silent,
+                avoided.iter().any(|address| address == link.address()),
+                readiness,
+            )
+        });
+        Arc::clone(best.expect("there is a node at least"))
     }
 
     /// Stores the id of the cluster.

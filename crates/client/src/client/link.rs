@@ -1,17 +1,22 @@
 //! The connection to one node, established on demand and again after a loss.
 //!
-//! Invariant: a link sends a call at most once, and its error says whether the call may have arrived.
+//! Invariants:
+//! - A link sends a call at most once, and its error says whether the call may have arrived.
+//! - A node that has not answered counts as silent until it answers a call, or a probe in the background.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::address::{Dialer, Route};
 use super::backoff::Backoff;
 use super::call_stream::{CallStream, Lost, Outbound};
+use super::discovery::{is_silence, status};
+use super::stream_pool::StreamPool;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::cluster_client::ClusterClient;
 use crate::wire::complete::keys_client::KeysClient;
@@ -30,12 +35,30 @@ pub(super) struct Link {
     /// Held while a stream is opened, so that only one is opened at a time.
     opening: tokio::sync::Mutex<()>,
     health: Mutex<Health>,
+    pub(super) stream_pool: StreamPool,
 }
 
 #[derive(Debug, Default)]
 struct Health {
     backoff: Backoff,
     backoff_until: Option<Instant>,
+    /// It runs while the node is silent.
+    probe: Option<JoinHandle<()>>,
+}
+
+impl Health {
+    fn is_silent(&self) -> bool {
+        self.probe.as_ref().is_some_and(|probe| !probe.is_finished())
+    }
+}
+
+/// The prospects of a call to a node, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Readiness {
+    Ready,
+    /// The node has just failed a call.
+    BackingOff,
+    Silent,
 }
 
 /// The reason why a call on a link has no reply.
@@ -68,6 +91,7 @@ impl Link {
             stream: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             health: Mutex::default(),
+            stream_pool: StreamPool::default(),
         })
     }
 
@@ -76,9 +100,13 @@ impl Link {
         &self.address
     }
 
-    /// Whether the node has just failed, so that others are preferred.
-    pub(super) fn is_backing_off(&self) -> bool {
-        locked(&self.health).backoff_until.is_some_and(|until| until > Instant::now())
+    pub(super) fn readiness(&self) -> Readiness {
+        let health = locked(&self.health);
+        match health.backoff_until {
+            _ if health.is_silent() => Readiness::Silent,
+            Some(until) if until > Instant::now() => Readiness::BackingOff,
+            _ => Readiness::Ready,
+        }
     }
 
     /// Records a failure of the node.
@@ -88,10 +116,17 @@ impl Link {
         health.backoff_until = Some(Instant::now() + pause);
     }
 
-    fn answered(&self) {
+    /// Records that the node has not answered, and starts the probe.
+    pub(super) fn mark_silent(self: &Arc<Self>) {
         let mut health = locked(&self.health);
-        if health.backoff_until.is_some() {
-            *health = Health::default();
+        if !health.is_silent() {
+            health.probe = Some(tokio::spawn(probe(Arc::downgrade(self))));
+        }
+    }
+
+    fn answered(&self) {
+        if let Some(probe) = std::mem::take(&mut *locked(&self.health)).probe {
+            probe.abort();
         }
     }
 
@@ -106,7 +141,11 @@ impl Link {
     }
 
     /// Sends a call and waits for the reply until the call's timeout.
-    pub(super) async fn call(&self, call: Outbound, cluster_id: Bytes) -> Result<reply::Kind, Unanswered> {
+    pub(super) async fn call(
+        self: &Arc<Self>,
+        call: Outbound,
+        cluster_id: Bytes,
+    ) -> Result<reply::Kind, Unanswered> {
         let until = Instant::now() + call.timeout;
         let mut call = call;
         let answered = loop {
@@ -138,26 +177,37 @@ impl Link {
                 let message = format!("{}: {}", self.address, failure.message);
                 Err(Unanswered::NotOurs(Failure { message, ..failure }))
             }
-            Ok(Ok(Err(Lost::Broken(why)))) => {
-                self.rest();
-                Err(Unanswered::MaybeSent(self.failure(FailureKind::Unavailable, &why)))
-            }
-            Ok(Err(_)) => {
-                self.rest();
-                Err(Unanswered::MaybeSent(self.failure(FailureKind::Unavailable, "the connection was lost")))
-            }
-            Err(_) => {
-                self.rest();
-                Err(Unanswered::MaybeSent(self.failure(FailureKind::TimedOut, "no answer in time")))
-            }
+            Ok(Ok(Err(Lost::Broken(why)))) => Err(self.lost(FailureKind::Unavailable, &why)),
+            Ok(Err(_)) => Err(self.lost(FailureKind::Unavailable, "the connection was lost")),
+            Err(_) => Err(self.lost(FailureKind::TimedOut, "no answer in time")),
         }
     }
 
+    /// Records a call that was sent and got no reply.
+    fn lost(self: &Arc<Self>, kind: FailureKind, why: &str) -> Unanswered {
+        self.rest();
+        self.mark_silent();
+        Unanswered::MaybeSent(self.failure(kind, why))
+    }
+
     /// The open stream, or a new one.
-    async fn stream(&self, cluster_id: Bytes, until: Instant) -> Result<Arc<CallStream>, Failure> {
+    async fn stream(self: &Arc<Self>, cluster_id: Bytes, until: Instant) -> Result<Arc<CallStream>, Failure> {
         if let Some(stream) = self.open_stream() {
             return Ok(stream);
         }
+        // A task holds the lock, because a caller that stops polling would keep it from all others.
+        let link = Arc::clone(self);
+        let opening = tokio::spawn(async move {
+            let opened = link.open(cluster_id, until).await;
+            if opened.as_ref().is_err_and(is_silence) {
+                link.mark_silent();
+            }
+            opened
+        });
+        opening.await.map_err(|error| self.failure(FailureKind::Unavailable, &error.to_string()))?
+    }
+
+    async fn open(&self, cluster_id: Bytes, until: Instant) -> Result<Arc<CallStream>, Failure> {
         let within = until.saturating_duration_since(Instant::now()).min(OPEN);
         let opened = timeout(within, async {
             let _one_at_a_time = self.opening.lock().await;
@@ -190,6 +240,16 @@ impl Link {
 
     fn failure(&self, kind: FailureKind, what: &str) -> Failure {
         Failure::new(kind, format!("{}: {what}", self.address))
+    }
+}
+
+/// Asks a node for its status until it answers, or the client has dropped the link.
+async fn probe(link: Weak<Link>) {
+    let mut backoff = Backoff::default();
+    while let Some(link) = link.upgrade()
+        && status(link).await.1.as_ref().is_err_and(is_silence)
+    {
+        sleep(backoff.next()).await;
     }
 }
 

@@ -8,6 +8,7 @@
 //! | `attempts` | derives the outcome of a write from its attempts |
 //! | `session` | numbers the writes, so that they can be repeated safely |
 //! | `address`, `link`, `call_stream` | the connection to one node, and the stream of calls on it |
+//! | `stream_pool` | further connections to one node, for watches and listings |
 //! | `background` | a private runtime, for callers that have none or that block |
 //! | `hold` | the nodes that hold a view, and its release |
 //! | `watch`, `newest_first` | streams of changes, and of entries by age |
@@ -31,6 +32,7 @@ mod maintenance;
 mod newest_first;
 mod retry;
 mod session;
+mod stream_pool;
 mod watch;
 
 pub use backup::BackupStream;

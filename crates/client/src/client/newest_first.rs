@@ -11,6 +11,7 @@ use tonic::Streaming;
 
 use super::backoff::Backoff;
 use super::handle::Client;
+use super::stream_pool::Slot;
 use super::watch::is_retryable;
 use crate::wire::{Failure, FailureKind, NewestFirstRequest, NewestFirstResponse, NewestRow};
 
@@ -18,6 +19,7 @@ use crate::wire::{Failure, FailureKind, NewestFirstRequest, NewestFirstResponse,
 pub struct NewestFirst {
     open: Result<Streaming<NewestFirstResponse>, Failure>,
     rows: VecDeque<NewestRow>,
+    _slot: Slot,
 }
 
 impl fmt::Debug for NewestFirst {
@@ -32,14 +34,18 @@ impl NewestFirst {
         let mut backoff = Backoff::default();
         loop {
             let link = client.inner.known_nodes.leader_or_next();
+            let slot = link.stream_pool.reserve(&client.inner.known_nodes.dialer, link.address())?;
             let opened = async {
                 client.inner.check_member(&link).await?;
-                Ok(link.keys().newest_first(request.clone()).await?)
+                Ok(slot.keys().newest_first(request.clone()).await?)
             };
             let failure = match timeout_at(until, opened).await {
-                Ok(Ok(opened)) => return Ok(Self { open: Ok(opened.into_inner()), rows: VecDeque::new() }),
+                Ok(Ok(opened)) => {
+                    return Ok(Self { open: Ok(opened.into_inner()), rows: VecDeque::new(), _slot: slot });
+                }
                 Ok(Err(failure)) => failure,
                 Err(_) => {
+                    link.stream_pool.retire(&slot);
                     let text = format!("{}: no answer in time", link.address());
                     return Err(Failure::new(FailureKind::TimedOut, text));
                 }

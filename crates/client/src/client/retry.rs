@@ -118,7 +118,7 @@ impl Client {
     ) -> Option<reply::Kind> {
         let mut others = self.inner.known_nodes.links();
         others.retain(|link| link.address() != lacking.address());
-        others.sort_by_cached_key(|link| link.is_backing_off());
+        others.sort_by_cached_key(|link| link.readiness());
         for link in others {
             match self
                 .attempt(&link, kind, holds, bytes, until)

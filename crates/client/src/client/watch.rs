@@ -18,6 +18,7 @@ use tonic::Streaming;
 use super::backoff::Backoff;
 use super::handle::Client;
 use super::link::Link;
+use super::stream_pool::Slot;
 use crate::batch::bytes;
 use crate::wire::complete::{
     Call, Change, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
@@ -98,6 +99,9 @@ pub enum WatchEvent {
 ///
 /// It returns an error if a node refuses the watch, if its namespace is dropped, or if no node responds within
 /// the client's deadline. [`Watch::resume_at`] returns the start for a new watch.
+///
+/// An unread watch buffers 256 KiB of changes, and delays no other call or watch. A new watch fails at once with
+/// [`FailureKind::Overloaded`] if every node that answers is at its limit of watches.
 pub struct Watch {
     events: BoxStream<'static, Result<(WatchEvent, u64), Failure>>,
     next: Option<u64>,
@@ -127,6 +131,7 @@ impl Watch {
             namespace,
             request,
             open: None,
+            full_nodes: Vec::new(),
             parts: Vec::new(),
             pieces: Default::default(),
             stands: false,
@@ -174,7 +179,9 @@ struct Watching {
     namespace: String,
     /// The request for the next node; `from` is the first commit not yet returned.
     request: WatchRequest,
-    open: Option<Streaming<WatchResponse>>,
+    open: Option<(Streaming<WatchResponse>, Slot)>,
+    /// The addresses of the nodes that have refused the watch at their limit, since it was last open.
+    full_nodes: Vec<String>,
     /// The parts of an incomplete commit.
     parts: Vec<Change>,
     /// The beginnings of the next value and of its previous one.
@@ -219,6 +226,11 @@ impl Watching {
                         return Some(Ok((WatchEvent::Lost(oldest), oldest)));
                     }
                 },
+                _ if is_at_limit(&failure) && self.has_asked_all() => {
+                    self.full_nodes.clear();
+                    // A watch that has lost its node waits for a free place.
+                    self.stands
+                }
                 _ => is_retryable(&failure),
             };
             let pause = backoff.next();
@@ -228,6 +240,11 @@ impl Watching {
             }
             sleep(pause).await;
         }
+    }
+
+    /// Whether a full node was asked twice, which happens only if no other node is left.
+    fn has_asked_all(&self) -> bool {
+        self.full_nodes.split_last().is_some_and(|(last, earlier)| earlier.contains(last))
     }
 
     /// Finds out why the node lacks the next commit: it may lag behind the others, or retain fewer commits.
@@ -250,37 +267,44 @@ impl Watching {
 
     /// The next message, from a new node if there is no open stream; `None` if the node ended the stream.
     async fn message(&mut self) -> Result<Option<WatchResponse>, Failure> {
-        let silent =
-            |address: &str| Failure::new(FailureKind::Unavailable, format!("{address}: no answer in time"));
         if self.open.is_none() {
-            let link = self.client.inner.known_nodes.next();
+            let link = self.client.inner.known_nodes.next_avoiding(&self.full_nodes);
             self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;
-            let mut node = link.keys();
-            let (namespace, watch) = (self.namespace.clone(), Some(self.request.clone()));
-            let resumed_at = self.request.from.filter(|_| self.stands && !namespace.is_empty());
-            let asked = timeout(SILENCE_MAX, async {
-                let request = WatchWithinRequest { namespace: namespace.clone(), watch, in_pieces: true };
-                let opened = node.watch_within(request).await?;
-                if let Some(next) = resumed_at {
-                    check_not_recreated(&link, namespace, next.saturating_sub(1)).await?;
+            if let Err(failure) = self.open_at(&link).await {
+                if is_at_limit(&failure) {
+                    self.full_nodes.push(link.address().to_owned());
+                } else if is_retryable(&failure) {
+                    link.rest();
                 }
-                Ok(opened)
-            });
-            match asked.await.unwrap_or_else(|_| Err(silent(link.address()))) {
-                Ok(opened) => self.open = Some(opened.into_inner()),
-                Err(failure) => {
-                    if is_retryable(&failure) {
-                        link.rest();
-                    }
-                    return Err(failure);
-                }
+                return Err(failure);
             }
+            self.full_nodes.clear();
         }
-        let Some(open) = &mut self.open else { return Ok(None) };
+        let Some((open, _)) = &mut self.open else { return Ok(None) };
         match timeout(SILENCE_MAX, open.message()).await {
             Ok(message) => Ok(message?),
             Err(_) => Err(silent("the node")),
         }
+    }
+
+    async fn open_at(&mut self, link: &Link) -> Result<(), Failure> {
+        let slot = link.stream_pool.reserve(&self.client.inner.known_nodes.dialer, link.address())?;
+        let (namespace, watch) = (self.namespace.clone(), Some(self.request.clone()));
+        let resumed_at = self.request.from.filter(|_| self.stands && !namespace.is_empty());
+        let asked = timeout(SILENCE_MAX, async {
+            let request = WatchWithinRequest { namespace: namespace.clone(), watch, in_pieces: true };
+            let opened = slot.keys().watch_within(request).await?;
+            if let Some(next) = resumed_at {
+                check_not_recreated(link, namespace, next.saturating_sub(1)).await?;
+            }
+            Ok(opened)
+        });
+        let opened = asked.await.unwrap_or_else(|_| {
+            link.stream_pool.retire(&slot);
+            Err(silent(link.address()))
+        })?;
+        self.open = Some((opened.into_inner(), slot));
+        Ok(())
     }
 
     /// Processes an event from the node. Returns the event for the user, if there is one.
@@ -330,6 +354,15 @@ impl Watching {
             }
         }
     }
+}
+
+fn silent(node: &str) -> Failure {
+    Failure::new(FailureKind::Unavailable, format!("{node}: no answer in time"))
+}
+
+/// Whether a node has all the watches that it allows. Only the message tells this from a brief overload.
+fn is_at_limit(failure: &Failure) -> bool {
+    failure.kind() == FailureKind::Overloaded && failure.message.ends_with(" watches")
 }
 
 /// Fails if the node knows that `namespace` was dropped after `sequence`. It then refuses a read at that commit.

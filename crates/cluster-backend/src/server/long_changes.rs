@@ -1,7 +1,7 @@
 //! Fits the changes of a watch into messages.
 //!
-//! Invariant: no message is too long for the transport. A longer change is sent in pieces if the client has asked for
-//! that, and ends the watch otherwise.
+//! Invariant: no message is too long for the transport. If the client has asked for pieces, a change longer than a page
+//! is sent in pieces, so an unread watch holds little memory. Otherwise a change longer than a message ends the watch.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
@@ -10,7 +10,7 @@ use pentad_client::wire::{Change, WatchResponse, WatchedCommit};
 use pentad_client::{Failure, PAGE_BYTES_MAX};
 use prost::Message as _;
 
-use crate::reads::{ANSWER_BYTES_MAX, check_answer};
+use crate::reads::check_answer;
 
 pub(super) fn fit_into_messages(
     messages: impl Stream<Item = Result<WatchResponse, Failure>>,
@@ -26,9 +26,9 @@ fn split(mut message: WatchResponse, in_pieces: bool) -> Result<Vec<WatchRespons
     let (bytes, mut messages) = (message.encoded_len(), Vec::new());
     if !in_pieces {
         check_answer("a change", bytes)?;
-    } else if bytes > ANSWER_BYTES_MAX
+    } else if bytes > PAGE_BYTES_MAX
         && let Some(Event::Commit(commit)) = &mut message.event
-        && let Some(change) = commit.changes.first_mut()
+        && let [change] = &mut commit.changes[..]
     {
         let piece = |rest: &mut Bytes| rest.split_to(rest.len().min(PAGE_BYTES_MAX));
         while [&change.value, &change.previous].into_iter().flatten().any(|rest| !rest.is_empty()) {

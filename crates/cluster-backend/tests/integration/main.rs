@@ -16,6 +16,7 @@ mod older_image;
 mod one_copy;
 mod partition;
 mod replica_check;
+mod shared_client;
 mod snapshots;
 mod stores;
 mod support;

@@ -163,3 +163,29 @@ async fn f19_f23_a_change_of_the_members_whose_connection_breaks_is_asked_for_on
     assert!(failure.outcome_unknown && failure.to_string().contains("check the members"), "{failure}");
     assert_eq!(server.removals.load(Ordering::Relaxed), 1);
 }
+
+/// Regression: a silent node got its turn again after half a second, and each such read waited for its timeout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn eventual_reads_avoid_a_silent_node_until_it_answers_a_probe() {
+    let directory = tempfile::tempdir().unwrap();
+    let healthy = Server::start(&directory.path().join("healthy"), Behavior::default()).await;
+    let silent = Server::start(&directory.path().join("silent"), Behavior::default()).await;
+    silent.local.store.put("k", "v").unwrap();
+    let connect = async || Client::connect([&healthy.address, &silent.address]).await;
+    // The deadline allows one attempt, so each read that goes to the silent node fails.
+    let client = eventually("a node answers", connect).await.with_deadline(Duration::from_millis(500));
+    let reaches_silent = async || client.get_eventual("k").await.ok().flatten();
+    eventually("the node is in use", reaches_silent).await;
+
+    let pause = silent.pause().await;
+    eventually("no read fails for longer than any backoff", async || {
+        for _ in 0..20 {
+            client.get_eventual("k").await.ok()?;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Some(())
+    })
+    .await;
+    drop(pause);
+    eventually("the node is in use again", reaches_silent).await;
+}

@@ -65,6 +65,18 @@ impl Server {
         Client::connect([self.address.clone()]).await.expect("the server answers")
     }
 
+    /// Blocks the only thread of the server, like a stopped process, until the result is dropped.
+    pub(super) async fn pause(&self) -> std::sync::mpsc::Sender<()> {
+        let ((resume, resumed), (pause, paused)) =
+            (std::sync::mpsc::channel(), tokio::sync::oneshot::channel());
+        self.runtime
+            .as_ref()
+            .expect("the server runs")
+            .spawn(async move { (pause.send(()), resumed.recv()) });
+        paused.await.unwrap();
+        resume
+    }
+
     /// Closes all connections at once, like a killed process.
     pub(super) fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
