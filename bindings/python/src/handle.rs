@@ -172,6 +172,16 @@ impl Handle {
         Err(UnsupportedError::new_err(format!("this operation needs the files of a local store; {cause}")))
     }
 
+    /// The engine's store, if this process has a directory open already. This never waits.
+    pub(crate) fn open_directory(&self) -> Option<&pentad_engine::Store> {
+        if let Place::Directory(store) = &self.open.get().get()?.place { Some(store) } else { None }
+    }
+
+    /// Whether other processes may write beside this writer.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.root.origin.as_ref().is_some_and(Origin::is_shared)
+    }
+
     /// Whether a commit runs to completion on the calling thread. Ctrl-C interrupts the wait for other
     /// commits.
     pub(crate) fn commits_blocking(&self) -> PyResult<bool> {

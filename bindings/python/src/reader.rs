@@ -67,6 +67,12 @@ impl Reader {
         Range::new(&self.source, KeyRange::ALL, Part::Keys).rows(py, true)
     }
 
+    /// Whether `pentad.aio` may read these values on the thread of the loop.
+    #[pyo3(signature = (keys, /))]
+    fn _is_quick(&self, py: Python<'_>, keys: Vec<Key>) -> bool {
+        py.detach(|| self.source.is_quick(&keys))
+    }
+
     /// The value of a key, or `default` if the key is absent.
     #[pyo3(signature = (key, default=None, /))]
     fn get<'py>(

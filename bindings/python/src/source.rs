@@ -17,6 +17,9 @@ use crate::process::fork::OfProcess;
 use crate::process::interrupt::wait;
 use crate::rows::Rows;
 
+/// An event loop verifies and copies at most this many bytes in one read.
+const QUICK_BYTES_MAX: u64 = 256 << 10;
+
 /// The view of a snapshot; `None` when the snapshot is closed.
 type Held = RwLock<Option<Arc<dyn View>>>;
 
@@ -53,6 +56,19 @@ impl Source {
             }
             Place::Cluster(_) | Place::Bucket => None,
         })
+    }
+
+    /// Whether an event loop may read the values of `keys` on its own thread.
+    pub(crate) fn is_quick(&self, keys: &[Key]) -> bool {
+        let Some(store) = self.handle.open_directory() else { return false };
+        match self.snapshot {
+            Some(_) => are_short(keys, |key| Ok(self.info(key)?.map(|info| info.length))),
+            // Catching up with another process can wait for an open, or for the syncs of a takeover.
+            None if store.is_read_only() || self.handle.is_shared() => false,
+            None => {
+                are_short(keys, |key| Ok(store.entry_info(key).map_err(of_engine)?.map(|info| info.length)))
+            }
+        }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> PyResult<Option<Bytes>> {
@@ -134,6 +150,13 @@ impl Source {
             None => self.handle.is_closed(),
         }
     }
+}
+
+/// Whether the values of `keys` are together short enough for the thread of an event loop. After an error they are
+/// not, and the read itself reports it.
+pub(crate) fn are_short(keys: &[Key], length_of: impl Fn(&[u8]) -> PyResult<Option<u64>>) -> bool {
+    let lengths = keys.iter().filter_map(|key| length_of(key.as_ref()).transpose());
+    lengths.sum::<PyResult<u64>>().is_ok_and(|bytes| bytes <= QUICK_BYTES_MAX)
 }
 
 /// Reads a byte of each page, so that the pages of a mapped file are in memory when the interpreter copies the value.

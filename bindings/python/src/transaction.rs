@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pentad_keyspace::{KeyRange, Row, Scan, Transaction as Running};
+use pentad_keyspace::{KeyRange, Lookup, Row, Scan, Transaction as Running};
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PySlice, PyType};
@@ -13,6 +13,7 @@ use crate::handle::Handle;
 use crate::process::fork::OfProcess;
 use crate::process::interrupt::wait;
 use crate::rows::{Part, RowIterator, Rows};
+use crate::source::are_short;
 
 type Pair<'py> = (Bound<'py, PyBytes>, Bound<'py, PyBytes>);
 
@@ -115,7 +116,8 @@ impl Transaction {
 
     fn __contains__(&mut self, key: &Bound<'_, PyAny>) -> PyResult<bool> {
         let Ok(wanted) = key.extract::<Key>() else { return Ok(false) };
-        Ok(self.read(key.py(), &wanted)?.is_some())
+        let running = self.running()?;
+        Ok(key.py().detach(|| wait(running.info(&wanted)))?.is_some())
     }
 
     fn __setitem__(&mut self, key: Key, value: Value) -> PyResult<()> {
@@ -128,6 +130,18 @@ impl Transaction {
             return Err(PyKeyError::new_err(key.clone().unbind()));
         }
         self.delete(wanted)
+    }
+
+    /// Whether `pentad.aio` may read these values on the thread of the loop.
+    #[pyo3(signature = (keys, /))]
+    fn _is_quick(&mut self, py: Python<'_>, keys: Vec<Key>) -> PyResult<bool> {
+        if self.handle.open_directory().is_none() {
+            return Ok(false);
+        }
+        let view = self.running()?.view();
+        Ok(py.detach(|| {
+            are_short(&keys, |key| Ok(wait(view.info(Lookup::Key(key)))?.map(|info| info.length)))
+        }))
     }
 
     /// The value of a key, or `default` if the key is absent.

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import wraps
 from pathlib import Path
 from typing import Any, ParamSpec
+from unittest import mock
 
 import pytest
 
@@ -75,6 +76,50 @@ async def test_the_loop_runs_while_a_call_waits(local: pentad.Store) -> None:
     ran = threading.Event()
     asyncio.get_running_loop().call_soon(ran.set)
     assert await aio.Store(local).transact(lambda _: ran.wait(30))
+
+
+async def uses_executor(call: Coroutine[Any, Any, object]) -> bool:
+    """Whether a call hands work to a thread."""
+    with mock.patch("asyncio.to_thread", wraps=asyncio.to_thread) as to_thread:
+        await call
+    return to_thread.called
+
+
+@in_loop
+async def test_short_reads_of_a_directory_need_no_thread(local: pentad.Store) -> None:
+    """Each went through the executor, and took 150 times as long as a blocking read."""
+    store = aio.Store(local)
+    await store.update(short=b"1", long=bytes(1 << 20))
+    async with await store.snapshot() as snapshot, store.transaction() as transaction:
+        for reader in store, snapshot:
+            for read in reader.get, reader.view, reader.contains, reader.info:
+                assert not await uses_executor(read("short"))
+            assert not await uses_executor(reader.get_many(["short", "absent"]))
+        assert sum([await uses_executor(transaction.get("short")) for _ in range(64)]) == 1
+        for source in store, snapshot, transaction:
+            assert await uses_executor(source.get("long"))
+            assert await uses_executor(source.get_many(["short"] * 1000))
+        assert (await asyncio.gather(transaction.put("short", b"2"), transaction.get("short")))[1] == b"2"
+
+
+@in_loop
+async def test_reads_that_may_wait_leave_the_loop(cluster: pentad.Store, tmp_path: Path) -> None:
+    store = aio.Store(cluster)
+    async with await store.snapshot() as snapshot, store.transaction() as transaction:
+        for source in store, snapshot, transaction:
+            assert await uses_executor(source.get("k"))
+    async with await aio.open(tmp_path, shared=True) as shared, pickle.loads(pickle.dumps(shared)) as unopened:
+        assert await uses_executor(unopened.get("k"))
+        assert await uses_executor(shared.get("k"))
+
+
+@in_loop
+async def test_a_run_of_reads_lets_other_tasks_run(local: pentad.Store) -> None:
+    store, ran = aio.Store(local), asyncio.Event()
+    asyncio.get_running_loop().call_soon(ran.set)
+    for _ in range(64):
+        await store.get("k")
+    assert ran.is_set()
 
 
 @in_loop

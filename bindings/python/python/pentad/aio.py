@@ -1,17 +1,19 @@
 """Stores for asyncio: ``db = await pentad.aio.open("data")``.
 
-Every call that may wait runs in the default executor of the loop. A cancelled call may still take effect.
+Short point reads of a directory run on the thread of the loop. Every other call runs in its default executor.
+A cancelled call may still take effect.
 """
 
 from __future__ import annotations
 
 import asyncio
 import inspect
+import itertools
 import threading
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from functools import wraps
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 import pentad
@@ -33,6 +35,12 @@ _Reader = TypeVar("_Reader", bound=pentad.Reader)
 # An iteration reads up to this much in one call of the executor.
 _CHUNK_ROWS = 1024
 _CHUNK_BYTES = 256 << 10
+_FIRST_CHUNK_ROWS = 16
+
+# The loop itself reads at most this many keys in one call.
+_QUICK_KEYS_MAX = 128
+# Reads on the thread of the loop never suspend, so every 64th lets the other tasks run.
+_must_yield = itertools.cycle([False] * 63 + [True]).__next__
 
 
 class _Wrapper(Generic[_T]):
@@ -63,7 +71,8 @@ class _Rows(AsyncGenerator[_Row, None]):
         self._rows: Iterator[_Row] | None = None
         self._chunk: deque[_Row] = deque()
         # A commit also depends on the rows that were read ahead, so a transaction begins with one.
-        self._rows_max = 1 if isinstance(source, Transaction) else _CHUNK_ROWS
+        self._rows_max = 1 if isinstance(source, Transaction) else _FIRST_CHUNK_ROWS
+        self._growth = 2 if isinstance(source, Transaction) else 8
         # A cancelled read keeps running, and the next one waits for its rows.
         self._lock = threading.Lock()
 
@@ -87,7 +96,7 @@ class _Rows(AsyncGenerator[_Row, None]):
                 # The rows before the error come first. The next read raises it again.
                 if count == 0:
                     raise
-            self._rows_max = min(2 * self._rows_max, _CHUNK_ROWS)
+            self._rows_max = min(self._growth * self._rows_max, _CHUNK_ROWS)
             return count > 0
 
     async def __anext__(self) -> _Row:
@@ -131,32 +140,51 @@ _Source = TypeVar("_Source", bound=pentad.Reader | pentad.Transaction)
 
 
 class _Lookups(_Wrapper[_Source]):
+    async def _read(self, keys: Sequence[_Key], method: Callable[..., _U], *args: object) -> _U:
+        """Calls a method that reads the values of ``keys``, without the executor if that is quick."""
+        if _must_yield():
+            await asyncio.sleep(0)
+        if self.blocking._is_quick(keys):
+            return method(*args)
+        return await self._run(partial(method, *args))
+
     @overload
     async def get(self, key: _Key, default: None = None, /) -> bytes | None: ...
     @overload
     async def get(self, key: _Key, default: _T, /) -> bytes | _T: ...
     async def get(self, key: _Key, default: object = None, /) -> object:
         """The value of a key, or ``default`` if the key is absent."""
-        return await self._run(lambda: self.blocking.get(key, default))
+        return await self._read((key,), self.blocking.get, key, default)
 
     async def contains(self, key: _Key, /) -> bool:
         """Whether the key exists."""
-        return await self._run(lambda: key in self.blocking)
+        return await self._read((), self.blocking.__contains__, key)
+
+    async def get_many(self, keys: Iterable[_Key], /) -> list[bytes | None]:
+        """The values of many keys in the given order, with None for absent keys. All come from one snapshot."""
+        if isinstance(keys, list | tuple) and len(keys) <= _QUICK_KEYS_MAX:
+            return await self._read(keys, self.blocking.get_many, keys)
+        return await self._run(lambda: self.blocking.get_many(keys))
 
 
 class Reader(_Lookups[_Reader]):
     """The reads that stores and snapshots have in common. ``blocking`` is the wrapped object."""
 
     count = _awaitable(pentad.Reader.__len__)
-    view = _awaitable(pentad.Reader.view)
-    get_many = _awaitable(pentad.Reader.get_many)
     get_array = _awaitable(pentad.Reader.get_array)
-    info = _awaitable(pentad.Reader.info)
     close = _awaitable(pentad.Reader.close)
+
+    async def view(self, key: _Key, /) -> memoryview | None:
+        """The value of a key without a copy; see ``pentad.Reader.view``."""
+        return await self._read((key,), self.blocking.view, key)
+
+    async def info(self, key: _Key, /) -> pentad.EntryInfo | None:
+        """Size, version and deadline of an entry, or None if the key is absent. The value is not read."""
+        return await self._read((), self.blocking.info, key)
 
     async def sequence(self) -> int:
         """The number of the last commit that is visible here."""
-        return await self._run(lambda: self.blocking.sequence)
+        return await self._read((), lambda: self.blocking.sequence)
 
     def range(self, start: _Key | None = None, stop: _Key | None = None) -> Range[tuple[bytes, bytes]]:
         """The rows with keys from ``start`` (inclusive) to ``stop`` (exclusive)."""
@@ -186,7 +214,6 @@ class Transaction(_Lookups[pentad.Transaction]):
     last = _awaitable(pentad.Transaction.last)
     pop_first = _awaitable(pentad.Transaction.pop_first)
     pop_last = _awaitable(pentad.Transaction.pop_last)
-    get_many = _awaitable(pentad.Transaction.get_many)
     delete_range = _awaitable(pentad.Transaction.delete_range)
     delete_prefix = _awaitable(pentad.Transaction.delete_prefix)
     in_namespace = _awaitable(pentad.Transaction.in_namespace)
@@ -196,6 +223,8 @@ class Transaction(_Lookups[pentad.Transaction]):
     def __init__(self, blocking: pentad.Transaction) -> None:
         super().__init__(blocking)
         self._lock = threading.Lock()
+        # The calls in the executor. A read on the loop must not overtake them.
+        self._calls = 0
 
     async def _run(self, call: Callable[[], _U]) -> _U:
         def locked() -> _U:
@@ -203,7 +232,21 @@ class Transaction(_Lookups[pentad.Transaction]):
             with self._lock:
                 return call()
 
-        return await asyncio.to_thread(locked)
+        self._calls += 1
+        try:
+            return await asyncio.to_thread(locked)
+        finally:
+            self._calls -= 1
+
+    async def _read(self, keys: Sequence[_Key], method: Callable[..., _U], *args: object) -> _U:
+        # Here the executor takes the place of the pause, in which a later call could overtake this read.
+        if not _must_yield() and self._calls == 0 and self._lock.acquire(blocking=False):
+            try:
+                if self.blocking._is_quick(keys):
+                    return method(*args)
+            finally:
+                self._lock.release()
+        return await self._run(partial(method, *args))
 
     def range(
         self, start: _Key | None = None, stop: _Key | None = None, *, reverse: bool = False
