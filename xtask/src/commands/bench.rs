@@ -72,7 +72,8 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     // Some tests measure the memory and the processor time of their whole process.
     let bench = Other::at(workspace, "bench")?.variable("RUST_TEST_THREADS", "1");
     let tests = bench.lint_and_test(&["--workspace", "--features", FEATURES])?;
-    bench.lint(&["--features", ROCKSDB, "--features", FEATURES])?;
+    // The build above has linted the code for clusters.
+    bench.lint(&["--features", ROCKSDB, "--features", "origins"])?;
     Ok(tests.note())
 }
 

@@ -43,8 +43,10 @@ pub(crate) struct Arguments {
 
 /// Lints the targets. The tests of the main workspace replay their corpora.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    demand_compiler()?;
-    Other::at(workspace, "fuzz")?.lint(EVERYTHING)?;
+    // Clippy links nothing, so an empty archive saves the build of libFuzzer.
+    let archive = workspace.target().join("libempty.a");
+    crate::files::write(&archive, "!<arch>\n")?;
+    Other::at(workspace, "fuzz")?.variable("CUSTOM_LIBFUZZER_PATH", &text(&archive)?).lint(EVERYTHING)?;
     Ok(String::new())
 }
 
