@@ -9,9 +9,9 @@ use pentad_keyspace::{Interfaces, Keyspace};
 
 use crate::store::Store;
 
-/// An open store in a directory, a cluster or a bucket. Clones share it, also between threads.
+/// A store behind the five traits, from [`Store::traits`]. Clones share it, also between threads.
 ///
-/// It implements the five traits, and dereferences to [`Store`]. Where a trait in scope has a method of the same
+/// It dereferences to [`Store`]. Where a trait in scope has a method of the same
 /// name, such as `get`, the trait's method wins; [`Database::store`] then reaches the other one.
 ///
 /// `copy` and `transfer` of `AsyncDataStoreWriter` work between any two databases:
@@ -26,12 +26,12 @@ use crate::store::Store;
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Database(Store);
+pub struct Database(pub(crate) Store);
 
 impl Database {
     /// Wraps a keyspace, for example that of a `Node` in this process.
     pub fn new(keyspace: Arc<dyn Keyspace>) -> Self {
-        Self(Store(Interfaces(keyspace)))
+        Self(Store::new(keyspace))
     }
 
     /// The same store without the traits.
@@ -39,8 +39,13 @@ impl Database {
         &self.0
     }
 
+    /// The same, owned.
+    pub fn into_store(self) -> Store {
+        self.0
+    }
+
     fn interfaces(&self) -> &Interfaces {
-        &self.0.0
+        &self.0.0.interfaces
     }
 }
 

@@ -1,10 +1,9 @@
-//! Opens a Pentad store by its address, so that a configuration file can choose a directory, a cluster or a
-//! bucket.
+//! The crate to start with: a Pentad store in a directory, a cluster or a bucket, chosen by its address.
 //!
 //! ```
 //! # let dir = tempfile::tempdir()?;
 //! # let address = dir.path().join("data.pentad");
-//! let store = pentad_any::open(address)?;
+//! let store = pentad_any::Store::open(address)?;
 //! store.put("user:1", "Ada")?; // durable when it returns
 //! for row in store.prefix("user:") {
 //!     let (key, value) = row?;
@@ -20,23 +19,31 @@
 //! | `s3://bucket/prefix`, `gs://…`, `az://…` | a bucket | `s3`, `gcs`, `azure` |
 //! | `file:///directory`, `memory:///` | a stand-in for a bucket | `object` |
 //!
-//! The result is a [`Database`]. It has the five traits, and the methods of a [`Store`]: ranges, batches,
-//! transactions, snapshots, watches, namespaces and, with the feature `tables`, typed tables. These methods block and
-//! need no runtime. Asynchronous code uses the traits, or [`Store::keyspace`].
+//! | handle | use |
+//! | --- | --- |
+//! | [`Store`] | gets, ranges, batches, transactions, snapshots, watches, namespaces, backups; the calls block |
+//! | [`AsyncStore`] | the same calls as futures and streams, for any runtime |
+//! | [`Database`] | the five traits, from [`Store::traits`] |
 //!
-//! The backends behave alike, with two exceptions that [`Store::capabilities`] reports: a bucket reads no
+//! The feature `tables` adds typed tables to the first two.
+//!
+//! The places behave alike, with two exceptions that [`Store::capabilities`] reports: a bucket reads no
 //! older commits, and makes no estimates. A cluster and a bucket can also fail without an answer; see
 //! [`Error::is_outcome_unknown`].
 //!
-//! A program that only ever opens a directory is faster with `pentad-engine`, which lends values without an
-//! allocation.
+//! Take `pentad-engine` instead if you never leave one machine, and need its fastest calls or its maintenance.
+//! Add `pentad-cluster-backend` to run a node inside your program.
 
 #![forbid(unsafe_code)]
 
+mod backup;
+mod blocking;
+mod budget;
 mod database;
 #[cfg(doctest)]
 mod guide;
 mod open;
+pub mod prelude;
 mod range;
 mod snapshot;
 mod store;
@@ -46,28 +53,39 @@ mod table;
 mod transaction;
 mod watch;
 
+#[cfg(all(feature = "cluster", feature = "directory"))]
+#[doc(hidden)]
+pub use backup::cluster as cluster_backup;
 pub use database::Database;
 pub use open::{Options, open};
-pub use range::Range;
-pub use snapshot::Snapshot;
-pub use store::Store;
-pub use stream::StreamWriter;
+pub use range::{AsyncRange, Range};
+pub use snapshot::{AsyncSnapshot, Snapshot};
+pub use store::{AsyncStore, Store};
+pub use stream::{AsyncStreamWriter, AsyncValueReader, StreamWriter};
 #[cfg(feature = "tables")]
-pub use table::{BatchTables, Table};
-pub use transaction::Transaction;
-pub use watch::Watch;
+pub use table::{
+    BatchTables, PageRequest, Table, TableChange, TableEvent, TablePage, TableRange, TableWatch,
+};
+pub use transaction::{AsyncTransaction, Transaction};
+pub use watch::{AsyncWatch, Watch};
 
 #[cfg(feature = "cluster")]
-pub use pentad_client::{Client, ClientBuilder, Security};
+pub use pentad_client::{self as client, Client, ClientBuilder, Security};
+#[cfg(feature = "directory")]
+pub use pentad_engine::{self as engine, Retention};
 #[cfg(feature = "tables")]
-pub use pentad_engine::{TableDefinition, TableKey};
+pub use pentad_engine::{Codec, TableDefinition, TableKey};
 pub use pentad_keyspace::{
-    self as keyspace, Address, Batch, Bytes, Capabilities, Change, Commit, Durability, Error, ErrorKind,
-    Estimate, Event, Expect, Expiry, Info, KeyRange, Outcome, Page, Result, Row, Scan, Staged, ValueReader,
-    WatchFilter, WatchRequest, key_hash,
+    self as keyspace, Address, Backup, Batch, Bytes, Capabilities, Change, Commit, Content, Durability,
+    Error, ErrorKind, Estimate, Event, Expect, Expiry, Info, KeyRange, Outcome, Page, Result, Row, Scan,
+    Staged, ValueReader, Values, WatchFilter, WatchRequest, key_hash,
 };
 #[cfg(feature = "directory")]
 pub use pentad_local_backend::LocalOptions;
 #[cfg(feature = "object")]
-pub use pentad_object_backend::ObjectOptions;
-pub use pentad_traits::{AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, KvBackend, StoreEngine};
+pub use pentad_object_backend::{self as bucket, ObjectOptions};
+pub use pentad_traits::{
+    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
+    EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
+    ReadConsistencyPolicy, ScanResult, StoreEngine,
+};

@@ -4,10 +4,50 @@ use std::ffi::OsStr;
 
 use pentad_keyspace::{Address, Result};
 
-use crate::database::Database;
+use crate::blocking::unblock;
+use crate::{AsyncStore, Database, Store};
 
-/// Opens the store at `address` with the default [`Options`]. Blocks until it is open. Creates a missing
-/// directory or bucket store.
+impl Store {
+    /// Opens the store at `address`: a path, `pentad://a:7420,b:7420` or `s3://bucket/prefix`. Creates a missing
+    /// directory or bucket store. [`Options::open`] lists the errors.
+    pub fn open(address: impl AsRef<OsStr>) -> Result<Self> {
+        Self::open_with(address, &Options::new())
+    }
+
+    /// The same with settings.
+    pub fn open_with(address: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
+        options.open(address).map(Database::into_store)
+    }
+
+    /// A new store in memory, for tests and caches. It has every feature of a directory, and leaves nothing behind.
+    #[cfg(feature = "directory")]
+    pub fn in_memory() -> Result<Self> {
+        let backend = pentad_local_backend::LocalBackend::in_memory();
+        Ok(Self::new(backend.map_err(pentad_local_backend::keyspace_error)?.keyspace()))
+    }
+}
+
+/// These open the store on another thread. If you drop the future, the open finishes, and the store closes.
+impl AsyncStore {
+    /// See [`Store::open`].
+    pub async fn open(address: impl AsRef<OsStr>) -> Result<Self> {
+        Self::open_with(address, &Options::new()).await
+    }
+
+    /// The same with settings.
+    pub async fn open_with(address: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
+        let (address, options) = (address.as_ref().to_owned(), options.clone());
+        unblock(move || Ok(options.open(address)?.to_async())).await
+    }
+
+    /// See [`Store::in_memory`].
+    #[cfg(feature = "directory")]
+    pub async fn in_memory() -> Result<Self> {
+        unblock(|| Ok(Store::in_memory()?.to_async())).await
+    }
+}
+
+/// [`Store::open`], with the five traits.
 ///
 /// # Errors
 ///
@@ -18,17 +58,17 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
 
 /// The settings for each backend. Only the settings for the backend of the address take effect.
 ///
-/// By default a cluster's certificates and token come from `PENTAD_CERTS` and `PENTAD_TOKEN`, and a bucket's endpoint
-/// and credentials from the usual variables of its service.
+/// By default a cluster's certificates and token come from `PENTAD_CERTS`, and `PENTAD_TOKEN` or
+/// `PENTAD_TOKEN_FILE`. A bucket's endpoint and credentials come from the usual variables of its service.
 #[derive(Clone, Debug, Default)]
 #[must_use = "options do nothing until a store is opened with them"]
 pub struct Options {
     #[cfg(feature = "directory")]
     directory: crate::LocalOptions,
     #[cfg(feature = "cluster")]
-    cluster: Option<crate::ClientBuilder>,
+    cluster: crate::ClientBuilder,
     #[cfg(feature = "object")]
-    bucket: crate::ObjectOptions,
+    pub(crate) bucket: crate::ObjectOptions,
 }
 
 impl Options {
@@ -44,10 +84,11 @@ impl Options {
         self
     }
 
-    /// The settings for a cluster.
+    /// The settings for a cluster. Certificates and token still come from the environment, unless the builder has
+    /// its own `security`.
     #[cfg(feature = "cluster")]
     pub fn cluster(mut self, builder: crate::ClientBuilder) -> Self {
-        self.cluster = Some(builder);
+        self.cluster = builder;
         self
     }
 
@@ -74,13 +115,18 @@ impl Options {
             }
             #[cfg(feature = "cluster")]
             Address::Cluster(nodes) => {
-                let by_default = || crate::Client::builder().security(crate::Security::from_env());
-                Ok(Database::new(
-                    self.cluster.clone().unwrap_or_else(by_default).connect_blocking(nodes)?.keyspace(),
-                ))
+                let builder = self.cluster.clone().default_security(crate::Security::from_env());
+                let client = builder.connect_blocking(nodes)?;
+                let mut store = AsyncStore::new(client.keyspace());
+                store.origin = crate::backup::Origin::Cluster(client.into());
+                Ok(store.traits())
             }
             #[cfg(feature = "object")]
-            Address::Bucket(url) => Ok(Database::new(self.bucket.open(url)?.keyspace())),
+            Address::Bucket(url) => {
+                let mut store = AsyncStore::new(self.bucket.open(&url)?.keyspace());
+                store.origin = crate::backup::Origin::Bucket((self.bucket.clone(), url).into());
+                Ok(store.traits())
+            }
             #[cfg(not(all(feature = "directory", feature = "cluster", feature = "object")))]
             address => Err(not_built_in(&address)),
         }

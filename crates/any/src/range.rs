@@ -1,104 +1,219 @@
-//! `Range`: the rows of one view, from both ends.
+//! Ranges of a store, a snapshot or a transaction, as a stream and as an iterator.
 //!
-//! Invariant: each row is returned once, also when the two ends meet.
+//! Invariants: each row is returned once, also when the two ends meet. A dropped poll loses no row.
+
+mod scans;
 
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use pentad_keyspace::{Blocking, Bytes, Error, ErrorKind, Items, KeyRange, Result, Row, Scan, Values, View};
+use futures_util::future::BoxFuture;
+use futures_util::{Stream, TryStreamExt as _};
+use pentad_keyspace::{At, Bytes, KeyRange, Keyspace, Result, Row, Rows, Values, View, wait};
+#[cfg(feature = "directory")]
+use pentad_local_backend::keyspace_error;
 
-/// A range ends after this many failed scans in a row.
-const FAILURES_MAX: u8 = 3;
+use self::scans::Scans;
+use crate::budget::Budget;
+
+type Item = Result<(Bytes, Bytes)>;
 
 /// Keys and values in the order of the keys. A cluster sends them page by page, as the iterator advances.
 ///
 /// After an error, the next call tries the same row again; a directory skips a damaged row. The range ends after
-/// three failed attempts in a row. If it ends early, its last item is an error.
-pub struct Range {
-    /// `None` after the end.
-    view: Option<Result<Arc<dyn View>, Error>>,
-    /// The keys that neither end has returned.
-    rest: KeyRange,
-    values: Values,
-    /// The scans from the front and from the back, once they have begun.
-    ends: [Option<Blocking<Items<Row>>>; 2],
-    /// The failed attempts since the last row.
-    failures: u8,
-    /// For each end, the error of a damaged row if that was its last item.
-    damage: [Option<Error>; 2],
-    is_last_item_a_row: bool,
+/// at most three failed attempts in a row. If it ends early, its last item is an error.
+#[derive(Debug)]
+pub struct Range(pub(crate) Source);
+
+/// [`Range`] as a [`Stream`]. Dropping the future of an item loses no row. Dropping the stream releases its view.
+#[derive(Debug)]
+#[must_use = "a range reads nothing until it is polled"]
+pub struct AsyncRange {
+    source: Source,
+    is_reverse: bool,
+    budget: Budget,
 }
 
-impl Range {
-    pub(crate) fn new(view: Result<Arc<dyn View>>, rest: KeyRange) -> Self {
-        Self {
-            view: Some(view),
-            rest,
-            values: Values::All,
-            ends: [None, None],
-            failures: 0,
-            damage: [None, None],
-            is_last_item_a_row: false,
+#[cfg_attr(
+    feature = "directory",
+    expect(clippy::large_enum_variant, reason = "a box slows short ranges down")
+)]
+pub(crate) enum Source {
+    /// A range of a store before its first poll.
+    Store(Arc<dyn Keyspace>, KeyRange, Values),
+    Opening(BoxFuture<'static, Result<Arc<dyn View>>>, KeyRange, Values),
+    View(Box<Scans>),
+    Transaction(Box<Rows>),
+    /// A directory bypasses the keyspace, which would double the cost of a row.
+    #[cfg(feature = "directory")]
+    Engine(pentad_engine::Range),
+    #[cfg(feature = "directory")]
+    EngineKeys(Box<dyn DoubleEndedIterator<Item = pentad_engine::Result<Bytes>> + Send>),
+}
+
+impl Source {
+    pub(crate) fn of_view(view: Result<Arc<dyn View>>, range: KeyRange) -> Self {
+        #[cfg(feature = "directory")]
+        if let Some(snapshot) = view.as_deref().ok().and_then(crate::snapshot::of_engine) {
+            return Self::Engine(snapshot.range(range));
+        }
+        Self::View(Box::new(Scans::new(view, range)))
+    }
+
+    /// The same rows, with empty values if that is cheaper.
+    fn keys(mut self) -> Self {
+        match self {
+            Self::Store(.., ref mut values) | Self::Opening(.., ref mut values) => *values = Values::None,
+            Self::View(ref mut scans) => scans.values = Values::None,
+            #[cfg(feature = "directory")]
+            Self::Engine(rows) => return Self::EngineKeys(Box::new(rows.keys())),
+            _ => {}
+        }
+        self
+    }
+
+    /// Takes the view, unless the range has one.
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let (opened, values) = match self {
+            #[cfg(feature = "directory")]
+            Self::Store(keyspace, range, values)
+                if let Some(Ok(store)) = crate::store::directory(&**keyspace).map(|it| it.present())
+                    && let Ok(snapshot) = store.snapshot() =>
+            {
+                (Self::Engine(snapshot.range::<&[u8]>(range.as_slices())), *values)
+            }
+            Self::Store(keyspace, range, values) => {
+                let keyspace = Arc::clone(keyspace);
+                *self = Self::Opening(
+                    Box::pin(async move { keyspace.view(At::NOW).await }),
+                    range.clone(),
+                    *values,
+                );
+                return self.poll_open(context);
+            }
+            Self::Opening(view, range, values) => {
+                (Self::of_view(ready!(view.as_mut().poll(context)), range.clone()), *values)
+            }
+            _ => return Poll::Ready(()),
+        };
+        *self = if values == Values::None { opened.keys() } else { opened };
+        Poll::Ready(())
+    }
+
+    /// Marked as cold, because the compiler would otherwise inline less of the engine's path beside it.
+    #[cold]
+    fn poll_any(&mut self, reverse: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
+        match self {
+            Self::Store(..) | Self::Opening(..) => {
+                ready!(self.poll_open(context));
+                self.poll_any(reverse, context)
+            }
+            Self::View(scans) => scans.poll_next(reverse, context),
+            Self::Transaction(rows) if reverse => pin!(rows.next_back()).poll(context).map_ok(Row::into_pair),
+            Self::Transaction(rows) => pin!(rows.next()).poll(context).map_ok(Row::into_pair),
+            #[cfg(feature = "directory")]
+            Self::Engine(rows) if reverse => poll_back(rows),
+            #[cfg(feature = "directory")]
+            Self::Engine(rows) => Poll::Ready(of_engine(rows, false)),
+            #[cfg(feature = "directory")]
+            Self::EngineKeys(keys) => {
+                let key = Poll::Ready(if reverse { keys.next_back() } else { keys.next() });
+                key.map_ok(|key| (key, Bytes::new())).map_err(keyspace_error)
+            }
         }
     }
 
-    /// Only the keys. Their values are not read.
-    pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
-        Self { values: Values::None, ..self }.map(|row| Ok(row?.0))
+    #[inline(always)]
+    fn next(&mut self, reverse: bool) -> Option<Item> {
+        #[cfg(feature = "directory")]
+        if let Self::Engine(rows) = self {
+            return of_engine(rows, reverse);
+        }
+        wait(poll_fn(|context| self.poll_any(reverse, context)))
+    }
+}
+
+#[cfg(feature = "directory")]
+#[inline(always)]
+fn of_engine(rows: &mut pentad_engine::Range, reverse: bool) -> Option<Item> {
+    let row = if reverse { rows.next_back() } else { rows.next() };
+    Some(row?.map(|(key, value)| (key, value.into())).map_err(keyspace_error))
+}
+
+/// With both directions in one function, the compiler inlines less of the engine's path.
+#[cfg(feature = "directory")]
+#[inline(never)]
+fn poll_back(rows: &mut pentad_engine::Range) -> Poll<Option<Item>> {
+    Poll::Ready(of_engine(rows, true))
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+impl AsyncRange {
+    #[inline]
+    pub(crate) fn new(source: Source) -> Self {
+        Self { source, is_reverse: false, budget: Budget::default() }
     }
 
-    fn next_from(&mut self, reverse: bool) -> Option<Result<(Bytes, Bytes)>> {
-        let end = usize::from(reverse);
-        let item = match self.view.as_ref()? {
-            Ok(view) => {
-                let scan = || {
-                    Blocking(view.scan(Scan { reverse, values: self.values, ..Scan::new(self.rest.clone()) }))
-                };
-                self.ends[end].get_or_insert_with(scan).next()
-            }
-            Err(error) => Some(Err(error.clone())),
-        };
-        let (damage, follows_row) = (self.damage[end].take(), std::mem::take(&mut self.is_last_item_a_row));
-        let last_error = match item {
-            Some(Ok(row)) if self.rest.holds(&row.key) => {
-                self.rest.pass(row.key.clone(), reverse);
-                (self.failures, self.is_last_item_a_row) = (0, true);
-                return Some(Ok(row.into_pair()));
-            }
-            Some(Ok(_)) => None,
-            Some(Err(error)) if error.kind() == ErrorKind::Damaged && self.ends[end].is_some() => {
-                self.damage[end] = Some(error.clone());
-                return Some(Err(error));
-            }
-            Some(Err(error)) if self.failures + 1 < FAILURES_MAX => {
-                (self.ends[end], self.failures) = (None, self.failures + 1);
-                return Some(Err(error));
-            }
-            Some(Err(error)) => Some(error),
-            // The scan may have stopped at the damage, and a row of the other end must not hide that.
-            None => damage.filter(|_| follows_row),
-        };
-        (self.view, self.ends) = (None, [None, None]);
-        last_error.map(Err)
+    /// Takes the view now.
+    #[inline]
+    pub(crate) fn into_blocking(mut self) -> Range {
+        wait(poll_fn(|context| self.source.poll_open(context)));
+        Range(self.source)
+    }
+
+    /// The remaining rows in the opposite order.
+    pub fn rev(self) -> Self {
+        Self { is_reverse: !self.is_reverse, ..self }
+    }
+
+    /// Only the keys. Their values are not read, except in a transaction.
+    pub fn keys(self) -> impl Stream<Item = Result<Bytes>> + Send + Unpin {
+        Self { source: self.source.keys(), ..self }.map_ok(|(key, _)| key)
+    }
+}
+
+impl Stream for AsyncRange {
+    type Item = Result<(Bytes, Bytes)>;
+
+    #[inline(always)]
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Self { source, is_reverse, budget } = self.get_mut();
+        ready!(budget.spend(context));
+        #[cfg(feature = "directory")]
+        if let (Source::Engine(rows), false) = (&mut *source, *is_reverse) {
+            return Poll::Ready(of_engine(rows, false));
+        }
+        source.poll_any(*is_reverse, context)
+    }
+}
+
+impl Range {
+    /// Only the keys. Their values are not read.
+    pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
+        Self(self.0.keys()).map(|row| Ok(row?.0))
     }
 }
 
 impl Iterator for Range {
     type Item = Result<(Bytes, Bytes)>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_from(false)
+        self.0.next(false)
     }
 }
 
 impl DoubleEndedIterator for Range {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.next_from(true)
-    }
-}
-
-impl fmt::Debug for Range {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Range").field("rest", &self.rest).finish_non_exhaustive()
+        self.0.next(true)
     }
 }

@@ -1,31 +1,71 @@
-//! `Store`: the blocking methods of a store, for every backend. They have the same names as the engine's
-//! methods.
+//! `Store` and `AsyncStore`: the handles of a store in any place, and their namespaces.
+//!
+//! Invariant: neither implements one of the five traits, so no import changes the meaning of a call.
 
-use std::ops::RangeBounds;
+mod reads;
+mod writes;
+
 use std::sync::Arc;
 
-use pentad_keyspace::Consistency::Linearizable;
-use pentad_keyspace::turns::holding;
-use pentad_keyspace::{
-    At, Batch, Bytes, Capabilities, Error, ErrorKind, Expiry, Info, Interfaces, KeyRange, Keyspace, Lookup,
-    Outcome, Page, Result, Scan, ValueReader, WatchFilter, WatchRequest, wait,
-};
+use pentad_keyspace::{Capabilities, Error, ErrorKind, Interfaces, Keyspace, Result, wait};
 
-use crate::{Database, Range, Snapshot, StreamWriter, Transaction, Watch};
+use crate::Database;
+use crate::backup::Origin;
+use crate::blocking::unblock;
 
-/// A store in any backend, or one of its namespaces. Its methods block, and its reads are linearizable.
+/// A store in any place, or one of its namespaces. Its methods block, and its reads are linearizable. Clones share
+/// the store, also between threads. [`AsyncStore`] has the same methods for asynchronous code.
 ///
 /// # Errors
 ///
 /// Every method returns the errors of its backend. A write that fails has changed nothing, unless
 /// [`Error::is_outcome_unknown`] says otherwise.
 #[derive(Clone, Debug)]
-pub struct Store(pub(crate) Interfaces);
+pub struct Store(pub(crate) AsyncStore);
 
-impl Store {
-    /// The asynchronous interface to the same keys.
+/// [`Store`] for asynchronous code. Its futures are `Send`, and need no particular runtime.
+///
+/// No call waits for a sync or for the network on your thread. A directory and an embedded node read from a memory
+/// map on your thread, so a read may wait for a page of the disk. If other processes write the directory, a read
+/// first catches up with them.
+///
+/// Dropping the last handle of a directory or a bucket closes it, and that blocks. Snapshots, streams and
+/// transactions can be that handle, so await [`AsyncStore::close`] first.
+#[derive(Clone, Debug)]
+pub struct AsyncStore {
+    pub(crate) interfaces: Interfaces,
+    pub(crate) origin: Origin,
+    /// Whether this is the inside of a [`Store`]. Its commits run on the calling thread, which saves two wakeups.
+    may_block: bool,
+}
+
+/// The directory behind a keyspace. A call through the trait would allocate its future.
+#[cfg(feature = "directory")]
+#[inline]
+pub(crate) fn directory(keyspace: &dyn Keyspace) -> Option<&pentad_local_backend::Directory> {
+    keyspace.implementation()?.downcast_ref()
+}
+
+impl AsyncStore {
+    /// Wraps a keyspace, for example that of a `Node` in this process.
+    pub fn new(keyspace: Arc<dyn Keyspace>) -> Self {
+        Self { interfaces: Interfaces(keyspace), origin: Origin::Keyspace, may_block: false }
+    }
+
+    /// The same store with methods that block.
+    pub fn to_blocking(&self) -> Store {
+        Store(Self { may_block: true, ..self.clone() })
+    }
+
+    /// The same store behind the five traits.
+    pub fn traits(&self) -> Database {
+        Database(self.to_blocking())
+    }
+
+    /// The trait below this handle, which every place implements.
+    #[inline]
     pub fn keyspace(&self) -> &Arc<dyn Keyspace> {
-        &self.0.0
+        &self.interfaces.0
     }
 
     /// The limits of the backend.
@@ -33,236 +73,70 @@ impl Store {
         self.keyspace().capabilities()
     }
 
-    /// The value of `key`.
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        wait(self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable))
+    /// The namespace `name`, of 1 to 255 bytes. Creates it if it does not exist, possibly also after you have
+    /// dropped the future.
+    pub async fn namespace(&self, name: &str) -> Result<Self> {
+        let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
+        self.open_namespace(name, true).await?.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// The values of `keys`, in their order and from one view.
-    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
-        let lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key.as_ref())).collect();
-        wait(self.keyspace().get_many(&lookups, Linearizable))
+    /// The namespace `name`, if it exists. Dropping the future has no effect.
+    pub async fn find_namespace(&self, name: &str) -> Result<Option<Self>> {
+        self.open_namespace(name, false).await
     }
 
-    /// Whether `key` exists. Its value is not read.
-    pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
-        Ok(self.entry_info(key)?.is_some())
+    async fn open_namespace(&self, name: &str, create: bool) -> Result<Option<Self>> {
+        let found = self.keyspace().namespace(name, create).await?.filter(|_| !name.is_empty());
+        Ok(found.map(|keyspace| Self { interfaces: Interfaces(keyspace), ..self.clone() }))
     }
 
-    /// The version, the length and the deadline of `key`.
-    pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<Info>> {
-        wait(self.keyspace().info(Lookup::Key(key.as_ref()), Linearizable))
+    /// [`Store::close`] on another thread. Dropping the future does not stop that thread.
+    pub async fn close(&self) -> Result<()> {
+        let store = self.to_blocking();
+        unblock(move || store.close()).await
+    }
+}
+
+impl Store {
+    #[inline]
+    pub(crate) fn inner(&self) -> &AsyncStore {
+        &self.0
     }
 
-    /// A reader of the value of `key`, in bounded memory.
-    pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        self.snapshot()?.reader(key)
+    /// Wraps a keyspace, for example that of a `Node` in this process.
+    pub fn new(keyspace: Arc<dyn Keyspace>) -> Self {
+        AsyncStore::new(keyspace).to_blocking()
     }
 
-    /// The rows with keys in `bounds`, from both ends, as the store is now.
-    pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
-        Range::new(wait(self.keyspace().view(At::NOW)), KeyRange::new(bounds))
+    /// The same store for asynchronous code.
+    pub fn to_async(&self) -> AsyncStore {
+        AsyncStore { may_block: false, ..self.0.clone() }
     }
 
-    /// The rows whose keys start with `prefix`.
-    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
-        self.range(KeyRange::prefix(prefix))
+    /// The same store behind the five traits.
+    pub fn traits(&self) -> Database {
+        self.0.traits()
     }
 
-    /// All rows.
-    pub fn iter(&self) -> Range {
-        self.range(KeyRange::ALL)
+    /// The trait below this handle, which every place implements.
+    pub fn keyspace(&self) -> &Arc<dyn Keyspace> {
+        self.0.keyspace()
     }
 
-    /// The number of keys in `bounds`.
-    pub fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-        self.snapshot()?.count(bounds)
+    /// The limits of the backend.
+    pub fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
     }
 
-    /// One page of a listing; see [`Snapshot::page`].
-    pub fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
-        self.snapshot()?.page(scan, token)
-    }
-
-    /// The number of live entries, prehashed ones included.
-    pub fn len(&self) -> Result<u64> {
-        Ok(wait(self.keyspace().status(Linearizable))?.entries)
-    }
-
-    /// Whether there is no live entry.
-    pub fn is_empty(&self) -> Result<bool> {
-        Ok(self.len()? == 0)
-    }
-
-    /// The store as it is now. The snapshot stays the same while others write.
-    pub fn snapshot(&self) -> Result<Snapshot> {
-        wait(self.keyspace().view(At::NOW)).map(Snapshot)
-    }
-
-    /// The store as of a retained commit.
-    pub fn at(&self, sequence: u64) -> Result<Snapshot> {
-        wait(self.keyspace().view(At::Commit(sequence))).map(Snapshot)
-    }
-
-    /// Commits a batch: all of it, or nothing.
-    pub fn commit(&self, batch: Batch) -> Result<Outcome> {
-        self.keyspace().commit_blocking(batch)
-    }
-
-    fn commit_one(&self, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> Result<Outcome> {
-        let mut batch = Batch::new();
-        fill(&mut batch);
-        self.commit(batch)
-    }
-
-    /// Stores `value` under `key`, and clears the deadline of the key.
-    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Outcome> {
-        self.put_expiring(key, value, Expiry::Never)
-    }
-
-    /// Stores `value` under `key` until it expires.
-    pub fn put_expiring(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-        expiry: impl Into<Expiry>,
-    ) -> Result<Outcome> {
-        self.commit_one(|batch| batch.put_expiring(key, value, expiry))
-    }
-
-    /// Deletes `key` if it exists.
-    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Outcome> {
-        self.commit_one(|batch| batch.delete(key))
-    }
-
-    /// Stores `value` under `key`, and returns the previous value.
-    pub fn replace(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        Ok(self.commit_one(|batch| batch.put(key, value).with_previous())?.previous.pop().flatten())
-    }
-
-    /// Deletes `key`, and returns its value.
-    pub fn take(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        Ok(self.commit_one(|batch| batch.delete(key).with_previous())?.previous.pop().flatten())
-    }
-
-    /// Adds `delta` to the decimal number at `key`, and returns the sum; see [`Batch::increment`].
-    pub fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
-        let counter = self.commit_one(|batch| batch.increment(key, delta))?.counter;
-        counter.ok_or_else(|| Error::new(ErrorKind::Other, "an increment was acknowledged without a result"))
-    }
-
-    /// Changes the deadline of `key`, and returns whether the key exists.
-    pub fn set_expiry(&self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Result<bool> {
-        Ok(self.commit_one(|batch| batch.set_expiry(key, expiry))?.renewed > 0)
-    }
-
-    /// Deletes the keys in `bounds`, and returns their number.
-    pub fn delete_range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-        Ok(self.commit_one(|batch| batch.delete_range(KeyRange::new(bounds)))?.deleted)
-    }
-
-    /// Deletes the keys that start with `prefix`, and returns their number.
-    pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
-        self.delete_range(KeyRange::prefix(prefix))
-    }
-
-    /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value.
-    pub fn stream(&self) -> Result<StreamWriter> {
-        self.keyspace().upload().map(|upload| StreamWriter(Ok(upload)))
-    }
-
-    /// Makes all commits of [`Durability::Deferred`](crate::Durability) durable.
-    pub fn sync(&self) -> Result<()> {
-        wait(self.keyspace().sync())
-    }
-
-    /// Begins a transaction. [`Store::transact`] also repeats it after a conflict.
-    pub fn transaction(&self) -> Result<Transaction> {
-        wait(pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace()))).map(Transaction)
-    }
-
-    /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of `run`
-    /// ends the transaction, and nothing is written.
-    ///
-    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
-    /// finishes within a few runs. A turn ends after three times the duration of the lost run. It lasts at least a
-    /// second, and at most a minute, or seven seconds on a server. The call gives up after a hundred runs.
-    pub fn transact<T>(&self, run: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
-        self.try_transact(run)
-    }
-
-    /// Like [`Store::transact`], with an error type of your own.
-    pub fn try_transact<T, E: From<Error>>(
-        &self,
-        mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
-    ) -> Result<T, E> {
-        let mut transaction = Transaction(self.transaction()?.0.with_partial_ranges());
-        loop {
-            let result = holding(transaction.0.turn_id(), || run(&mut transaction))?;
-            match transaction.0.commit_blocking() {
-                Err(error) if error.kind() == ErrorKind::Conflict => {
-                    transaction.0 = wait(transaction.0.again())?
-                }
-                committed => return Ok(committed.map(|_| result)?),
-            }
-        }
-    }
-
-    /// The changes to some keys, from a retained commit on, or from now on.
-    pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<Watch> {
-        self.watch_with(WatchRequest { filter, from: from.into(), ..WatchRequest::default() })
-    }
-
-    /// Like [`Store::watch`], with previous values, or past commits that are no longer retained.
-    pub fn watch_with(&self, request: WatchRequest) -> Result<Watch> {
-        wait(self.keyspace().watch(request)).map(Watch::new)
-    }
-
-    /// The sequence of the newest commit; 0 in a new store.
-    pub fn sequence(&self) -> Result<u64> {
-        Ok(self.snapshot()?.sequence())
-    }
-
-    /// The oldest commit in the batch log.
-    pub fn oldest_batch(&self) -> Result<Option<u64>> {
-        Ok(wait(self.keyspace().status(Linearizable))?.oldest_commit)
-    }
-
-    /// Drops the commits before `before` from the batch log, and returns their number.
-    pub fn prune(&self, before: u64) -> Result<u64> {
-        wait(self.keyspace().prune(before))
-    }
-
-    /// The namespace `name`, of 1 to 255 bytes. Creates it if it does not exist.
+    /// The namespace `name`, of 1 to 255 bytes. Creates it if it does not exist. The result has the five traits;
+    /// [`Database::into_store`] leaves them out.
     pub fn namespace(&self, name: &str) -> Result<Database> {
-        let refused = || {
-            Error::new(
-                ErrorKind::InvalidInput,
-                "the name of a namespace must have 1 to 255 bytes, but \"\" has 0",
-            )
-        };
-        wait(self.keyspace().namespace(name, true))?
-            .filter(|_| !name.is_empty())
-            .map(Database::new)
-            .ok_or_else(refused)
+        Ok(wait(self.0.namespace(name))?.traits())
     }
 
     /// The namespace `name`, if it exists.
     pub fn find_namespace(&self, name: &str) -> Result<Option<Database>> {
-        Ok(wait(self.keyspace().namespace(name, false))?.filter(|_| !name.is_empty()).map(Database::new))
-    }
-
-    /// The names of all namespaces, in order. Fails if damage may hide some of them.
-    pub fn namespaces(&self) -> Result<Vec<String>> {
-        let namespaces = wait(self.keyspace().namespaces(Linearizable))?;
-        namespaces.fault.map_or(Ok(namespaces.names), |fault| Err(Error::new(ErrorKind::Damaged, fault)))
-    }
-
-    /// Drops a namespace with its contents, and returns whether it existed. Older snapshots keep its keys, and its
-    /// watches fail. If you create the namespace again, take a new handle: only the handles of a cluster follow
-    /// the name.
-    pub fn drop_namespace(&self, name: &str) -> Result<bool> {
-        Ok(self.commit_one(|batch| batch.drop_namespace(name))?.deleted > 0)
+        Ok(wait(self.0.find_namespace(name))?.map(|namespace| namespace.traits()))
     }
 
     /// Closes a directory or a bucket for all clones, and reports errors. Without this call, the store closes

@@ -1,8 +1,19 @@
-//! `StreamWriter`: a value of any length, in bounded memory.
+//! Writers and readers for values of any length, in bounded memory.
 
-use std::{fmt, io};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::{fmt, io, mem};
 
-use pentad_keyspace::{Result, Staged, Upload};
+use futures_util::future::{BoxFuture, MaybeDone};
+use pentad_keyspace::{Result, Staged, Upload, ValueReader};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::blocking::unblock;
+use crate::budget::Budget;
+
+/// An asynchronous writer passes pieces of this length to another thread.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// Writes a value piece by piece. A dropped writer leaves nothing behind. After an error, every call fails.
 pub struct StreamWriter(pub(crate) Result<Box<dyn Upload>>);
@@ -12,13 +23,17 @@ impl StreamWriter {
     pub fn finish(self) -> Result<Staged> {
         self.0?.finish()
     }
+
+    fn append(&mut self, piece: &[u8]) -> Result<()> {
+        let written = self.0.as_mut().map_err(|error| error.clone())?.write(piece);
+        // Without its kind, because `write_all` would repeat an interrupted write forever.
+        written.inspect_err(|error| self.0 = Err(error.clone().with_io_kind(None)))
+    }
 }
 
 impl io::Write for StreamWriter {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        let written = self.0.as_mut().map_err(|error| error.clone())?.write(piece);
-        // Without its kind, because `write_all` would repeat an interrupted write forever.
-        written.inspect_err(|error| self.0 = Err(error.clone().with_io_kind(None)))?;
+        self.append(piece)?;
         Ok(piece.len())
     }
 
@@ -31,5 +46,107 @@ impl io::Write for StreamWriter {
 impl fmt::Debug for StreamWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StreamWriter").finish_non_exhaustive()
+    }
+}
+
+/// [`StreamWriter`] as Tokio's [`AsyncWrite`]. It buffers up to 2 MiB, so a later call may report the failure of a
+/// write. Only [`AsyncStreamWriter::finish`] ends the value, and `shutdown` does not.
+///
+/// Dropping the writer, or its value before the commit, discards the value. A directory unlinks its file
+/// at once, and the other places do so in the background.
+pub struct AsyncStreamWriter {
+    /// The writer, once it has taken the previous piece.
+    writer: MaybeDone<BoxFuture<'static, Result<StreamWriter>>>,
+    piece: Vec<u8>,
+}
+
+impl AsyncStreamWriter {
+    pub(crate) fn new(mut upload: Box<dyn Upload>) -> Self {
+        upload.discard_in_background();
+        Self { writer: MaybeDone::Done(Ok(StreamWriter(Ok(upload)))), piece: Vec::new() }
+    }
+
+    /// Ends the value. It becomes visible when a batch puts it with [`Batch::put_content`](crate::Batch).
+    ///
+    /// Dropping the future discards the value.
+    pub async fn finish(mut self) -> Result<Staged> {
+        poll_fn(|context| self.poll_idle(context)).await?;
+        let (mut writer, piece) = (self.take_writer()?, self.piece);
+        unblock(move || writer.append(&piece).and_then(|()| writer.finish())).await
+    }
+
+    /// Waits for the previous piece.
+    fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
+        ready!(Pin::new(&mut self.writer).poll(context));
+        Poll::Ready(match &self.writer {
+            MaybeDone::Done(Err(error)) => Err(error.clone().with_io_kind(None)),
+            _ => Ok(()),
+        })
+    }
+
+    fn take_writer(&mut self) -> Result<StreamWriter> {
+        Pin::new(&mut self.writer).take_output().expect("the writer is idle")
+    }
+
+    /// Passes the buffered bytes on.
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
+        ready!(self.poll_idle(context))?;
+        if !self.piece.is_empty() {
+            let (mut writer, piece) = (self.take_writer()?, mem::take(&mut self.piece));
+            self.writer =
+                MaybeDone::Future(Box::pin(unblock(move || writer.append(&piece).map(|()| writer))));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for AsyncStreamWriter {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.piece.len() == PIECE_BYTES {
+            ready!(self.poll_send(context))?;
+        }
+        // This starts the thread of a piece, or reports its failure.
+        _ = self.poll_idle(context)?;
+        let length = bytes.len().min(PIECE_BYTES - self.piece.len());
+        self.piece.extend_from_slice(&bytes[..length]);
+        Poll::Ready(Ok(length))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(context))?;
+        self.poll_idle(context).map_err(io::Error::from)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_flush(context)
+    }
+}
+
+impl fmt::Debug for AsyncStreamWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AsyncStreamWriter").finish_non_exhaustive()
+    }
+}
+
+/// [`ValueReader`] as Tokio's [`AsyncRead`]. Dropping the future of a `read` loses no byte. Dropping the reader
+/// releases its view.
+#[derive(Debug)]
+pub struct AsyncValueReader(pub(crate) ValueReader, pub(crate) Budget);
+
+impl AsyncRead for AsyncValueReader {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.1.spend(context));
+        self.0.poll_bytes(context, buffer.remaining()).map_ok(|bytes| {
+            self.1.spend_bytes(bytes.len());
+            buffer.put_slice(&bytes);
+        })
     }
 }

@@ -1,18 +1,191 @@
-//! `Transaction`: the blocking form of the keyspace's transaction.
+//! Transactions, and the loop that repeats them after a conflict.
 
+use std::future::poll_fn;
 use std::ops::RangeBounds;
+use std::pin::pin;
+use std::sync::Arc;
 
-use pentad_keyspace::{Bytes, Durability, Expiry, KeyRange, Outcome, Result, Row, Rows, Scan, wait};
+use pentad_keyspace::turns::holding;
+use pentad_keyspace::{
+    Bytes, Durability, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, wait,
+};
+
+use crate::blocking::with_blocking;
+use crate::range::Source;
+use crate::{AsyncRange, AsyncStore, Store};
 
 /// A running transaction. It reads one snapshot and its own writes, and commits only if its reads still hold.
 /// Dropping it discards its writes. After a failed read it does not commit, even if the caller has ignored the error.
 #[derive(Debug)]
-pub struct Transaction(pub(crate) pentad_keyspace::Transaction);
+pub struct Transaction(AsyncTransaction);
+
+/// [`Transaction`] for asynchronous code. Its writes only fill a buffer, so they need no `await`.
+#[derive(Debug)]
+pub struct AsyncTransaction(pub(crate) pentad_keyspace::Transaction);
+
+impl AsyncStore {
+    /// Begins a transaction. [`AsyncStore::transact`] also repeats it after a conflict. Dropping the future has no
+    /// effect.
+    pub async fn transaction(&self) -> Result<AsyncTransaction> {
+        pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace())).await.map(AsyncTransaction)
+    }
+
+    /// [`Store::transact`] with an async closure.
+    ///
+    /// ```
+    /// # async fn example(store: pentad_any::AsyncStore) -> pentad_any::Result<()> {
+    /// let job = store.transact(async |transaction| transaction.pop_first("job:").await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Each run gets a clone of the closure. So the closure can borrow any variable, but cannot change one; return
+    /// the result instead. With `AsyncFnMut` the compiler could not prove that the future is `Send`.
+    ///
+    /// Dropping the future discards the writes and ends the turn. If the commit has begun, it may still take
+    /// effect, but never in part.
+    pub async fn transact<T>(
+        &self,
+        run: impl AsyncFnOnce(&mut AsyncTransaction) -> Result<T> + Clone,
+    ) -> Result<T> {
+        self.try_transact(run).await
+    }
+
+    /// Like [`AsyncStore::transact`], with an error type of your own.
+    pub async fn try_transact<T, E: From<Error>>(
+        &self,
+        run: impl AsyncFnOnce(&mut AsyncTransaction) -> Result<T, E> + Clone,
+    ) -> Result<T, E> {
+        let mut transaction = self.first_run().await?;
+        loop {
+            let turn = transaction.0.turn_id();
+            let result = {
+                let mut running = pin!(run.clone()(&mut transaction));
+                poll_fn(|context| holding(turn, || running.as_mut().poll(context))).await?
+            };
+            let committed = transaction.0.commit().await;
+            let Some(next) = transaction.next_run(committed).await? else { return Ok(result) };
+            transaction = next;
+        }
+    }
+
+    async fn first_run(&self) -> Result<AsyncTransaction> {
+        Ok(AsyncTransaction(self.transaction().await?.0.with_partial_ranges()))
+    }
+}
+
+impl Store {
+    /// Begins a transaction. [`Store::transact`] also repeats it after a conflict.
+    pub fn transaction(&self) -> Result<Transaction> {
+        wait(self.0.transaction()).map(Transaction)
+    }
+
+    /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of `run`
+    /// ends the transaction, and nothing is written.
+    ///
+    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
+    /// finishes within a few runs. A turn ends after three times the duration of the lost run. It lasts at least a
+    /// second, and at most a minute, or seven seconds on a server. The call gives up after a hundred runs.
+    pub fn transact<T>(&self, run: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
+        self.try_transact(run)
+    }
+
+    /// Like [`Store::transact`], with an error type of your own.
+    pub fn try_transact<T, E: From<Error>>(
+        &self,
+        mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut transaction = Transaction(wait(self.0.first_run())?);
+        loop {
+            let result = holding(transaction.0.0.turn_id(), || run(&mut transaction))?;
+            let committed = transaction.0.0.commit_blocking();
+            let Some(next) = wait(transaction.0.next_run(committed))? else { return Ok(result) };
+            transaction.0 = next;
+        }
+    }
+}
+
+with_blocking!(
+    #[blocking(Transaction, dropped = "no effect")]
+    impl AsyncTransaction {
+        /// The value of `key`.
+        pub async fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+            self.0.get(key).await
+        }
+
+        /// The values of `keys`, in their order. This saves round trips to a cluster.
+        pub async fn get_many<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
+            self.0.get_many(keys).await
+        }
+
+        /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
+        pub async fn first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
+            Ok(self.0.first(Scan::new(KeyRange::prefix(prefix))).await?.map(Row::into_pair))
+        }
+
+        /// Like [`Self::first`], from the other end.
+        pub async fn last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
+            let scan = Scan { reverse: true, ..Scan::new(KeyRange::prefix(prefix)) };
+            Ok(self.0.first(scan).await?.map(Row::into_pair))
+        }
+
+        /// Like [`Self::first`], and deletes the row at the commit.
+        pub async fn pop_first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
+            Ok(self.first(prefix).await?.inspect(|(key, _)| _ = self.delete(key)))
+        }
+
+        /// Like [`Self::last`], and deletes the row at the commit.
+        pub async fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
+            Ok(self.last(prefix).await?.inspect(|(key, _)| _ = self.delete(key)))
+        }
+    }
+);
+
+impl AsyncTransaction {
+    /// See [`Transaction::in_namespace`]. Dropping the future has no effect.
+    pub async fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
+        self.0.in_namespace(name).await?;
+        Ok(self)
+    }
+
+    /// The rows with keys in `bounds`; see [`Transaction::range`].
+    pub fn range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> AsyncRange {
+        self.rows(KeyRange::new(bounds))
+    }
+
+    /// The rows whose keys start with `prefix`.
+    pub fn prefix(&mut self, prefix: impl AsRef<[u8]>) -> AsyncRange {
+        self.rows(KeyRange::prefix(prefix))
+    }
+
+    /// All rows.
+    pub fn iter(&mut self) -> AsyncRange {
+        self.rows(KeyRange::ALL)
+    }
+
+    pub(crate) fn rows(&mut self, range: KeyRange) -> AsyncRange {
+        AsyncRange::new(Source::Transaction(Box::new(self.0.rows(Scan::new(range)))))
+    }
+
+    /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in part.
+    pub async fn commit(mut self) -> Result<Outcome> {
+        self.0.commit().await
+    }
+
+    /// The run that follows a conflict.
+    async fn next_run(self, committed: Result<Outcome>) -> Result<Option<Self>> {
+        match committed {
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                Ok(Some(Self(Box::pin(self.0.again()).await?)))
+            }
+            committed => committed.map(|_| None),
+        }
+    }
+}
 
 impl Transaction {
-    /// The last commit that the transaction sees.
-    pub fn sequence(&self) -> u64 {
-        self.0.view().sequence()
+    pub(crate) fn inner(&mut self) -> &mut AsyncTransaction {
+        &mut self.0
     }
 
     /// Applies the following calls to the namespace `name`, which must have existed when the transaction began. The
@@ -22,45 +195,15 @@ impl Transaction {
         Ok(self)
     }
 
-    /// The value of `key`.
-    pub fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        wait(self.0.get(key))
-    }
-
-    /// The values of `keys`, in their order. The reads overlap.
-    pub fn get_many<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
-        wait(self.0.get_many(keys))
-    }
-
-    /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
-    pub fn first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        pair(self.0.first(Scan::new(KeyRange::prefix(prefix))))
-    }
-
-    /// Like [`Transaction::first`], from the other end.
-    pub fn last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        pair(self.0.first(descending(KeyRange::prefix(prefix))))
-    }
-
-    /// Like [`Transaction::first`], and deletes the row at the commit.
-    pub fn pop_first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        pair(self.0.pop(Scan::new(KeyRange::prefix(prefix))))
-    }
-
-    /// Like [`Transaction::last`], and deletes the row at the commit.
-    pub fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        pair(self.0.pop(descending(KeyRange::prefix(prefix))))
-    }
-
-    /// The rows with keys in `bounds`, from both ends. Later writes do not change them.
+    /// The rows with keys in `bounds`, from both ends. Later writes do not change them. An error is the last item.
     ///
-    /// In [`Store::transact`](crate::Store::transact) the commit depends on the part that was read. In a
-    /// [`Store::transaction`](crate::Store::transaction) it depends on the whole range.
+    /// In [`Store::transact`] the commit depends on the part that was read. In a [`Store::transaction`] it depends
+    /// on the whole range.
     pub fn range<K: AsRef<[u8]>, B: RangeBounds<K>>(
         &mut self,
         bounds: B,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<K, B> {
-        Pairs(self.0.rows(Scan::new(KeyRange::new(bounds))))
+        self.0.range(bounds).into_blocking()
     }
 
     /// The rows whose keys start with `prefix`; see [`Transaction::range`].
@@ -68,81 +211,78 @@ impl Transaction {
         &mut self,
         prefix: P,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<P> {
-        self.range(KeyRange::prefix(prefix))
+        self.0.prefix(prefix).into_blocking()
     }
 
     /// All rows; see [`Transaction::range`].
     pub fn iter(&mut self) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<> {
-        self.range(KeyRange::ALL)
+        self.0.iter().into_blocking()
     }
 
-    /// Stores `value` under `key` at the commit.
-    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Self {
-        self.put_expiring(key, value, Expiry::Never)
-    }
-
-    /// The same with a deadline. A time to live begins at the commit.
-    pub fn put_expiring(
-        &mut self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-        expiry: impl Into<Expiry>,
-    ) -> &mut Self {
-        self.0.put(key, Bytes::copy_from_slice(value.as_ref()), expiry.into());
-        self
-    }
-
-    /// Deletes `key` at the commit, if it exists.
-    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.0.delete(key);
-        self
-    }
-
-    /// Deletes the keys that `bounds` have at the commit, except those that the transaction puts after this call.
-    /// The commit does not depend on them.
-    pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
-        self.0.delete_range(KeyRange::new(bounds));
-        self
-    }
-
-    /// The same for the keys that start with `prefix`.
-    pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
-        self.delete_range(KeyRange::prefix(prefix))
-    }
-
-    /// Sets the durability of the commit.
-    pub fn durability(&mut self, durability: Durability) -> &mut Self {
-        self.0.durability(durability);
-        self
-    }
-
-    /// Commits all writes, or none. Fails with [`ErrorKind::Conflict`](crate::ErrorKind) if a key that was read has
-    /// changed or expired, or a key was added to a range that was read.
+    /// Commits all writes, or none. Fails with [`ErrorKind::Conflict`] if a key that was read has changed or
+    /// expired, or a key was added to a range that was read.
     pub fn commit(mut self) -> Result<Outcome> {
-        self.0.commit_blocking()
+        self.0.0.commit_blocking()
     }
 }
 
-pub(crate) fn descending(range: KeyRange) -> Scan {
-    Scan { reverse: true, ..Scan::new(range) }
+/// The methods that never wait. The fields lead to the transaction of the keyspace.
+macro_rules! buffered {
+    ($type:ty, $($field:tt)+) => {
+        impl $type {
+            /// The last commit that the transaction sees.
+            pub fn sequence(&self) -> u64 {
+                self$(.$field)+.view().sequence()
+            }
+
+            /// Stores `value` under `key` at the commit.
+            pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Self {
+                self.put_expiring(key, value, Expiry::Never)
+            }
+
+            /// The same with a deadline. A time to live begins at the commit.
+            pub fn put_expiring(
+                &mut self,
+                key: impl AsRef<[u8]>,
+                value: impl AsRef<[u8]>,
+                expiry: impl Into<Expiry>,
+            ) -> &mut Self {
+                self$(.$field)+.put(key, Bytes::copy_from_slice(value.as_ref()), expiry.into());
+                self
+            }
+
+            /// Changes the deadline of `key` at the commit, if the key exists.
+            pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> &mut Self {
+                self$(.$field)+.set_expiry(key, expiry.into());
+                self
+            }
+
+            /// Deletes `key` at the commit, if it exists.
+            pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
+                self$(.$field)+.delete(key);
+                self
+            }
+
+            /// Deletes the keys that `bounds` have at the commit, except those that the transaction puts after
+            /// this call. The commit does not depend on them.
+            pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
+                self$(.$field)+.delete_range(KeyRange::new(bounds));
+                self
+            }
+
+            /// The same for the keys that start with `prefix`.
+            pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
+                self.delete_range(KeyRange::prefix(prefix))
+            }
+
+            /// Sets the durability of the commit.
+            pub fn durability(&mut self, durability: Durability) -> &mut Self {
+                self$(.$field)+.durability(durability);
+                self
+            }
+        }
+    };
 }
 
-pub(crate) fn pair(read: impl Future<Output = Result<Option<Row>>>) -> Result<Option<(Bytes, Bytes)>> {
-    Ok(wait(read)?.map(Row::into_pair))
-}
-
-struct Pairs(Rows);
-
-impl Iterator for Pairs {
-    type Item = Result<(Bytes, Bytes)>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        Some(wait(self.0.next())?.map(Row::into_pair))
-    }
-}
-
-impl DoubleEndedIterator for Pairs {
-    fn next_back(&mut self) -> Option<Self::Item> {
-        Some(wait(self.0.next_back())?.map(Row::into_pair))
-    }
-}
+buffered!(AsyncTransaction, 0);
+buffered!(Transaction, 0 0);

@@ -1,10 +1,14 @@
-//! `Watch`: changes as an iterator that blocks.
+//! Changes as a stream, and as an iterator that blocks.
 
 use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _};
 use pentad_keyspace::{Error, Event, Result, wait, wait_for};
+
+use crate::budget::Budget;
 
 /// The changes to some keys, in the order of their commits. [`Iterator::next`] waits for the next one.
 ///
@@ -15,11 +19,11 @@ pub struct Watch {
     failure: Option<Error>,
 }
 
-impl Watch {
-    pub(crate) fn new(events: Box<dyn pentad_keyspace::Watch>) -> Self {
-        Self { events, failure: None }
-    }
+/// [`Watch`] as a [`Stream`]. Dropping the future of an item loses no event. Dropping the stream ends the watch.
+#[derive(Debug)]
+pub struct AsyncWatch(pub(crate) Watch, Budget);
 
+impl Watch {
     /// The next event, or `None` if there is none within `time`, or the store cannot change. If an error has
     /// ended the watch, every call returns that error.
     pub fn next_timeout(&mut self, time: Duration) -> Result<Option<Event>> {
@@ -61,5 +65,25 @@ impl Iterator for Watch {
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watch").field("resume_at", &self.resume_at()).finish_non_exhaustive()
+    }
+}
+
+impl AsyncWatch {
+    pub(crate) fn new(events: Box<dyn pentad_keyspace::Watch>) -> Self {
+        Self(Watch { events, failure: None }, Budget::default())
+    }
+
+    /// The commit at which another watch can resume: every earlier one was reported.
+    pub fn resume_at(&self) -> u64 {
+        self.0.resume_at()
+    }
+}
+
+impl Stream for AsyncWatch {
+    type Item = Result<Event>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        ready!(self.1.spend(context));
+        std::pin::pin!(self.0.next_event()).poll(context)
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -81,13 +81,24 @@ impl<S: Stream + Unpin> Iterator for Blocking<S> {
 /// The [pieces](crate::View::pieces) of a value as a reader that blocks. After an error, every read fails.
 pub struct ValueReader {
     piece: Bytes,
-    rest: Result<Blocking<Items<Bytes>>, Error>,
+    rest: Result<Items<Bytes>, Error>,
 }
 
 impl ValueReader {
     /// A reader of `pieces`.
     pub fn new(pieces: Items<Bytes>) -> Self {
-        Self { piece: Bytes::new(), rest: Ok(Blocking(pieces.fuse().boxed())) }
+        Self { piece: Bytes::new(), rest: Ok(pieces.fuse().boxed()) }
+    }
+
+    /// The next bytes, at most `length` of them, without blocking. They are empty at the end of the value.
+    pub fn poll_bytes(&mut self, context: &mut Context<'_>, length: usize) -> Poll<io::Result<Bytes>> {
+        while self.piece.is_empty() {
+            let rest = self.rest.as_mut().map_err(|error| error.clone())?;
+            let Some(piece) = ready!(rest.poll_next_unpin(context)) else { break };
+            // Without its kind, because `read_to_end` would repeat an interrupted read forever.
+            self.piece = piece.inspect_err(|error| self.rest = Err(error.clone().with_io_kind(None)))?;
+        }
+        Poll::Ready(Ok(self.piece.split_to(length.min(self.piece.len()))))
     }
 }
 
@@ -99,19 +110,6 @@ impl std::fmt::Debug for ValueReader {
 
 impl Read for ValueReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            match self.rest.as_mut().map_err(|error| error.clone())?.next() {
-                None => return Ok(0),
-                Some(Ok(piece)) => self.piece = piece,
-                Some(Err(error)) => {
-                    // Without its kind, because `read_to_end` would repeat an interrupted read forever.
-                    self.rest = Err(error.clone().with_io_kind(None));
-                    return Err(error.into());
-                }
-            }
-        }
-        let length = buffer.len().min(self.piece.len());
-        buffer[..length].copy_from_slice(&self.piece.split_to(length));
-        Ok(length)
+        wait(std::future::poll_fn(|context| self.poll_bytes(context, buffer.len())))?.as_ref().read(buffer)
     }
 }

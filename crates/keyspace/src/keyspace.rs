@@ -8,6 +8,7 @@
 
 use std::any::Any;
 use std::fmt::Debug;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,6 +116,25 @@ impl Default for Members {
     }
 }
 
+/// A backup in a directory of backups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Backup {
+    /// Its number. A later backup has a higher one.
+    pub number: u64,
+    /// Its last commit.
+    pub sequence: u64,
+    /// The bytes of its files, including those that it shares with other backups.
+    pub bytes: u64,
+}
+
+impl Backup {
+    /// For implementations.
+    pub fn new(number: u64, sequence: u64, bytes: u64) -> Self {
+        Self { number, sequence, bytes }
+    }
+}
+
 /// The right of a transaction to commit next on some keys; see [`Keyspace::turn`].
 #[derive(Debug)]
 pub struct Turn {
@@ -124,7 +144,7 @@ pub struct Turn {
     pub guard: Box<dyn Any + Send + Sync>,
 }
 
-/// Streams a value of any length into a store. Both methods block. A dropped upload leaves nothing behind.
+/// Streams a value of any length into a store. Its writes block. A dropped upload leaves nothing behind.
 pub trait Upload: Send {
     /// Appends a piece.
     ///
@@ -139,6 +159,10 @@ pub trait Upload: Send {
     ///
     /// As [`Upload::write`].
     fn finish(self: Box<Self>) -> Result<Staged>;
+
+    /// Keeps the drop of this upload, or of its value, from waiting for the network. Call it before the first write.
+    /// If the process ends right after such a drop, the pieces stay until they expire.
+    fn discard_in_background(&mut self) {}
 }
 
 /// The keys of a store, or of one of its namespaces, in any backend.
@@ -283,6 +307,22 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// The members and the leader.
     async fn members(&self) -> Result<Members> {
         Ok(Members::default())
+    }
+
+    /// Adds a backup of the whole store to the directory `to`, and blocks until it is durable.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Unsupported`] unless this process has the files of the store.
+    fn take_backup(&self, _to: &Path) -> Result<Backup> {
+        let text = format!("for a backup of {}, open it by its address with pentad-any", self.place());
+        Err(Error::new(ErrorKind::Unsupported, text))
+    }
+
+    /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
+    #[doc(hidden)]
+    fn implementation(&self) -> Option<&dyn Any> {
+        None
     }
 
     /// Closes a directory or a bucket for all its handles, and blocks until it is closed. A cluster keeps

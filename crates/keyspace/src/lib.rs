@@ -61,7 +61,9 @@ pub use extended::{ExtendedScan, ExtendedStatus, ExtendedStep};
 pub use handoff::{Caller, on_thread};
 pub use hash::key_hash;
 pub use interfaces::Interfaces;
-pub use keyspace::{At, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload};
+pub use keyspace::{
+    At, Backup, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload,
+};
 pub use page::{Page, PageToken, page};
 pub use range::KeyRange;
 pub use transaction::{Pending, Rows, Transaction};

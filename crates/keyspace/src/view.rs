@@ -199,6 +199,12 @@ pub trait View: Debug + Send + Sync + 'static {
         true
     }
 
+    /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
+    #[doc(hidden)]
+    fn implementation(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
+
     /// The same view of the namespace `name`, or of the main keyspace if the name is empty. `None` if there
     /// is no such namespace. A later drop does not change the result.
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>>;

@@ -35,6 +35,16 @@ pub fn keyspace_error(error: Error) -> keyspace::Error {
     keyspace::Error::wrap(kind, error).with_io_kind(io_kind)
 }
 
+/// The error of a commit. After a failed sync, the next open may still find the commit.
+pub(crate) fn of_commit(error: Error) -> keyspace::Error {
+    let (is_poisoned, error) = (error.kind() == ErrorKind::Poisoned, keyspace_error(error));
+    if is_poisoned {
+        error.clone().with_client_api_error(error.into()).with_unknown_outcome(true)
+    } else {
+        error
+    }
+}
+
 /// The error of a reader or a writer of the engine.
 pub(crate) fn of_stream(error: io::Error) -> keyspace::Error {
     error.downcast::<Error>().map_or_else(keyspace::Error::from, keyspace_error)

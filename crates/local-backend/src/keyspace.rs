@@ -14,9 +14,9 @@ use futures_util::{StreamExt as _, stream};
 use pentad_engine::{Sequence, Store, StreamWriter};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
-    At, Batch, Bytes, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Items, Keyspace, Lookup,
-    Namespaces, Outcome, Result, Staged, Status, Turn, Upload, View, Watch, WatchRequest, async_trait,
-    escape_key, on_thread,
+    At, Backup, Batch, Bytes, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Items, Keyspace,
+    Lookup, Namespaces, Outcome, Result, Staged, Status, Turn, Upload, View, Watch, WatchRequest,
+    async_trait, escape_key, on_thread,
 };
 
 pub use self::view::DirectoryView;
@@ -53,8 +53,19 @@ impl Directory {
     }
 
     /// The store, for a read of the present. The read must not report the keys of a successor as absent.
-    fn present(&self) -> Result<&Store> {
+    #[doc(hidden)]
+    pub fn present(&self) -> Result<&Store> {
         if self.successor()?.is_some() { Err(self.replaced()) } else { Ok(&self.store) }
+    }
+
+    /// [`Keyspace::get`] without a future.
+    #[doc(hidden)]
+    #[inline]
+    pub fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        match self.store.get(key) {
+            Ok(Some(value)) => Ok(Some(value.into())),
+            missing => self.present().and(missing.map(|_| None).map_err(keyspace_error)),
+        }
     }
 
     fn replaced(&self) -> Error {
@@ -204,6 +215,15 @@ impl Keyspace for Directory {
 
     async fn namespaces(&self, _: Consistency) -> Result<Namespaces> {
         Ok(Namespaces { names: self.store.namespaces(), fault: self.store.stats().namespaces_fault })
+    }
+
+    fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
+        let taken = self.store.backup(to, &mut |_| ()).map_err(keyspace_error)?.backup;
+        Ok(Backup::new(taken.number, taken.sequence.0, taken.bytes))
+    }
+
+    fn implementation(&self) -> Option<&dyn std::any::Any> {
+        Some(self)
     }
 
     fn close(&self) -> Result<()> {

@@ -1,3 +1,2 @@
 //! Runs the examples of `docs/guide/features.md` as doc tests.
 #![doc = include_str!("../../../docs/guide/features.md")]
-#![doc = include_str!("../../../docs/guide/library.md")]

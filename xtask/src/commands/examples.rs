@@ -57,7 +57,7 @@ mod tests {
     fn the_code_of_the_readme_is_an_example() {
         let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
         let example = words(concat!(
-            include_str!("../../../crates/engine/examples/readme.rs"),
+            include_str!("../../../crates/any/examples/readme.rs"),
             include_str!("../../../crates/any/examples/anywhere.rs"),
         ));
         let blocks: Vec<_> = include_str!("../../../README.md").split("```rust").skip(1).collect();

@@ -122,6 +122,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "pentad",
         uses: &[
+            "pentad-any",
             "pentad-keyspace",
             "pentad-engine",
             "pentad-local-backend",
@@ -134,6 +135,13 @@ const LAYERS: &[Layer] = &[
             "pentad-ycsb",
         ],
         tests_use: &["pentad", "pentad-traits", "pentad-testkit"],
+        only: None,
+        never: &[],
+    },
+    Layer {
+        package: "pentad-example-service",
+        uses: &["pentad-any", "pentad-cluster-backend"],
+        tests_use: &["pentad-testkit"],
         only: None,
         never: &[],
     },

@@ -6,12 +6,14 @@
 //! | `state.rs` | the entries that every store begins with, and the states |
 //! | `rules/` | the behaviour beyond the five traits |
 //! | `applications.rs` | transactions under contention and injected errors |
+//! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
 //! | `outages.rs` | ranges, readers and watches of a client whose node stops |
 //! | `between.rs` | copies between places, addresses, and the example of the README |
 
 mod applications;
+mod asynchronous;
 mod between;
 mod conformance;
 #[cfg(feature = "object")]

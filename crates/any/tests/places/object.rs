@@ -25,6 +25,25 @@ fn f31_f32_applications_run_on_a_served_bucket() {
 }
 
 #[test]
+fn asynchronous_calls_work_in_a_bucket() {
+    crate::asynchronous::check(Place::Bucket);
+}
+
+/// The restore verified one bucket, and opened another, empty one.
+#[test]
+fn a_bucket_in_memory_takes_no_part_in_backups() {
+    let (site, backups) = (crate::site::Site::start(Place::Bucket), tempfile::tempdir().unwrap());
+    site.database().backup(backups.path()).unwrap();
+    for error in [
+        site.database().backup("memory:///").unwrap_err(),
+        pentad_any::Store::restore(backups.path(), "memory:///").unwrap_err(),
+        pentad_any::open("memory:///").unwrap().backup(backups.path()).unwrap_err(),
+    ] {
+        assert_eq!(error.kind(), pentad_any::ErrorKind::Unsupported, "{error}");
+    }
+}
+
+#[test]
 fn entries_are_copied_and_transferred_through_a_bucket() {
     entries_travel_through(&[Place::Directory, Place::Bucket, Place::Node]);
 }

@@ -14,6 +14,8 @@ pub(crate) enum Place {
     Node,
     /// The second of three nodes in this process.
     NodeOfThree,
+    /// A client of one node, which no election disturbs.
+    Client,
     ClientOfThree,
     #[cfg(feature = "object")]
     Bucket,
@@ -25,7 +27,7 @@ pub(crate) enum Place {
 impl Place {
     fn nodes(self) -> usize {
         match self {
-            Self::Node => 1,
+            Self::Node | Self::Client => 1,
             Self::NodeOfThree | Self::ClientOfThree => 3,
             #[cfg(feature = "object")]
             Self::ServedBucket => 2,

@@ -26,7 +26,14 @@ const DISCARD_WAIT_MAX: Duration = Duration::from_secs(1);
 /// [`Keyspace::upload`] of `keyspace`. The futures of `caller` must need no runtime.
 pub fn upload(caller: impl CompleteCaller + 'static, keyspace: &dyn Keyspace) -> Result<Box<dyn Upload>> {
     let (caller, staging, store_id) = (Arc::new(caller), Staging::new()?, keyspace.store_id());
-    Ok(Box::new(Sender { caller, staging, store_id, buffer: Vec::new(), state: State::Unsent }))
+    Ok(Box::new(Sender {
+        caller,
+        staging,
+        store_id,
+        buffer: Vec::new(),
+        state: State::Unsent,
+        discard_wait: DISCARD_WAIT_MAX,
+    }))
 }
 
 struct Sender<C> {
@@ -36,6 +43,7 @@ struct Sender<C> {
     /// The bytes that were not sent yet.
     buffer: Vec<u8>,
     state: State,
+    discard_wait: Duration,
 }
 
 enum State {
@@ -52,7 +60,11 @@ impl<C: CompleteCaller + 'static> Sender<C> {
         let sent = wait(self.staging.step(&*self.caller, Step::Piece(piece.clone())));
         match (sent, &self.state) {
             (Ok(()), State::Unsent) => {
-                self.state = State::Sending(Lease::start(Arc::clone(&self.caller), self.staging.clone())?);
+                self.state = State::Sending(Lease::start(
+                    Arc::clone(&self.caller),
+                    self.staging.clone(),
+                    self.discard_wait,
+                )?);
             }
             (Err(failure), State::Unsent) if failure.kind() == FailureKind::Unsupported => {
                 (self.buffer, self.state) = (piece.into(), State::Unsupported(failure.into()));
@@ -84,6 +96,10 @@ impl<C: CompleteCaller + 'static> Sender<C> {
 impl<C: CompleteCaller + 'static> Upload for Sender<C> {
     fn write(&mut self, piece: &[u8]) -> Result<()> {
         self.append(piece).inspect_err(|error| self.state = State::Failed(error.clone()))
+    }
+
+    fn discard_in_background(&mut self) {
+        self.discard_wait = Duration::ZERO;
     }
 
     fn finish(mut self: Box<Self>) -> Result<Staged> {
@@ -133,10 +149,15 @@ pub(super) struct Lease {
     ending: mpsc::Sender<bool>,
     /// Closes when the thread ends.
     ended: Mutex<mpsc::Receiver<Infallible>>,
+    discard_wait: Duration,
 }
 
 impl Lease {
-    fn start(caller: Arc<impl CompleteCaller + 'static>, mut staging: Staging) -> Result<Self> {
+    fn start(
+        caller: Arc<impl CompleteCaller + 'static>,
+        mut staging: Staging,
+        discard_wait: Duration,
+    ) -> Result<Self> {
         let ((ending, end), (running, ended)) = (mpsc::channel(), mpsc::channel());
         let id = staging.reference(true).upload;
         // If a step fails here, the upload expires. Its next piece or its commit then reports that.
@@ -154,7 +175,7 @@ impl Lease {
                 }
             }
         })?;
-        Ok(Self { id, ending, ended: Mutex::new(ended) })
+        Ok(Self { id, ending, ended: Mutex::new(ended), discard_wait })
     }
 
     /// Ends the lease after a commit has removed the upload.
@@ -166,6 +187,6 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         _ = self.ending.send(true);
-        _ = self.ended.get_mut().unwrap_or_else(PoisonError::into_inner).recv_timeout(DISCARD_WAIT_MAX);
+        _ = self.ended.get_mut().unwrap_or_else(PoisonError::into_inner).recv_timeout(self.discard_wait);
     }
 }

@@ -7,7 +7,9 @@
 //! | `view` | a snapshot of the replica |
 //! | `held`, `pages` | the views that the node holds for clients, and the reads on them |
 //! | `watch` | the changes of the replica |
+//! | `backup` | a backup for the node's own program |
 
+mod backup;
 mod held;
 mod host;
 mod pages;

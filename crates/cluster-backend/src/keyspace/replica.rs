@@ -13,8 +13,9 @@ use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
-    At, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup, Members,
-    Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest, async_trait,
+    At, Backup, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup,
+    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest,
+    async_trait,
 };
 
 use super::host::{Host, Source};
@@ -192,6 +193,11 @@ impl Keyspace for Replica {
 
     async fn members(&self) -> Result<Members> {
         calls::members(&*self.host).await
+    }
+
+    fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
+        let taken = super::backup::take(&self.host, to).map_err(Failure::from)?;
+        Ok(Backup::new(taken.number, taken.sequence.0, taken.bytes))
     }
 
     fn close(&self) -> Result<()> {

@@ -73,6 +73,17 @@ struct Cursor {
     next_limit: usize,
     /// A row that is not deleted, and not yet returned.
     next: Option<Row>,
+    /// It is kept here, so that a dropped future loses no progress.
+    search: Option<Search>,
+}
+
+/// The search for the next row that is not deleted.
+struct Search {
+    /// The rest of the cursor when the search began.
+    gap: Span,
+    /// The last deleted span that the search has met, and how many of its rows.
+    deleted: Option<Span>,
+    skipped: usize,
 }
 
 /// The end of `span` at which a listing begins.
@@ -102,7 +113,8 @@ impl Rows {
         drop(shared);
         let is_short = read.is_some() || !overlay.hidden.is_empty();
         let next_limit = if is_short { scan.limit.min(FIRST_ROWS) } else { scan.limit };
-        let cursors = [(); 2].map(|()| Cursor { rest: rest.clone(), rows: None, next_limit, next: None });
+        let cursors =
+            [(); 2].map(|()| Cursor { rest: rest.clone(), rows: None, next_limit, next: None, search: None });
         Self { view, overlay, ranges, failure, read, scan, rest, cursors }
     }
 
@@ -156,14 +168,15 @@ impl Rows {
     /// Moves a cursor to its next stored row that the transaction has not deleted.
     async fn fetch(&mut self, reverse: bool) -> Result<()> {
         let (cursor, hidden) = (&mut self.cursors[usize::from(reverse)], &self.overlay.hidden);
-        let (view, mut gap) = (self.view.as_ref().map_err(Error::clone)?, cursor.rest.clone());
-        let (mut deleted, mut skipped) = (None, 0);
+        let view = self.view.as_ref().map_err(Error::clone)?;
+        let begin = || Search { gap: cursor.rest.clone(), deleted: None, skipped: 0 };
+        let Search { deleted, skipped, .. } = cursor.search.get_or_insert_with(begin);
         while cursor.next.is_none() {
             if cursor.rows.is_none()
                 && let Some(span) = hidden.at(near(&mut cursor.rest, reverse))
             {
                 *near(&mut cursor.rest, reverse) = far(span.clone(), reverse);
-                deleted = Some(span);
+                *deleted = Some(span);
             }
             if cursor.rest.is_empty() {
                 break;
@@ -182,14 +195,14 @@ impl Rows {
             *near(&mut cursor.rest, reverse) = far(Cut::around(row.key.clone()), reverse);
             match hidden.holding(&row.key) {
                 None => cursor.next = Some(row),
-                span if span == deleted => skipped += 1,
-                span => (deleted, skipped) = (span, 0),
+                span if span == *deleted => *skipped += 1,
+                span => (*deleted, *skipped) = (span, 0),
             }
-            if *left == 0 || skipped == SKIPPED_MAX {
-                (cursor.rows, skipped) = (None, 0);
+            if *left == 0 || *skipped == SKIPPED_MAX {
+                (cursor.rows, *skipped) = (None, 0);
             }
         }
-        if deleted.is_some() {
+        if let Some(Search { mut gap, deleted: Some(_), .. }) = cursor.search.take() {
             if let Some(row) = &cursor.next {
                 *near(&mut gap, !reverse) = far(Cut::around(row.key.clone()), !reverse);
             }

@@ -5,7 +5,8 @@ use pentad_keyspace::{
     Batch, Content, Durability, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, escape_key,
 };
 
-use crate::errors::keyspace_error;
+use crate::backend::COPIED_BYTES_MAX;
+use crate::errors::{keyspace_error, of_commit};
 
 /// The namespace `name` of the store. The empty name is the main keyspace.
 pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
@@ -17,7 +18,13 @@ pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
 }
 
 pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
-    let mut made = engine::Batch::with_capacity(batch.steps.len(), 0);
+    let copied = batch.steps.iter().map(|step| match step {
+        Step::Put { key, value: Content::Bytes(value), .. } if value.len() <= COPIED_BYTES_MAX => {
+            key.len() + value.len()
+        }
+        _ => 0,
+    });
+    let mut made = engine::Batch::with_capacity(batch.steps.len(), copied.sum());
     let expiry_of = |expiry| match expiry {
         Expiry::Never => engine::Expiry::Never,
         Expiry::After(time) => engine::Expiry::After(time),
@@ -85,7 +92,7 @@ fn payload(value: Content) -> Result<Payload<'static>> {
 
 pub(super) fn outcome(outcome: engine::Result<engine::Outcome>) -> Result<Outcome> {
     let engine::Outcome { applied, sequence, tail, deleted, counter, renewed, previous, .. } =
-        outcome.map_err(keyspace_error)?;
+        outcome.map_err(of_commit)?;
     Ok(Outcome {
         applied,
         sequence: sequence.map(u64::from),

@@ -144,6 +144,10 @@ impl View for DirectoryView {
         stream::once(sorted).try_flatten().boxed()
     }
 
+    fn implementation(&self) -> Option<&dyn std::any::Any> {
+        Some(self)
+    }
+
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
         Ok(self.0.in_namespace(name).map_err(keyspace_error)?.map(|snapshot| Arc::new(Self(snapshot)) as _))
     }

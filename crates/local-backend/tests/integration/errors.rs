@@ -94,6 +94,9 @@ fn f07_failed_fsync_is_an_error_in_every_interface_and_reads_go_on() {
         });
         assert_eq!(disk.faults_waiting(), 0, "the sync failed");
         Refused::writes(&backend, "k", b"newer").is("/store", ErrorKind::Other, ErrorCode::StorageIoError);
+        let mut batch = pentad_keyspace::Batch::new();
+        batch.put("k", "newest");
+        assert!(backend.keyspace().commit_blocking(batch).unwrap_err().is_outcome_unknown());
         assert_eq!(StoreEngine::get(&backend, b"k").unwrap().as_deref(), Some(&b"old"[..]));
         assert_eq!(block_on(KvBackend::get(&backend, "k")).unwrap().as_deref(), Some(&b"old"[..]));
         assert_eq!(backend.current_sequence(), 1);

@@ -1,7 +1,6 @@
 //! `backup` and `backups`: takes a backup of the store, and lists the existing ones.
 
-mod cluster;
-
+use pentad_any::cluster_backup::{self, BackupError};
 use pentad_engine::{BackupInfo, BackupReport, ErrorKind};
 use serde_json::{Map, Value};
 
@@ -9,7 +8,7 @@ use crate::args::{BackupArgs, BackupsArgs, Global};
 use crate::bucket;
 use crate::error::{Failure, Result};
 use crate::interrupt;
-use crate::output::Output;
+use crate::output::{Output, warn};
 use crate::progress::Progress;
 use crate::repository::Repository;
 use crate::session::{self, Access};
@@ -25,7 +24,7 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     let to = Repository::at(global, &arguments.to, true)?;
     let progress = Progress::new("backing up", Some(0));
     let taken = match global.endpoints() {
-        Some(endpoints) => cluster::take(global, endpoints, &to, &progress),
+        Some(endpoints) => of_cluster(global, endpoints, &to, &progress),
         None => session::files(global, to.options.clone(), Access::Read, |store| {
             let taken = store.backup(to.path, &mut |done| {
                 progress.set(done.done_bytes, done.total_bytes);
@@ -57,6 +56,26 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
         output.line(&taken_line(&taken, given_up))?;
     }
     output.finish()
+}
+
+fn of_cluster(
+    global: &Global,
+    endpoints: &[String],
+    to: &Repository<'_>,
+    progress: &Progress,
+) -> Result<BackupReport> {
+    let client = global.client().connect_blocking(endpoints)?;
+    let mut report = |done, total| {
+        progress.set(done, total);
+        interrupt::flow()
+    };
+    let skipped = |it: &pentad_client::Failure| warn(&format!("no backup of the replica at {}", it.message));
+    let taking = cluster_backup::take(&client, to.path, &to.options, &mut report, &skipped);
+    pentad_keyspace::wait(client.drive(taking)).map_err(|error| match error {
+        BackupError::Remote(failure) => failure.into(),
+        BackupError::Local(error) => refusal(error),
+        BackupError::Cancelled => Failure::Interrupted.after("no backup was made".to_owned()),
+    })
 }
 
 /// Lists the backups.

@@ -7,6 +7,7 @@ use std::ops::{Bound, RangeBounds};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::codec::{Codec, decode, encode};
 use super::key::TableKey;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::prefix_bounds;
@@ -14,8 +15,8 @@ use crate::format::keyspace::prefix_bounds;
 /// The name of a table and the types of its keys and values; usually a constant.
 ///
 /// Rows are sorted by key: numbers by value, texts by their bytes, tuples by their first part, then by the
-/// next. Values are stored as JSON through serde, so fields can be added and removed later, and `pentad get`
-/// prints them readably. To read values without decoding them, use the store itself.
+/// next. Values are any serde type. They are stored as JSON, unless you choose another [`Codec`].
+/// To read values without decoding them, use the store itself.
 ///
 /// Rows are ordinary keys of the store: the name of the table, a NUL, and the bytes of the key
 /// ([`TableKey`]). So one transaction, batch or snapshot can span several tables and other keys.
@@ -48,6 +49,9 @@ use crate::format::keyspace::prefix_bounds;
 /// ```
 pub struct TableDefinition<K, V> {
     name: &'static str,
+    codec: Codec,
+    /// Refuses an encoded value that no read could decode.
+    check: fn(&[u8]) -> std::result::Result<(), String>,
     types: PhantomData<fn(K) -> V>,
 }
 
@@ -64,7 +68,19 @@ impl<K, V> TableDefinition<K, V> {
             assert!(name.as_bytes()[at] != 0, "the name of a table has no NUL in it");
             at += 1;
         }
-        Self { name, types: PhantomData }
+        Self { name, codec: Codec::Json, check: |_| Ok(()), types: PhantomData }
+    }
+
+    /// The same table, which writes its values with `codec`.
+    #[must_use]
+    pub const fn with_codec(self, codec: Codec) -> Self
+    where
+        V: DeserializeOwned,
+    {
+        match codec {
+            Codec::Json => Self::new(self.name),
+            Codec::Postcard => Self { codec, check: |bytes| decode::<V>(bytes).map(drop), ..self },
+        }
     }
 
     /// The name of the table.
@@ -73,7 +89,7 @@ impl<K, V> TableDefinition<K, V> {
     }
 
     /// The common prefix of all keys of the table.
-    pub(super) fn start(self) -> Vec<u8> {
+    pub fn start(self) -> Vec<u8> {
         let mut start = Vec::with_capacity(self.name.len() + 16);
         start.extend_from_slice(self.name.as_bytes());
         start.push(0);
@@ -117,13 +133,15 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if the value has no form in JSON.
+    /// [`ErrorKind::InvalidInput`] if the codec cannot store the value.
     pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
         let key = self.key(key);
-        let value = serde_json::to_vec(value).map_err(|error| {
-            let text = format!("the value for {} cannot be written as JSON: {error}", escape_key(&key));
-            Error::new(ErrorKind::InvalidInput, text)
-        })?;
+        let refused = |why: String| {
+            Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", escape_key(&key)))
+        };
+        let value =
+            encode(self.codec, value).map_err(|why| refused(format!("cannot be written as {why}")))?;
+        (self.check)(&value).map_err(|why| refused(format!("needs `Codec::Json` to be read back: {why}")))?;
         Ok((key, value))
     }
 }
@@ -135,7 +153,7 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     ///
     /// [`ErrorKind::WrongType`] if it is not of the table's type.
     pub fn read_value(self, key: &[u8], value: &[u8]) -> Result<V> {
-        serde_json::from_slice(value).map_err(|error| {
+        decode(value).map_err(|error| {
             let type_name = std::any::type_name::<V>();
             let text = format!("the value of {} is not a {type_name}: {error}", escape_key(key));
             Error::new(ErrorKind::WrongType, text)
@@ -148,12 +166,20 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     ///
     /// As [`TableDefinition::read_value`].
     pub fn read_row(self, key: &[u8], value: &[u8]) -> Result<(K::Read, V)> {
+        Ok((self.read_key(key)?, self.read_value(key, value)?))
+    }
+
+    /// Decodes a stored key.
+    ///
+    /// # Errors
+    ///
+    /// As [`TableDefinition::read_value`].
+    pub fn read_key(self, key: &[u8]) -> Result<K::Read> {
         let mut rest = key.get(self.name.len() + 1..).unwrap_or_default();
-        let Some(read) = K::read(&mut rest, true).filter(|_| rest.is_empty()) else {
+        K::read(&mut rest, true).filter(|_| rest.is_empty()).ok_or_else(|| {
             let text = format!("{} is not a key of the table {:?}", escape_key(key), self.name);
-            return Err(Error::new(ErrorKind::WrongType, text));
-        };
-        Ok((read, self.read_value(key, value)?))
+            Error::new(ErrorKind::WrongType, text)
+        })
     }
 }
 

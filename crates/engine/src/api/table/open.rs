@@ -125,7 +125,7 @@ impl<K: TableKey, V: Serialize> Table<'_, K, V> {
     /// # Errors
     ///
     /// As [`Store::commit`], and [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value
-    /// cannot be encoded as JSON.
+    /// cannot be encoded.
     pub fn put(&self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<Outcome> {
         self.put_expiring(key, value, Expiry::Never)
     }
@@ -264,8 +264,7 @@ macro_rules! writing {
             ///
             /// # Errors
             ///
-            /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value cannot be encoded
-            /// as JSON.
+            /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value cannot be encoded.
             pub fn put(&mut self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<&mut Self> {
                 self.put_expiring(key, value, Expiry::Never)
             }
@@ -274,8 +273,7 @@ macro_rules! writing {
             ///
             /// # Errors
             ///
-            /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value cannot be encoded
-            /// as JSON.
+            /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) when the value cannot be encoded.
             pub fn put_expiring(
                 &mut self,
                 key: K::Given<'_>,

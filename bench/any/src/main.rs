@@ -1,0 +1,130 @@
+//! Measures both handles of `pentad-any` on a directory, beside the engine.
+//!
+//! Invariant: a ratio divides two times of the same pass, in which all three returned the same bytes.
+#![deny(unsafe_code)]
+
+use std::time::Instant;
+
+use pentad_any::prelude::*;
+use pentad_any::{Batch, Durability, Store};
+use pentad_bench_results::{Spread, table};
+use pentad_engine as engine;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+type Key = [u8; 16];
+
+const ROWS: u64 = 500_000;
+const PASSES: usize = 99;
+const VALUE: [u8; 100] = [7; 100];
+
+#[derive(Clone, Copy)]
+enum Work {
+    Get,
+    Range(usize),
+    Reverse(usize),
+    Batch { rows: usize, is_durable: bool },
+}
+
+/// The name, the call, and the number of keys in one pass.
+const WORKLOADS: [(&str, Work, usize); 7] = [
+    ("get", Work::Get, 200_000),
+    ("range of 10", Work::Range(10), 20_000),
+    ("range of 100", Work::Range(100), 5_000),
+    ("range of 100, descending", Work::Reverse(100), 5_000),
+    ("batch of 10", Work::Batch { rows: 10, is_durable: true }, 2_000),
+    ("batch of 1,000", Work::Batch { rows: 1_000, is_durable: true }, 30_000),
+    ("batch of 1,000 without a sync", Work::Batch { rows: 1_000, is_durable: false }, 30_000),
+];
+
+/// The same lines for each handle. Returns a sum of the bytes that it has read.
+macro_rules! run {
+    ($store:ident, $batch:ident, $work:expr, $keys:expr $(, $await:tt)?) => {{
+        let mut sum = 0;
+        match $work {
+            Work::Get => {
+                for key in $keys {
+                    sum += u64::from($store.get(key)$(.$await)??.ok_or("a key is missing")?[0]);
+                }
+            }
+            Work::Range(length) => {
+                for key in $keys {
+                    let mut rows = $store.range(&key[..]..).take(length);
+                    while let Some(row) = rows.next()$(.$await)? {
+                        let (key, value) = row?;
+                        sum += u64::from(key[15] ^ value[0]);
+                    }
+                }
+            }
+            Work::Reverse(length) => {
+                for key in $keys {
+                    let mut rows = $store.range(..&key[..]).rev().take(length);
+                    while let Some(row) = rows.next()$(.$await)? {
+                        let (key, value) = row?;
+                        sum += u64::from(key[15] ^ value[0]);
+                    }
+                }
+            }
+            Work::Batch { rows, is_durable } => {
+                for keys in $keys.chunks(rows) {
+                    let mut batch = $batch(is_durable);
+                    keys.iter().for_each(|key| _ = batch.put(key, &VALUE[..]));
+                    sum += u64::from($store.commit(batch)$(.$await)??.applied);
+                }
+            }
+        }
+        Ok(sum)
+    }};
+}
+
+fn engine_batch(is_durable: bool) -> engine::Batch {
+    let mut batch = engine::Batch::new();
+    batch.durability(if is_durable { engine::Durability::Disk } else { engine::Durability::Os });
+    batch
+}
+
+fn any_batch(is_durable: bool) -> Batch {
+    let mut batch = Batch::new();
+    batch.durability = if is_durable { Durability::Durable } else { Durability::Deferred };
+    batch
+}
+
+fn key_of(row: u64) -> Key {
+    (u128::from(engine::key_hash(&row.to_le_bytes())) << 64 | u128::from(row)).to_be_bytes()
+}
+
+fn main() -> Result<()> {
+    // Beside the program, because the temporary directory may be in memory.
+    let directory = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
+    let backend = pentad_any::LocalOptions::new().open(directory.path())?;
+    let (engine, blocking) = (backend.store(), Store::new(backend.keyspace()));
+    let (asynchronous, runtime) =
+        (blocking.to_async(), tokio::runtime::Builder::new_current_thread().build()?);
+    let run = |handle, work, keys: &[Key]| -> Result<u64> {
+        match handle {
+            0 => run!(engine, engine_batch, work, keys),
+            1 => run!(blocking, any_batch, work, keys),
+            _ => runtime.block_on(async { run!(asynchronous, any_batch, work, keys, await) }),
+        }
+    };
+    let mut keys = Vec::from_iter((0..ROWS).map(key_of));
+    run(0, Work::Batch { rows: 100_000, is_durable: true }, &keys)?;
+    keys.sort_by_key(|key| engine::key_hash(key));
+    let mut lines = Vec::new();
+    for (name, work, count) in WORKLOADS {
+        let (expected, mut passes) = (run(0, work, &keys[..count])?, [[0.0; 3]; PASSES]);
+        for (pass, times) in passes.iter_mut().enumerate() {
+            // Each handle is the first equally often.
+            for handle in [0, 1, 2].map(|turn| (pass + turn) % 3) {
+                let start = Instant::now();
+                if run(handle, work, &keys[..count])? != expected {
+                    return Err(format!("the handles have different results: {name}").into());
+                }
+                times[handle] = start.elapsed().as_secs_f64();
+            }
+        }
+        let ratio = |handle: usize| Spread::of(passes.map(|it| it[0] / it[handle])).ok_or("there is no pass");
+        lines.push(format!("{name} | {} | {}", ratio(1)?.show(2), ratio(2)?.show(2)));
+    }
+    print!("{}", table("speed ÷ the engine's", " | `Store` | `AsyncStore`", lines));
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! The gets, ranges, snapshots and watches of a store.
+
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use pentad_keyspace::Consistency::Linearizable;
+use pentad_keyspace::{
+    At, Bytes, Error, ErrorKind, Info, KeyRange, Lookup, Page, Result, Scan, ValueReader, Values,
+    WatchFilter, WatchRequest, wait,
+};
+
+use crate::blocking::with_blocking;
+use crate::range::Source;
+use crate::snapshot::lookups;
+use crate::{
+    AsyncRange, AsyncSnapshot, AsyncStore, AsyncValueReader, AsyncWatch, Range, Snapshot, Store, Watch,
+};
+
+with_blocking!(
+    #[blocking(Store, dropped = "no effect")]
+    impl AsyncStore {
+        /// The value of `key`.
+        #[inline]
+        pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+            #[cfg(feature = "directory")]
+            if let Some(directory) = super::directory(&**self.keyspace()) {
+                return directory.value(key.as_ref());
+            }
+            self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable).await
+        }
+
+        /// The values of `keys`, in their order and from one view.
+        pub async fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
+            self.keyspace().get_many(&lookups(keys), Linearizable).await
+        }
+
+        /// Whether `key` exists. Its value is not read.
+        pub async fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+            Ok(self.entry_info(key).await?.is_some())
+        }
+
+        /// The version, the length and the deadline of `key`.
+        pub async fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<Info>> {
+            self.keyspace().info(Lookup::Key(key.as_ref()), Linearizable).await
+        }
+
+        /// The number of keys in `bounds`.
+        pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
+            self.snapshot().await?.count(bounds).await
+        }
+
+        /// One page of a listing; see [`Snapshot::page`].
+        pub async fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
+            self.snapshot().await?.page(scan, token).await
+        }
+
+        /// The number of live entries, prehashed ones included.
+        pub async fn len(&self) -> Result<u64> {
+            Ok(self.keyspace().status(Linearizable).await?.entries)
+        }
+
+        /// Whether there is no live entry.
+        pub async fn is_empty(&self) -> Result<bool> {
+            Ok(self.len().await? == 0)
+        }
+
+        /// The sequence of the newest commit; 0 in a new store.
+        pub async fn sequence(&self) -> Result<u64> {
+            Ok(self.snapshot().await?.sequence())
+        }
+
+        /// The oldest commit in the batch log.
+        pub async fn oldest_batch(&self) -> Result<Option<u64>> {
+            Ok(self.keyspace().status(Linearizable).await?.oldest_commit)
+        }
+
+        /// The names of all namespaces, in order. Fails if damage may hide some of them.
+        pub async fn namespaces(&self) -> Result<Vec<String>> {
+            let namespaces = self.keyspace().namespaces(Linearizable).await?;
+            namespaces.fault.map_or(Ok(namespaces.names), |fault| Err(Error::new(ErrorKind::Damaged, fault)))
+        }
+    }
+);
+
+/// Dropping a future of these methods has no effect.
+impl AsyncStore {
+    /// A reader of the value of `key`, in bounded memory.
+    pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
+        self.snapshot().await?.reader(key).await
+    }
+
+    /// The rows with keys in `bounds`, as the store is at the first poll.
+    pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> AsyncRange {
+        self.rows(KeyRange::new(bounds))
+    }
+
+    /// The rows whose keys start with `prefix`.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> AsyncRange {
+        self.rows(KeyRange::prefix(prefix))
+    }
+
+    /// All rows.
+    pub fn iter(&self) -> AsyncRange {
+        self.rows(KeyRange::ALL)
+    }
+
+    #[inline]
+    pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
+        AsyncRange::new(Source::Store(Arc::clone(self.keyspace()), range, Values::All))
+    }
+
+    /// The store as it is now. The snapshot stays the same while others write.
+    pub async fn snapshot(&self) -> Result<AsyncSnapshot> {
+        self.keyspace().view(At::NOW).await.map(AsyncSnapshot)
+    }
+
+    /// The store as of a retained commit.
+    pub async fn at(&self, sequence: u64) -> Result<AsyncSnapshot> {
+        self.keyspace().view(At::Commit(sequence)).await.map(AsyncSnapshot)
+    }
+
+    /// The changes to some keys, from a retained commit on, or from now on.
+    pub async fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<AsyncWatch> {
+        self.watch_with(WatchRequest { filter, from: from.into(), ..WatchRequest::default() }).await
+    }
+
+    /// Like [`AsyncStore::watch`], with previous values, or past commits that are no longer retained.
+    pub async fn watch_with(&self, request: WatchRequest) -> Result<AsyncWatch> {
+        self.keyspace().watch(request).await.map(AsyncWatch::new)
+    }
+}
+
+impl Store {
+    /// A reader of the value of `key`, in bounded memory.
+    pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
+        self.snapshot()?.reader(key)
+    }
+
+    /// The rows with keys in `bounds`, from both ends, as the store is now.
+    pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
+        self.0.range(bounds).into_blocking()
+    }
+
+    /// The rows whose keys start with `prefix`.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
+        self.0.prefix(prefix).into_blocking()
+    }
+
+    /// All rows.
+    pub fn iter(&self) -> Range {
+        self.0.iter().into_blocking()
+    }
+
+    /// The store as it is now. The snapshot stays the same while others write.
+    pub fn snapshot(&self) -> Result<Snapshot> {
+        wait(self.0.snapshot()).map(Snapshot)
+    }
+
+    /// The store as of a retained commit.
+    pub fn at(&self, sequence: u64) -> Result<Snapshot> {
+        wait(self.0.at(sequence)).map(Snapshot)
+    }
+
+    /// The changes to some keys, from a retained commit on, or from now on.
+    pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<Watch> {
+        Ok(wait(self.0.watch(filter, from))?.0)
+    }
+
+    /// Like [`Store::watch`], with previous values, or past commits that are no longer retained.
+    pub fn watch_with(&self, request: WatchRequest) -> Result<Watch> {
+        Ok(wait(self.0.watch_with(request))?.0)
+    }
+}

@@ -1,0 +1,141 @@
+//! The changes of a table.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _};
+use pentad_engine::{TableDefinition, TableKey};
+use pentad_keyspace::{Error, ErrorKind, Event, Result, WatchFilter};
+use serde::de::DeserializeOwned;
+
+use super::reads::decode_value;
+use super::{Table, unfit};
+use crate::{AsyncStore, AsyncWatch, Store, Watch};
+
+/// The changes of a table: an [`Iterator`] over a [`Watch`], and a [`Stream`] over an [`AsyncWatch`].
+///
+/// If a row has the wrong type, an error takes the place of its whole commit, and later commits still follow.
+#[derive(Debug)]
+pub struct TableWatch<W, K, V>(W, TableDefinition<K, V>);
+
+/// A commit that changed a table, or the expiry of one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableEvent<K, V> {
+    /// The commit, or the one that the expiry follows. Another watch can resume at the next sequence.
+    pub sequence: u64,
+    /// The changes, in the order of the commit.
+    pub changes: Vec<TableChange<K, V>>,
+    /// Whether this is an expiry. Only open watches report those.
+    pub is_expiry: bool,
+}
+
+/// A change of one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableChange<K, V> {
+    /// The key.
+    pub key: K,
+    /// The new value; `None` after a delete or an expiry.
+    pub value: Option<V>,
+}
+
+/// Dropping a future of these methods has no effect.
+impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
+    /// The changes of the table, from a retained commit on, or from now on.
+    pub async fn watch(&self, from: impl Into<Option<u64>>) -> Result<TableWatch<AsyncWatch, K, V>> {
+        let filter = WatchFilter::prefix(self.definition.start());
+        Ok(TableWatch(self.place.watch(filter, from).await?, self.definition))
+    }
+
+    /// The same for the rows whose keys begin with `head`.
+    pub async fn watch_prefix(
+        &self,
+        head: K::Head<'_>,
+        from: impl Into<Option<u64>>,
+    ) -> Result<TableWatch<AsyncWatch, K, V>> {
+        let mut prefix = self.definition.start();
+        K::write_head(&head, &mut prefix);
+        Ok(TableWatch(self.place.watch(WatchFilter::prefix(prefix), from).await?, self.definition))
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
+    /// The changes of the table, from a retained commit on, or from now on.
+    pub fn watch(&self, from: impl Into<Option<u64>>) -> Result<TableWatch<Watch, K, V>> {
+        pentad_keyspace::wait(self.inner().watch(from)).map(TableWatch::into_blocking)
+    }
+
+    /// The same for the rows whose keys begin with `head`.
+    pub fn watch_prefix(
+        &self,
+        head: K::Head<'_>,
+        from: impl Into<Option<u64>>,
+    ) -> Result<TableWatch<Watch, K, V>> {
+        pentad_keyspace::wait(self.inner().watch_prefix(head, from)).map(TableWatch::into_blocking)
+    }
+}
+
+impl<W, K: TableKey, V: DeserializeOwned> TableWatch<W, K, V> {
+    fn decode(&self, event: Event) -> Result<TableEvent<K::Read, V>> {
+        let change = |key: &[u8], value| {
+            Ok(TableChange {
+                key: self.1.read_key(key).map_err(unfit)?,
+                value: decode_value(self.1, key, value)?,
+            })
+        };
+        match event {
+            Event::Commit(commit) => {
+                let changes =
+                    commit.changes.into_iter().map(|it| change(&it.key, it.value)).collect::<Result<_>>()?;
+                Ok(TableEvent { sequence: commit.sequence, changes, is_expiry: false })
+            }
+            Event::Expired { key, sequence, .. } => {
+                Ok(TableEvent { sequence, changes: vec![change(&key, None)?], is_expiry: true })
+            }
+            Event::Lost(_) | Event::Progress(_) => {
+                Err(Error::new(ErrorKind::Other, format!("the watch did not ask for the event {event:?}")))
+            }
+        }
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> TableWatch<Watch, K, V> {
+    /// See [`Watch::next_timeout`].
+    pub fn next_timeout(&mut self, time: Duration) -> Result<Option<TableEvent<K::Read, V>>> {
+        self.0.next_timeout(time)?.map(|event| self.decode(event)).transpose()
+    }
+
+    /// The commit at which another watch can resume: every earlier one was reported.
+    pub fn resume_at(&self) -> u64 {
+        self.0.resume_at()
+    }
+}
+
+impl<K, V> TableWatch<AsyncWatch, K, V> {
+    /// The commit at which another watch can resume: every earlier one was reported.
+    pub fn resume_at(&self) -> u64 {
+        self.0.resume_at()
+    }
+
+    fn into_blocking(self) -> TableWatch<Watch, K, V> {
+        TableWatch(self.0.0, self.1)
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> Iterator for TableWatch<Watch, K, V> {
+    type Item = Result<TableEvent<K::Read, V>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.next().map(|event| self.decode(event?))
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> Stream for TableWatch<AsyncWatch, K, V> {
+    type Item = Result<TableEvent<K::Read, V>>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context).map(|event| event.map(|event| self.decode(event?)))
+    }
+}
