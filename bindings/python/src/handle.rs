@@ -177,11 +177,6 @@ impl Handle {
         if let Place::Directory(store) = &self.open.get().get()?.place { Some(store) } else { None }
     }
 
-    /// Whether other processes may write beside this writer.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.root.origin.as_ref().is_some_and(Origin::is_shared)
-    }
-
     /// Whether a commit runs to completion on the calling thread. Ctrl-C interrupts the wait for other
     /// commits.
     pub(crate) fn commits_blocking(&self) -> PyResult<bool> {

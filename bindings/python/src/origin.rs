@@ -69,11 +69,6 @@ impl Origin {
         Ok(open)
     }
 
-    /// Whether the original handle shares the store with other writers.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.settings.shared
-    }
-
     /// The reason why only the original handle writes, if it is an exclusive writer.
     pub(crate) fn write_refusal(&self) -> Option<&'static str> {
         match self.address {

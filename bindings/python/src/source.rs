@@ -63,11 +63,7 @@ impl Source {
         let Some(store) = self.handle.open_directory() else { return false };
         match self.snapshot {
             Some(_) => are_short(keys, |key| Ok(self.info(key)?.map(|info| info.length))),
-            // Catching up with another process can wait for an open, or for the syncs of a takeover.
-            None if store.is_read_only() || self.handle.is_shared() => false,
-            None => {
-                are_short(keys, |key| Ok(store.entry_info(key).map_err(of_engine)?.map(|info| info.length)))
-            }
+            None => store.read_cost(keys).is_some_and(|bytes| bytes <= QUICK_BYTES_MAX),
         }
     }
 

@@ -110,7 +110,7 @@ async def test_reads_that_may_wait_leave_the_loop(cluster: pentad.Store, tmp_pat
             assert await uses_executor(source.get("k"))
     async with await aio.open(tmp_path, shared=True) as shared, pickle.loads(pickle.dumps(shared)) as unopened:
         assert await uses_executor(unopened.get("k"))
-        assert await uses_executor(shared.get("k"))
+        assert not await uses_executor(shared.get("k"))
 
 
 @in_loop

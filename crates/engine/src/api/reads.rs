@@ -31,6 +31,15 @@ impl Store {
         PointReader::now(&self.state(), self.keyspace).get(Target::Key(key.as_ref()))
     }
 
+    /// About the bytes that a read of `keys` returns. `None` if it would fail, or would first catch up with another
+    /// process, which can wait for the disk.
+    #[doc(hidden)]
+    pub fn read_cost<K: AsRef<[u8]>>(&self, keys: &[K]) -> Option<u64> {
+        let current = self.handle.try_current()?;
+        let reader = PointReader::now(&current.state, self.keyspace);
+        keys.iter().map(|key| reader.length_hint(key.as_ref()).ok()).sum()
+    }
+
     /// Calls `read` with the value of `key`, in place, and returns its result; `None` if the key is absent or
     /// expired.
     ///

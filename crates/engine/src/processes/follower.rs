@@ -142,12 +142,21 @@ impl Follower {
     #[inline(always)]
     pub(super) fn current(&self) -> Guard<Arc<Generation>> {
         let generation = self.current.load();
-        let is_current = match &generation.source {
+        if self.is_current(&generation) { generation } else { self.refresh(generation) }
+    }
+
+    /// The same if the newest generation has them already. This never waits.
+    pub(super) fn try_current(&self) -> Option<Guard<Arc<Generation>>> {
+        Some(self.current.load()).filter(|generation| self.is_current(generation))
+    }
+
+    #[inline(always)]
+    fn is_current(&self, generation: &Generation) -> bool {
+        match &generation.source {
             Source::Head(head, applied) => head.load(Word::Version) == applied.load(Ordering::Acquire),
             Source::Own => true,
             Source::Lease(until_ns) => self.clock.monotonic_ns() < until_ns.load(Ordering::Acquire),
-        };
-        if is_current { generation } else { self.refresh(generation) }
+        }
     }
 
     #[cold]

@@ -114,6 +114,14 @@ impl Handle {
         }
     }
 
+    /// As [`Self::current`]; `None` if the store first has to catch up with another process.
+    pub(crate) fn try_current(&self) -> Option<Current<'_>> {
+        match self {
+            Self::Locked(store) => Some(Current::Locked(store)),
+            Self::Following(follower, _) => follower.try_current().map(Current::Following),
+        }
+    }
+
     /// Runs `work`, which opens the files of the store by their names. The caller must exclude the
     /// compactions of this process.
     pub(crate) fn with_files<T>(&self, work: impl FnOnce(&OpenStore) -> Result<T>) -> Result<T> {

@@ -106,6 +106,16 @@ impl<'a> PointReader<'a> {
         self.state.lifecycle.check_open().map(|()| exists)
     }
 
+    /// The length of the newest value of `key`, visible or not. The value is not read.
+    pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
+        let target = Target::Key(key);
+        match self.with_newest(target, target.hash(), |entry, _| Some(entry?.value?.length)) {
+            None => Ok(0),
+            Some(Some(length)) => Ok(length),
+            Some(None) => Ok(self.info(target)?.map_or(0, |info| info.length)),
+        }
+    }
+
     /// The values of the targets of `items`, in their order.
     pub(crate) fn get_many<T>(
         pinned: &'a PinnedView,
