@@ -91,7 +91,7 @@ impl Link {
             stream: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             health: Mutex::default(),
-            stream_pool: StreamPool::default(),
+            stream_pool: StreamPool::new(),
         })
     }
 
@@ -120,7 +120,7 @@ impl Link {
     pub(super) fn mark_silent(self: &Arc<Self>) {
         let mut health = locked(&self.health);
         if !health.is_silent() {
-            health.probe = Some(tokio::spawn(probe(Arc::downgrade(self))));
+            health.probe = Some(self.stream_pool.runtime.spawn(probe(Arc::downgrade(self))));
         }
     }
 

@@ -5,6 +5,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::runtime::Handle;
+
 use super::address::{Dialer, Route, Windows};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::Failure;
@@ -17,8 +19,10 @@ const STREAMS_MAX: usize = 128;
 /// closes it when its unread frames, at 256 bytes each, exceed half of that window.
 const WINDOWS: Windows = Windows { stream_bytes: 256 << 10, connection_bytes: u32::MAX / 2 };
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct StreamPool {
+    /// The runtime of the link. The runtime that polls a stream may end before the client.
+    pub(super) runtime: Handle,
     /// Each further reference is a [`Slot`].
     routes: Mutex<Vec<Arc<Route>>>,
 }
@@ -28,12 +32,17 @@ pub(super) struct StreamPool {
 pub(super) struct Slot(Arc<Route>);
 
 impl StreamPool {
+    pub(super) fn new() -> Self {
+        Self { runtime: Handle::current(), routes: Mutex::default() }
+    }
+
     /// A free slot, on a new connection if all are full.
     pub(super) fn reserve(&self, dialer: &Dialer, address: &str) -> Result<Slot, Failure> {
         let mut routes = self.routes();
         if let Some(route) = routes.iter().find(|route| Arc::strong_count(route) <= STREAMS_MAX) {
             return Ok(Slot(Arc::clone(route)));
         }
+        let _context = self.runtime.enter();
         let route = Arc::new(dialer.route_with(address, WINDOWS)?);
         routes.push(Arc::clone(&route));
         Ok(Slot(route))

@@ -28,6 +28,8 @@ use crate::wire::complete::{
 
 /// Nodes report their progress every two seconds. After this much silence the client tries another node.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
+/// A new watch asks full nodes for this long, because the drop of another watch may be on its way.
+const RELEASE_TIME: Duration = Duration::from_millis(300);
 
 /// The keys that a watch covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,7 +102,7 @@ pub enum WatchEvent {
 /// It returns an error if a node refuses the watch, if its namespace is dropped, or if no node responds within
 /// the client's deadline. [`Watch::resume_at`] returns the start for a new watch.
 ///
-/// An unread watch buffers 256 KiB of changes, and delays no other call or watch. A new watch fails at once with
+/// An unread watch buffers 256 KiB of changes, and delays no other call or watch. A new watch soon fails with
 /// [`FailureKind::Overloaded`] if every node that answers is at its limit of watches.
 pub struct Watch {
     events: BoxStream<'static, Result<(WatchEvent, u64), Failure>>,
@@ -180,7 +182,7 @@ struct Watching {
     /// The request for the next node; `from` is the first commit not yet returned.
     request: WatchRequest,
     open: Option<(Streaming<WatchResponse>, Slot)>,
-    /// The addresses of the nodes that have refused the watch at their limit, since it was last open.
+    /// The addresses of the nodes that have refused the watch at their limit, one after the other.
     full_nodes: Vec<String>,
     /// The parts of an incomplete commit.
     parts: Vec<Change>,
@@ -229,7 +231,7 @@ impl Watching {
                 _ if is_at_limit(&failure) && self.has_asked_all() => {
                     self.full_nodes.clear();
                     // A watch that has lost its node waits for a free place.
-                    self.stands
+                    self.stands || (until - self.client.deadline).elapsed() < RELEASE_TIME
                 }
                 _ => is_retryable(&failure),
             };
@@ -269,16 +271,18 @@ impl Watching {
     async fn message(&mut self) -> Result<Option<WatchResponse>, Failure> {
         if self.open.is_none() {
             let link = self.client.inner.known_nodes.next_avoiding(&self.full_nodes);
+            // After any other failure, the full nodes get another chance.
+            let mut full_nodes = std::mem::take(&mut self.full_nodes);
             self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;
             if let Err(failure) = self.open_at(&link).await {
                 if is_at_limit(&failure) {
-                    self.full_nodes.push(link.address().to_owned());
+                    full_nodes.push(link.address().to_owned());
+                    self.full_nodes = full_nodes;
                 } else if is_retryable(&failure) {
                     link.rest();
                 }
                 return Err(failure);
             }
-            self.full_nodes.clear();
         }
         let Some((open, _)) = &mut self.open else { return Ok(None) };
         match timeout(SILENCE_MAX, open.message()).await {

@@ -19,6 +19,8 @@ use crate::client::Hold;
 use crate::wire::complete::view_request::Kind;
 use crate::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
 
+const BUCKET_READS_AT_ONCE: usize = 32;
+
 #[derive(Debug)]
 pub(super) struct Held {
     base: Retained,
@@ -148,8 +150,10 @@ impl View for Held {
     }
 
     async fn entry_many(&self, wanted: &[Lookup<'_>]) -> Result<Vec<Option<(Bytes, Info)>>> {
-        if wanted.is_empty() {
-            return Ok(Vec::new());
+        // A bucket's server reads the values of one call in turn, and each may take a request.
+        if wanted.is_empty() || self.base.client.serves_bucket() {
+            let reads = stream::iter(0..wanted.len()).map(|at| self.entry(wanted[at]));
+            return reads.buffered(BUCKET_READS_AT_ONCE).boxed().try_collect().await;
         }
         let entries = self.reading(lookups(true, true)).of(wanted).entries().map_ok(value_and_info);
         or_older(entries.try_collect().await, self.base.entry_many(wanted)).await

@@ -147,3 +147,13 @@ async fn a_transaction_of_known_keys_takes_three_calls() {
         assert_eq!(transaction.commit().await.unwrap_err().kind(), ErrorKind::Conflict);
     }
 }
+
+/// The connection of the first watch must not end with the runtime that has polled it.
+#[tokio::test]
+async fn watches_work_after_the_runtime_of_the_first_one_has_ended() {
+    let (_dir, _node, client) = start(|node| node).await;
+    let other = client.clone();
+    let first = move || tokio::runtime::Runtime::new().unwrap().block_on(watch(&other, "")).map(drop);
+    tokio::task::spawn_blocking(first).await.unwrap().unwrap();
+    watch(&client, "").await.unwrap();
+}
