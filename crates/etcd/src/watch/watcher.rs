@@ -61,7 +61,7 @@ impl Watcher {
         // Revision 1 has no commit.
         let first =
             if (1..=now).contains(&request.start_revision) { request.start_revision.max(2) } else { now + 1 };
-        let log = open_log(caller, &range, sequence(first)).await?;
+        let log = open_log(caller, &range, sequence(first), sequence(request.start_revision)).await?;
         Ok(Self { request, readiness: Arc::new(readiness), range, log, peeked: None })
     }
 
@@ -113,15 +113,18 @@ impl Watcher {
         while self.peeked.is_none() {
             let polled =
                 self.log.poll_next_unpin(&mut Context::from_waker(&Arc::clone(&self.readiness).into()));
+            let (next, start) = (self.log.resume_at(), sequence(self.request.start_revision));
+            let can_reopen =
+                |kind| kind == ErrorKind::Closed || (kind == ErrorKind::NotRetained && next < start);
             match polled {
                 Poll::Pending => break,
                 Poll::Ready(Some(Ok(event))) => return Ok(Some(event)),
-                Poll::Ready(Some(Err(error))) if error.kind() != ErrorKind::Closed => {
+                Poll::Ready(Some(Err(error))) if !can_reopen(error.kind()) => {
                     return Err(errors::of(error));
                 }
                 Poll::Ready(_) => {
                     tokio::time::sleep(REOPEN_AFTER).await;
-                    self.log = open_log(caller, &self.range, self.log.resume_at()).await?;
+                    self.log = open_log(caller, &self.range, next, start).await?;
                 }
             }
         }
@@ -181,9 +184,24 @@ impl Watcher {
     }
 }
 
-async fn open_log(caller: &Guest, range: &KeyRange, from: u64) -> Result<Box<dyn Watch>, Status> {
-    let request = keyspace::WatchRequest { filter: filter_of(range), from: Some(from), ..Default::default() };
-    caller.keyspace().watch(request).await.map_err(errors::of)
+/// Opens the log at the commit `from`. Skips pruned commits before `start`, which the watch would not report.
+async fn open_log(
+    caller: &Guest,
+    range: &KeyRange,
+    mut from: u64,
+    start: u64,
+) -> Result<Box<dyn Watch>, Status> {
+    let keys = caller.keyspace();
+    loop {
+        let request =
+            keyspace::WatchRequest { filter: filter_of(range), from: Some(from), ..Default::default() };
+        let opened = keys.watch(request).await;
+        let later = start.min(keys.sequence_seen() + 1);
+        match opened {
+            Err(error) if error.kind() == ErrorKind::NotRetained && from < later => from = later,
+            opened => return opened.map_err(errors::of),
+        }
+    }
 }
 
 fn deleted(key: Bytes, at: i64) -> KeyValue {

@@ -1,9 +1,11 @@
 //! Progress, fragments and lost leaders in watches.
 
 use pentad_etcd::wire::{
-    DeleteRangeRequest, MemberListRequest, WatchCreateRequest, cluster_client::ClusterClient,
+    CompactionRequest, DeleteRangeRequest, MemberListRequest, WatchCreateRequest,
+    cluster_client::ClusterClient,
 };
 use pentad_testkit::eventually;
+use tonic::transport::Channel;
 
 use crate::support::{Served, Watching, delete, everything, put};
 
@@ -61,4 +63,32 @@ async fn a_node_without_a_majority_ends_the_streams_that_require_a_leader() {
     assert_eq!(urls().await, expected);
     assert_eq!(crate::gateway::http(&nodes[2].address, "GET /health", "", "").0, 503);
     nodes[2].node.shutdown().await;
+}
+
+/// A watch of a revision that its node did not have yet read the log from the node's present. A compaction
+/// between the two cancelled it, for example while a restarted node caught up.
+#[tokio::test]
+async fn a_compaction_before_its_start_does_not_cancel_a_watch() {
+    let served = Served::start().await;
+    let unread = Channel::from_shared(format!("http://{}", served.address)).unwrap();
+    let unread = unread.initial_stream_window_size(16_384).connect().await.unwrap();
+    let future = WatchCreateRequest { start_revision: 6, ..everything() };
+    let mut watching = Watching::open(&unread, future, false).await.unwrap();
+    assert!(watching.next().await.unwrap().created);
+    // The events of these watches fill the stream, so that the first watch falls behind.
+    for _ in 0..100 {
+        watching.create(WatchCreateRequest { key: "long".into(), ..Default::default() });
+        assert!(watching.next().await.unwrap().created);
+    }
+    served.kv().put(put("long", &"x".repeat(40_000))).await.unwrap();
+    for _ in 3..=6 {
+        served.kv().put(put("short", "")).await.unwrap();
+    }
+    served.kv().compact(CompactionRequest { revision: 5, physical: false }).await.unwrap();
+    let mut response = watching.next().await.unwrap();
+    while response.watch_id != 0 {
+        response = watching.next().await.unwrap();
+    }
+    assert_eq!((response.canceled, response.events.len()), (false, 1), "{response:?}");
+    served.node.shutdown().await;
 }
