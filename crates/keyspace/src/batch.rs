@@ -170,8 +170,13 @@ pub struct Batch {
     pub durability: Durability,
     /// The id of the [`Turn`](crate::Turn) that this commit ends.
     pub turn: Option<u64>,
-    /// The id under which a client may repeat this batch. For an hour, the writer of a
-    /// [`SharedBucket`](crate::SharedBucket) answers a repeat with the first outcome. Other places ignore it.
+    /// The id under which a client may repeat this batch. A repeat gets the first outcome and changes nothing: for
+    /// ten minutes in a directory, and for an hour in a [`SharedBucket`](crate::SharedBucket). Other places
+    /// ignore the id.
+    ///
+    /// A directory reads an id of 24 bytes as a client's 16 bytes and a rising big-endian number. It may evict
+    /// such a request after about 500,000 newer ones; a repeat then fails with an unknown outcome. After a
+    /// compaction, a repeat may get a later [`Outcome::tail`].
     pub request: Option<Bytes>,
     buffer: BytesMut,
 }

@@ -136,14 +136,19 @@ impl Keyspace for Directory {
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
-        let is_ensured = batch.is_ensured;
-        let commit = self.store.submit(batch::of_engine(&self.store, batch)?);
-        batch::outcome(commit.await)?.ensured(is_ensured)
+        let (is_ensured, request) = (batch.is_ensured, batch.request.clone());
+        let outcome = match batch::of_engine(&self.store, batch).map(|batch| self.store.submit(batch)) {
+            Ok(commit) => batch::outcome(commit.await),
+            Err(error) => Err(error),
+        };
+        outcome.or_else(|error| batch::first_outcome_or(error, &self.store, request))?.ensured(is_ensured)
     }
 
     fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {
-        let is_ensured = batch.is_ensured;
-        batch::outcome(self.store.commit(batch::of_engine(&self.store, batch)?))?.ensured(is_ensured)
+        let (is_ensured, request) = (batch.is_ensured, batch.request.clone());
+        let outcome =
+            batch::of_engine(&self.store, batch).and_then(|batch| batch::outcome(self.store.commit(batch)));
+        outcome.or_else(|error| batch::first_outcome_or(error, &self.store, request))?.ensured(is_ensured)
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {

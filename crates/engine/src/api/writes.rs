@@ -11,6 +11,7 @@ use crate::error::{Error, Result};
 use crate::write::batch::{Batch, Expiry, Outcome, Payload};
 use crate::write::future::CommitFuture;
 use crate::write::job::Job;
+use crate::write::receipt::Receipt;
 use crate::write::stream::StreamWriter;
 
 /// # Writing
@@ -52,6 +53,13 @@ impl Store {
     /// [`Batch::ensure`].
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {
         self.writable()?.run(self.job(batch))
+    }
+
+    /// For `pentad-local-backend`: the recorded result of a request; `None` without one, or in a closed store.
+    #[doc(hidden)]
+    pub fn result_of_request(&self, id: Bytes) -> Option<Result<Outcome>> {
+        let state = self.state();
+        Receipt::Request(id).find(&state).filter(|_| state.lifecycle.check_open().is_ok())
     }
 
     fn job(&self, mut batch: Batch) -> Job {

@@ -26,6 +26,18 @@ impl<E: Entries> Index<E> {
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
         mut visit: impl FnMut(Result<&[u8], Address>),
     ) {
+        self.try_each_system(bounds, |entry| {
+            visit(entry);
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// The same until `visit` breaks.
+    pub(crate) fn try_each_system(
+        &self,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+        mut visit: impl FnMut(Result<&[u8], Address>) -> ControlFlow<()>,
+    ) {
         self.each(Space::System, None, bounds, Direction::Forward, &mut |key, addresses| {
             let (newest, lost) = self.with_versions(Space::System, key, addresses, |versions| {
                 let mut lost = None;
@@ -39,10 +51,10 @@ impl<E: Entries> Index<E> {
                 (None, lost)
             });
             if let Some(address) = lost {
-                visit(Err(address));
+                visit(Err(address))?;
             }
             if newest.is_some_and(|newest| !newest.is_tombstone()) {
-                visit(Ok(key));
+                visit(Ok(key))?;
             }
             ControlFlow::Continue(())
         });

@@ -10,6 +10,7 @@
 //! | [`pending`] | keeps that file usable while compactions run |
 //! | [`mapped_runs`] | replaces large runs of the index by maps of that file, to save memory |
 //! | [`sweep`] | removes dropped namespaces and deleted ranges from the index |
+//! | [`receipts`] | removes the receipts of old requests |
 //! | [`warm_up`] | loads and maps segments before readers need them |
 //!
 //! [`rate_limiter`] keeps long tasks from taking a whole processor. The compaction lock makes compactions,
@@ -20,6 +21,7 @@ pub(crate) mod compaction;
 pub(crate) mod mapped_runs;
 mod pending;
 pub(crate) mod rate_limiter;
+mod receipts;
 mod sweep;
 pub(crate) mod tasks;
 pub(crate) mod threads;

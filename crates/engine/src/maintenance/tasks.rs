@@ -15,6 +15,7 @@ use crate::env::Trigger;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::Result;
 use crate::log::frame_writer::Buffers;
+use crate::numbers::Timestamp;
 use crate::state::store_state::StoreState;
 use crate::write::committer::Committer;
 use crate::write::settings::RECORDING;
@@ -30,6 +31,8 @@ pub(crate) struct Maintenance {
     pub(crate) scrub: Scrub,
     /// Wakes the compactor task.
     pub(crate) compaction_may_be_due: Trigger,
+    /// When receipts were last evicted. A sweep of receipts holds the lock.
+    pub(super) last_eviction: Mutex<Timestamp>,
     /// Taken only under the compaction lock.
     compaction_state: Mutex<CompactionState>,
 }
@@ -44,6 +47,7 @@ impl Maintenance {
             checkpoints,
             obsolete_bytes: AtomicU64::new(0),
             compaction_may_be_due: Trigger::default(),
+            last_eviction: Mutex::default(),
             compaction_state: Mutex::default(),
         }
     }
@@ -76,6 +80,7 @@ impl Maintenance {
         state.lifecycle.check_writable()?;
         self.check_not_removed()?;
         state.background_errors.record(RECORDING, self.committer.record_settings());
+        self.sweep_receipts();
         self.write_sync_marker_if_due(true)?;
         let is_idle = limit == GarbageLimit::Idle;
         while self.maintain_index(if is_idle { Duration::MAX } else { Duration::ZERO }) {}

@@ -6,6 +6,7 @@
 //! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the next two tasks |
 //! | [`merger`] | index | merges the runs of the index |
 //! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and maps written pages |
+//! | receipts | bulk | removes old receipts, once the store has any |
 //! | scrub | urgent | scrubs, if the option is set |
 //! | watch | urgent | wakes watches; starts on demand |
 //! | two preloads | bulk, index | preload segments and the hash index after an open |
@@ -98,6 +99,16 @@ impl Threads {
         Marker::triggers(state).into_iter().for_each(|trigger| trigger.connect(&task));
         // The last process may have left work.
         state.changed.fire();
+
+        let task = self.add(maintenance, Lane::Bulk, "removing old receipts", |of, _| {
+            of.sweep_receipts();
+            of.state.receipts.sweep_is_due.take();
+            Some(if of.state.receipts.sweep_is_due.arm() { 60 * delay::SECOND } else { Duration::ZERO })
+        });
+        state.receipts.sweep_is_due.connect(&task);
+        if maintenance.has_receipts() {
+            task.wake();
+        }
 
         if state.options.scrub_bytes_per_second > 0 {
             self.start_scrub(maintenance);

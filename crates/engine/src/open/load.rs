@@ -254,6 +254,7 @@ pub(super) fn load(
         namespaces: Namespaces::default(),
         published: Published::new(log_state.last_sequence, tail),
         pins: Pins::new(begin),
+        receipts: Default::default(),
         batches,
         time,
         // `load_settings` decides these three.

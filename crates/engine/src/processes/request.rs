@@ -24,8 +24,9 @@ use crate::write::job::{Job, JobResult};
 use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
-/// The newest version of the protocol. Version 1 has no turns. A connection uses the lower version of its ends.
-const VERSION: u64 = 2;
+/// The newest version of the protocol. Version 2 adds turns, and version 3 the request ids of batches. A
+/// connection uses the lower version of its ends.
+const VERSION: u64 = 3;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
 
@@ -87,7 +88,7 @@ pub(super) enum Request {
 
 impl Request {
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
-        let Connection { input, has_turns, .. } = connection;
+        let Connection { input, has_turns, has_ids, .. } = connection;
         Ok(Self::Command(match input.number()? {
             0 => {
                 let (id, is_repeated) = (u128::from_le_bytes(input.array()?), input.flag()?);
@@ -98,7 +99,9 @@ impl Request {
                         } else {
                             (None, false)
                         };
+                        let request = if *has_ids { input.option(Decode::blob)? } else { None };
                         Ok(Batch::decode(input, committer)?.map(|mut batch| {
+                            batch.as_request(request.map(Into::into));
                             batch.in_turn(turn).admission.returned = may_return.then(Arc::default);
                             Job::Commit(Box::new(batch))
                         }))
@@ -139,25 +142,39 @@ pub(super) fn send_jobs(
     jobs: &[Job],
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
-    let Connection { input, output, has_turns } = connection;
+    let Connection { input, output, has_turns, has_ids } = connection;
+    let is_refused = |job: &Job| !*has_ids && job.batch().and_then(Batch::request).is_some();
     output.number(0)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
-        Job::Commit(batch) => {
+        Job::Commit(batch) if !is_refused(job) => {
             output.number(0)?;
             if *has_turns {
                 output
                     .option(batch.admission.turn, Encode::number)?
                     .flag(batch.admission.returned.is_some())?;
             }
+            if *has_ids {
+                output.option(batch.request(), Encode::blob)?;
+            }
             batch.encode(output, durability)
         }
-        Job::Sync => output.number(1),
+        // A sync takes the place of a refused job, so that the other jobs keep their positions.
+        Job::Sync | Job::Commit(_) => output.number(1),
         Job::Prune(before) => output.number(2)?.number(before.0),
     })?;
     output.flush()?;
     jobs.iter()
-        .map(|_| (!*has_turns || input.flag()?).then(|| input.result(Decode::outcome)).transpose())
+        .map(|job| {
+            let result = (!*has_turns || input.flag()?).then(|| input.result(Decode::outcome)).transpose()?;
+            Ok(if is_refused(job) { Some(Err(older_leader())) } else { result })
+        })
         .collect()
+}
+
+fn older_leader() -> Error {
+    let text = "an older version of Pentad leads the shared store, and cannot apply a client's request only once; \
+                restart or upgrade that process";
+    Error::new(ErrorKind::Locked, text)
 }
 
 /// Waits in the leader's queue of turns, and returns the id of the turn.
@@ -166,7 +183,7 @@ pub(super) fn send_claim(
     claim: &Claim,
     purpose: Purpose,
 ) -> io::Result<Option<u64>> {
-    let Connection { input, output, has_turns: true } = connection else { return Ok(None) };
+    let Connection { input, output, has_turns: true, .. } = connection else { return Ok(None) };
     output.number(8)?.list(&Vec::from_iter(claim.namespaces()), |output, (name, spans)| {
         output.blob(name.as_bytes())?.list(spans, |output, span| {
             let (start, end) = Cut::bounds(span.clone());
@@ -249,6 +266,8 @@ pub(super) struct Connection {
     output: BufWriter<Socket>,
     /// Whether both ends have version 2.
     pub(super) has_turns: bool,
+    /// Whether both ends have version 3.
+    has_ids: bool,
 }
 
 impl Connection {
@@ -257,6 +276,7 @@ impl Connection {
             input: BufReader::new(Socket(Arc::clone(&stream))),
             output: BufWriter::new(Socket(stream)),
             has_turns: false,
+            has_ids: false,
         }
     }
 
@@ -265,7 +285,7 @@ impl Connection {
         let mut connection = Self::new(Arc::new(stream));
         connection.output.number(VERSION)?.option(slot, Encode::number)?.flush()?;
         Ok(match connection.input.number()? {
-            version @ 1..=VERSION => Ok(Self { has_turns: version > 1, ..connection }),
+            version @ 1..=VERSION => Ok(Self { has_turns: version > 1, has_ids: version > 2, ..connection }),
             other => {
                 let text = format!(
                     "the leader of the store uses protocol {other}, and this program protocol {VERSION}"
@@ -277,12 +297,13 @@ impl Connection {
 
     /// Returns the slot. The member decides whether the versions match.
     pub(super) fn receive_greeting(&mut self) -> io::Result<Option<u64>> {
-        self.has_turns = self.input.number()? > 1;
+        let version = self.input.number()?;
+        (self.has_turns, self.has_ids) = (version > 1, version > 2);
         self.input.option(Decode::number)
     }
 
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        self.output.number(if self.has_turns { VERSION } else { 1 })?.flush()
+        self.output.number(1 + u64::from(self.has_turns) + u64::from(self.has_ids))?.flush()
     }
 
     pub(super) fn answer_jobs(&mut self, results: &[Option<JobResult>]) -> io::Result<()> {

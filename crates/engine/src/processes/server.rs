@@ -232,12 +232,13 @@ fn run_once(
     let count = jobs.len();
     let (mut answers, mut new, mut positions) = (vec![None; count], Vec::with_capacity(count), Vec::new());
     for (position, job) in jobs.into_iter().enumerate() {
-        let receipt = Receipt { slot, position: position as u64, request, is_last: position + 1 == count };
+        let receipt =
+            Receipt::Slot { slot, position: position as u64, request, is_last: position + 1 == count };
         let known = is_repeated.then(|| receipt.find(&store.state)).flatten();
         answers[position] = known.or_else(|| job.as_ref().err().cloned().map(Err));
         let (None, Ok(mut job)) = (&answers[position], job) else { continue };
         if let Job::Commit(batch) = &mut job {
-            batch.receipt = Some(Box::new(receipt));
+            batch.receipt.get_or_insert_with(|| Box::new(receipt));
             if batch.admission.returned.is_some()
                 && !store.committer.ticket(&mut job).is_none_or(Ticket::is_ready)
             {

@@ -10,6 +10,7 @@
 //! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
 //! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
 //! - [`counters`] and [`background_errors`] collect numbers and errors for the statistics.
+//! - [`receipt_counter`] wakes the task that removes old receipts.
 
 pub(crate) mod background_errors;
 pub(crate) mod batch_log;
@@ -20,6 +21,7 @@ pub(crate) mod log_entries;
 pub(crate) mod namespaces;
 pub(crate) mod pins;
 pub(crate) mod published;
+pub(crate) mod receipt_counter;
 pub(crate) mod retention;
 pub(crate) mod store_state;
 pub(crate) mod time;

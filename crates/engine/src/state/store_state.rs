@@ -14,6 +14,7 @@ use super::log_entries::LogEntries;
 use super::namespaces::Namespaces;
 use super::pins::Pins;
 use super::published::Published;
+use super::receipt_counter::ReceiptCounter;
 use super::time::ClockOffset;
 use super::time::StoreTime;
 use super::wakeups::Wakeups;
@@ -57,6 +58,7 @@ pub(crate) struct StoreState {
     /// The watches that wait for the next commit.
     pub(crate) wakeups: Wakeups,
     pub(crate) counters: Counters,
+    pub(crate) receipts: ReceiptCounter,
     pub(crate) background_errors: BackgroundErrors,
     /// Held by a compaction or a checkpoint, and by work during which no entry may move.
     pub(crate) compaction_lock: Mutex<()>,

@@ -101,7 +101,7 @@ pub struct Batch {
     /// A delete is a conflict if its key has expired since this view. It would write no tombstone, so two
     /// transactions could both take the row.
     pub(crate) deletes_live_since: Option<crate::index::View>,
-    /// Set by the leader of a shared store for the batch of a member.
+    /// The caller's request id, or else set by the leader of a shared store for the batch of a member.
     pub(crate) receipt: Option<Box<super::receipt::Receipt>>,
     pub(crate) admission: super::turns::Admission,
 }

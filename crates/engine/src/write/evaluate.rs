@@ -121,6 +121,9 @@ impl<'g> Evaluation<'g> {
     /// Converts one batch to a plan. If the batch fails, or a condition does not hold, later batches do not
     /// see it.
     pub(crate) fn plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
+        if let Some(repeat) = self.plan_repeat(batch) {
+            return Ok(repeat);
+        }
         let added = self.added.clone();
         let dropped = self.dropped.len();
         let streams = self.streams.len();

@@ -1,6 +1,7 @@
 //! The jobs of the commit queue, and the limits that a batch must meet before it is queued.
 
 use super::batch::{Batch, Contents, Outcome};
+use super::receipt::REQUEST_ID_BYTES_MAX;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::limits::BATCH_BYTES_MAX;
 use crate::log::writer::WritePurpose;
@@ -62,6 +63,9 @@ pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
     if summary.is_reserved {
         let text = "system entries whose keys begin with `pentad/` are the store's own; nothing was written";
         return Err(Error::new(ErrorKind::InvalidInput, text));
+    }
+    if let Some(id) = batch.request().filter(|id| id.len() > REQUEST_ID_BYTES_MAX) {
+        return limit_error("the request id's length in bytes", id.len() as u64, REQUEST_ID_BYTES_MAX as u64);
     }
     let operations = batch.contents.entries();
     if operations > batch.operations_max(options) {

@@ -4,6 +4,7 @@
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
 //! later commit.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -47,8 +48,16 @@ impl Leader<Job, JobResult> for Committer {
             return self.commit_group(&[only]);
         }
         let mut results = Vec::with_capacity(jobs.len());
-        let mut group = Vec::new();
+        let (mut group, mut requests) = (Vec::new(), BTreeSet::new());
         for job in jobs {
+            // A repeat begins a new group, so that it finds the receipt of the first attempt.
+            if let Some(id) = job.batch().and_then(Batch::request)
+                && !requests.insert(id)
+                && !group.is_empty()
+            {
+                results.extend(self.commit_group(&std::mem::take(&mut group)));
+                requests = BTreeSet::from([id]);
+            }
             // A commit with a stream ends its group, so that later commits find the stream in the catalog.
             let mut ends = matches!(job, Job::Commit(batch) if batch.contents.summary.has_stream);
             if let Job::Commit(batch) = job
@@ -391,7 +400,7 @@ impl Committer {
     ) -> Result<(), WriteFailure> {
         let state = &*self.state;
         let new: Vec<&StagedStream> = {
-            let mut seen = std::collections::BTreeSet::new();
+            let mut seen = BTreeSet::new();
             streams.iter().filter(|stream| !stream.is_listed() && seen.insert(stream.record().id)).collect()
         };
         if new.is_empty() {

@@ -56,7 +56,8 @@ impl<'g> Step<'g> {
 
     pub(super) fn result(self, tail: LogOffset) -> JobResult {
         let plan = match self {
-            Self::Refused(error) | Self::Commit(Plan { refusal: Some(error), .. }) => return Err(error),
+            Self::Refused(error) => return Err(error),
+            Self::Commit(Plan { answer: Some(answer), .. }) => return *answer,
             Self::Commit(plan) => plan,
             Self::Sync => Plan { applied: true, ..Plan::default() },
             Self::Prune { count, .. } => Plan { applied: true, deleted: count, ..Plan::default() },

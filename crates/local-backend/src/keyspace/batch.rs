@@ -2,7 +2,7 @@
 
 use pentad_engine::{self as engine, Payload, Sequence, StagedStream, Store, Timestamp};
 use pentad_keyspace::{
-    Batch, Content, Durability, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, escape_key,
+    Batch, Bytes, Content, Durability, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, escape_key,
 };
 
 use crate::backend::COPIED_BYTES_MAX;
@@ -51,7 +51,7 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
             Step::DropNamespace(name) => made.drop_namespace(&name),
         };
     }
-    made.in_turn(batch.turn);
+    made.in_turn(batch.turn).as_request(batch.request);
     if batch.previous {
         made.with_previous();
     }
@@ -102,4 +102,10 @@ pub(super) fn outcome(outcome: engine::Result<engine::Outcome>) -> Result<Outcom
         counter,
         previous,
     })
+}
+
+/// The answer to a failed commit. A repeat can fail before the engine has seen its id, or with its group: the
+/// first attempt may have dropped its namespace, or filled the disk.
+pub(super) fn first_outcome_or(error: Error, store: &Store, request: Option<Bytes>) -> Result<Outcome> {
+    request.and_then(|id| store.result_of_request(id)).map_or(Err(error), outcome)
 }

@@ -7,4 +7,5 @@ mod cross_interface;
 mod errors;
 mod moving;
 mod non_blocking;
+mod requests;
 mod stores;

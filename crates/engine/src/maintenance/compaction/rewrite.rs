@@ -80,6 +80,7 @@ fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &m
 impl Maintenance {
     /// Compacts everything that is not retained.
     pub(crate) fn compact(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
+        self.sweep_receipts();
         self.run_exclusively(None, || self.compact_whole(limiter))
     }
 

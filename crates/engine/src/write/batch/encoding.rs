@@ -44,11 +44,11 @@ impl Batch {
             previous,
             reads,
             has_distinct_keys: _,
-            receipt,
+            receipt: _,
             admission: _,
             deletes_live_since: _,
         } = self;
-        assert!(reads.is_none() && receipt.is_none(), "only the leader's own batches have these");
+        assert!(reads.is_none(), "only the leader's own batches have reads");
         output
             .flag(durability.unwrap_or(default) == Durability::Disk)?
             .number(keyspace.number().into())?

@@ -13,6 +13,7 @@ use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
 use crate::write::batch::Batch;
 use crate::write::item::{Item, ItemKey, ItemValue};
+use crate::write::job::JobResult;
 
 /// The result of evaluating a batch.
 #[derive(Debug, Default)]
@@ -44,8 +45,8 @@ pub(crate) struct Plan<'g> {
     pub(crate) ranges: Vec<RangeDelete>,
     pub(crate) range_keys: u64,
     pub(crate) range_bytes: u64,
-    /// The error of a batch of which only the receipt is written.
-    pub(crate) refusal: Option<Error>,
+    /// The error of a batch of which only the receipt is written, or the first result of a repeated one.
+    pub(crate) answer: Option<Box<JobResult>>,
 }
 
 impl<'g> Plan<'g> {

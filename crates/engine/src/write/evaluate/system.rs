@@ -61,17 +61,29 @@ impl<'g> Evaluation<'g> {
         Outcome { applied, sequence, tail, deleted, counter, renewed, previous }
     }
 
+    /// The plan of a request that has a result already. It writes nothing, but waits for the sync of its group.
+    #[inline]
+    pub(super) fn plan_repeat(&self, batch: &Batch) -> Option<Plan<'g>> {
+        let first = batch.request().and(batch.receipt.as_ref())?.find(self.state)?;
+        Some(Plan { answer: Some(Box::new(first)), ..Plan::default() })
+    }
+
     /// Adds the receipt to the result of an evaluation.
-    #[cold]
     pub(super) fn with_receipt(&self, receipt: &Receipt, planned: Result<Plan<'g>>) -> Result<Plan<'g>> {
-        if receipt.is_last && !planned.as_ref().is_ok_and(Plan::is_written) {
+        if matches!(receipt, Receipt::Slot { is_last: true, .. })
+            && !planned.as_ref().is_ok_and(Plan::is_written)
+        {
             return planned;
         }
-        let mut plan = planned.unwrap_or_else(|error| Plan { refusal: Some(error), ..Plan::default() });
+        let mut plan =
+            planned.unwrap_or_else(|error| Plan { answer: Some(Box::new(Err(error))), ..Plan::default() });
         plan.time = self.time;
-        let result = plan.refusal.clone().map_or_else(|| Ok(self.outcome_of(&plan)), Err);
-        let (key, value) =
-            (receipt.key(), ItemValue::Owned(PayloadBytes::Owned(receipt.value(&result).into())));
+        let result = plan.answer.as_deref().cloned().unwrap_or_else(|| Ok(self.outcome_of(&plan)));
+        let (key, value) = (receipt.key(), receipt.value(self.time, &result));
+        if let Receipt::Request(_) = receipt {
+            self.state.receipts.add((key.len() + value.len()) as u64);
+        }
+        let value = ItemValue::Owned(PayloadBytes::Owned(value.into()));
         let item =
             Item { hash: Space::System.hash(&key), key: ItemKey::OwnSystem(key), value, deadline: None };
         plan.take(item, self.state.log.identity.alignment.bytes());
