@@ -1,16 +1,14 @@
-//! Opens a store in a bucket. The endpoint and the credentials come from the environment.
+//! The options for a store in a bucket. The endpoint and the credentials come from the environment.
 
-use std::sync::Arc;
-
-use pentad_keyspace::Keyspace;
+use pentad_any::Options;
 use pyo3::PyResult;
 
 use crate::open::Settings;
 
-/// Becomes the only writer of the store at `url`, or one of its readers.
+/// The options that the keywords ask for.
 #[cfg(feature = "object")]
-pub(crate) fn open(url: String, settings: &Settings) -> PyResult<Arc<dyn Keyspace>> {
-    use pentad_object_backend::{ObjectOptions, Retention};
+pub(crate) fn options(settings: &Settings) -> PyResult<Options> {
+    use pentad_any::bucket::{ObjectOptions, Retention};
 
     let machine = std::env::var_os("PENTAD_MACHINE_CREDENTIALS").is_some_and(|value| value == "1");
     let mut options = ObjectOptions::new().machine_credentials(machine).create(settings.create);
@@ -20,16 +18,12 @@ pub(crate) fn open(url: String, settings: &Settings) -> PyResult<Arc<dyn Keyspac
     if let Some(deadline) = settings.deadline {
         options = options.patience(crate::arguments::seconds_of(deadline)?);
     }
-    let read_only = settings.read_only;
-    crate::process::interrupt::wait_on_thread(move || {
-        let backend = if read_only { options.open_reader(url) } else { options.open(url) };
-        Ok(backend?.keyspace())
-    })
+    Ok(Options::new().bucket(options))
 }
 
 /// Refuses every bucket. The message omits the URL, because it may contain a secret.
 #[cfg(not(feature = "object"))]
-pub(crate) fn open(_: String, _: &Settings) -> PyResult<Arc<dyn Keyspace>> {
+pub(crate) fn options(_: &Settings) -> PyResult<Options> {
     Err(crate::errors::UnsupportedError::new_err(
         "this address is a URL, and the package was built without object storage; add it with `pip install \
          ./bindings/python --config-settings=maturin.build-args=--features=s3` (or gcs, azure, or object \

@@ -1,14 +1,15 @@
 //! `open`, `in_memory` and `connect`: the three ways to get a `Store`.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use pentad_any::{AsyncStore, LocalOptions, OpenMode, Options};
 use pentad_client::{Client, Security};
-use pentad_engine::{Alignment, Durability, ErrorKind, Options, Retention};
-use pentad_keyspace::Address;
+use pentad_engine::{Alignment, Durability, Retention};
+use pentad_keyspace::{Address, ErrorKind};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
@@ -48,13 +49,24 @@ impl Settings {
     /// Opens the store at `address`. This may wait.
     pub(crate) fn open(&self, address: &Address) -> PyResult<Open> {
         self.check(address)?;
-        match address {
-            Address::Directory(path) => open_directory(path, self).map(Open::of_directory),
-            Address::Cluster(addresses) => open_cluster(addresses.clone(), self.clone()),
-            Address::Bucket(url) => {
-                Ok(Open { keyspace: bucket::open(url.clone(), self)?, place: Place::Bucket })
-            }
-        }
+        let options = match address {
+            Address::Directory(_) => directory_options(self),
+            Address::Cluster(_) => cluster_options(self)?,
+            Address::Bucket(_) => bucket::options(self)?,
+        };
+        let mode = if self.read_only { OpenMode::Read } else { OpenMode::Write };
+        let owned = address.clone();
+        let open = move || options.open_address(&owned, mode);
+        let store = match address {
+            Address::Directory(_) => wait_for_lock(seconds_of(self.lock_timeout)?, open)?,
+            Address::Cluster(_) | Address::Bucket(_) => wait_on_thread(open)?,
+        };
+        let place = match (store.as_engine(), store.as_client()) {
+            (Some(engine), _) => Place::Directory(engine.clone()),
+            (_, Some(client)) => Place::Cluster(client.clone()),
+            (None, None) => Place::Bucket,
+        };
+        Ok(Open { keyspace: Arc::clone(store.keyspace()), place })
     }
 
     /// Rejects a non-default keyword that the backend does not support.
@@ -182,8 +194,9 @@ pub(crate) fn _unpickle(py: Python<'_>, origin: Origin, namespace: String) -> Py
     Store::of(py, Arc::new(Handle::unpickled(origin, namespace)))
 }
 
-fn open_directory(path: &Path, settings: &Settings) -> PyResult<pentad_engine::Store> {
-    let mut options = Options::new().create(settings.create).whole_history(settings.whole_history);
+fn directory_options(settings: &Settings) -> Options {
+    let mut options =
+        pentad_engine::Options::new().create(settings.create).whole_history(settings.whole_history);
     options = options.durability(if settings.durability_os { Durability::Os } else { Durability::Disk });
     options =
         options.alignment(if settings.alignment_64 { Alignment::CacheLine } else { Alignment::Compact });
@@ -191,10 +204,18 @@ fn open_directory(path: &Path, settings: &Settings) -> PyResult<pentad_engine::S
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }
+    Options::new().directory(LocalOptions::new().engine(options))
+}
+
+/// Repeats `open` while another process has the store open.
+fn wait_for_lock(
+    timeout: Duration,
+    open: impl Fn() -> pentad_any::Result<AsyncStore>,
+) -> PyResult<AsyncStore> {
     // `None` means no deadline.
-    let until = Instant::now().checked_add(seconds_of(settings.lock_timeout)?);
+    let until = Instant::now().checked_add(timeout);
     loop {
-        let opened = if settings.read_only { options.open_read_only(path) } else { options.open(path) };
+        let opened = open();
         let is_late = until.is_some_and(|until| Instant::now() >= until);
         match opened {
             // The engine can wait too, but does not check for signals.
@@ -202,28 +223,27 @@ fn open_directory(path: &Path, settings: &Settings) -> PyResult<pentad_engine::S
                 check_signals()?;
                 thread::sleep(LOCK_PAUSE);
             }
-            opened => return opened.map_err(of_engine),
+            opened => return opened.map_err(of_keyspace),
         }
     }
 }
 
-fn open_cluster(addresses: Vec<String>, settings: Settings) -> PyResult<Open> {
+fn cluster_options(settings: &Settings) -> PyResult<Options> {
     let mut security = Security::from_env();
-    if let Some(certs) = settings.certs {
+    if let Some(certs) = &settings.certs {
         security = security.certs(certs);
     }
-    if let Some(path) = settings.token_file {
+    if let Some(path) = &settings.token_file {
         security = security.token_file(path);
     }
-    if let Some(token) = settings.token {
+    if let Some(token) = &settings.token {
         security = security.token(token);
     }
     let mut builder = Client::builder().security(security);
     if let Some(deadline) = settings.deadline {
         builder = builder.deadline(seconds_of(deadline)?);
     }
-    let client = wait_on_thread(|| Ok(builder.connect_blocking(addresses)?))?;
-    Ok(Open { keyspace: client.keyspace(), place: Place::Cluster(client) })
+    Ok(Options::new().cluster(builder))
 }
 
 /// Creates a store in memory, for tests and caches. It can do everything that a store on the disk can, and is gone when

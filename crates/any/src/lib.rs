@@ -57,6 +57,8 @@ mod watch;
 #[doc(hidden)]
 pub use backup::cluster as cluster_backup;
 pub use database::Database;
+#[doc(hidden)]
+pub use open::OpenMode;
 pub use open::{Options, open};
 pub use range::{AsyncRange, Range};
 pub use snapshot::{AsyncSnapshot, Snapshot};

@@ -107,11 +107,25 @@ impl Options {
     /// which includes `a:7420,b:7420` without `pentad://`, unless that directory exists.
     /// [`ErrorKind::Unsupported`](crate::ErrorKind) if the feature for the address is off.
     pub fn open(&self, address: impl AsRef<OsStr>) -> Result<Database> {
-        match Address::resolve(address)? {
+        Ok(self.open_address(&Address::resolve(address)?, OpenMode::Write)?.traits())
+    }
+
+    /// Opens every address, also for the command and for Python.
+    #[doc(hidden)]
+    #[cfg_attr(
+        not(any(feature = "directory", feature = "object")),
+        expect(unused_variables, reason = "a cluster has no modes")
+    )]
+    pub fn open_address(&self, address: &Address, mode: OpenMode) -> Result<AsyncStore> {
+        match address {
             #[cfg(feature = "directory")]
             Address::Directory(path) => {
-                let backend = self.directory.open(path).map_err(pentad_local_backend::keyspace_error)?;
-                Ok(Database::new(backend.keyspace()))
+                let backend = match mode {
+                    OpenMode::Write => self.directory.open(path),
+                    OpenMode::Read | OpenMode::ReadOnce => self.directory.open_read_only(path),
+                    OpenMode::Damaged => self.directory.open_damaged(path),
+                };
+                Ok(AsyncStore::new(backend.map_err(pentad_local_backend::keyspace_error)?.keyspace()))
             }
             #[cfg(feature = "cluster")]
             Address::Cluster(nodes) => {
@@ -119,17 +133,50 @@ impl Options {
                 let client = builder.connect_blocking(nodes)?;
                 let mut store = AsyncStore::new(client.keyspace());
                 store.origin = crate::backup::Origin::Cluster(client.into());
-                Ok(store.traits())
+                Ok(store)
             }
             #[cfg(feature = "object")]
             Address::Bucket(url) => {
-                let mut store = AsyncStore::new(self.bucket.open(&url)?.keyspace());
-                store.origin = crate::backup::Origin::Bucket((self.bucket.clone(), url).into());
-                Ok(store.traits())
+                let mut store = AsyncStore::new(match mode {
+                    OpenMode::Write => self.bucket.open(url)?.keyspace(),
+                    OpenMode::Read => self.bucket.open_reader(url)?.keyspace(),
+                    OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?.keyspace(),
+                });
+                store.origin = crate::backup::Origin::Bucket((self.bucket.clone(), url.clone()).into());
+                Ok(store)
             }
             #[cfg(not(all(feature = "directory", feature = "cluster", feature = "object")))]
-            address => Err(not_built_in(&address)),
+            address => Err(not_built_in(address)),
         }
+    }
+}
+
+/// The purpose for which a directory or a bucket is opened. In a cluster the token decides.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OpenMode {
+    /// Reading and writing.
+    Write,
+    /// Reading beside the writer.
+    Read,
+    /// The same, but a bucket stays at its last durable commit, and the reader writes nothing to it.
+    ReadOnce,
+    /// As `ReadOnce`, and a directory skips its damaged regions.
+    Damaged,
+}
+
+/// The backend of a store, for the calls of the command and of Python that only one place has.
+#[doc(hidden)]
+impl AsyncStore {
+    #[cfg(feature = "directory")]
+    pub fn as_engine(&self) -> Option<&pentad_engine::Store> {
+        Some(crate::store::directory(&**self.keyspace())?.store())
+    }
+
+    #[cfg(feature = "cluster")]
+    pub fn as_client(&self) -> Option<&crate::Client> {
+        if let crate::backup::Origin::Cluster(client) = &self.origin { Some(client) } else { None }
     }
 }
 

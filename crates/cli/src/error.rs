@@ -39,7 +39,7 @@ pub(crate) enum Failure {
     Remote(#[from] pentad_client::Failure),
     /// There is no store at the path, and this verb does not create one.
     #[error("{0}; `import` and `put` create a store, the other verbs never do")]
-    NoStore(pentad_engine::Error),
+    NoStore(Error),
     /// A node refused a change of the cluster, or could not be reached.
     #[error("{0}")]
     Cluster(String),
@@ -141,7 +141,7 @@ impl From<pentad_engine::Error> for Failure {
 /// Adds advice to the error of a missing store, for verbs that do not create one.
 pub(crate) fn with_creation_hint(error: pentad_engine::Error) -> Failure {
     if error.kind() == pentad_engine::ErrorKind::StoreNotFound {
-        Failure::NoStore(error)
+        Failure::NoStore(keyspace_error(error))
     } else {
         error.into()
     }

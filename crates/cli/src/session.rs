@@ -6,14 +6,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use pentad_any::{AsyncStore, LocalOptions, OpenMode};
 use pentad_client::{Client, Security};
-use pentad_engine::{ErrorKind, Options, Skipped, Store};
-use pentad_keyspace::{Address, At};
-use pentad_local_backend::Directory;
+use pentad_engine::{Options, Skipped, Store};
+use pentad_keyspace::{Address, At, ErrorKind};
 
 use crate::args::{AsOf, Global, Reading};
 use crate::bucket;
-use crate::error::{Failure, Result, with_creation_hint};
+use crate::error::{Failure, Result};
 use crate::node_directory::{check_writable, store_to_read};
 use crate::output::warn;
 use crate::place::Place;
@@ -32,6 +32,12 @@ pub(crate) enum Access {
     Write,
     /// Writing; a missing store or namespace is created.
     Create,
+}
+
+impl Access {
+    pub(crate) fn is_write(self) -> bool {
+        matches!(self, Self::Write | Self::Create)
+    }
 }
 
 /// The address of a place, and the settings for opening it.
@@ -119,61 +125,74 @@ impl<'a> Session<'a> {
 
     /// Runs `work` on the place.
     pub(crate) fn open<T>(&self, access: Access, work: impl FnOnce(&Place) -> Result<T>) -> Result<T> {
-        let enter = |keyspace, shown, store| {
-            let place = Place::new(keyspace, shown, store, self.at);
+        let opened = self.open_store(access)?;
+        let enter = || {
+            let shown = match &self.address {
+                Address::Directory(path) => path.display().to_string(),
+                Address::Cluster(endpoints) => endpoints.join(","),
+                Address::Bucket(url) => url.clone(),
+            };
+            let place =
+                Place::new(Arc::clone(opened.keyspace()), shown, opened.as_engine().cloned(), self.at);
             match self.namespace {
                 Some(name) => work(&place.part(name, access == Access::Create)?),
                 None => work(&place),
             }
         };
-        match &self.address {
-            Address::Directory(path) => {
-                let store = self.open_directory(path, access)?;
-                let keyspace = Arc::new(Directory::new(store.clone()));
-                run(&store, || enter(keyspace, path.display().to_string(), Some(store.clone())))
-            }
-            Address::Cluster(endpoints) => {
-                let builder = Client::builder().security(self.security.clone());
-                let client = builder.connect_blocking(endpoints.iter().cloned())?;
-                enter(client.keyspace(), endpoints.join(","), None)
-            }
-            Address::Bucket(url) => {
-                let keyspace = bucket::open(url, access)?;
-                let result = enter(Arc::clone(&keyspace), url.clone(), None);
-                // The verb has waited for its commits. A failure here would make a script repeat them.
-                if let Err(error) = keyspace.close() {
-                    warn(&format!(
-                        "the store did not close cleanly, but it keeps all acknowledged commits: {error}"
-                    ));
-                }
-                result
-            }
+        if let Some(store) = opened.as_engine() {
+            return run(store, enter);
         }
+        let result = enter();
+        // The verb has waited for its commits. A failure here would make a script repeat them.
+        if let Err(error) = opened.keyspace().close() {
+            warn(&format!("the store did not close cleanly, but it keeps all acknowledged commits: {error}"));
+        }
+        result
     }
 
-    fn open_directory(&self, named: &Path, access: Access) -> Result<Store> {
-        let options = self.options.clone();
-        if matches!(access, Access::Write | Access::Create) {
-            check_writable(named)?;
-            let opened = options.create(access == Access::Create).open(named);
-            return opened.map_err(if access == Access::Create { Failure::from } else { with_creation_hint });
-        }
-        let path = &*store_to_read(named)?;
-        let opened = match access {
-            Access::Damaged => {
-                options.open_damaged(path).inspect(|store| warn_of_damage(path, store.skipped()))
-            }
-            // Such an open indexes every version anyway, and a limit would refuse commits that `stats` calls readable.
-            Access::History => options.whole_history(true).history_bytes(u64::MAX).open_read_only(path),
-            _ => options.open_read_only(path),
+    fn open_store(&self, access: Access) -> Result<AsyncStore> {
+        let mode = match access {
+            Access::Read | Access::History => OpenMode::ReadOnce,
+            Access::Damaged => OpenMode::Damaged,
+            Access::Write | Access::Create => OpenMode::Write,
         };
-        opened.map_err(|error| match error.kind() {
+        let options = match &self.address {
+            Address::Directory(named) => return self.open_directory(named, access, mode),
+            Address::Cluster(_) => {
+                pentad_any::Options::new().cluster(Client::builder().security(self.security.clone()))
+            }
+            Address::Bucket(url) => bucket::open_options(url, access)?,
+        };
+        Ok(options.open_address(&self.address, mode)?)
+    }
+
+    /// A reading verb also takes the directory of a stopped node.
+    fn open_directory(&self, named: &Path, access: Access, mode: OpenMode) -> Result<AsyncStore> {
+        let path = if access.is_write() {
+            check_writable(named).map(|()| named.into())?
+        } else {
+            store_to_read(named)?
+        };
+        let engine = match access {
+            Access::Write | Access::Create => self.options.clone().create(access == Access::Create),
+            // Such an open indexes every version anyway, and a limit would refuse commits that `stats` calls readable.
+            Access::History => self.options.clone().whole_history(true).history_bytes(u64::MAX),
+            Access::Read | Access::Damaged => self.options.clone(),
+        };
+        let options = pentad_any::Options::new().directory(LocalOptions::new().engine(engine));
+        let opened = options.open_address(&Address::Directory(path.to_path_buf()), mode);
+        let opened = opened.map_err(|error| match error.kind() {
             ErrorKind::Locked if named != path => Failure::Refused(format!(
                 "a node is running in {}; ask the cluster with --endpoints HOST:PORT, or stop the node first",
                 named.display()
             )),
-            _ => with_creation_hint(error),
-        })
+            ErrorKind::StoreNotFound if access != Access::Create => Failure::NoStore(error),
+            _ => error.into(),
+        })?;
+        if let (Access::Damaged, Some(store)) = (access, opened.as_engine()) {
+            warn_of_damage(&path, store.skipped());
+        }
+        Ok(opened)
     }
 }
 

@@ -122,6 +122,16 @@ impl LocalOptions {
         Ok(LocalBackend { store: self.engine_with_limits().open_read_only(path)?, limits: self.limits() })
     }
 
+    /// Opens the intact data of the damaged store in the directory `path` for reading.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Options::open_damaged`].
+    #[doc(hidden)]
+    pub fn open_damaged(&self, path: impl AsRef<Path>) -> Result<LocalBackend> {
+        Ok(LocalBackend { store: self.engine_with_limits().open_damaged(path)?, limits: self.limits() })
+    }
+
     fn engine_with_limits(&self) -> Options {
         let mut engine = self.engine.clone();
         if let Some(bytes) = self.key_bytes_max {

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pentad_engine::Options;
-use pentad_keyspace::Keyspace;
 
 use crate::args::{BackupArgs, Global, RestoreArgs};
 use crate::error::{Failure, Result};
@@ -27,7 +26,7 @@ impl Mount {
     }
 }
 
-pub(crate) fn open(url: &str, _: Access) -> Result<Arc<dyn Keyspace>> {
+pub(crate) fn open_options(url: &str, _: Access) -> Result<pentad_any::Options> {
     Err(refusal(url))
 }
 

@@ -14,11 +14,13 @@ mod mount;
 mod open;
 
 #[cfg(not(feature = "object"))]
-pub(crate) use disabled::{Mount, backup, compact, has_backups, list_backups, open, restore, shared, verify};
+pub(crate) use disabled::{
+    Mount, backup, compact, has_backups, list_backups, open_options, restore, shared, verify,
+};
 #[cfg(feature = "object")]
 pub(crate) use {
     backups::{backup, has_backups, list_backups, restore},
     maintenance::{compact, verify},
     mount::Mount,
-    open::{open, shared},
+    open::{open_options, shared},
 };

@@ -1,13 +1,9 @@
-//! Opens a store on object storage for one verb.
-//!
-//! Invariant: a reading verb writes nothing to the bucket, and does not disturb the writer. A writing
-//! verb becomes the writer.
+//! The options with which the command opens a store on object storage.
 
 use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_keyspace::Keyspace;
 use pentad_object_backend::{Error, ObjectOptions};
 
 use crate::error::{Failure, Result};
@@ -25,16 +21,10 @@ pub(super) fn options(url: &str) -> Result<ObjectOptions> {
     Ok(ObjectOptions::new().machine_credentials(machine).refresh(REFRESH))
 }
 
-/// Opens the store as its only writer, or for reading as of its last durable commit.
-pub(crate) fn open(url: &str, access: Access) -> Result<Arc<dyn Keyspace>> {
-    Ok(match access {
-        Access::Read | Access::History | Access::Damaged => options(url)?.open_snapshot(url)?.keyspace(),
-        Access::Write | Access::Create => options(url)?
-            .create(access == Access::Create)
-            .reclaim_after_first_load(true)
-            .open(url)?
-            .keyspace(),
-    })
+/// The options of a verb that reads or writes keys.
+pub(crate) fn open_options(url: &str, access: Access) -> Result<pentad_any::Options> {
+    let options = options(url)?.create(access == Access::Create).reclaim_after_first_load(access.is_write());
+    Ok(pentad_any::Options::new().bucket(options))
 }
 
 /// The store for `serve`, whose readers refresh every second.
