@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_keyspace as keyspace;
 
-use crate::wire::{self, Condition, Operation, Write, condition, operation};
+use crate::wire::{self, Condition, Operation, Write, condition, expiry::When, operation};
 
 /// The state of a key that a condition requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,14 +34,12 @@ pub enum Expiry {
 }
 
 impl Expiry {
-    fn to_wire(self) -> Option<wire::Expiry> {
-        use wire::expiry::When;
-        let when = match self {
-            Self::Never => return None,
-            Self::After(time) => When::AfterNs(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
-            Self::AtNs(time) => When::AtNs(time),
-        };
-        Some(wire::Expiry { when: Some(when) })
+    fn to_keyspace(self) -> keyspace::Expiry {
+        match self {
+            Self::Never => keyspace::Expiry::Never,
+            Self::After(time) => keyspace::Expiry::After(time),
+            Self::AtNs(time) => keyspace::Expiry::At(time),
+        }
     }
 }
 
@@ -87,8 +86,11 @@ impl Batch {
         value: impl AsRef<[u8]>,
         expiry: Expiry,
     ) -> &mut Self {
-        let put = wire::Put { key: bytes(key), value: bytes(value), expiry: expiry.to_wire() };
-        self.operation(operation::Kind::Put(put))
+        self.put_bytes(bytes(key), bytes(value), expiry.to_keyspace())
+    }
+
+    pub(crate) fn put_bytes(&mut self, key: Bytes, value: Bytes, expiry: keyspace::Expiry) -> &mut Self {
+        self.operation(operation::Kind::Put(wire::Put { key, value, expiry: expiry_of(expiry) }))
     }
 
     /// Deletes `key` if it exists.
@@ -114,7 +116,7 @@ impl Batch {
 
     /// Sets the deadline of `key` and keeps its value.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        let set = wire::SetExpiry { key: bytes(key), expiry: expiry.to_wire() };
+        let set = wire::SetExpiry { key: bytes(key), expiry: expiry_of(expiry.to_keyspace()) };
         self.operation(operation::Kind::SetExpiry(set))
     }
 
@@ -149,12 +151,16 @@ impl Batch {
     /// Applies the batch only if `key` was in the state `expect` before it.
     pub fn require(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
         let expect = match expect {
-            Expect::Absent => condition::Expect::Absent(wire::Nothing {}),
-            Expect::Present => condition::Expect::Present(wire::Nothing {}),
-            Expect::Value(value) => condition::Expect::Value(value),
-            Expect::Unmodified(sequence) => condition::Expect::UnmodifiedSince(sequence),
+            Expect::Absent => keyspace::Expect::Absent,
+            Expect::Present => keyspace::Expect::Present,
+            Expect::Value(value) => keyspace::Expect::Value(value),
+            Expect::Unmodified(sequence) => keyspace::Expect::Unmodified(sequence),
         };
-        self.write.conditions.push(Condition { key: bytes(key), expect: Some(expect) });
+        self.condition(bytes(key), expect)
+    }
+
+    pub(crate) fn condition(&mut self, key: Bytes, expect: keyspace::Expect) -> &mut Self {
+        self.write.conditions.push(Condition { key, expect: Some(expect_of(expect)) });
         self
     }
 
@@ -220,6 +226,24 @@ impl wire::Bounds {
             ..Self::default()
         }
     }
+}
+
+pub(crate) fn expect_of(expect: keyspace::Expect) -> condition::Expect {
+    match expect {
+        keyspace::Expect::Absent => condition::Expect::Absent(wire::Nothing {}),
+        keyspace::Expect::Present => condition::Expect::Present(wire::Nothing {}),
+        keyspace::Expect::Value(value) => condition::Expect::Value(value),
+        keyspace::Expect::Unmodified(sequence) => condition::Expect::UnmodifiedSince(sequence),
+    }
+}
+
+pub(crate) fn expiry_of(expiry: keyspace::Expiry) -> Option<wire::Expiry> {
+    let when = match expiry {
+        keyspace::Expiry::Never => return None,
+        keyspace::Expiry::After(time) => When::AfterNs(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
+        keyspace::Expiry::At(deadline) => When::AtNs(deadline),
+    };
+    Some(wire::Expiry { when: Some(when) })
 }
 
 pub(crate) fn bytes(bytes: impl AsRef<[u8]>) -> Bytes {

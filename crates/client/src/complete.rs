@@ -142,9 +142,7 @@ impl TryFrom<reply::Kind> for wire::reply::Kind {
             reply::Kind::Batch(response) => Self::Batch(response),
             reply::Kind::PruneBatches(result) => Self::PruneBatches(result),
             reply::Kind::Namespaces(response) => Self::Namespaces(response),
-            reply::Kind::View(_) | reply::Kind::Turn(_) => {
-                return Err(Failure::malformed("the kind of the reply does not match the call"));
-            }
+            reply::Kind::View(_) | reply::Kind::Turn(_) => return Err(Failure::wrong_reply(false)),
         })
     }
 }

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use futures_util::future::try_join;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use pentad_traits::ScanResult;
 
 use crate::batch::{Batch, bytes};
 use crate::caller::Caller;
@@ -13,12 +14,26 @@ use crate::view::View;
 use crate::wire::{
     BatchRequest, Bounds, Consistency, DescribeRequest, DescribeResponse, Estimate, ExtentRequest,
     ExtentResponse, Failure, FailureKind, GetMultiRequest, GetRequest, NamespacesRequest, NamespacesResponse,
-    PruneBatches, PruneBatchesRequest, RangeRequest, RangeResponse, Row, WriteRequest, WriteResult, call,
-    reply,
+    PruneBatches, PruneBatchesRequest, RangeRequest, Row, WriteRequest, WriteResult, call, reply,
 };
 
 /// How many calls for deadlines are in flight at a time.
 const DESCRIBES_MAX: usize = 256;
+/// How often a scan begins, if its view is dropped before the last page.
+const SCAN_ATTEMPTS_MAX: u32 = 4;
+
+/// Makes a call, and takes the reply of the same kind.
+macro_rules! ask {
+    ($keys:ident, $kind:ident($request:expr)) => {{
+        let call = call::Kind::$kind($request);
+        let is_write = matches!(call, call::Kind::Write(_) | call::Kind::PruneBatches(_));
+        match $keys.caller.call(call).await? {
+            reply::Kind::$kind(answer) => Ok(answer),
+            reply::Kind::Failure(failure) => Err(failure),
+            _ => Err(Failure::wrong_reply(is_write)),
+        }
+    }};
+}
 
 /// Reads and writes of keys over a [`Caller`].
 ///
@@ -38,7 +53,7 @@ const DESCRIBES_MAX: usize = 256;
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Keys<C> {
-    caller: C,
+    pub(crate) caller: C,
     consistency: Consistency,
     view: Option<View>,
 }
@@ -178,10 +193,7 @@ impl<C: Caller> Keys<C> {
     /// As [`Keys::get`]; `UNSUPPORTED` if the node is too old for namespaces.
     pub async fn namespaces(&self) -> Result<NamespacesResponse, Failure> {
         let request = NamespacesRequest { consistency: self.consistency.into() };
-        match self.caller.call(call::Kind::Namespaces(request)).await? {
-            reply::Kind::Namespaces(answer) => Ok(answer),
-            other => Err(wrong_reply_kind(&other)),
-        }
+        ask!(self, Namespaces(request))
     }
 
     /// The value of `key`.
@@ -200,10 +212,7 @@ impl<C: Caller> Keys<C> {
 
     async fn get_at_commit(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
         let get = GetRequest { key, consistency: self.consistency.into(), at_sequence: self.sequence() };
-        match self.caller.call(call::Kind::Get(get)).await? {
-            reply::Kind::Get(answer) => Ok(answer.value),
-            other => Err(wrong_reply_kind(&other)),
-        }
+        Ok(ask!(self, Get(get))?.value)
     }
 
     /// The values of `keys` in their order, in one consistent view.
@@ -232,16 +241,14 @@ impl<C: Caller> Keys<C> {
         let asked = keys.len();
         let get =
             GetMultiRequest { keys, consistency: self.consistency.into(), at_sequence: self.sequence() };
-        match self.caller.call(call::Kind::GetMulti(get)).await? {
-            reply::Kind::GetMulti(answer) if answer.values.len() == asked => {
-                Ok(answer.values.into_iter().map(|value| value.value).collect())
-            }
-            reply::Kind::GetMulti(answer) => {
-                let text = format!("the reply has {} values for {asked} keys", answer.values.len());
-                Err(Failure::malformed(text))
-            }
-            other => Err(wrong_reply_kind(&other)),
+        let values = ask!(self, GetMulti(get))?.values;
+        if values.len() != asked {
+            return Err(Failure::malformed(format!(
+                "the reply has {} values for {asked} keys",
+                values.len()
+            )));
         }
+        Ok(values.into_iter().map(|value| value.value).collect())
     }
 
     /// Commits a batch. `applied` in the result says whether its conditions held.
@@ -251,10 +258,7 @@ impl<C: Caller> Keys<C> {
     /// As [`Keys::get`]. A failed commit changed nothing, unless `outcome_unknown` is set.
     pub async fn commit(&self, batch: Batch) -> Result<WriteResult, Failure> {
         let write = WriteRequest { write: Some(batch.into()), request: None };
-        match self.caller.call(call::Kind::Write(write)).await? {
-            reply::Kind::Write(result) => Ok(result),
-            other => Err(wrong_write_reply(&other)),
-        }
+        ask!(self, Write(write))
     }
 
     /// One page of rows. In a view, a page may have fewer rows than the limit, or none, and still have a
@@ -275,7 +279,7 @@ impl<C: Caller> Keys<C> {
             one_view,
             ..self.range_request()
         };
-        let mut answer = self.range(range).await?;
+        let mut answer = ask!(self, Range(range))?;
         if let Some(view) = self.view {
             answer.rows.retain(|row| view.is_live(row.deadline_ns));
             if !deadlines {
@@ -298,6 +302,44 @@ impl<C: Caller> Keys<C> {
         pages.try_flatten()
     }
 
+    /// All entries whose keys start with `prefix`, in one consistent view, collected from its pages.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::page`]; `LIMIT_EXCEEDED` if the keys and values have more than `bytes_max` bytes.
+    pub async fn scan_prefix(&self, prefix: &[u8], bytes_max: usize) -> Result<ScanResult, Failure> {
+        self.collect_prefix(prefix, false, bytes_max).await
+    }
+
+    pub(crate) async fn collect_prefix(
+        &self,
+        prefix: &[u8],
+        keys_only: bool,
+        bytes_max: usize,
+    ) -> Result<ScanResult, Failure> {
+        let mut request =
+            PageRequest { keys_only, one_view: true, ..PageRequest::new(Bounds::prefix(prefix)) };
+        let (mut entries, mut bytes, mut attempts) = (Vec::new(), 0, 1);
+        loop {
+            let page = match self.page(request.clone()).await {
+                Err(failure) if failure.kind() == FailureKind::Pruned && attempts < SCAN_ATTEMPTS_MAX => {
+                    (entries, bytes, request.token) = Default::default();
+                    attempts += 1;
+                    continue;
+                }
+                page => page?,
+            };
+            bytes += page.rows.iter().map(|row| row.key.len() + row.value.len()).sum::<usize>();
+            if bytes > bytes_max {
+                let text = format!("the scan exceeds the limit of {bytes_max} bytes: use a longer prefix");
+                return Err(Failure::new(FailureKind::LimitExceeded, text));
+            }
+            entries.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
+            let Some(next) = page.next else { return Ok(ScanResult { entries, revision: page.sequence }) };
+            request.token = Some(next);
+        }
+    }
+
     /// The number of keys in `bounds`.
     ///
     /// # Errors
@@ -309,7 +351,7 @@ impl<C: Caller> Keys<C> {
             return rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await;
         }
         let range = RangeRequest { bounds: Some(bounds), count_only: true, ..self.range_request() };
-        Ok(self.range(range).await?.count)
+        Ok(ask!(self, Range(range))?.count)
     }
 
     /// Estimates the number of keys in `bounds` and their bytes on the disk of the node that responds. The
@@ -321,7 +363,7 @@ impl<C: Caller> Keys<C> {
     pub async fn estimate(&self, bounds: Bounds) -> Result<Estimate, Failure> {
         // An older node ignores `estimate_only`, and lists at most this one row.
         let asked = RangeRequest { estimate_only: true, keys_only: true, limit: 1, ..self.range_request() };
-        let answer = self.range(RangeRequest { bounds: Some(bounds), ..asked }).await?;
+        let answer = ask!(self, Range(RangeRequest { bounds: Some(bounds), ..asked }))?;
         answer.estimate.ok_or_else(|| {
             Failure::new(FailureKind::Unsupported, "the node is too old to estimate the size of a range")
         })
@@ -344,10 +386,7 @@ impl<C: Caller> Keys<C> {
     pub(crate) async fn describe_at_commit(&self, key: Bytes) -> Result<DescribeResponse, Failure> {
         let consistency = self.consistency.into();
         let describe = DescribeRequest { key, consistency, at_sequence: self.sequence() };
-        match self.caller.call(call::Kind::Describe(describe)).await? {
-            reply::Kind::Describe(answer) => Ok(answer),
-            other => Err(wrong_reply_kind(&other)),
-        }
+        ask!(self, Describe(describe))
     }
 
     /// Whether the view is later than the time at which the nodes read its commit. `key` is any key that the
@@ -366,10 +405,7 @@ impl<C: Caller> Keys<C> {
     /// As [`Keys::get`].
     pub async fn extent(&self) -> Result<ExtentResponse, Failure> {
         let extent = ExtentRequest { consistency: self.consistency.into() };
-        match self.caller.call(call::Kind::Extent(extent)).await? {
-            reply::Kind::Extent(answer) => Ok(answer),
-            other => Err(wrong_reply_kind(&other)),
-        }
+        ask!(self, Extent(extent))
     }
 
     /// The pairs that the commit `sequence` wrote, in the order of the batch; `None` if it is not retained.
@@ -379,13 +415,8 @@ impl<C: Caller> Keys<C> {
     /// As [`Keys::get`].
     pub async fn batch(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, Failure> {
         let batch = BatchRequest { sequence, consistency: self.consistency.into() };
-        match self.caller.call(call::Kind::Batch(batch)).await? {
-            reply::Kind::Batch(answer) => {
-                let pairs = answer.pairs.into_iter().map(|row| (row.key, row.value)).collect();
-                Ok(answer.found.then_some(pairs))
-            }
-            other => Err(wrong_reply_kind(&other)),
-        }
+        let answer = ask!(self, Batch(batch))?;
+        Ok(answer.found.then(|| answer.pairs.into_iter().map(|row| (row.key, row.value)).collect()))
     }
 
     /// Drops the commits before `before` from the batch log on all nodes and returns their number.
@@ -395,10 +426,7 @@ impl<C: Caller> Keys<C> {
     /// As [`Keys::commit`].
     pub async fn prune(&self, before: u64) -> Result<u64, Failure> {
         let prune = PruneBatchesRequest { prune: Some(PruneBatches { before }), request: None };
-        match self.caller.call(call::Kind::PruneBatches(prune)).await? {
-            reply::Kind::PruneBatches(answer) => Ok(answer.dropped),
-            other => Err(wrong_write_reply(&other)),
-        }
+        Ok(ask!(self, PruneBatches(prune))?.dropped)
     }
 
     /// The commit that reads name; `None` for the newest one.
@@ -410,38 +438,7 @@ impl<C: Caller> Keys<C> {
         let consistency = self.consistency.into();
         RangeRequest { consistency, at_sequence: self.sequence(), ..RangeRequest::default() }
     }
-
-    async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Failure> {
-        match self.caller.call(call::Kind::Range(range)).await? {
-            reply::Kind::Range(answer) => Ok(answer),
-            other => Err(wrong_reply_kind(&other)),
-        }
-    }
-}
-
-/// The failure for a reply whose kind does not match the call.
-fn wrong_reply_kind(reply: &reply::Kind) -> Failure {
-    match reply {
-        reply::Kind::Failure(failure) => failure.clone(),
-        _ => Failure::malformed("the kind of the reply does not match the call"),
-    }
-}
-
-/// The same for a write. It was answered, so it may have been applied.
-fn wrong_write_reply(reply: &reply::Kind) -> Failure {
-    let is_refused = matches!(reply, reply::Kind::Failure(_));
-    let failure = wrong_reply_kind(reply);
-    Failure { outcome_unknown: failure.outcome_unknown || !is_refused, ..failure }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn f19_a_write_that_is_answered_with_something_else_is_of_unknown_outcome() {
-        assert!(wrong_write_reply(&reply::Kind::Get(Default::default())).outcome_unknown);
-        let refused = reply::Kind::Failure(Failure::invalid("too long"));
-        assert!(!wrong_write_reply(&refused).outcome_unknown);
-    }
-}
+mod tests;

@@ -65,6 +65,8 @@ pub use view::View;
 pub use wire::{Consistency, Failure, FailureKind};
 
 pub use bytes::Bytes;
+#[doc(hidden)]
+pub use pentad_keyspace::forward;
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
     ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy,

@@ -8,6 +8,7 @@ use prost::Message;
 
 use crate::complete::CompleteCaller;
 use crate::limits::{STAGED_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::security::random_bytes;
 use crate::wire::complete::{
     self as wire, Failure, FailureKind, Write, WriteRequest, WriteResult, call, condition::Expect,
     operation::Kind, reply, stage::Step,
@@ -27,11 +28,7 @@ pub(crate) struct Staging {
 
 impl Staging {
     pub(crate) fn new() -> Result<Self, Failure> {
-        let mut id = vec![0; 16];
-        getrandom::fill(&mut id).map_err(|error| {
-            Failure::new(FailureKind::Io, format!("the operating system returned no random bytes: {error}"))
-        })?;
-        Ok(Self { id: id.into(), length: 0 })
+        Ok(Self { id: Bytes::copy_from_slice(&random_bytes::<16>()?), length: 0 })
     }
 
     pub(crate) async fn step(
@@ -76,10 +73,7 @@ async fn send(
 ) -> Result<WriteResult, Failure> {
     match caller.call_complete(call::Kind::Write(request)).await? {
         reply::Kind::Write(result) => Ok(result),
-        _ => Err(Failure {
-            outcome_unknown: true,
-            ..Failure::malformed("the kind of the reply does not match the call")
-        }),
+        _ => Err(Failure::wrong_reply(true)),
     }
 }
 

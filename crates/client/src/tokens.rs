@@ -7,8 +7,9 @@ use crate::batch::Batch;
 use crate::caller::Caller;
 use crate::keys::{Keys, PageRequest};
 use crate::security::{Grant, TOKENS, Token, TokenRecord, certificate_id};
-use crate::wire::{Failure, FailureKind};
+use crate::wire::{Failure, FailureKind, Row};
 
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 
 /// The tokens of a cluster, over a [`Caller`]. All methods need the admin scope or the certificate of a node.
@@ -75,23 +76,19 @@ impl<C: Caller + Clone> Tokens<C> {
     /// `DAMAGED` for a record that cannot be read.
     pub async fn list(&self) -> Result<Vec<(String, Grant)>, Failure> {
         let keys = self.keys.clone().in_namespace(TOKENS);
-        let (mut tokens, mut request) = (Vec::new(), Some(PageRequest::default()));
-        while let Some(asked) = request.take() {
-            let page = match keys.page(asked.clone()).await {
-                Err(failure) if failure.kind() == FailureKind::KeyNotFound => break,
-                page => page?,
-            };
-            for row in page.rows {
-                let id = String::from_utf8_lossy(&row.key).into_owned();
-                let record = TokenRecord::decode(row.value).map_err(|_| {
-                    let text = format!("the record of the token {id} cannot be read; revoke it");
-                    Failure::new(FailureKind::Damaged, text)
-                })?;
-                tokens.push((id, record.grant()));
-            }
-            request = page.next.map(|token| PageRequest { token: Some(token), ..asked });
-        }
-        Ok(tokens)
+        let rows: Vec<_> = match keys.rows(PageRequest::default()).boxed().try_collect().await {
+            Err(failure) if failure.kind() == FailureKind::KeyNotFound => Vec::new(),
+            rows => rows?,
+        };
+        let token = |row: Row| {
+            let id = String::from_utf8_lossy(&row.key).into_owned();
+            let record = TokenRecord::decode(row.value).map_err(|_| {
+                let text = format!("the record of the token {id} cannot be read; revoke it");
+                Failure::new(FailureKind::Damaged, text)
+            })?;
+            Ok((id, record.grant()))
+        };
+        rows.into_iter().map(token).collect()
     }
 
     /// Revokes a token and returns whether it existed. Nodes refuse it from their next call on.

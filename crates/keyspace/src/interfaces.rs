@@ -1,5 +1,6 @@
 //! The five traits over any keyspace.
 
+mod adapter;
 mod client_api;
 mod data_store_reader;
 mod data_store_writer;
@@ -9,6 +10,7 @@ mod store_engine;
 
 use std::sync::Arc;
 
+pub use self::adapter::{Adapter, Primitives};
 use crate::keyspace::Keyspace;
 
 /// A keyspace behind all five traits. [`forward!`](crate::forward) gives them to a type of your own.

@@ -61,6 +61,8 @@ pub use extended::{ExtendedScan, ExtendedStatus, ExtendedStep};
 pub use handoff::{Caller, on_thread};
 pub use hash::key_hash;
 pub use interfaces::Interfaces;
+#[doc(hidden)]
+pub use interfaces::{Adapter, Primitives};
 pub use keyspace::{
     At, Backup, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload,
 };

@@ -121,7 +121,7 @@ fn unsupported(store: &Store, lacking: impl std::fmt::Display) -> Error {
 }
 
 /// A commit with its changes in `space`; `None` if the batch log does not have it.
-async fn commit_in(view: &View, space: Space, sequence: u64) -> crate::Result<Option<Commit>> {
+pub(crate) async fn commit_in(view: &View, space: Space, sequence: u64) -> crate::Result<Option<Commit>> {
     let Some(logged) = view.commit(sequence).await? else { return Ok(None) };
     let time = logged.time_ns;
     Ok(Some(Commit { sequence, time, changes: view.changes(logged, space, |_| true).await? }))

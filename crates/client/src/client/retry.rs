@@ -236,8 +236,7 @@ fn matching_reply(call: &call::Kind, reply: reply::Kind) -> Result<reply::Kind, 
         (call, &reply),
         (call::Kind::Within(WithinRequest { kind: Some(kind), .. }), reply) if is_read_by(kind, reply)
     );
-    let text = "the kind of the reply does not match the call";
-    if fits { Ok(reply) } else { Err(Unanswered::NotUnderstood(Failure::malformed(text))) }
+    if fits { Ok(reply) } else { Err(Unanswered::NotUnderstood(Failure::wrong_reply(false))) }
 }
 
 /// Whether the kind of a reply matches this read of a namespace.

@@ -11,7 +11,8 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 
-use crate::wire::{Failure, FailureKind, RequestId};
+use crate::security::random_bytes;
+use crate::wire::{Failure, RequestId};
 
 /// The numbered writes of one client.
 #[derive(Debug)]
@@ -29,10 +30,7 @@ struct Numbers {
 impl Session {
     /// A session under a random id.
     pub(super) fn new() -> Result<Self, Failure> {
-        let mut id = [0; 16];
-        getrandom::fill(&mut id).map_err(|error| {
-            Failure::new(FailureKind::Io, format!("the operating system returned no random bytes: {error}"))
-        })?;
+        let id = random_bytes::<16>()?;
         let numbers = Numbers { next: 1, open: BTreeSet::new() };
         Ok(Self { client: Bytes::copy_from_slice(&id), numbers: Mutex::new(numbers) })
     }

@@ -22,6 +22,11 @@ impl Failure {
         Self { code: ErrorCode::InvalidResponse.into(), message: message.into(), ..Self::default() }
     }
 
+    /// The reply has another kind than its call. A write with a reply may have been applied.
+    pub(crate) fn wrong_reply(is_write: bool) -> Self {
+        Self { outcome_unknown: is_write, ..Self::malformed("the kind of the reply does not match the call") }
+    }
+
     /// The deadline passed or the connection broke, and the outcome of the write is unknown.
     pub fn unknown_outcome(message: impl Into<String>) -> Self {
         Self { outcome_unknown: true, ..Self::new(FailureKind::TimedOut, message) }

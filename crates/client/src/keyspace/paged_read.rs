@@ -91,7 +91,7 @@ impl PagedRead {
         let kind = call::Kind::View(ViewCall { consistency, request: Some(request) });
         let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view.as_deref()));
         let reply::Kind::View(mut page) = self.client.call_holding(kind, &holds).await? else {
-            return Err(malformed("the kind of the reply does not match the call"));
+            return Err(Failure::wrong_reply(false).into());
         };
         if !page.has_more && !stays {
             self.hold.ended();

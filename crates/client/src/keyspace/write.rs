@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_keyspace::turns::turn_of_thread;
-use pentad_keyspace::{Batch, Content, Expect, Expiry, Keyspace, Outcome, Result, Step};
+use pentad_keyspace::{Batch, Content, Keyspace, Outcome, Result, Step};
 
 pub use super::upload::upload;
 use super::upload::{Lease, Value};
+use crate::batch::{expect_of, expiry_of};
 use crate::complete::CompleteCaller;
 use crate::staging;
 use crate::wire::complete::{
-    self as wire, Failure, FailureKind, Write, WriteRequest, WriteResult, condition, expiry::When,
-    operation::Kind,
+    self as wire, Failure, FailureKind, Write, WriteRequest, WriteResult, condition, operation::Kind,
 };
 
 /// [`Keyspace::commit`] of `keyspace`.
@@ -76,7 +76,7 @@ impl Conversion<'_> {
                 return Ok(());
             }
             Step::When { key, expect } => {
-                self.require(key, expect_of(expect));
+                self.require(key, expect_of(expect).into());
                 return Ok(());
             }
             Step::WhenRange { range, keys, since } => {
@@ -156,22 +156,4 @@ impl Conversion<'_> {
         }
         (self.write, self.leases)
     }
-}
-
-fn expect_of(expect: Expect) -> condition::Expect {
-    match expect {
-        Expect::Absent => condition::Expect::Absent(wire::Nothing {}),
-        Expect::Present => condition::Expect::Present(wire::Nothing {}),
-        Expect::Value(value) => condition::Expect::Value(value),
-        Expect::Unmodified(sequence) => condition::Expect::UnmodifiedSince(sequence),
-    }
-}
-
-fn expiry_of(expiry: Expiry) -> Option<wire::Expiry> {
-    let when = match expiry {
-        Expiry::Never => return None,
-        Expiry::After(time) => When::AfterNs(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
-        Expiry::At(deadline) => When::AtNs(deadline),
-    };
-    Some(wire::Expiry { when: Some(when) })
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -73,11 +73,10 @@ impl Service<Uri> for Connector {
             let current = credentials.current();
             let connector = TlsConnector::from(Arc::clone(&current.outgoing));
             let begun = async {
-                let mut stream = connector.connect(name, tcp).await?;
-                let mut first = [0; FIRST_BYTES];
-                match stream.read(&mut first).await? {
-                    0 => Err(io::ErrorKind::UnexpectedEof.into()),
-                    length => Ok(Encrypted { stream: Box::new(stream), first, read: 0, length }),
+                let mut stream = BufReader::with_capacity(FIRST_BYTES, connector.connect(name, tcp).await?);
+                match stream.fill_buf().await? {
+                    [] => Err(io::ErrorKind::UnexpectedEof.into()),
+                    _ => Ok(Encrypted { stream: Box::new(stream) }),
                 }
             };
             let begun = tokio::time::timeout(HANDSHAKE, begun).await;
@@ -100,10 +99,8 @@ fn is_of_tls(error: &io::Error) -> bool {
 /// An encrypted connection, and the first bytes that were read from it.
 #[derive(Debug)]
 pub struct Encrypted {
-    stream: Box<TlsStream<TcpStream>>,
-    first: [u8; FIRST_BYTES],
-    read: usize,
-    length: usize,
+    /// Longer reads bypass the buffer.
+    stream: Box<BufReader<TlsStream<TcpStream>>>,
 }
 
 impl AsyncRead for Encrypted {
@@ -112,13 +109,7 @@ impl AsyncRead for Encrypted {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.read == self.length {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
-        }
-        let end = self.length.min(self.read + buffer.remaining());
-        buffer.put_slice(&self.first[self.read..end]);
-        self.read = end;
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 

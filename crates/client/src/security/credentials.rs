@@ -13,6 +13,7 @@ use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tonic::metadata::{Ascii, MetadataValue};
 
@@ -217,7 +218,6 @@ impl fmt::Debug for Credentials {
 
 impl Current {
     fn of(files: &Files, role: Role) -> Result<Self, String> {
-        let provider = provider();
         let passes_for_node = role == Role::Node || (files.token.is_none() && files.node.is_there());
         let bearer = match (&files.token, role) {
             (Some(token), Role::Client) => Some(bearer(token)?),
@@ -238,16 +238,22 @@ impl Current {
                     .try_for_each(&mut note)?;
                 note(&files.server)?;
                 let issuers = Arc::new(Issuers::of(files)?);
+                let protocols = [CLIENT_PROTOCOL, b"http/1.1"];
                 (
-                    Some(Arc::new(from_clients(&provider, files, Arc::clone(&issuers))?)),
-                    Some(Arc::new(from_nodes(&provider, files, &issuers)?)),
+                    Some(server_config(&files.server, &files.server_key, issuers.clone(), &protocols)?),
+                    Some(server_config(
+                        &files.node,
+                        &files.node_key,
+                        issuers.nodes.clone(),
+                        &[NODE_PROTOCOL],
+                    )?),
                     Some(issuers),
                 )
             }
         };
         let trusted = if passes_for_node { &files.node_ca } else { &files.ca };
         note(trusted)?;
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(VERSIONS)
             .map_err(|error| error.to_string())?
             .with_root_certificates(roots(trusted)?);
@@ -307,36 +313,22 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-fn from_clients(
-    provider: &Arc<CryptoProvider>,
-    files: &Files,
-    issuers: Arc<Issuers>,
-) -> Result<ServerConfig, String> {
-    let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
+/// The configuration for incoming connections.
+fn server_config(
+    certificate: &Read,
+    its_key: &Read,
+    verifier: Arc<dyn ClientCertVerifier>,
+    protocols: &[&[u8]],
+) -> Result<Arc<ServerConfig>, String> {
+    let builder = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(VERSIONS)
         .map_err(|error| error.to_string())?
-        .with_client_cert_verifier(issuers);
-    let config = builder.with_single_cert(certificates(&files.server)?, key(&files.server_key)?);
-    let mut config = config.map_err(|error| unfit(&files.server, &files.server_key, &error))?;
-    config.alpn_protocols = vec![CLIENT_PROTOCOL.to_vec(), b"http/1.1".to_vec()];
+        .with_client_cert_verifier(verifier);
+    let config = builder.with_single_cert(certificates(certificate)?, key(its_key)?);
+    let mut config = config.map_err(|error| unfit(certificate, its_key, &error))?;
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     config.send_tls13_tickets = 0;
-    Ok(config)
-}
-
-fn from_nodes(
-    provider: &Arc<CryptoProvider>,
-    files: &Files,
-    issuers: &Issuers,
-) -> Result<ServerConfig, String> {
-    let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
-        .with_protocol_versions(VERSIONS)
-        .map_err(|error| error.to_string())?
-        .with_client_cert_verifier(Arc::clone(&issuers.nodes));
-    let config = builder.with_single_cert(certificates(&files.node)?, key(&files.node_key)?);
-    let mut config = config.map_err(|error| unfit(&files.node, &files.node_key, &error))?;
-    config.alpn_protocols = vec![NODE_PROTOCOL.to_vec()];
-    config.send_tls13_tickets = 0;
-    Ok(config)
+    Ok(Arc::new(config))
 }
 
 fn bearer(token: &str) -> Result<MetadataValue<Ascii>, String> {

@@ -55,7 +55,7 @@ impl Issuers {
             return Identity::Refused(format!("the node has neither {CLIENT_CA} nor {CA}"));
         };
         match (clients.verify_client_cert(own, chain, now), common_name(own)) {
-            (Ok(_), Some(name)) => Identity::Client(name.to_owned()),
+            (Ok(_), Some(name)) => Identity::Client(name),
             (Ok(_), None) => Identity::Refused("it must have exactly one common name".to_owned()),
             (Err(error), _) => {
                 Identity::Refused(format!("its check against the node's {file} failed: {error}"))

@@ -42,5 +42,6 @@ pub use files::{
 pub use identity::Identity;
 pub use secrets::redact;
 pub use settings::Security;
+pub(crate) use token::random_bytes;
 pub use token::{Grant, Scope, TOKENS, Token, TokenRecord, certificate_id};
 pub use validity::{date, not_after};

@@ -86,16 +86,7 @@ impl Token {
     ///
     /// If the operating system returns no random bytes.
     pub fn draw() -> Result<Self, Failure> {
-        let mut token = Self { id: [0; ID_BYTES], secret: [0; SECRET_BYTES] };
-        getrandom::fill(&mut token.id).and_then(|()| getrandom::fill(&mut token.secret)).map_err(
-            |error| {
-                Failure::new(
-                    FailureKind::Io,
-                    format!("the operating system returned no random bytes: {error}"),
-                )
-            },
-        )?;
-        Ok(token)
+        Ok(Self { id: random_bytes()?, secret: random_bytes()? })
     }
 
     /// Parses a token; `None` if `text` is not one.
@@ -185,6 +176,14 @@ impl fmt::Display for Scope {
             Self::Admin => "admin",
         })
     }
+}
+
+/// Bytes for an id or a secret.
+pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], Failure> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map(|()| bytes).map_err(|error| {
+        Failure::new(FailureKind::Io, format!("the operating system returned no random bytes: {error}"))
+    })
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -7,13 +7,12 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_traits::{BatchOp, ClientApi, ClientApiResult, NodeMeta, ReadConsistencyPolicy, ScanResult};
 
-use super::Interfaces;
+use super::{Adapter, Primitives};
 use crate::batch::{Batch, Expect, Expiry};
 use crate::keyspace::Consistency;
-use crate::range::KeyRange;
-use crate::view::{Lookup, Row, Scan};
+use crate::view::{Row, Values};
 
-impl Interfaces {
+impl<P: Primitives> Adapter<P> {
     async fn applies(&self, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> ClientApiResult<bool> {
         let mut batch = Batch::new();
         fill(&mut batch);
@@ -21,12 +20,12 @@ impl Interfaces {
     }
 
     async fn get_with(&self, key: &[u8], consistency: Consistency) -> ClientApiResult<Option<Bytes>> {
-        Ok(self.0.get(Lookup::Key(key), consistency).await?)
+        Ok(self.0.get(key, consistency).await?)
     }
 }
 
 #[async_trait]
-impl ClientApi for Interfaces {
+impl<P: Primitives> ClientApi for Adapter<P> {
     async fn put(&self, key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send) -> ClientApiResult<()> {
         self.put_with_ttl(key, value, 0).await
     }
@@ -93,8 +92,7 @@ impl ClientApi for Interfaces {
             ReadConsistencyPolicy::LeaseRead => Consistency::Lease,
             ReadConsistencyPolicy::EventualConsistency => Consistency::Eventual,
         };
-        let lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key)).collect();
-        Ok(self.0.get_many(&lookups, consistency).await?)
+        Ok(self.0.get_many(keys, consistency).await?)
     }
 
     async fn get_linearizable(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
@@ -110,8 +108,8 @@ impl ClientApi for Interfaces {
     }
 
     async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
-        let scan = Scan::new(KeyRange::prefix(prefix));
-        let (revision, rows) = self.0.scan(scan, Consistency::Linearizable).await?;
+        let prefix = prefix.as_ref();
+        let (revision, rows) = self.0.scan(prefix, Values::All).await?;
         let entries = rows.map_ok(Row::into_pair).try_collect().await?;
         Ok(ScanResult { entries, revision })
     }

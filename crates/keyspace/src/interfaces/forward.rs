@@ -24,18 +24,30 @@ macro_rules! forward {
             $($crate::forward!(@$name $type);)+
         };
     };
+    // For our own crates: `$primitives` turns `&self` into `Primitives`.
+    (@primitives $($name:ident),+ for $type:ty, $primitives:path) => {
+        const _: () = {
+            use $crate::traits;
+            $($crate::forward!(@$name $type, $primitives);)+
+        };
+    };
+    (@target [] $this:ident) => { $this.interfaces() };
+    // Skips the implementation for `Interfaces`, which would allocate one more future.
+    (@target [adapter] $this:ident) => { &$crate::Adapter($this.interfaces()) };
+    (@target [adapter $primitives:path] $this:ident) => { &$crate::Adapter($primitives($this)) };
     // Each method is `fn name(arguments) -> result;`. The tokens in front of them are further items.
-    (@async $name:ident $type:ty, { $($items:tt)* } $(fn $method:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
+    (@async $name:ident $type:ty, $target:tt { $($items:tt)* }
+        $(fn $method:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {
         #[$crate::async_trait]
         impl traits::$name for $type {
             $($items)*
             $(async fn $method(&self, $($argument: $kind),*) -> $result {
-                traits::$name::$method(self.interfaces(), $($argument),*).await
+                traits::$name::$method($crate::forward!(@target $target self), $($argument),*).await
             })*
         }
     };
     (@AsyncDataStoreReader $type:ty) => {
-        $crate::forward! { @async AsyncDataStoreReader $type, { type EntryHandleType = $crate::Bytes; }
+        $crate::forward! { @async AsyncDataStoreReader $type, [] { type EntryHandleType = $crate::Bytes; }
             fn exists(key: &[u8]) -> std::io::Result<bool>;
             fn exists_with_key_hash(prehashed_key: u64) -> std::io::Result<bool>;
             fn read(key: &[u8]) -> std::io::Result<Option<$crate::Bytes>>;
@@ -53,7 +65,7 @@ macro_rules! forward {
     (@AsyncDataStoreWriter $type:ty) => {
         type Tail<'a> = std::pin::Pin<Box<dyn Future<Output = std::io::Result<u64>> + Send + 'a>>;
 
-        $crate::forward! { @async AsyncDataStoreWriter $type, {
+        $crate::forward! { @async AsyncDataStoreWriter $type, [] {
                 type DataStoreType = Self;
 
                 fn write_stream<'life0, 'life1, 'life2, 'async_trait, R>(
@@ -126,8 +138,8 @@ macro_rules! forward {
             })*
         }
     };
-    (@KvBackend $type:ty) => {
-        $crate::forward! { @async KvBackend $type, {}
+    (@KvBackend $type:ty $(, $primitives:path)?) => {
+        $crate::forward! { @async KvBackend $type, [adapter $($primitives)?] {}
             fn get(key: &str) -> Result<Option<Vec<u8>>, traits::KvError>;
             fn set(key: &str, value: &[u8]) -> Result<(), traits::KvError>;
             fn set_with_ttl(key: &str, value: &[u8], ttl_ns: u64) -> Result<(), traits::KvError>;
@@ -138,10 +150,10 @@ macro_rules! forward {
             fn compare_and_swap(key: &str, expected: Option<&[u8]>, new: &[u8]) -> Result<bool, traits::KvError>;
         }
     };
-    (@ClientApi $type:ty) => {
+    (@ClientApi $type:ty $(, $primitives:path)?) => {
         use traits::ClientApiResult;
 
-        $crate::forward! { @async ClientApi $type, {}
+        $crate::forward! { @async ClientApi $type, [adapter $($primitives)?] {}
             fn put(key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send) -> ClientApiResult<()>;
             fn put_with_ttl(key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send, ttl_secs: u64)
                 -> ClientApiResult<()>;

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_traits::{KvBackend, KvError};
 
-use super::Interfaces;
+use super::{Adapter, Primitives};
 use crate::batch::{Batch, Expect, Outcome};
 use crate::keyspace::Consistency::Linearizable;
-use crate::range::KeyRange;
-use crate::view::{Lookup, Scan};
+use crate::view::Values;
 
-impl Interfaces {
-    fn check_kv(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
+impl<P: Primitives> Adapter<P> {
+    /// Checks a pair against the limits of `KvBackend`.
+    pub fn check_kv(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
         let limits = self.0.capabilities();
         if key.is_empty() || key.len() > limits.key_bytes_max {
             return Err(KvError::InvalidKey);
@@ -36,10 +36,10 @@ impl Interfaces {
 }
 
 #[async_trait]
-impl KvBackend for Interfaces {
+impl<P: Primitives> KvBackend for Adapter<P> {
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, KvError> {
         self.check_kv(key, &[])?;
-        Ok(self.0.get(Lookup::Key(key.as_bytes()), Linearizable).await?.map(Vec::from))
+        Ok(self.0.get(key.as_bytes(), Linearizable).await?.map(Vec::from))
     }
 
     async fn set(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
@@ -57,11 +57,11 @@ impl KvBackend for Interfaces {
 
     async fn exists(&self, key: &str) -> Result<bool, KvError> {
         self.check_kv(key, &[])?;
-        Ok(self.0.info(Lookup::Key(key.as_bytes()), Linearizable).await?.is_some())
+        Ok(self.0.exists(key.as_bytes()).await?)
     }
 
     async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, KvError> {
-        let (_, rows) = self.0.scan(Scan::keys(KeyRange::prefix(prefix)), Linearizable).await?;
+        let (_, rows) = self.0.scan(prefix.as_bytes(), Values::None).await?;
         let text = |key: Bytes| String::from_utf8(key.into()).ok().filter(|key| !key.is_empty());
         Ok(rows.try_filter_map(|row| std::future::ready(Ok(text(row.key)))).try_collect().await?)
     }

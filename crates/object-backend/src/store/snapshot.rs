@@ -14,7 +14,7 @@ use super::layout::{Entry, Owner, Space};
 use super::listing::{Newest, Range};
 use super::view::{KeyBounds, ValuePieces, View};
 use crate::error::{ErrorKind, Result};
-use crate::keyspace::{Bucket, Reads};
+use crate::keyspace::{Bucket, Reads, commit_in};
 
 /// A store as it was at one moment.
 #[derive(Clone, Debug)]
@@ -191,18 +191,13 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn commit(&self, sequence: u64) -> Result<Option<Commit>> {
-        let read = async {
-            let Some(logged) = self.view.commit(sequence).await? else { return Ok(None) };
-            let time_ns = logged.time_ns;
-            let changes = self.view.changes(logged, Space::OWN, |_| true).await?.into_iter();
-            let changes = changes.map(|Change { key, value, deadline, .. }| CommitChange {
-                key,
-                value,
-                deadline_ns: deadline,
-            });
-            Ok(Some(Commit { sequence, time_ns, changes: changes.collect() }))
-        };
-        self.store.wait(read)
+        let change = |Change { key, value, deadline, .. }| CommitChange { key, value, deadline_ns: deadline };
+        let commit = self.store.wait(commit_in(&self.view, Space::OWN, sequence))?;
+        Ok(commit.map(|commit| Commit {
+            sequence,
+            time_ns: commit.time,
+            changes: commit.changes.into_iter().map(change).collect(),
+        }))
     }
 }
 
