@@ -8,6 +8,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use pentad_engine::ClosedStore;
+
 use crate::error::{Failure, Result};
 use crate::real_path::real_path;
 
@@ -46,16 +48,27 @@ pub(crate) fn check_writable(path: &Path) -> Result<()> {
     )))
 }
 
+/// Whether `path` is the directory of a store, and not of a node. An interrupted `cluster init` may have left
+/// the files of a node beside the store.
+pub(crate) fn is_plain_store(path: &Path) -> Result<bool> {
+    has(path, ClosedStore::IDENTITY, fs::Metadata::is_file)
+}
+
 fn is_node(path: &Path) -> Result<bool> {
-    let is = |name, kind: fn(&fs::Metadata) -> bool| match fs::metadata(path.join(name)) {
+    Ok(has(path, IDENTITY, fs::Metadata::is_file)?
+        && has(path, GROUP, fs::Metadata::is_dir)?
+        && !is_plain_store(path)?)
+}
+
+fn has(path: &Path, name: &str, kind: fn(&fs::Metadata) -> bool) -> Result<bool> {
+    match fs::metadata(path.join(name)) {
         Ok(found) => Ok(kind(&found)),
         Err(error) => match error.kind() {
             // Opening the store explains these.
             ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied => Ok(false),
             _ => Err(Failure::Io { doing: format!("cannot list {}", path.display()), error }),
         },
-    };
-    Ok(is(IDENTITY, fs::Metadata::is_file)? && is(GROUP, fs::Metadata::is_dir)?)
+    }
 }
 
 /// The directory of the node that owns the store at `path`.
@@ -87,6 +100,8 @@ mod tests {
         assert_eq!(store_to_read(&inner).unwrap(), inner);
         fs::remove_file(node.path().join("groups/0/current")).unwrap();
         assert!(store_to_read(node.path()).unwrap_err().to_string().contains("never belonged"));
+        fs::write(node.path().join("identity"), "").unwrap();
+        assert_eq!(store_to_read(node.path()).unwrap(), node.path(), "an unfinished node does not count");
     }
 
     #[test]

@@ -76,6 +76,8 @@ pub use format::keyspace::key_hash;
 pub use format::limits::{
     Alignment, BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, COMMIT_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX,
 };
+#[doc(hidden)]
+pub use log::closed_store::ClosedStore;
 pub use log::recovery::policy::Skipped;
 pub use maintenance::compaction::CompactReport;
 pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};

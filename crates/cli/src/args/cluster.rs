@@ -44,9 +44,19 @@ With --json:
             that member}}; null means unknown
   members, and every membership change: a list of {\"id\", \"address\", \"role\": leader, follower, candidate or learner, \"status\": active,
             promotable or read-only, \"applied\", \"matched\", \"reachable\", \"version\", \"lag_ms\", \"problem\"}
+  init      {\"changed\"}
   transfer  {\"leader\", \"address\"}
   snapshot  {\"index\"}
   recover   {\"node\", \"term\", \"last_log\", \"members\": [{\"id\", \"address\", \"voter\"}], \"recovered\"}";
+
+const INIT_AFTER_HELP: &str = "\
+Stop every program that has the store open. The command copies no data. Sequences, the batch log, namespaces, deadlines
+and tokens stay. Afterwards programs connect to the cluster, and cannot open the directory. If the command is
+interrupted, run it again.
+
+  pentad --store orders.pentad cluster init
+  pentad serve --store orders.pentad --listen 127.0.0.1:7420 --insecure
+  pentad serve --store n2 --listen 127.0.0.1:7421 --join 127.0.0.1:7420 --insecure";
 
 const RECOVER_AFTER_HELP: &str = "\
 Without --yes, the command shows the node's log position and the risks, and changes nothing. Run it on every surviving
@@ -169,6 +179,9 @@ pub(crate) enum ClusterVerb {
     Status,
     /// List the members and their replication progress
     Members,
+    /// Turn the closed store in --store into the first node of a new cluster
+    #[command(after_help = INIT_AFTER_HELP)]
+    Init,
     /// Form a cluster from waiting nodes; the request goes to the first of them
     Bootstrap {
         /// The listen addresses of the first voters

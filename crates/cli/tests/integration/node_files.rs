@@ -4,6 +4,16 @@ use crate::both::Both;
 use crate::support::Sandbox;
 
 #[test]
+fn cluster_init_turns_a_store_into_a_node_once() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "key", "value"]);
+    assert!(sandbox.done(&["cluster", "init"]).text().contains("is now the first node"));
+    assert_eq!(sandbox.done(&["--json", "cluster", "init"]).json()[0]["changed"], false);
+    assert_eq!(sandbox.done(&["get", "key"]).text(), "value");
+    assert!(sandbox.run(&["put", "key", "other"]).errors.contains("--endpoints"));
+}
+
+#[test]
 fn a_stopped_nodes_directory_is_read_and_never_written_to() {
     let sandbox = node_that_was_stopped();
     let on = |store: &str, arguments: &[&str]| {

@@ -42,6 +42,11 @@ impl DiskPath {
         Self { disk: crate::env::environment().disk, path: path.into() }
     }
 
+    #[cfg(test)]
+    pub(crate) fn on(disk: Arc<dyn Disk>, path: &Path) -> Self {
+        Self { disk, path: path.into() }
+    }
+
     /// Opens this directory, so that the result stays with it; see [`Disk::hold`].
     pub(crate) fn hold(&self, marker: &str) -> io::Result<Self> {
         let path = self.disk.canonicalize(&self.path)?;

@@ -5,6 +5,7 @@
 //! | `node` | the identity of the node |
 //! | `lock` | locked by the process that runs the node |
 //! | `groups/0/` | the Raft group: log, store, snapshots |
+//! | `growing` | exists while a store becomes this node |
 //!
 //! Invariants: a node creates no files in a directory that holds anything else. It stays with the directory
 //! that it opened, even if that is moved.
@@ -12,8 +13,10 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use pentad_engine::ClosedStore;
 use pentad_engine::env::{Lock, is_incidental};
 
+use super::grow;
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -26,8 +29,9 @@ pub(super) struct DataDirectory {
     _lock: Box<dyn Lock>,
 }
 
-const IDENTITY: &str = "node";
-const NAMES: [&str; 4] = [IDENTITY, "node.new", "lock", "groups"];
+pub(super) const LOCK: &str = "lock";
+pub(super) const IDENTITY: &str = "node";
+pub(super) const NAMES: [&str; 4] = [IDENTITY, "node.new", LOCK, "groups"];
 
 impl DataDirectory {
     /// Opens and locks the directory at `path`. If it is missing, creates it with access for its owner only.
@@ -37,28 +41,45 @@ impl DataDirectory {
     /// [`ErrorKind::Refused`] if another process runs a node there; [`ErrorKind::Mismatch`] if the directory
     /// holds anything else.
     pub(super) fn open(path: &Path) -> Result<Self> {
-        let given = DiskPath::new(path);
+        Self::open_at(&DiskPath::new(path))
+    }
+
+    /// The same on any disk.
+    pub(super) fn open_at(given: &DiskPath) -> Result<Self> {
+        let path: &Path = given;
         if !given.is_dir() {
             given.create_dir_all()?;
             // Sync the parent too: acknowledged writes would be lost together with a new directory.
             given.parent().sync_dir()?;
         }
         let held = given.hold(IDENTITY).map_err(|error| given.failed("open", &error))?;
+        let mut names = held.list()?;
+        let (is_store, is_unfinished) =
+            (grow::has(&names, ClosedStore::IDENTITY), grow::is_unfinished_node(&names));
+        names.retain(|name| !(is_unfinished && grow::is_leftover(name)));
         let is_foreign = |name: &OsString| !is_incidental(name) && !NAMES.iter().any(|known| name == known);
-        if let Some(name) = held.list()?.into_iter().find(is_foreign) {
+        if let Some(name) = names.into_iter().find(is_foreign) {
+            let advice = if is_store {
+                "; `pentad cluster init` or `Node::grow` turns this store into one"
+            } else {
+                ""
+            };
             let text = format!(
                 "{} holds {}, which is not a file of a node; name an empty directory, or the directory of a \
-                 node",
+                 node{advice}",
                 path.display(),
                 name.display()
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        let lock = held.join("lock");
+        let lock = held.join(LOCK);
         let Some(lock) = lock.lock().map_err(|error| lock.failed("lock", &error))? else {
             let text = format!("another process runs the node in {}", path.display());
             return Err(Error::new(ErrorKind::Refused, text));
         };
+        if is_unfinished {
+            grow::finish(&held)?;
+        }
         Ok(Self { path: held, given: path.to_owned(), _lock: lock })
     }
 

@@ -7,11 +7,12 @@
 use std::fs;
 use std::path::Path;
 
+use super::directory::IDENTITY;
 use super::handle::Node;
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{Identity, LocalNode, Stage};
-use crate::raft::{GroupDirectory, StoppedGroup};
+use crate::raft::{GroupDirectory, StoppedGroup, StoppedStore};
 use crate::random;
 
 /// The prefix of the temporary directory; a random number follows.
@@ -63,12 +64,25 @@ impl Node {
 }
 
 fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
-    let group = dir.join("groups").join("0");
-    group.create_dir_all()?;
-    let filled = fill(&group.join(STORE))?;
-    let directory = GroupDirectory::open(group.clone(), None)?;
-    directory.set_current(&group.join(STORE))?;
-    let stopped = StoppedGroup::for_restored_store(&directory)?;
+    first_store(dir).parent().create_dir_all()?;
+    let filled = fill(&first_store(dir))?;
+    found_cluster(dir, |group| StoppedStore::initialize(group.open_current()?))?;
+    Ok(filled)
+}
+
+/// The path of the store of a new node in `dir`.
+pub(super) fn first_store(dir: &DiskPath) -> DiskPath {
+    dir.join("groups").join("0").join(STORE)
+}
+
+/// Creates the other files of a node around its first store, the identity last. `read` returns that store's state.
+pub(super) fn found_cluster(
+    dir: &DiskPath,
+    read: impl FnOnce(&GroupDirectory) -> Result<StoppedStore>,
+) -> Result<()> {
+    let directory = GroupDirectory::open(first_store(dir).parent(), None)?;
+    directory.set_current(&first_store(dir))?;
+    let stopped = StoppedGroup::create(&directory, read(&directory)?)?;
     let node_id = u32::try_from((stopped.highest_id() + 1).max(ID_MIN));
     let node_id = node_id.map_err(|_| Error::new(ErrorKind::LimitExceeded, "all node ids are used up"))?;
     // The node gets its address when it starts.
@@ -79,8 +93,7 @@ fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T,
         ..Identity::new(String::new())?
     };
     stopped.make_sole_member(identity.as_member(true))?;
-    LocalNode::create(&dir.join("node"), identity)?;
-    Ok(filled)
+    LocalNode::create(&dir.join(IDENTITY), identity).map(drop)
 }
 
 /// The temporary name of the directory until it is complete.

@@ -1,5 +1,5 @@
 //! A stopped Raft group, and its recovery with a single member: after the loss of a majority, or around a
-//! store restored from a backup.
+//! store that has no group yet.
 //!
 //! Invariants: the recovery drops none of the node's data. The log keeps every entry, whether a majority had
 //! it or not, and gets a new last entry that names the only member. The term of that entry is higher than any
@@ -43,10 +43,9 @@ impl StoppedGroup {
         Self::of(log, StoppedStore::read(directory)?)
     }
 
-    /// Creates the group around a restored store. The log begins after the last entry that the store has
+    /// Creates the group around an existing store. The log begins after the last entry that the store has
     /// applied.
-    pub(crate) fn for_restored_store(directory: &GroupDirectory) -> Result<Self> {
-        let store = StoppedStore::read_or_initialize(directory)?;
+    pub(crate) fn create(directory: &GroupDirectory, store: StoppedStore) -> Result<Self> {
         Self::of(LogStore::open(&directory.log(), directory.space().segment_bytes())?, store)
     }
 

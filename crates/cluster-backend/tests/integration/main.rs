@@ -6,6 +6,7 @@ mod conformance;
 mod connection_limit;
 mod data_store;
 mod directory;
+mod grow;
 mod http;
 mod keyspace;
 mod limits;

@@ -79,8 +79,10 @@ pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Resu
         return Ok(Directory::Empty);
     }
     if let Some(foreign) = names.iter().find(|name| !names::is_known(name)) {
+        let is_node = ["node", "groups"].iter().all(|wanted| names.iter().any(|name| name == wanted));
+        let advice = if is_node { "; it is a node, so connect to its cluster" } else { "" };
         return not_a_store(&format!(
-            "the directory holds other things, such as {}",
+            "the directory holds other things, such as {}{advice}",
             crate::escape_key(foreign.as_bytes())
         ));
     }

@@ -6,7 +6,7 @@
 //!
 //! | task | modules |
 //! | --- | --- |
-//! | find, lock and create a store | [`directory`], [`create`] |
+//! | find, lock and create a store | [`directory`], [`create`], [`closed_store`] |
 //! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
 //! | append | [`writer`], [`frame_writer`], [`aligned_writer`] |
 //! | let other processes read | [`head`], [`publisher`] |
@@ -21,6 +21,7 @@
 pub(crate) mod aligned_writer;
 pub(crate) mod catalog_file;
 pub(crate) mod checkpoint;
+pub(crate) mod closed_store;
 pub(crate) mod commit_search;
 pub(crate) mod create;
 pub(crate) mod directory;

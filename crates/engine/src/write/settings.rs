@@ -149,7 +149,9 @@ impl Committer {
             state.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
         ];
         // A store with the default retention and a right clock needs no entry.
-        let implied = [Some(encode_retention(Retention::Automatic)), None, Some([0, 0])];
+        let default =
+            Some(state.options.default_retention).filter(|default| *default == Retention::Automatic);
+        let implied = [default.map(encode_retention), None, Some([0, 0])];
         let (mut next, mut batch) = (*settings, Batch::new());
         for (((key, recorded), wanted), implied) in next.entries().zip(wanted).zip(implied) {
             let Some(words) = wanted.filter(|_| *recorded != Recorded::Absent || wanted != implied) else {

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{SimClock, SimDisk};
 use pentad_engine::{Options, Store};
-use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, Keyspace, Outcome, Result, wait};
+use pentad_keyspace::{Batch, ErrorKind, Expect, Expiry, Keyspace, Outcome, Result};
 use pentad_local_backend::Directory;
 use tempfile::tempdir;
 
@@ -71,7 +70,11 @@ fn rivals_in_one_group_apply_once() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn the_members_of_a_shared_store_apply_a_request_once_across_a_takeover() {
+    use futures_util::future::join_all;
+    use pentad_keyspace::wait;
+
     let dir = tempdir().unwrap();
     let [leader, follower] =
         [(); 2].map(|()| Directory::new(Options::new().shared(true).open(dir.path()).unwrap()));

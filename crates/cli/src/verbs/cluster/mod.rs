@@ -1,5 +1,6 @@
 //! `cluster`: shows the members, the leader and the state of a cluster, and changes its membership.
 
+mod init;
 mod recover;
 mod report;
 mod requests;

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use pentad_client::wire::complete::{MemberHealth, MembersResponse, StatusResponse};
 use pentad_client::{Client, FailureKind, wire};
 
-use super::{recover, report};
+use super::{init, recover, report};
 use crate::args::{ClusterArgs, ClusterVerb, Global};
 use crate::error::{Failure, Result};
 
@@ -21,8 +21,10 @@ const CHANGE_MAX: Duration = Duration::from_secs(90);
 
 /// Sends the request and prints the answer.
 pub(crate) fn run(global: &Global, arguments: &ClusterArgs) -> Result<()> {
-    if let ClusterVerb::Recover { yes } = arguments.verb {
-        return recover::run(global, yes);
+    match arguments.verb {
+        ClusterVerb::Init => return init::run(global),
+        ClusterVerb::Recover { yes } => return recover::run(global, yes),
+        _ => {}
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
@@ -50,7 +52,9 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
             report::status(global, &status, health(&querying).await)
         }
         ClusterVerb::Members => report::members(global, &health(&querying).await?),
-        ClusterVerb::Bootstrap { .. } | ClusterVerb::Recover { .. } => unreachable!("it was done above"),
+        ClusterVerb::Bootstrap { .. } | ClusterVerb::Init | ClusterVerb::Recover { .. } => {
+            unreachable!("it was done above")
+        }
         ClusterVerb::Add { address, learner } => {
             changed(global, &client, cluster.add(address, !learner).await?).await
         }

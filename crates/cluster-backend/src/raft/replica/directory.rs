@@ -108,7 +108,7 @@ impl GroupDirectory {
     }
 
     /// Opens the current store, or creates the first one, and removes all others.
-    pub(super) fn open_current(&self) -> Result<Store> {
+    pub(crate) fn open_current(&self) -> Result<Store> {
         let pointer = self.path.join(CURRENT);
         let named = pointer.read();
         let is_new = named.is_err();

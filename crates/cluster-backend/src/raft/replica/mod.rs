@@ -40,6 +40,6 @@ pub(in crate::raft) use machine::{known_level, used_level};
 pub(crate) use offsets::{offset_of, offset_of_commits};
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};
 pub(crate) use snapshotter::Snapshotter;
-pub(in crate::raft) use stopped::StoppedStore;
+pub(crate) use stopped::StoppedStore;
 pub(crate) use uploads::idle_uploads;
 pub(crate) use view::View;

@@ -1,0 +1,25 @@
+//! `cluster init`: turns a closed store into the first node of a new cluster.
+
+use pentad_cluster_backend::Node;
+use serde_json::json;
+
+use crate::args::Global;
+use crate::error::Result;
+use crate::output::Output;
+
+pub(super) fn run(global: &Global) -> Result<()> {
+    let path = global.store()?;
+    let (is_changed, path) = (Node::grow(path)?, path.display());
+    let mut output = Output::new();
+    if global.json {
+        output.json(&json!({ "changed": is_changed }))?;
+    } else if is_changed {
+        output.line(&format!(
+            "{path} is now the first node of a cluster. Start it with `pentad serve --store {path}`, and let \
+             other nodes join it with empty directories"
+        ))?;
+    } else {
+        output.line(&format!("{path} is a node already; nothing was changed"))?;
+    }
+    output.finish()
+}

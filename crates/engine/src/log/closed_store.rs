@@ -1,0 +1,83 @@
+//! For `pentad-cluster-backend`, which moves the files of a closed store into a node.
+//!
+//! Invariant: while a [`ClosedStore`] lives, no handle has the store open, and none can open it.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use super::create::{Plan, find_or_create, make_lock};
+use super::directory::hold;
+use super::head::Flag;
+use super::publisher::WriterLock;
+use crate::env::{Environment, uninterrupted};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::identity::LogKind;
+use crate::format::names;
+
+/// A store that is locked against writers and readers.
+#[derive(Debug)]
+pub struct ClosedStore {
+    dir: PathBuf,
+    environment: Environment,
+    _lock: WriterLock,
+}
+
+impl ClosedStore {
+    /// The file that makes a directory a store.
+    pub const IDENTITY: &str = names::IDENTITY;
+
+    /// Whether a store may have created a file with this name.
+    pub fn owns(name: &OsStr) -> bool {
+        name.to_str().is_some_and(|name| names::is_known(name) || name.starts_with(names::SPOOL))
+    }
+
+    /// Locks the store at `path`.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Locked`] if it is open. As an open, if `path` has no store.
+    pub fn lock(environment: &Environment, path: &Path) -> Result<Self> {
+        let plan = Plan { kind: LogKind::Commits, alignment: Default::default() };
+        find_or_create(environment, path, plan, false)?;
+        let (dir, environment) = hold(environment, path, names::IDENTITY)?;
+        let open = |purpose| {
+            let text = format!(
+                "{} is open {purpose}in another process or by another handle; close it there",
+                dir.display()
+            );
+            Error::new(ErrorKind::Locked, text)
+        };
+        let lock = WriterLock::take(&environment.disk, &dir, false)
+            .map_err(|error| if error.kind() == ErrorKind::Locked { open("") } else { error })?;
+        if let Some(publisher) = &lock.publisher {
+            // Later readers wait while this flag is raised.
+            publisher.flags.raise(Flag::Changing)?;
+            if publisher.flags.is_raised(Flag::Reader)? {
+                return Err(open("for reading "));
+            }
+        }
+        // The last holder of the lock may have moved the store.
+        find_or_create(&environment, &dir, plan, false)?;
+        Ok(Self { dir, environment, _lock: lock })
+    }
+
+    /// Fills the empty directory `to` durably with hard links. Only one of the two stores may be opened afterwards.
+    ///
+    /// # Errors
+    ///
+    /// If the file system has no hard links, or cannot write.
+    pub fn link_into(&self, to: &Path) -> Result<()> {
+        let disk = &*self.environment.disk;
+        let has_data =
+            |name: &str| names::is_known(name) && ![names::LOCK, names::HEAD, names::SOCKET].contains(&name);
+        for name in disk.list(&self.dir).map_err(|e| Error::io("list", &self.dir, &e))? {
+            if name.to_str().is_some_and(has_data) {
+                let from = self.dir.join(&name);
+                disk.link(&from, &to.join(name))
+                    .map_err(|e| Error::io("create a hard link to", &from, &e))?;
+            }
+        }
+        make_lock(disk, &to.join(names::LOCK))?;
+        uninterrupted(|| disk.sync_dir(to)).map_err(|e| Error::io("sync the directory", to, &e))
+    }
+}
