@@ -18,7 +18,7 @@ use pentad_keyspace::{
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
 
 use self::view::BucketView;
-use crate::store::{Space, Store, View};
+use crate::store::{LogReader, Space, Store, View};
 
 /// The state that the reads of a keyspace see.
 #[derive(Clone, Debug)]
@@ -121,8 +121,13 @@ fn unsupported(store: &Store, lacking: impl std::fmt::Display) -> Error {
 }
 
 /// A commit with its changes in `space`; `None` if the batch log does not have it.
-pub(crate) async fn commit_in(view: &View, space: Space, sequence: u64) -> crate::Result<Option<Commit>> {
-    let Some(logged) = view.commit(sequence).await? else { return Ok(None) };
+pub(crate) async fn commit_in(
+    view: &View,
+    log: &mut LogReader,
+    space: Space,
+    sequence: u64,
+) -> crate::Result<Option<Commit>> {
+    let Some(logged) = view.commit_from(log, sequence).await? else { return Ok(None) };
     let time = logged.time_ns;
     Ok(Some(Commit { sequence, time, changes: view.changes(logged, space, |_| true).await? }))
 }
@@ -204,17 +209,19 @@ impl Keyspace for Bucket {
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
         let (view, space) = (self.now(Consistency::Linearizable).await?, self.space);
-        let commits = stream::unfold((from.max(view.state.oldest), view), move |(next, view)| async move {
-            let commit = commit_in(&view, space, next).await.transpose()?;
+        let start = (from.max(view.state.oldest), view, LogReader::default());
+        let commits = stream::unfold(start, move |(next, view, mut log)| async move {
+            let commit = commit_in(&view, &mut log, space, next).await.transpose()?;
             let is_repeated = commit.as_ref().is_err_and(|error| error.kind() != crate::ErrorKind::Damaged);
-            Some((commit, (next + u64::from(!is_repeated), view)))
+            Some((commit, (next + u64::from(!is_repeated), view, log)))
         });
         Ok(view::listing(&self.store, usize::MAX, commits))
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
         let view = self.now(Consistency::Linearizable).await?;
-        let commit = self.store.around(commit_in(&view, self.space, sequence)).await?;
+        let commit =
+            self.store.around(commit_in(&view, &mut LogReader::default(), self.space, sequence)).await?;
         let puts = |commit: Commit| {
             commit.changes.into_iter().filter_map(|put| Some((put.key, put.value?))).collect()
         };

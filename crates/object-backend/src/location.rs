@@ -10,18 +10,20 @@ mod cloud;
 mod conflicts;
 #[cfg(feature = "gcs")]
 mod gcs;
+#[cfg(feature = "cloud")]
+mod http;
 #[cfg(feature = "s3")]
 mod s3;
-#[cfg(feature = "cloud")]
-mod timeouts;
 
 use std::fs;
 use std::sync::Arc;
 
-use object_store::ObjectStore;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore};
 use url::Url;
 
 use self::conflicts::RetryConflicts;
@@ -84,6 +86,14 @@ impl Location {
             }
         };
         Ok(location)
+    }
+
+    /// Its objects, without the empty one that stands for the folder in the console of a service.
+    pub(crate) fn list(&self) -> BoxStream<'_, object_store::Result<ObjectMeta>> {
+        let listed = self.objects.list(Some(&self.prefix));
+        listed
+            .try_filter(|object| std::future::ready(object.size > 0 || object.location != self.prefix))
+            .boxed()
     }
 
     fn of_directory(text: &str, url: &Url, create: bool) -> Result<Self> {

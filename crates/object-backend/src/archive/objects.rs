@@ -145,8 +145,7 @@ impl Objects {
     }
 
     fn list(&self) -> Result<Listing> {
-        let Location { objects, prefix, .. } = &self.location;
-        let found: Vec<_> = self.request("list", async { objects.list(Some(prefix)).try_collect().await })?;
+        let found: Vec<_> = self.request("list", async { self.location.list().try_collect().await })?;
         let mut listing = Listing::default();
         for object in found {
             let name = object.location.filename().unwrap_or_default();

@@ -18,7 +18,7 @@ use pentad_keyspace::{
 
 use super::view::ERRORS_MAX;
 use super::{Bucket, unsupported};
-use crate::store::View;
+use crate::store::{LogReader, View};
 
 /// The longest sleep before a deadline. The clock of the store can jump meanwhile.
 const SLEEP_MAX: Duration = Duration::from_millis(250);
@@ -40,8 +40,14 @@ pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dy
         return Err(lost(first, &view));
     }
     let (store, next) = (bucket.store.clone(), Arc::new(AtomicU64::new(first)));
-    let mut watcher =
-        Watcher { bucket, filter, skip_lost, next: Arc::clone(&next), deadlines: Deadlines::default() };
+    let mut watcher = Watcher {
+        bucket,
+        filter,
+        skip_lost,
+        next: Arc::clone(&next),
+        deadlines: Deadlines::default(),
+        log: LogReader::default(),
+    };
     watcher.load_deadlines(&view).await?;
     let events = stream::unfold(Some((watcher, 0)), |state| async move {
         let (mut watcher, errors) = state?;
@@ -87,6 +93,7 @@ struct Watcher {
     /// The first commit that was not reported.
     next: Arc<AtomicU64>,
     deadlines: Deadlines,
+    log: LogReader,
 }
 
 impl Watcher {
@@ -107,7 +114,7 @@ impl Watcher {
                 self.next.store(oldest, Ordering::Relaxed);
                 return Ok(Some(Event::Lost(oldest)));
             }
-            let Some(logged) = view.commit(next).await? else {
+            let Some(logged) = view.commit_from(&mut self.log, next).await? else {
                 if self.bucket.is_fixed() {
                     return Ok(None);
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 
 use super::cloud::{Connected, check_credentials, client_settings, is_set, retry};
-use super::timeouts::Timeouts;
+use super::http::Connector;
 use crate::options::ObjectOptions;
 
 /// Reads the environment, and applies the options over it.
@@ -22,7 +22,8 @@ pub(super) fn connect(bucket: &str, options: &ObjectOptions) -> Connected {
     for (key, value) in client_settings(endpoint, options)? {
         builder = builder.with_config(Key::Client(key), value);
     }
-    Ok(Arc::new(builder.with_http_connector(Timeouts(options.patience)).with_retry(retry(options)).build()?))
+    let connector = Connector { patience: options.patience, roots: Vec::new() };
+    Ok(Arc::new(builder.with_http_connector(connector).with_retry(retry(options)).build()?))
 }
 
 fn has_credentials(builder: &GoogleCloudStorageBuilder) -> bool {

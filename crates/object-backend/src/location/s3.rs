@@ -1,13 +1,18 @@
 //! Makes the client for a bucket of S3, or of a service with the same protocol.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::{env, fs};
 
-use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
+use object_store::{Certificate, StaticCredentialProvider};
 
 use super::cloud::{Connected, check_credentials, client_settings, is_set, retry};
-use super::timeouts::Timeouts;
+use super::http::Connector;
 use crate::options::ObjectOptions;
+
+const NO_PROFILES: &str = "Pentad reads neither AWS_PROFILE nor ~/.aws; `aws configure export-credentials --format env` \
+                           prints the variables of a profile";
 
 /// Reads the environment, and applies the options over it.
 pub(super) fn connect(bucket: &str, options: &ObjectOptions) -> Connected {
@@ -25,13 +30,28 @@ pub(super) fn connect(bucket: &str, options: &ObjectOptions) -> Connected {
             AwsCredential { key_id: key_id.clone(), secret_key: secret_key.clone(), token: None };
         builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
     }
-    check_credentials(has_credentials(&builder), options, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")?;
+    check_credentials(has_credentials(&builder), options, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        .map_err(|error| format!("{error}. {NO_PROFILES}"))?;
+    if options.credentials.is_none() && is_set(env::var("AWS_PROFILE").ok()) {
+        tracing::warn!("{NO_PROFILES}");
+    }
     let endpoint =
         builder.get_config_value(&Key::S3Endpoint).or_else(|| builder.get_config_value(&Key::Endpoint));
+    let is_plain = endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http:"));
+    let bundle = env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty() && !is_plain);
+    let roots = bundle.map(|path| read_bundle(path.as_ref())).transpose()?.unwrap_or_default();
     for (key, value) in client_settings(endpoint, options)? {
         builder = builder.with_config(Key::Client(key), value);
     }
-    Ok(Arc::new(builder.with_http_connector(Timeouts(options.patience)).with_retry(retry(options)).build()?))
+    let connector = Connector { patience: options.patience, roots };
+    Ok(Arc::new(builder.with_http_connector(connector).with_retry(retry(options)).build()?))
+}
+
+fn read_bundle(path: &Path) -> Result<Vec<Certificate>, String> {
+    let failed = |why: &dyn std::fmt::Display| format!("cannot use AWS_CA_BUNDLE={}: {why}", path.display());
+    let text = fs::read(path).map_err(|error| failed(&error))?;
+    let roots = Certificate::from_pem_bundle(&text).map_err(|error| failed(&error))?;
+    if roots.is_empty() { Err(failed(&"the file has no PEM certificate")) } else { Ok(roots) }
 }
 
 fn has_credentials(builder: &AmazonS3Builder) -> bool {
@@ -48,6 +68,14 @@ fn has_credentials(builder: &AmazonS3Builder) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bundle_without_certificates_is_refused() {
+        let empty = tempfile::NamedTempFile::new().unwrap();
+        for path in [empty.path(), &empty.path().join("missing")] {
+            assert!(read_bundle(path).unwrap_err().contains("AWS_CA_BUNDLE"));
+        }
+    }
 
     #[test]
     fn a_switch_that_is_off_is_no_credential() {

@@ -212,7 +212,7 @@ impl Backups {
         let to = Location::of_url(url.as_ref(), &self.options, true)?;
         let (threads, doing) = (Threads::start(&to.name)?, format!("cannot restore to {}", to.name));
         let failed = |error| Error::object(&doing, &error);
-        let first = threads.background.wait(async { to.objects.list(Some(&to.prefix)).try_next().await });
+        let first = threads.background.wait(async { to.list().try_next().await });
         if let Some(other) = first.map_err(failed)? {
             let text = format!("{doing}: it has objects, such as {}; name an empty place", other.location);
             return Err(Error::new(ErrorKind::InvalidInput, text));

@@ -20,15 +20,15 @@ use super::maintenance::Maintenance;
 use super::queue::{Answer, Job, Queue, Submitted, reply};
 use super::source::{Published, Source};
 use super::stream::Staged;
-use super::writer::{INDEXED_ROWS_MAX, KeyFilter, Purge, Writer};
+use super::writer::{INDEXED_ROWS_MAX, KeyFilter, Purge, STEPS_MAX, Writer};
 use super::{marker, reading};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::{Durability, Retention};
 
-/// The most expired entries that a group removes.
-const SWEPT_MAX: usize = 256;
+/// The most expired entries that a group removes, besides one for each of its steps.
+const SWEPT_MAX: usize = 128;
 /// The most commits that one write of a prune removes from the batch log.
 const PRUNED_MAX: u64 = 1_024;
 
@@ -182,7 +182,8 @@ impl Committer {
             if writer.written == 0 {
                 return Ok(());
             }
-            writer.sweep(SWEPT_MAX).await?;
+            let steps: usize = group.iter().map(|pending| pending.batch.steps.len()).sum();
+            writer.sweep(SWEPT_MAX + steps).await?;
             // More commits than the group adds, so that a log beyond its window becomes shorter.
             writer.retain(self.retention, 2 * group.len() as u64 + 32).await?;
             let state = writer.seal()?;
@@ -369,7 +370,7 @@ impl Committer {
         loop {
             let rows = self.begin()?;
             let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, now_ns);
-            writer.sweep(64 * SWEPT_MAX).await?;
+            writer.sweep(128 * SWEPT_MAX).await?;
             let is_done = writer.written == 0;
             let state = writer.seal()?;
             self.settle(rows, state, Durability::Disk).await?;
@@ -411,13 +412,19 @@ impl Committer {
 /// Applies the commits of a group in order. Returns false if a refused commit has written rows. Then the group must be
 /// applied again without this commit.
 async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
-    // Each batch prefetches the steps in other namespaces itself.
-    let rows = writer.rows_of(group.iter().flat_map(|Pending { batch, space, .. }| {
-        let at_home = batch.steps.iter().take_while(|step| !matches!(step, Step::InNamespace(_)));
-        at_home.map(move |step| (step, space))
-    }));
-    writer.prefetch(rows).await?;
-    for pending in group {
+    let mut steps = STEPS_MAX;
+    for at in 0..group.len() {
+        steps += group[at].batch.steps.len();
+        if steps > STEPS_MAX {
+            steps = group[at].batch.steps.len();
+            // Each batch prefetches the steps in other namespaces itself.
+            let rows = writer.rows_of(group[at..].iter().flat_map(|Pending { batch, space, .. }| {
+                let at_home = batch.steps.iter().take_while(|step| !matches!(step, Step::InNamespace(_)));
+                at_home.map(move |step| (step, space))
+            }));
+            writer.prefetch(rows).await?;
+        }
+        let pending = &mut group[at];
         if matches!(pending.result, Some(Err(_))) {
             continue;
         }

@@ -10,9 +10,10 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::turns::{self, Claim, Ticket};
 use pentad_keyspace::{self as keyspace, Lookup, Step, Turn};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::batch::{self, Batch, Outcome};
+use super::deadlines::ExpiredCounts;
 use super::layout::{Indexes, Space, State};
 use super::queue::{Answer, Job, Submitted, WAITING_BYTES_MAX, ticket_for};
 use super::refresher;
@@ -60,6 +61,7 @@ struct Shared {
     published: watch::Receiver<Published>,
     clock: Clock,
     unindexed: Arc<Unindexed>,
+    expired: Arc<Mutex<ExpiredCounts>>,
     /// The free bytes of the committer's queue.
     room: Arc<Semaphore>,
     is_closed: AtomicBool,
@@ -109,6 +111,7 @@ impl Store {
             published,
             clock,
             unindexed,
+            expired: Arc::default(),
             room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
             is_closed,
             close_result: OnceLock::new(),
@@ -163,8 +166,8 @@ impl Store {
         self.check_open()?;
         let Published { rows, state, failure, .. } = self.shared.published.borrow().clone();
         let now_ns = self.shared.clock.now_ns().max(state.time_ns);
-        let unindexed = Arc::clone(&self.shared.unindexed);
-        failure.map_or(Ok(View { rows, state, now_ns, space: Space::OWN, unindexed }), Err)
+        let (unindexed, expired) = (Arc::clone(&self.shared.unindexed), Arc::clone(&self.shared.expired));
+        failure.map_or(Ok(View { rows, state, now_ns, space: Space::OWN, unindexed, expired }), Err)
     }
 
     /// Makes every commit visible that is in the object store now. With `only`, a writer can leave out a commit that

@@ -28,6 +28,7 @@
 
 use bytes::{BufMut as _, Bytes};
 
+use super::deadlines::Watermark;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Retention;
 
@@ -197,6 +198,8 @@ pub(crate) struct State {
     /// The number of writes, so that no two states are equal.
     pub(crate) writes: u64,
     pub(crate) indexes: Indexes,
+    /// The progress of the sweep. Older versions ignore it, and their writes reset it.
+    pub(crate) swept: Watermark,
 }
 
 impl State {
@@ -225,6 +228,9 @@ impl State {
             bytes.put_u64_le(number);
         }
         bytes.extend((self.format == FORMAT).then_some(self.indexes as u8));
+        if self.swept != Watermark::default() {
+            bytes.extend(self.swept.0);
+        }
         bytes
     }
 
@@ -252,6 +258,7 @@ impl State {
                 Some(2) | None => Indexes::Complete,
                 Some(state) => return Err(damaged(format!("the indexes have the unknown state {state}"))),
             },
+            swept: if fields.0.is_empty() { Watermark::default() } else { Watermark(fields.array()?) },
         })
     }
 }
@@ -454,6 +461,7 @@ mod tests {
             next_id: 7,
             writes: 8,
             indexes: Indexes::Partial,
+            swept: Watermark([9; 20]),
         };
         assert_eq!(State::from_bytes(state.to_bytes().into()), Ok(state));
         for value in [Stored::Inline(Bytes::from("v")), Stored::Long(Long { id: 3, length: 1 << 40 })] {

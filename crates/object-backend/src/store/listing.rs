@@ -3,17 +3,22 @@
 //! Invariant: the call after an error repeats the failed read, so a listing skips no entry and repeats none. Only the
 //! error of a damaged value takes the place of its entry.
 
+use std::collections::VecDeque;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use pentad_keyspace::{KeyRange, SHORT_BYTES_MAX, Values};
 use slatedb::{DbIterator, IterationOrder};
 
-use super::layout::{self, Entry, Indexes, Owner};
-use super::reading::{self, RowBounds, unread};
+use super::layout::{self, Entry, Indexes, Owner, Stored};
+use super::reading::{self, LANES, RowBounds, unread};
 use super::unindexed::ByAge;
 use super::view::View;
 use crate::error::{ErrorKind, Result};
+
+/// The most bytes of long values that a listing reads ahead.
+const AHEAD_BYTES_MAX: u64 = 8 << 20;
 
 /// An entry with its name, and its value if the listing has it.
 type Listed<K> = (K, Entry, Option<Bytes>);
@@ -55,25 +60,67 @@ impl Scan {
     }
 }
 
-/// Takes the `pending` entry, with its value if a listing of `values` has it. The entry stays if a retry can help.
-async fn take<K>(pending: &mut Option<(K, Entry)>, view: &View, values: Values) -> Result<Option<Listed<K>>> {
-    let Some((_, entry)) = pending else { return Ok(None) };
-    let is_listed = match values {
+/// The entries that a listing has found and not returned yet.
+struct Pending<K> {
+    entries: VecDeque<Listed<K>>,
+    /// How many further entries the listing looks for. It grows with each entry, and an error resets it.
+    ahead: usize,
+}
+
+impl<K> Default for Pending<K> {
+    fn default() -> Self {
+        Self { entries: VecDeque::new(), ahead: 0 }
+    }
+}
+
+fn is_listed(entry: &Entry, values: Values) -> bool {
+    match values {
         Values::All => true,
         Values::Short => entry.value.length() <= SHORT_BYTES_MAX,
         Values::None => false,
-    };
-    let value = if is_listed { view.value(entry).await.map(Some) } else { Ok(None) };
-    let value = value.inspect_err(|error| _ = pending.take_if(|_| error.kind() == ErrorKind::Damaged))?;
-    Ok(pending.take().map(|(name, entry)| (name, entry, value)))
+    }
+}
+
+/// Whether a listing of `values` needs requests for this value.
+fn is_unread<K>((_, entry, value): &Listed<K>, values: Values) -> bool {
+    value.is_none() && matches!(entry.value, Stored::Long(_)) && is_listed(entry, values)
+}
+
+impl<K> Pending<K> {
+    /// Takes the first entry, with its value if a listing of `values` has it. The entry stays if a retry can help.
+    async fn take(&mut self, view: &View, values: Values, ahead: usize) -> Result<Option<Listed<K>>> {
+        if self.entries.front().is_some_and(|first| is_unread(first, values)) {
+            let read = self.read_values(view, values, ahead).await;
+            read.inspect_err(|error| _ = self.entries.pop_front_if(|_| error.kind() == ErrorKind::Damaged))?;
+        }
+        self.ahead = (ahead + 1).min(LANES - 1);
+        Ok(self.entries.pop_front().map(|(name, entry, value)| {
+            let value = if let Stored::Inline(value) = &entry.value { Some(value.clone()) } else { value };
+            let value = value.filter(|_| is_listed(&entry, values));
+            (name, entry, value)
+        }))
+    }
+
+    /// Reads the first long values concurrently. Only the first one can fail; the others get another read in their turn.
+    async fn read_values(&mut self, view: &View, values: Values, ahead: usize) -> Result<()> {
+        let (mut reads, mut bytes) = (Vec::new(), 0);
+        for (_, entry, value) in
+            self.entries.iter_mut().filter(|listed| is_unread(listed, values)).take(1 + ahead)
+        {
+            bytes += entry.value.length();
+            if reads.is_empty() || bytes <= AHEAD_BYTES_MAX {
+                reads.push(async move { view.value(entry).await.map(|read| *value = Some(read)) });
+            }
+        }
+        join_all(reads).await.swap_remove(0)
+    }
 }
 
 /// Entries in ascending or descending order of their keys.
 pub(crate) struct Range {
-    /// `None` if the range is empty.
+    /// `None` if the range has no more rows.
     rows: Option<Scan>,
-    /// The next entry, if it was found already.
-    pub(super) pending: Option<(Bytes, Entry)>,
+    pending: Pending<Bytes>,
 }
 
 impl Range {
@@ -81,19 +128,33 @@ impl Range {
     pub(crate) fn new(view: &View, range: &KeyRange, reverse: bool, expected: usize) -> Self {
         let order = if reverse { IterationOrder::Descending } else { IterationOrder::Ascending };
         let rows = reading::rows_of_keys(view.space, range).map(|bounds| Scan::new(bounds, order, expected));
-        Self { rows, pending: None }
+        Self { rows, pending: Pending::default() }
     }
 
     /// The next live entry.
     pub(crate) async fn next(&mut self, view: &View, values: Values) -> Result<Option<Listed<Bytes>>> {
-        let Some(rows) = &mut self.rows else { return Ok(None) };
-        while self.pending.is_none()
-            && let Some((key, entry)) = rows.next(view).await?
+        let (ahead, entries) = (std::mem::take(&mut self.pending.ahead), &mut self.pending.entries);
+        while let Some(rows) = &mut self.rows
+            && entries
+                .front()
+                .is_none_or(|first| is_unread(first, values) && entries.len() <= ahead && rows.expected > 0)
         {
+            let Some((key, entry)) = rows.next(view).await? else {
+                self.rows = None;
+                break;
+            };
             let entry = Entry::from_bytes(entry)?;
-            self.pending = entry.is_live(view.now_ns).then(|| (view.space.parts(key), entry));
+            if entry.is_live(view.now_ns) {
+                rows.expected = rows.expected.saturating_sub(1);
+                entries.push_back((view.space.parts(key), entry, None));
+            }
         }
-        take(&mut self.pending, view, values).await
+        self.pending.take(view, values, ahead).await
+    }
+
+    /// Makes the last entry the next one again.
+    pub(super) fn put_back(&mut self, key: Bytes, entry: Entry) {
+        self.pending.entries.push_front((key, entry, None));
     }
 }
 
@@ -102,41 +163,48 @@ impl Range {
 pub(crate) struct Newest {
     /// `None` before the first read.
     order: Option<Order>,
-    pending: Option<(Owner, Entry)>,
+    pending: Pending<Owner>,
 }
 
 enum Order {
-    /// The index, and the owner whose lookup has not succeeded yet.
-    Indexed(Scan, Option<Owner>),
+    /// The index, and the owners whose lookups have not succeeded yet.
+    Indexed(Scan, Vec<Owner>),
     Unindexed(ByAge),
 }
 
 impl Newest {
     /// The next older live entry.
     pub(crate) async fn next(&mut self, view: &View, values: Values) -> Result<Option<Listed<Owner>>> {
-        while self.pending.is_none() {
+        let (ahead, entries) = (std::mem::take(&mut self.pending.ahead), &mut self.pending.entries);
+        while entries.is_empty() {
             match &mut self.order {
                 None if view.state.indexes == Indexes::Complete => {
                     let bounds = reading::beginning_with(view.space.row(layout::RECENT, &[]));
-                    self.order = Some(Order::Indexed(Scan::new(bounds, IterationOrder::Descending, 1), None));
+                    self.order =
+                        Some(Order::Indexed(Scan::new(bounds, IterationOrder::Descending, 1), Vec::new()));
                 }
                 None => self.order = Some(Order::Unindexed(ByAge::new(view).await?)),
-                Some(Order::Unindexed(entries)) => {
-                    self.pending = entries.next(view).await?;
+                Some(Order::Unindexed(older)) => {
+                    let found = older.next(view, 1 + ahead).await?;
+                    entries.extend(found.into_iter().map(|(owner, entry)| (owner, entry, None)));
                     break;
                 }
-                Some(Order::Indexed(rows, next)) => match next {
-                    Some(owner) => {
-                        let entry = view.entry(owner).await?;
-                        self.pending = next.take().zip(entry);
+                Some(Order::Indexed(rows, owners)) => {
+                    while owners.len() <= ahead
+                        && let Some((_, owner)) = rows.next(view).await?
+                    {
+                        owners.push(Owner::from_bytes(&owner)?);
                     }
-                    None => {
-                        let Some((_, owner)) = rows.next(view).await? else { break };
-                        *next = Some(Owner::from_bytes(&owner)?);
+                    if owners.is_empty() {
+                        break;
                     }
-                },
+                    let lookups = owners.iter().take(1 + ahead).map(|owner| view.entry(owner)).collect();
+                    let found = reading::concurrently(lookups).await?;
+                    let found = owners.drain(..found.len()).zip(found);
+                    entries.extend(found.filter_map(|(owner, entry)| Some((owner, entry?, None))));
+                }
             }
         }
-        take(&mut self.pending, view, values).await
+        self.pending.take(view, values, ahead).await
     }
 }

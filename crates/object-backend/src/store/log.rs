@@ -4,15 +4,22 @@
 //!
 //! A put has a copy of its value, or refers to the value in its entry. `docs/reference/bucket-format.md` has the bytes.
 
-use bytes::{BufMut as _, Bytes};
+use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use super::layout::{Entry, Fields, INLINE, Long, REFERENCE, Space, Stored, damaged};
-use crate::error::Result;
+use bytes::{BufMut as _, Bytes};
+use slatedb::{DbReadOps, IterationOrder};
+
+use super::layout::{Entry, Fields, INLINE, LOG, Long, REFERENCE, Space, Stored, damaged, numbered};
+use super::reading;
+use crate::error::{ErrorKind, Result};
 
 /// A row that is this long takes no further change.
 const PART_BYTES: usize = 1 << 20;
 /// Time and end of the log.
 const HEAD_BYTES: usize = 16;
+/// The most commits that a reader holds ahead.
+const AHEAD_MAX: u64 = 255;
 
 const DELETE: u8 = 0;
 const PUT: u8 = 1;
@@ -43,6 +50,56 @@ pub(crate) enum LoggedValue {
     Stored(Stored),
     /// The value is in the entry with this ordinal of the commit, or in a row `o` after the removal of that entry.
     Reference(u32),
+}
+
+/// Reads commits. Each scan for consecutive commits takes twice as many as the last one, up to about 1 MiB.
+#[derive(Default)]
+pub(crate) struct LogReader {
+    commits: BTreeMap<u64, Vec<Bytes>>,
+    /// How many further commits the next scan takes.
+    ahead: u64,
+}
+
+impl LogReader {
+    /// The rows of the commit `sequence`, in a log that ends with the commit `last`.
+    pub(super) async fn parts<R: DbReadOps + Sync>(
+        &mut self,
+        rows: &R,
+        sequence: u64,
+        last: u64,
+    ) -> Result<Vec<Bytes>> {
+        if let Some(parts) = self.commits.remove(&sequence) {
+            return Ok(parts);
+        }
+        let Self { commits, ahead } = std::mem::take(self);
+        let end = if commits.is_empty() { last.min(sequence + ahead) } else { sequence };
+        self.commits = match scan(rows, sequence, end).await {
+            // The damage may be in a later commit.
+            Err(error) if error.kind() == ErrorKind::Damaged && end > sequence => {
+                scan(rows, sequence, sequence).await
+            }
+            commits => commits,
+        }?;
+        self.ahead = (2 * (end - sequence) + 1).min(AHEAD_MAX);
+        Ok(self.commits.remove(&sequence).unwrap_or_default())
+    }
+}
+
+/// The rows of the commits `first` to `last`, or of fewer commits if they are long.
+async fn scan<R: DbReadOps + Sync>(rows: &R, first: u64, last: u64) -> Result<BTreeMap<u64, Vec<Bytes>>> {
+    let bounds = (Bound::Included(numbered(LOG, first)), Bound::Excluded(numbered(LOG, last + 1)));
+    let mut found = reading::scan(rows, bounds, IterationOrder::Ascending, false).await?;
+    let (mut commits, mut bytes) = (BTreeMap::<_, Vec<_>>::new(), 0);
+    while let Some((key, part)) = reading::next(&mut found).await? {
+        let sequence = u64::from_be_bytes(Fields(key).array()?);
+        bytes += part.len();
+        if bytes > PART_BYTES && sequence > first {
+            commits.remove(&sequence);
+            break;
+        }
+        commits.entry(sequence).or_default().push(part);
+    }
+    Ok(commits)
 }
 
 /// The rows of a commit under construction.

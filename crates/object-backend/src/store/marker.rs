@@ -14,11 +14,11 @@ const MARKER: &str = "pentad-store";
 
 /// Checks the marker, and returns its format.
 pub(super) async fn read(location: &Location) -> Result<u8> {
-    let Location { objects, prefix, name, .. } = location;
+    let name = &location.name;
     if let Some(format) = get(location).await? {
         return Ok(format);
     }
-    let first = objects.list(Some(prefix)).try_next().await.map_err(|error| unopened(name, &error))?;
+    let first = location.list().try_next().await.map_err(|error| unopened(name, &error))?;
     let Some(other) = first.map(|object| object.location) else {
         return Err(Error::new(ErrorKind::StoreNotFound, format!("there is no store at {name}")));
     };

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `layout.rs`, `log.rs` | the rows: entries, indexes, counters, the batch log |
 //! | `source.rs`, `reading.rs`, `view.rs`, `listing.rs` | reads of one consistent state |
+//! | `deadlines.rs` | the search for expired entries |
 //! | `unindexed.rs` | reads by hash and by age before their indexes exist |
 //! | `batch.rs`, `writer.rs`, `committer.rs` | from operations to rows, and from many commits to one write |
 //! | `queue.rs` | the order of the writes, and the turns of transactions |
@@ -21,6 +22,7 @@ mod batch;
 mod block_cache;
 mod committer;
 mod compression;
+mod deadlines;
 mod handle;
 mod in_flight;
 mod layout;
@@ -53,6 +55,7 @@ pub use handle::{Compacted, Store};
 pub use layout::key_hash;
 pub(crate) use layout::{Entry, Owner, Space};
 pub(crate) use listing::{Newest, Range};
+pub(crate) use log::LogReader;
 pub use snapshot::{Commit, CommitChange, EntryInfo, NewestFirst, Row, Rows, Snapshot, ValueReader};
 pub use stream::{Staged, Stream};
 pub use verify::Verified;

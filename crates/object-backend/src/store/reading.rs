@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_keyspace::KeyRange;
 use slatedb::config::ScanOptions;
 use slatedb::{DbIterator, DbReadOps, IterationOrder};
@@ -15,6 +16,8 @@ use crate::error::{Error, Result};
 const READ_AHEAD_BYTES: usize = 1 << 20;
 /// How far a scan reads ahead for each row that it expects.
 const ROW_BYTES: usize = 1 << 10;
+/// How many pieces of a long value a read fetches at a time.
+const PIECES_AHEAD: usize = 8;
 
 /// The most concurrent lookups of one call.
 pub(super) const LANES: usize = 32;
@@ -184,26 +187,9 @@ pub(super) async fn owners_of_hash<R: DbReadOps + Sync>(
     Ok(owners)
 }
 
-/// The number of live entries in `space` at `now_ns`.
-pub(super) async fn live<R: DbReadOps + Sync>(
-    rows: &R,
-    state: &State,
-    space: Space,
-    now_ns: u64,
-) -> Result<u64> {
-    let Some(total) = total(rows, state, space).await? else { return Ok(0) };
-    let mut found = scan(rows, expired_by(now_ns), IterationOrder::Ascending, true).await?;
-    let mut expired = 0;
-    while let Some((_, owner)) = next(&mut found).await? {
-        expired += u64::from(Owner::from_bytes(&owner)?.space() == space);
-    }
-    total.checked_sub(expired).ok_or_else(|| damaged(format!("{expired} of {total} entries have expired")))
-}
-
-/// The rows of the deadlines up to `now_ns`.
-pub(super) fn expired_by(now_ns: u64) -> RowBounds {
-    let end = layout::numbered(layout::EXPIRING, now_ns.saturating_add(1));
-    (Bound::Included(vec![layout::EXPIRING]), Bound::Excluded(end))
+/// The results of `reads`, in their order. Up to [`LANES`] run at a time.
+pub(super) async fn concurrently<T>(reads: Vec<impl Future<Output = Result<T>>>) -> Result<Vec<T>> {
+    stream::iter(reads).buffered(LANES).try_collect().await
 }
 
 /// All bytes of a value.
@@ -227,7 +213,11 @@ pub(super) async fn value<R: DbReadOps + Sync>(rows: &R, stored: &Stored) -> Res
 /// The rows with the pieces of a long value, in their order.
 pub(super) async fn pieces<R: DbReadOps + Sync>(rows: &R, long: Long) -> Result<DbIterator> {
     let bounds = beginning_with(layout::numbered(layout::PIECE, long.id));
-    scan(rows, bounds, IterationOrder::Ascending, false).await
+    // A piece fills a block, and each task fetches one block.
+    let options = ScanOptions::default().with_cache_blocks(true).with_read_ahead_bytes(1);
+    rows.scan_with_options(bounds, &options.with_max_fetch_tasks(PIECES_AHEAD))
+        .await
+        .map_err(|error| unread(&error))
 }
 
 fn too_long(long: Long) -> Error {

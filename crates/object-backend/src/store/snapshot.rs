@@ -12,6 +12,7 @@ use pentad_keyspace::{Change, KeyRange, Keyspace, Lookup, Values};
 use super::handle::Store;
 use super::layout::{Entry, Owner, Space};
 use super::listing::{Newest, Range};
+use super::log::LogReader;
 use super::view::{KeyBounds, ValuePieces, View};
 use crate::error::{ErrorKind, Result};
 use crate::keyspace::{Bucket, Reads, commit_in};
@@ -192,7 +193,8 @@ impl Snapshot {
     /// As [`Snapshot::get`].
     pub fn commit(&self, sequence: u64) -> Result<Option<Commit>> {
         let change = |Change { key, value, deadline, .. }| CommitChange { key, value, deadline_ns: deadline };
-        let commit = self.store.wait(commit_in(&self.view, Space::OWN, sequence))?;
+        let commit =
+            self.store.wait(commit_in(&self.view, &mut LogReader::default(), Space::OWN, sequence))?;
         Ok(commit.map(|commit| Commit {
             sequence,
             time_ns: commit.time,
@@ -223,7 +225,7 @@ impl Rows {
             let row = Row { key, value: Bytes::new(), info: EntryInfo::from(&entry) };
             let reader = snapshot.reader_of(entry.clone()).await;
             if reader.as_ref().is_err_and(|error| error.kind() != ErrorKind::Damaged) {
-                range.pending = Some((row.key.clone(), entry));
+                range.put_back(row.key.clone(), entry);
             }
             Ok(Some((row, reader?)))
         })

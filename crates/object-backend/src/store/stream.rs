@@ -207,8 +207,7 @@ pub(super) async fn recover(db: &Db) -> Result<u64> {
 
 async fn remove(db: &Db, id: u64) -> Result<()> {
     let failed = |error| Error::slate("cannot remove an unfinished value", &error);
-    let bounds = reading::beginning_with(layout::numbered(layout::PIECE, id));
-    let mut pieces = reading::scan(db, bounds, IterationOrder::Ascending, true).await?;
+    let mut pieces = reading::pieces(db, Long { id, length: 0 }).await?;
     let mut batch = WriteBatch::new();
     let mut rows = 0;
     while let Some((piece, _)) = reading::next(&mut pieces).await? {

@@ -11,6 +11,7 @@ use slatedb::IterationOrder;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::layout::{self, Entry, Owner, Position, Space, key_hash};
+use super::log::LogReader;
 use super::queue::Job;
 use super::reading::{self, RowBounds, beginning_with};
 use super::view::View;
@@ -128,8 +129,9 @@ impl Keys {
 
     /// Adds the keys of the commits up to `view`, while they fit into `room`. Returns whether it serves that view then.
     async fn advance(&mut self, view: &View, room: usize) -> Result<bool> {
+        let mut log = LogReader::default();
         while self.bytes < room
-            && let Some(logged) = view.commit(self.last + 1).await?
+            && let Some(logged) = view.commit_from(&mut log, self.last + 1).await?
         {
             logged
                 .changes
@@ -171,17 +173,24 @@ impl ByAge {
         Ok(Self { page: Vec::new(), end: Some(end), has_prehashed, has_found_any: false, scans: 0 })
     }
 
-    pub(super) async fn next(&mut self, view: &View) -> Result<Option<(Owner, Entry)>> {
+    /// Up to `count` older entries; none at the end.
+    pub(super) async fn next(&mut self, view: &View, count: usize) -> Result<Vec<(Owner, Entry)>> {
         loop {
-            while let Some((sequence, owner)) = self.page.last() {
-                // The owner stays in the page if its lookup fails.
-                let entry = view.entry(owner).await?.filter(|entry| entry.position.sequence == *sequence);
-                if let Some(((_, owner), entry)) = self.page.pop().zip(entry) {
+            while !self.page.is_empty() {
+                // The owners stay in the page if a lookup fails.
+                let start = self.page.len().saturating_sub(count);
+                let lookups = self.page[start..].iter().map(|(_, owner)| view.entry(owner)).collect();
+                let entries = reading::concurrently(lookups).await?;
+                let found = self.page.drain(start..).zip(entries).rev();
+                let found = Vec::from_iter(found.filter_map(|((sequence, owner), entry)| {
+                    Some((owner, entry.filter(|entry| entry.position.sequence == sequence)?))
+                }));
+                if !found.is_empty() {
                     self.has_found_any = true;
-                    return Ok(Some((owner, entry)));
+                    return Ok(found);
                 }
             }
-            let Some(end) = self.end else { return Ok(None) };
+            let Some(end) = self.end else { return Ok(Vec::new()) };
             if !self.read_commit(view, end).await? {
                 self.scan(view, end).await?;
             }

@@ -6,12 +6,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_keyspace::{Change, Lookup, escape_key};
 use slatedb::{DbIterator, IterationOrder};
+use tokio::sync::Mutex;
 
+use super::deadlines::ExpiredCounts;
 use super::layout::{self, Entry, Fields, Indexes, NEVER, Owner, Position, Space, State, Stored, damaged};
-use super::log::{Logged, LoggedValue};
+use super::log::{LogReader, Logged, LoggedValue};
 use super::reading;
 use super::source::Source;
 use super::unindexed::{Owners, Unindexed};
@@ -31,6 +32,7 @@ pub(crate) struct View {
     pub(crate) now_ns: u64,
     pub(super) space: Space,
     pub(super) unindexed: Arc<Unindexed>,
+    pub(super) expired: Arc<Mutex<ExpiredCounts>>,
 }
 
 impl View {
@@ -128,12 +130,14 @@ impl View {
             let Some(entry) = Box::pin(self.newest_of(&owners[&hash])).await? else { return Ok(None) };
             Box::pin(self.value(&entry)).await.map(Some)
         }));
-        stream::iter(reads).buffered(reading::LANES).try_collect().await
+        reading::concurrently(reads).await
     }
 
     /// How many live entries there are.
     pub(crate) async fn len(&self) -> Result<u64> {
-        reading::live(&self.rows, &self.state, self.space, self.now_ns).await
+        // The caller of another count may have stopped polling it, so this count does not wait.
+        let (mut shared, mut own) = (self.expired.try_lock(), ExpiredCounts::default());
+        shared.as_deref_mut().unwrap_or(&mut own).live(&self.rows, &self.state, self.space, self.now_ns).await
     }
 
     /// Calls `each` with every live key that has a deadline.
@@ -158,15 +162,15 @@ impl View {
 
     /// A commit of the batch log; `None` if it does not exist, or is no longer retained.
     pub(crate) async fn commit(&self, sequence: u64) -> Result<Option<Logged>> {
+        self.commit_from(&mut LogReader::default(), sequence).await
+    }
+
+    /// The same for a caller that reads consecutive commits.
+    pub(crate) async fn commit_from(&self, log: &mut LogReader, sequence: u64) -> Result<Option<Logged>> {
         if sequence < self.state.oldest || sequence > self.state.sequence {
             return Ok(None);
         }
-        let bounds = reading::beginning_with(layout::numbered(layout::LOG, sequence));
-        let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending, false).await?;
-        let mut parts = Vec::new();
-        while let Some((_, part)) = reading::next(&mut found).await? {
-            parts.push(part);
-        }
+        let parts = log.parts(&self.rows, sequence, self.state.sequence).await?;
         Logged::from_parts(sequence, &parts).map(Some)
     }
 
@@ -177,14 +181,16 @@ impl View {
         space: Space,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Change>> {
-        let (mut changes, mut references) = (Vec::new(), Vec::new());
+        let (mut changes, mut references, mut long) = (Vec::new(), Vec::new(), Vec::new());
         for change in logged.changes {
             if change.space != space || !is_wanted(&change.key) {
                 continue;
             }
             let (value, deadline_ns) = match change.put {
+                Some((LoggedValue::Stored(Stored::Inline(value)), deadline_ns)) => (Some(value), deadline_ns),
                 Some((LoggedValue::Stored(value), deadline_ns)) => {
-                    (Some(reading::value(&self.rows, &value).await?), deadline_ns)
+                    long.push((changes.len(), value));
+                    (None, deadline_ns)
                 }
                 Some((LoggedValue::Reference(ordinal), deadline_ns)) => {
                     references.push((changes.len(), Position { sequence: logged.sequence, ordinal }));
@@ -194,6 +200,10 @@ impl View {
             };
             let deadline = (deadline_ns != NEVER).then_some(deadline_ns);
             changes.push(Change { key: change.key, value, deadline, previous: None });
+        }
+        let reads = long.iter().map(|(_, value)| reading::value(&self.rows, value)).collect();
+        for (value, (at, _)) in reading::concurrently(reads).await?.into_iter().zip(&long) {
+            changes[*at].value = Some(value);
         }
         self.resolve(space, &mut changes, references).await?;
         Ok(changes)

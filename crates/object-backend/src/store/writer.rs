@@ -21,11 +21,12 @@ use slatedb::{DbTransaction, IterationOrder};
 
 pub(super) use self::indexes::INDEXED_ROWS_MAX;
 pub(super) use self::key_filter::KeyFilter;
+pub(super) use self::lookups::STEPS_MAX;
 pub(super) use self::namespaces::Purge;
 pub(super) use self::values::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
 use super::batch::BATCH_OPERATIONS_MAX;
 use super::layout::{self, Entry, Indexes, NEVER, Owner, Position, Space, State, Stored};
-use super::log::LogWriter;
+use super::log::{LogReader, LogWriter};
 use super::reading::{self, unread};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -43,6 +44,9 @@ pub(super) struct Writer<'t> {
     /// How many rows were written or deleted.
     pub(super) written: u64,
     prefetched: HashMap<Vec<u8>, Option<Bytes>>,
+    /// The long values that the next steps replace and return, by id.
+    previous: HashMap<u64, Bytes>,
+    log: LogReader,
 }
 
 /// A batch during its application.
@@ -82,6 +86,8 @@ impl<'t> Writer<'t> {
             now_ns,
             written: 0,
             prefetched: HashMap::new(),
+            previous: HashMap::new(),
+            log: LogReader::default(),
         }
     }
 
@@ -123,14 +129,21 @@ impl<'t> Writer<'t> {
             outcome: Outcome { applied: true, ..Outcome::default() },
         };
         for (at, (step, space)) in batch.steps.iter().zip(&spaces).enumerate() {
-            if at.is_multiple_of(lookups::STEPS_MAX) {
+            if at.is_multiple_of(STEPS_MAX) {
                 self.prefetch(self.rows_of(batch.steps[at..].iter().zip(&spaces[at..]))).await?;
+                self.prefetch_hashed(&batch.steps[at..], &spaces[at..]).await?;
+                if batch.previous {
+                    self.prefetch_previous(&batch.steps[at..], &spaces[at..]).await?;
+                }
             }
             commit.enter(*space, step)?;
             if batch.previous
                 && let Step::Put { key, .. } | Step::Delete { key } = step
             {
                 let previous = match self.live(&commit.owner(key)).await? {
+                    Some(Entry { value: Stored::Long(long), .. }) if self.previous.contains_key(&long.id) => {
+                        self.previous.remove(&long.id)
+                    }
                     Some(entry) => Some(reading::value(self.rows, &entry.value).await?),
                     None => None,
                 };
@@ -250,6 +263,10 @@ impl<'t> Writer<'t> {
             self.put_row(&index, &row)?;
         }
         self.count(owner.space(), 1).await?;
+        if !entry.is_live(self.now_ns) {
+            // The sweep may have passed this deadline.
+            self.remove(owner, &entry).await?;
+        }
         self.state.tail += OPERATION_BYTES + key_bytes + length;
         commit.ordinal += 1;
         commit.changed = true;
@@ -287,18 +304,21 @@ impl<'t> Writer<'t> {
     async fn delete_range(&mut self, commit: &mut Commit, range: &KeyRange) -> Result<()> {
         let Some(bounds) = reading::rows_of_keys(commit.space, range) else { return Ok(()) };
         let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
-        let mut keys = Vec::new();
+        let mut owners = Vec::new();
         while let Some((key, _)) = reading::next(&mut found).await? {
-            if keys.len() == BATCH_OPERATIONS_MAX {
+            if owners.len() == BATCH_OPERATIONS_MAX {
                 let text = format!(
                     "the range has more than {BATCH_OPERATIONS_MAX} keys; delete a part of it at a time"
                 );
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
-            keys.push(commit.space.parts(key));
+            owners.push(commit.owner(&commit.space.parts(key)));
         }
-        for key in keys {
-            self.delete(commit, commit.owner(&key)).await?;
+        for owners in owners.chunks(STEPS_MAX) {
+            self.prefetch(owners.iter().map(Owner::row).collect()).await?;
+            for owner in owners {
+                self.delete(commit, owner.clone()).await?;
+            }
         }
         Ok(())
     }
@@ -349,17 +369,14 @@ impl<'t> Writer<'t> {
 
     /// Removes up to `count` entries that have expired.
     pub(super) async fn sweep(&mut self, count: usize) -> Result<()> {
-        let bounds = reading::expired_by(self.now_ns);
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, true).await?;
         let mut owners = Vec::new();
-        while owners.len() < count
-            && let Some((_, owner)) = reading::next(&mut found).await?
-        {
-            owners.push(Owner::from_bytes(&owner)?);
-        }
-        for owner in owners {
-            if let Some(entry) = self.entry(&owner).await? {
-                self.remove(&owner, &entry).await?;
+        self.state.swept.advance(self.rows, self.now_ns, count, |owner| owners.push(owner)).await?;
+        for owners in owners.chunks(STEPS_MAX) {
+            self.prefetch(owners.iter().map(Owner::row).collect()).await?;
+            for owner in owners {
+                if let Some(entry) = self.entry(owner).await? {
+                    self.remove(owner, &entry).await?;
+                }
             }
         }
         Ok(())

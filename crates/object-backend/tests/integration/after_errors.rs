@@ -90,7 +90,7 @@ fn f31_commits_and_watches_go_on_after_an_error() {
 #[test]
 fn f31_the_reader_of_a_value_fails_again() {
     let service = Service::new();
-    put(&service.writer().unwrap(), "k", 8 << 20).unwrap();
+    put(&service.writer().unwrap(), "k", 12 << 20).unwrap();
     let snapshot = uncached(&service).store().snapshot().unwrap();
     let view = wait(snapshot.keyspace().view(At::NOW)).unwrap();
     let mut pieces = Blocking(wait(view.pieces(Lookup::Key(b"k"))).unwrap().unwrap());

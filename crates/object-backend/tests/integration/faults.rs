@@ -176,6 +176,7 @@ fn a_connection_lost_amid_a_commit_loses_nothing_that_was_acknowledged() {
             assert!(KeyspaceError::from(error).is_outcome_unknown());
             // The outcome of the commit is unknown, so a later commit could take its sequence twice.
             objects.set(WORKS);
+            assert!(backend.store().sync().is_err(), "a server resigns after this error");
             let error = put(&backend, acknowledged + 1).unwrap_err();
             assert!(error.to_string().contains("takes no more writes"), "{error}");
             assert!(!KeyspaceError::from(error).is_outcome_unknown());

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod after_errors;
+mod ageing;
 mod archive;
 #[cfg(feature = "s3")]
 mod bucket;

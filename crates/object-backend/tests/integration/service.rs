@@ -13,8 +13,9 @@ use pentad_keyspace::wait;
 use pentad_object_backend::object_store::memory::InMemory;
 use pentad_object_backend::object_store::path::Path;
 use pentad_object_backend::object_store::{
-    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    ObjectStoreExt as _, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    CopyOptions, Error, GetOptions, GetRange, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, ObjectStoreExt as _, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult,
+    Result,
 };
 use pentad_object_backend::{self as backend, Batch, ObjectBackend, ObjectOptions, key_hash};
 
@@ -31,6 +32,8 @@ pub(crate) struct Service {
     pub(crate) objects: InMemory,
     pub(crate) ignores_conditions: AtomicBool,
     pub(crate) concurrent_gets_max: AtomicUsize,
+    /// Each get lingers until `concurrent_gets_max` has reached this number.
+    pub(crate) awaited_gets: AtomicUsize,
     /// The gets that began while no other one was running.
     pub(crate) round_trips: AtomicUsize,
     pub(crate) read_bytes: AtomicU64,
@@ -172,6 +175,14 @@ impl ObjectStore for Service {
         self.concurrent_gets_max.fetch_max(others + 1, SeqCst);
         self.round_trips.fetch_add(usize::from(others == 0), SeqCst);
         tokio::task::yield_now().await;
+        // The pieces of a value have only one chance to overlap, so they outlast a stall.
+        let is_piece =
+            matches!(&options.range, Some(GetRange::Bounded(range)) if range.end - range.start >= 1 << 20);
+        for _ in 0..if is_piece { 10_000 } else { 50 } {
+            if self.concurrent_gets_max.load(SeqCst) < self.awaited_gets.load(SeqCst) {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        }
         self.concurrent_gets.fetch_sub(1, SeqCst);
         let found = self.objects.get_opts(path, options).await?;
         self.read_bytes.fetch_add(found.range.end - found.range.start, SeqCst);

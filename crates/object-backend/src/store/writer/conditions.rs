@@ -9,6 +9,7 @@ use slatedb::IterationOrder;
 use super::Writer;
 use super::lookups::STEPS_MAX;
 use crate::error::{Error, ErrorKind, Result};
+use crate::store::deadlines::ExpiredCounts;
 use crate::store::layout::{Entry, Owner, Space};
 use crate::store::reading;
 
@@ -76,7 +77,7 @@ impl Writer<'_> {
     }
 
     pub(super) async fn live_entries(&self, space: Space) -> Result<u64> {
-        reading::live(self.rows, &self.state, space, self.now_ns).await
+        ExpiredCounts::default().live(self.rows, &self.state, space, self.now_ns).await
     }
 
     /// Refuses a batch that has added keys to the `before` of `space`, and leaves more than `keys_max`.

@@ -2,15 +2,18 @@
 //!
 //! Invariant: a write to a row forgets the prefetched entry of this row.
 
+use std::collections::HashMap;
+
+use bytes::Bytes;
 use pentad_keyspace::Step;
 
 use super::Writer;
 use crate::error::Result;
-use crate::store::layout::{Entry, Owner, Space};
+use crate::store::layout::{self, Entry, Owner, Space, Stored};
 use crate::store::reading;
 
 /// The most steps of one prefetch. This bounds its memory.
-pub(super) const STEPS_MAX: usize = 1_024;
+pub(in crate::store) const STEPS_MAX: usize = 1_024;
 
 /// The entry that `step` reads first.
 fn owner_of(step: &Step, space: Space) -> Option<Owner> {
@@ -31,13 +34,24 @@ fn owner_of(step: &Step, space: Space) -> Option<Owner> {
     }
 }
 
+/// The entry that `step` reads second.
+fn second_owner_of(step: &Step, space: Space) -> Option<Owner> {
+    match step {
+        Step::Rename { to, .. } => Some(Owner::Key(space, to.clone())),
+        Step::DeleteWithHashed { key } => Some(Owner::Hash(space, layout::key_hash(key))),
+        _ => None,
+    }
+}
+
 impl Writer<'_> {
     /// The rows that the first of these steps read.
     pub(in crate::store) fn rows_of<'s>(
         &self,
         steps: impl Iterator<Item = (&'s Step, &'s Space)>,
     ) -> Vec<Vec<u8>> {
-        let owners = steps.take(STEPS_MAX).filter_map(|(step, space)| owner_of(step, *space));
+        let owners = steps.take(STEPS_MAX).flat_map(|(step, space)| {
+            owner_of(step, *space).into_iter().chain(second_owner_of(step, *space))
+        });
         owners.filter(|owner| self.filter.may_exist(owner)).map(|owner| owner.row()).collect()
     }
 
@@ -46,22 +60,68 @@ impl Writer<'_> {
         if !self.filter.may_exist(owner) {
             return Ok(None);
         }
-        match self.prefetched.get(&owner.row()) {
-            Some(row) => row.clone().map(Entry::from_bytes).transpose(),
-            None => reading::entry(self.rows, owner).await,
+        self.row(&owner.row()).await?.map(Entry::from_bytes).transpose()
+    }
+
+    pub(super) async fn row(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        match self.prefetched.get(key) {
+            Some(row) => Ok(row.clone()),
+            None => reading::get(self.rows, key).await,
         }
     }
 
-    /// Reads the rows `keys` for [`Writer::entry`].
-    pub(in crate::store) async fn prefetch(&mut self, mut keys: Vec<Vec<u8>>) -> Result<()> {
-        if self.prefetched.len() > STEPS_MAX {
+    /// Reads the entries in the rows `keys`, and the reference counts of their long values.
+    pub(in crate::store) async fn prefetch(&mut self, keys: Vec<Vec<u8>>) -> Result<()> {
+        if self.prefetched.len() > 2 * STEPS_MAX {
             self.prefetched.clear();
         }
+        let mut counts = Vec::new();
+        for row in self.prefetch_rows(keys).await?.into_iter().flatten() {
+            if let Stored::Long(long) = Entry::from_bytes(row)?.value {
+                counts.push(layout::numbered(layout::REFERENCES, long.id));
+            }
+        }
+        self.prefetch_rows(counts).await.map(drop)
+    }
+
+    /// Reads the entries that the first of these steps delete by hash. The block cache keeps their index rows.
+    pub(super) async fn prefetch_hashed(&mut self, steps: &[Step], spaces: &[Space]) -> Result<()> {
+        let mut scans = Vec::new();
+        for (step, space) in steps.iter().zip(spaces).take(STEPS_MAX) {
+            if let Step::DeleteHashed { hash } = step {
+                scans.push(reading::owners_of_hash(self.rows, *space, *hash));
+            }
+        }
+        if scans.is_empty() {
+            return Ok(());
+        }
+        let rows = reading::concurrently(scans).await?.iter().flatten().map(Owner::row).collect();
+        self.prefetch_rows(rows).await.map(drop)
+    }
+
+    /// Reads the long values that the first of these steps replace.
+    pub(super) async fn prefetch_previous(&mut self, steps: &[Step], spaces: &[Space]) -> Result<()> {
+        let (rows, mut reads) = (self.rows, HashMap::new());
+        for (step, space) in steps.iter().zip(spaces).take(STEPS_MAX) {
+            if let Step::Put { key, .. } | Step::Delete { key } = step
+                && let Some(entry) = self.live(&Owner::Key(*space, key.clone())).await?
+                && let Stored::Long(long) = entry.value
+            {
+                reads
+                    .insert(long.id, async move { Ok((long.id, reading::value(rows, &entry.value).await?)) });
+            }
+        }
+        self.previous = reading::concurrently(reads.into_values().collect()).await?.into_iter().collect();
+        Ok(())
+    }
+
+    /// Reads the rows `keys` for [`Writer::row`], and returns the new ones.
+    async fn prefetch_rows(&mut self, mut keys: Vec<Vec<u8>>) -> Result<Vec<Option<Bytes>>> {
         keys.retain(|key| !self.prefetched.contains_key(key));
         keys.sort_unstable();
         keys.dedup();
         let rows = reading::get_sorted(self.rows, &keys).await?;
-        self.prefetched.extend(keys.into_iter().zip(rows));
-        Ok(())
+        self.prefetched.extend(keys.into_iter().zip(rows.iter().cloned()));
+        Ok(rows)
     }
 }

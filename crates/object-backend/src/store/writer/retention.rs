@@ -56,9 +56,12 @@ impl Writer<'_> {
 
     /// Drops the oldest commit of the batch log, which must have one.
     pub(in crate::store) async fn drop_oldest(&mut self) -> Result<()> {
-        let (mut parts, mut has_references) = (Vec::new(), false);
-        self.take_oldest(layout::LOG, |part| parts.push(part)).await?;
-        for change in Logged::from_parts(self.state.oldest, &parts)?.changes {
+        let State { oldest, sequence, .. } = self.state;
+        let (parts, mut has_references) = (self.log.parts(self.rows, oldest, sequence).await?, false);
+        for (part, _) in (0_u32..).zip(&parts) {
+            self.delete_row(&layout::row(layout::LOG, &[&oldest.to_be_bytes(), &part.to_be_bytes()]))?;
+        }
+        for change in Logged::from_parts(oldest, &parts)?.changes {
             match change.put {
                 Some((LoggedValue::Stored(value), _)) => self.release(&value).await?,
                 Some((LoggedValue::Reference(_), _)) => has_references = true,
@@ -66,7 +69,11 @@ impl Writer<'_> {
             }
         }
         if has_references {
-            self.take_oldest(layout::OLD_VALUE, drop).await?;
+            let bounds = beginning_with(layout::numbered(layout::OLD_VALUE, oldest));
+            let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
+            while let Some((key, _)) = reading::next(&mut found).await? {
+                self.delete_row(&layout::row(layout::OLD_VALUE, &[&key]))?;
+            }
         }
         self.state.oldest += 1;
         self.state.oldest_end = if self.state.oldest > self.state.sequence {
@@ -77,17 +84,6 @@ impl Writer<'_> {
             let head = head.ok_or_else(|| layout::damaged("a commit of the batch log is missing"))?;
             Logged::end_of(head)?
         };
-        Ok(())
-    }
-
-    /// Deletes the rows of a kind that belong to the oldest commit, and calls `each` with their values.
-    async fn take_oldest(&mut self, kind: u8, mut each: impl FnMut(bytes::Bytes)) -> Result<()> {
-        let bounds = beginning_with(layout::numbered(kind, self.state.oldest));
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
-        while let Some((key, value)) = reading::next(&mut found).await? {
-            self.delete_row(&layout::row(kind, &[&key]))?;
-            each(value);
-        }
         Ok(())
     }
 }

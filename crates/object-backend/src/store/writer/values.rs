@@ -67,7 +67,7 @@ impl Writer<'_> {
     }
 
     async fn references(&self, long: Long) -> Result<u32> {
-        let row = reading::get(self.rows, &layout::numbered(layout::REFERENCES, long.id)).await?;
+        let row = self.row(&layout::numbered(layout::REFERENCES, long.id)).await?;
         let row =
             row.ok_or_else(|| layout::damaged(format!("nothing refers to the long value {}", long.id)))?;
         layout::Fields(row).u32()

@@ -1,7 +1,10 @@
-//! `Timeouts`: an HTTP client that waits for a slow link, but not for a silent service.
+//! An HTTP client that waits for a slow link, but not for a silent service.
 //!
 //! A download fails after a pause of the patience. The client cannot see the progress of an upload. So an upload also
 //! gets the time that all running uploads need on a very slow link.
+//!
+//! The client repeats a refused request once. It also hedges: if a read or a create gets no answer for a second, the
+//! client sends a copy, and takes the first answer. So each caller of a create must recognize its own object.
 
 use std::io;
 use std::pin::pin;
@@ -9,28 +12,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use object_store::ClientOptions;
+use futures_util::future::select_ok;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
-use tokio::time::timeout;
+use object_store::{Certificate, ClientOptions};
+use tokio::time::{sleep, timeout};
 
 /// The slowest link, about 0.5 Mbit/s.
 const BYTES_PER_MS_MIN: u64 = 64;
+/// A hedged request must end within the lease of a server.
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Makes clients with this patience.
 #[derive(Debug)]
-pub(super) struct Timeouts(pub(super) Duration);
+pub(super) struct Connector {
+    pub(super) patience: Duration,
+    /// The authorities that the client trusts besides those of the system.
+    pub(super) roots: Vec<Certificate>,
+}
 
-impl HttpConnector for Timeouts {
+impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let (connector, options) = (ReqwestConnector::default(), options.clone().with_timeout_disabled());
+        let options = self.roots.iter().cloned().fold(options, ClientOptions::with_root_certificate);
         Ok(HttpClient::new(Client {
             // A read timeout also runs while the body of the request is sent.
-            downloads: connector.connect(&options.clone().with_read_timeout(self.0))?,
+            downloads: connector.connect(&options.clone().with_read_timeout(self.patience))?,
             uploads: connector.connect(&options.with_read_timeout_disabled())?,
-            patience: self.0,
+            patience: self.patience,
             uploading_bytes: AtomicU64::new(0),
         }))
     }
@@ -56,6 +67,33 @@ impl Drop for Running<'_> {
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let answer = self.send_hedged(&request).await?;
+        // `object_store` repeats a request after the other errors that can pass.
+        if !matches!(answer.status().as_u16(), 400 | 401 | 403) {
+            return Ok(answer);
+        }
+        sleep(RETRY_DELAY).await;
+        self.send_hedged(&request).await
+    }
+}
+
+impl Client {
+    async fn send_hedged(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
+        let has = |name, value| request.headers().get(name).is_some_and(|found| found == value);
+        let is_create = has("if-none-match", "*") || has("x-goog-if-generation-match", "0");
+        let mut first = Box::pin(self.send(request.clone()));
+        if !is_create && !request.method().is_safe() {
+            return first.await;
+        }
+        let delay =
+            HEDGE_DELAY + Duration::from_millis(request.body().content_length() as u64 / BYTES_PER_MS_MIN);
+        if let Ok(answer) = timeout(delay, &mut first).await {
+            return answer;
+        }
+        Ok(select_ok([first, Box::pin(self.send(request.clone()))]).await?.0)
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let length = request.body().content_length() as u64;
         if length == 0 {
             return self.downloads.execute(request).await;
