@@ -127,6 +127,9 @@ impl Store {
     /// any clone fails with [`ErrorKind::Closed`](crate::ErrorKind::Closed), except another `close`, which
     /// returns `Ok`. The files are unmapped, except for values, ranges and snapshots that still exist.
     ///
+    /// If the store was open for less than a minute and has too much garbage, the close first compacts in
+    /// proportion to the writes. See [`Options::auto_compact`].
+    ///
     /// # Errors
     ///
     /// When the end of the log could not be made durable. Commits at level `Os` may then be lost; those at

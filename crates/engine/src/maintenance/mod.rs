@@ -6,6 +6,7 @@
 //! | module | task |
 //! | --- | --- |
 //! | [`compaction`] | frees the space of garbage, and restores key order |
+//! | [`short_run`] | compacts at the close of a store that was open only briefly |
 //! | [`checkpoint`] | writes the indexes to a file, so that the next open is fast |
 //! | [`pending`] | keeps that file usable while compactions run |
 //! | [`mapped_runs`] | replaces large runs of the index by maps of that file, to save memory |
@@ -22,6 +23,7 @@ pub(crate) mod mapped_runs;
 mod pending;
 pub(crate) mod rate_limiter;
 mod receipts;
+mod short_run;
 mod sweep;
 pub(crate) mod tasks;
 pub(crate) mod threads;

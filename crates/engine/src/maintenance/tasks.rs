@@ -33,6 +33,8 @@ pub(crate) struct Maintenance {
     pub(crate) compaction_may_be_due: Trigger,
     /// When receipts were last evicted. A sweep of receipts holds the lock.
     pub(super) last_eviction: Mutex<Timestamp>,
+    /// The monotonic time of the open or the takeover.
+    pub(super) started_ns: u64,
     /// Taken only under the compaction lock.
     compaction_state: Mutex<CompactionState>,
 }
@@ -42,6 +44,7 @@ impl Maintenance {
         let state = Arc::clone(&committer.state);
         Self {
             scrub: Scrub::new(Arc::clone(&state)),
+            started_ns: state.environment.clock.monotonic_ns(),
             state,
             committer,
             checkpoints,

@@ -28,7 +28,7 @@ use self::compactor::Compactor;
 use self::marker::Marker;
 use self::merger::Merger;
 use super::tasks::Maintenance;
-use crate::env::lock::{Condvar, Mutex, MutexGuard};
+use crate::env::lock::{Condvar, Mutex, MutexGuard, OnceLock};
 use crate::env::{Lane, Task, memory_limit};
 use crate::error::{Error, Result};
 use crate::write::queue::Queue;
@@ -37,6 +37,7 @@ use crate::write::queue::Queue;
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
     tasks: Mutex<Vec<Task>>,
+    compactor: OnceLock<Task>,
     stop: Arc<StopSignal>,
 }
 
@@ -48,6 +49,11 @@ struct StopSignal {
 }
 
 impl StopSignal {
+    fn set(&self) {
+        *self.stopped.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.changed.notify_all();
+    }
+
     fn is_set(&self) -> bool {
         *self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -93,6 +99,7 @@ impl Threads {
         let task = self.add(maintenance, Lane::Bulk, "compacting", move |of, stop| compactor.run(of, stop));
         maintenance.compaction_may_be_due.connect(&task);
         state.pins.oldest_released.connect(&task);
+        self.compactor.get_or_init(|| task);
 
         let mut marker = Marker::new(state);
         let task = self.add(maintenance, Lane::Urgent, "writing a sync marker", move |of, _| marker.run(of));
@@ -194,11 +201,16 @@ impl Threads {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Ends the long work of all tasks, and waits for the compactor task.
+    pub(super) fn stop_compactor(&self) {
+        self.stop.set();
+        self.compactor.get().into_iter().for_each(Task::stop);
+    }
+
     /// Ends the tasks and waits for the running ones. The state stays usable. If a task drops the last handle
     /// of its store, it does not wait for itself.
     pub(crate) fn join(&self) {
-        *self.stop.stopped.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.stop.changed.notify_all();
+        self.stop.set();
         let tasks = std::mem::take(&mut *self.tasks());
         tasks.iter().for_each(Task::stop);
     }

@@ -76,6 +76,10 @@ impl OpenStore {
         result
     }
 
+    pub(crate) fn compact_before_close(&self) {
+        self.maintenance.compact_before_close(&self.threads);
+    }
+
     fn close_log(&self) -> Result<()> {
         let state = &self.state;
         if self.committer.context.is_none() {
@@ -83,6 +87,7 @@ impl OpenStore {
             return Ok(());
         }
         state.background_errors.record(RECORDING, self.committer.record_settings());
+        self.compact_before_close();
         state.lifecycle.closing.store(true, Ordering::Release);
         state.index.stop_merger();
         self.committer.queue.close(&*self.committer);

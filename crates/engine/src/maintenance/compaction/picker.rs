@@ -64,7 +64,7 @@ impl Garbage {
         self.dead_bytes + self.hiding_bytes
     }
 
-    fn exceeds(&self, limit: GarbageLimit) -> bool {
+    pub(crate) fn exceeds(&self, limit: GarbageLimit) -> bool {
         self.bytes() > limit.bytes(self.live_bytes, self.segment_bytes)
     }
 
@@ -144,7 +144,7 @@ impl Maintenance {
     }
 
     /// The garbage in all segments that could be compacted, including the active one.
-    pub(super) fn garbage(&self) -> Garbage {
+    pub(crate) fn garbage(&self) -> Garbage {
         let mut inputs = self.inputs(&BTreeSet::new());
         inputs.extend(self.compactable_active(&inputs));
         let (bytes, live_bytes) = self.sizes(&inputs);

@@ -93,7 +93,8 @@ impl Compactor {
         maintenance.try_sweep_ranges();
         if state.options.auto_compact && maintenance.compaction_is_due(limit) {
             // Under constant writes a compaction may never end, so the stores take turns.
-            let must_yield = || state.published.tail() != self.seen && Lane::Bulk.has_backlog();
+            let must_yield =
+                || stop.is_set() || (state.published.tail() != self.seen && Lane::Bulk.has_backlog());
             match maintenance.compact_garbage_until(limit, Some(&wait), &must_yield) {
                 Err(error) if error.kind() == ErrorKind::Cancelled => return next.within(Duration::ZERO),
                 compacted => record(state, "compacting", compacted, next),

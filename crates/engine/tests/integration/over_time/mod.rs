@@ -9,3 +9,4 @@ mod queue;
 mod runner;
 mod sessions;
 mod shipped_log;
+mod short_runs;

@@ -1,0 +1,68 @@
+//! Compacts at the close of a short run, which ends before the compactor task can finish its work.
+//!
+//! The log is divided into steps of equal length. A run owes one partial compaction for each step that it has
+//! completed. Log offsets survive a close, so the writes of many small runs add up without a counter on disk.
+//!
+//! Invariant: a run that completes no step does no work here.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use super::compaction::GarbageLimit;
+use super::tasks::Maintenance;
+use super::threads::Threads;
+use crate::env::MEMORY_DIRECTORY;
+use crate::error::{ErrorKind, Result};
+
+/// A longer run gives the compactor task enough time, so its close does not wait.
+const SHORT_RUN_NS: u64 = 60_000_000_000;
+/// A partial compaction frees a quarter of a segment or more, so the runs also reduce a backlog.
+const STEPS_PER_SEGMENT: u64 = 16;
+
+impl Maintenance {
+    /// Runs the compactions that this run owes. Commits go on meanwhile. The statistics report a failure.
+    pub(crate) fn compact_before_close(&self, threads: &Threads) {
+        let (state, parts) = (&self.state, self.owed_parts());
+        if parts > 0 {
+            let compacted =
+                state.lifecycle.poison_on_panic("compacting", || self.compact_owed(parts, threads));
+            state.background_errors.record("compacting", compacted);
+        }
+    }
+
+    fn owed_parts(&self) -> u64 {
+        let state = &self.state;
+        let is_liable = state.options.auto_compact
+            && state.environment.background
+            && state.dir != Path::new(MEMORY_DIRECTORY)
+            && state.lifecycle.check_writable().is_ok()
+            && !state.lifecycle.closing.load(Ordering::Acquire)
+            && state.environment.clock.monotonic_ns().saturating_sub(self.started_ns) < SHORT_RUN_NS;
+        let (tail, step_bytes) = (state.published.tail(), state.options.segment_bytes / STEPS_PER_SEGMENT);
+        let start = tail.0 - state.counters.appended(tail);
+        if is_liable { tail.0 / step_bytes - start / step_bytes } else { 0 }
+    }
+
+    fn compact_owed(&self, parts: u64, threads: &Threads) -> Result<()> {
+        let limit = GarbageLimit::Busy;
+        self.state.note_expiries();
+        self.sweep_namespaces();
+        self.try_sweep_ranges();
+        // The first test fails while the task holds the compaction lock.
+        if !self.compaction_is_due(limit) && !self.garbage().exceeds(limit) && !self.has_pending() {
+            return Ok(());
+        }
+        threads.stop_compactor();
+        // The close must cancel a requested compaction, and not wait for it.
+        if self.state.compaction_lock.try_lock().is_err() {
+            return Ok(());
+        }
+        let left = Cell::new(parts);
+        match self.compact_garbage_until(limit, None, &|| left.replace(left.get() - 1) == 1) {
+            Err(error) if error.kind() != ErrorKind::Cancelled => Err(error),
+            // The close of a shared store may write no checkpoint, which would undo pending compactions.
+            _ => self.checkpoint_if_due(GarbageLimit::Idle).unwrap_or(Ok(())),
+        }
+    }
+}
