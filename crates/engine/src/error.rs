@@ -23,7 +23,8 @@ pub enum ErrorKind {
     /// The path holds something other than a Pentad store, or a store that this version cannot read. Nothing
     /// was changed.
     NotAStore,
-    /// Another handle or process has the store open. Close it there, or wait.
+    /// Another handle or process has the store open. Close it there, or wait. A write to a shared store
+    /// also gets this if the leader is paused; nothing was written.
     Locked,
     /// The store is open for reading only.
     ReadOnly,
@@ -36,6 +37,9 @@ pub enum ErrorKind {
     Io,
     /// An earlier write or sync failed. The store accepts no more writes but still serves reads. Close it and
     /// open it again: recovery finds out which commits reached the disk.
+    ///
+    /// In a shared store, a commit also gets this if the leader did not answer. Its outcome is unknown, and the
+    /// handle stays usable.
     Poisoned,
     /// Acknowledged bytes fail their checksum or are missing. Verify the store, then repair it into a new one
     /// or restore a backup.

@@ -230,8 +230,8 @@ impl Options {
         self
     }
 
-    /// Opens the store as [shared](Options::shared) if another process has done so, and alone otherwise. This
-    /// suits tools that run beside any program. Default no.
+    /// Opens the store as [shared](Options::shared) if its current or last writer has done so, and alone
+    /// otherwise. This suits tools that run beside any program. Default no.
     pub fn join_shared(mut self, join: bool) -> Self {
         self.join_shared = join;
         self
@@ -327,6 +327,8 @@ impl Options {
     /// once.
     ///
     /// Waiting opens are not queued: the first one that tries after the close gets the store.
+    ///
+    /// A write waits as long for the paused leader of a [shared](Options::shared) store, and at least 5 seconds.
     pub fn lock_timeout(mut self, time: Duration) -> Self {
         self.lock_timeout = time;
         self

@@ -12,6 +12,7 @@ pub(crate) const ALLOWED: &[&str] = &[
     "crates/engine/src/env/fs/preallocate.rs",
     "crates/engine/src/env/fs/store_file.rs",
     "crates/engine/src/env/ipc/directory.rs",
+    "crates/engine/src/env/ipc/peer.rs",
     "crates/engine/src/env/ipc/words.rs",
     "crates/engine/src/env/memory/allocator.rs",
     "crates/engine/src/env/memory/bus_error.rs",

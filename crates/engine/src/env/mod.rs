@@ -19,12 +19,15 @@ pub use clock::{Clock, StoppedClock, SystemClock};
 pub use environment::Environment;
 pub(crate) use fs::disk::uninterrupted;
 pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
-pub(crate) use fs::file_lock::{Process, Uninherited};
+#[doc(hidden)]
+pub use fs::file_lock::Process;
+pub(crate) use fs::file_lock::Uninherited;
 pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
 pub(crate) use fs::poisoning_disk::PoisoningDisk;
 pub use fs::real_disk::RealDisk;
 pub(crate) use ipc::changes::Subscription;
 pub(crate) use ipc::directory::{Listener, SharedDirectory};
+pub(crate) use ipc::peer::Peer;
 pub(crate) use ipc::words::SharedWords;
 pub use memory::allocator::give_back_freed_memory;
 pub use memory::bus_error::report_bus_errors;

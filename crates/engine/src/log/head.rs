@@ -32,6 +32,8 @@ pub(crate) enum Word {
     Epoch = 4,
     /// The length up to which the writer lets a segment grow.
     SegmentBytes = 5,
+    /// 1 if the last writer has opened the store with `Options::shared`.
+    Shared = 6,
     /// 1 from before the write of a group until it is visible. It has a cache line of its own.
     Writing = 8,
 }

@@ -91,9 +91,14 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// Publishes a recovered log. After a failure, readers treat the writer like one of an older version.
-    pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64) -> Result<()> {
+    pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64, is_shared: bool) -> Result<()> {
         let mut start = || {
             let head = Arc::new(self.create_head()?);
+            if !is_shared && head.load(Word::Shared) == 1 {
+                // A killed leader leaves its socket.
+                discard(&self.disk, &self.flags.path.join(names::SOCKET));
+            }
+            head.store(Word::Shared, is_shared.into());
             head.store(Word::SegmentBytes, segment_bytes);
             head.store(Word::Catalog, writer.context.catalog.current().generation);
             head.store(Word::Epoch, writer.epoch.into());

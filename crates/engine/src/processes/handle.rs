@@ -15,7 +15,7 @@ use super::member::Member;
 use super::request::{Command, Purpose};
 use super::turns::Turn;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::head::{Flag, Flags};
+use crate::log::head::{Flag, Flags, Word};
 use crate::log::publisher::WriterLock;
 use crate::maintenance::compaction::CompactReport;
 use crate::open::follow::{PinnedStore, required_flags};
@@ -75,14 +75,28 @@ impl Handle {
             && let Some(flags) = Flags::open(&*options.environment.disk, &dir)?
         {
             options.shared |= flags.is_raised(Flag::Member)?;
+            // The open below reports a head that cannot be mapped.
+            if !options.shared
+                && matches!(flags.map_head(false), Ok(Some(head)) if head.load(Word::Shared) == 1)
+            {
+                match Self::open_shared(flags, options.clone().shared(true)) {
+                    // A tool must also work on a disk that has no space or no support for the socket.
+                    Err(error) if matches!(error.kind(), ErrorKind::DiskFull | ErrorKind::Io) => {}
+                    opened => return opened,
+                }
+            }
         }
         if options.shared {
-            let member = Member::open(required_flags(&dir, &options)?, options)?;
-            Tasks::start(&member.follower, Arc::downgrade(&member));
-            return Ok(Self::Following(Arc::clone(&member.follower), Some(member)));
+            return Self::open_shared(required_flags(&dir, &options)?, options);
         }
         let lock = WriterLock::take(&options.environment.disk, &dir, false)?;
         OpenStore::open_writer(&dir, &options, lock).map(Self::Locked)
+    }
+
+    fn open_shared(flags: Flags, options: Options) -> Result<Self> {
+        let member = Member::open(flags, options)?;
+        Tasks::start(&member.follower, Arc::downgrade(&member));
+        Ok(Self::Following(Arc::clone(&member.follower), Some(member)))
     }
 
     pub(crate) fn open_read_only(path: &Path, options: &Options) -> Result<Self> {

@@ -3,7 +3,8 @@
 //! The threads and futures of a process share one commit queue, and each group becomes one request.
 //!
 //! Invariant: a request whose connection breaks is repeated with the same id. Its receipts then keep the
-//! leader from executing a commit twice.
+//! leader from executing a commit twice. A request to a paused leader is abandoned; it keeps its slot busy in the
+//! leader, so it cannot take place after a later request of this member.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +14,7 @@ use std::time::Duration;
 use super::follower::{Follower, Generation};
 use super::request::{self, Command, Connection, JOBS_MAX};
 use super::server::Server;
+use super::watchdog::SOCKET_TIMEOUT;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Process, Task};
 use crate::error::{Error, ErrorKind, Result};
@@ -59,6 +61,8 @@ struct Session {
     connection: Option<Connection>,
     /// The id of the last request. It begins at a random number, so earlier holders of the slot had other ids.
     request: u128,
+    /// Whether a leader has answered a request, so that the close must sync.
+    needs_sync: bool,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -82,10 +86,11 @@ impl Member {
             match WriterLock::take(&options.environment.disk, &dir, true) {
                 Ok(lock) => {
                     let server = Server::start(&flags)?;
-                    break (
-                        Generation::of_writer(OpenStore::open_writer(&dir, &options, lock)?),
-                        Some(server),
-                    );
+                    let store = OpenStore::open_writer(&dir, &options, lock).inspect_err(|_| {
+                        flags.directory.lower_all();
+                        Server::remove_socket(&flags, &options.environment.disk);
+                    })?;
+                    break (Generation::of_writer(store), Some(server));
                 }
                 Err(error) if error.kind() != ErrorKind::Locked => return Err(error),
                 Err(error) if pauses == OPEN_PAUSES_MAX || flags.is_raised(Flag::Exclusive)? => {
@@ -101,7 +106,7 @@ impl Member {
             queue: Queue::new(follower.options.queue_bytes_max),
             follower,
             task: OnceLock::new(),
-            session: Mutex::new(Session { slot: None, connection: None, request }),
+            session: Mutex::new(Session { slot: None, connection: None, request, needs_sync: false }),
             waits: Arc::default(),
             is_leader: server.is_some().into(),
             server: Mutex::new(server),
@@ -142,19 +147,20 @@ impl Member {
     /// Runs a command in the leader. It has its own connection, so that commits do not wait for it.
     pub(super) fn command(&self, command: &Command) -> Result<CompactReport> {
         self.check_writable()?;
-        self.call(&mut None, None, |connection, _| request::send_command(connection, command))?
+        self.call(&mut None, None, true, |connection, _| request::send_command(connection, command))?
     }
 
     fn forward(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
         let Follower { options, flags, .. } = &*self.follower;
-        let Session { slot, connection, request } = &mut *lock(&self.session);
+        let Session { slot, connection, request, needs_sync } = &mut *lock(&self.session);
         if slot.is_none() {
             *slot = Some(flags.take_slot()?);
         }
         *request = request.wrapping_add(1);
-        let results = self.call(connection, *slot, |connection, is_repeated| {
+        let results = self.call(connection, *slot, true, |connection, is_repeated| {
             request::send_jobs(connection, (*request, is_repeated), jobs, options.durability)
         })?;
+        *needs_sync = true;
         let give_back = |job: &Job| {
             if let Some(returned) = job.batch().and_then(|batch| batch.admission.returned.as_ref()) {
                 *lock(returned) = job.batch().cloned();
@@ -173,71 +179,91 @@ impl Member {
         &self,
         connection: &mut Option<Connection>,
         slot: Option<u64>,
+        may_write: bool,
         mut send: impl FnMut(&mut Connection, bool) -> io::Result<T>,
     ) -> Result<T> {
         let (mut pauses, mut broken) = (0, None);
-        loop {
+        let (error, was_sent) = loop {
             let connected = match connection {
                 Some(connected) => connected,
-                None => {
-                    connection.insert(self.connect(slot, &mut pauses).map_err(|error| match &broken {
-                        None => error,
-                        Some(cause) => {
-                            let text = format!(
-                                "the outcome is unknown: the leader did not answer ({cause}), and {error}"
-                            );
-                            Error::new(ErrorKind::Poisoned, text)
-                        }
-                    })?)
-                }
+                None => match (self.connect(slot, &mut pauses), &broken) {
+                    (Ok(connected), _) => connection.insert(connected),
+                    (Err(error), None) => break (error, false),
+                    (Err(error), Some(cause)) => {
+                        let text = format!("the leader did not answer ({cause}), and {error}");
+                        break (Error::new(error.kind(), text), true);
+                    }
+                },
             };
             match send(connected, broken.is_some()) {
                 Ok(answer) => return Ok(answer),
+                Err(e) if e.kind() == io::ErrorKind::TimedOut => {
+                    *connection = None;
+                    break (Error::new(ErrorKind::Locked, e.to_string()), true);
+                }
                 // A request that breaks every connection must not be sent thousands of times.
                 Err(e) => (*connection, broken, pauses) = (None, Some(e), pauses + WRITE_PAUSES_MAX / 50),
             }
-        }
+        };
+        Err(match error.kind() {
+            _ if was_sent && may_write => {
+                Error::new(ErrorKind::Poisoned, format!("the outcome is unknown: {error}"))
+            }
+            ErrorKind::Locked => Error::new(ErrorKind::Locked, format!("{error}; nothing was written")),
+            _ => error,
+        })
     }
 
     fn connect(&self, slot: Option<u64>, pauses: &mut u32) -> Result<Connection> {
         let Follower { dir, flags, .. } = &*self.follower;
         let path = dir.join(names::SOCKET);
+        let mut cause = "a program without the option `shared` has the store open, or the socket was removed";
         while *pauses < WRITE_PAUSES_MAX {
-            let stream =
-                flags.directory.connect(names::SOCKET).map_err(|e| Error::io("connect to", &path, &e))?;
+            let stream = match flags.directory.connect(names::SOCKET, SOCKET_TIMEOUT) {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                    cause = "the leader accepts no more connections, and may be paused";
+                    None
+                }
+                stream => stream.map_err(|e| Error::io("connect to", &path, &e))?,
+            };
             // The leader accepts connections while it opens the store, and answers afterwards.
-            match stream.map(|stream| Connection::greet(stream, slot)) {
+            match stream.map(|stream| Connection::greet(stream, slot, &self.follower)) {
                 Some(Ok(greeted)) => return greeted,
+                Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => {
+                    return Err(Error::new(ErrorKind::Locked, e.to_string()));
+                }
                 Some(Err(_)) | None => self.take_over()?,
             }
             *pauses += 1;
             std::thread::sleep(PAUSE);
         }
-        let text = format!(
-            "no process answers on {}: a program without the option `shared` has the store open, or the socket was removed",
-            path.display()
-        );
+        let text = format!("no process answers on {}: {cause}", path.display());
         Err(Error::new(ErrorKind::Locked, text))
     }
 
     pub(super) fn close(&self) -> Result<()> {
         self.queue.close(self);
         // A close makes the commits of its handle durable.
-        let has_sent = lock(&self.session).slot.is_some() && !self.is_leader();
-        let synced = if has_sent { self.lead(&[Job::Sync]).pop() } else { None };
-        self.is_closed.store(true, Ordering::Release);
+        let needs_sync = lock(&self.session).needs_sync && !self.is_leader();
+        let synced = if needs_sync { self.lead(&[Job::Sync]).pop() } else { None };
+        let was_closed = self.is_closed.swap(true, Ordering::AcqRel);
 
         self.task.get().into_iter().for_each(Task::stop);
         let mut server = lock(&self.server).take();
         if let Some(server) = &mut server {
+            self.follower.generation().store.compact_before_close();
             server.drain();
-            Server::remove_socket(&self.follower.flags, &self.follower.generation().store);
         }
         let mut session = lock(&self.session);
-        (session.connection, session.slot) = (None, None);
+        (session.connection, session.slot, session.needs_sync) = (None, None, false);
         drop(session);
         // Until `server` is dropped, the other members wait in its backlog.
-        self.follower.close().and(synced.transpose().map(drop))
+        let closed = self.follower.close();
+        drop(server);
+        if !was_closed {
+            Server::remove_socket(&self.follower.flags, &self.follower.options.environment.disk);
+        }
+        closed.and(synced.transpose().map(drop))
     }
 }
 

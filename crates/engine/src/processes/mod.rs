@@ -6,6 +6,7 @@
 //!   tasks do that between reads.
 //! - Writes: one [`member`] of a shared store is the *leader*. It holds the lock and runs a [`server`]. The
 //!   others send it [`request`]s, and one of them takes over when it ends. The leader also grants all [`turns`].
+//!   A [`watchdog`] ends the wait for a paused leader.
 //!
 //! `docs/internals/processes.md` has the protocol and its reasons.
 
@@ -16,3 +17,4 @@ mod member;
 pub(crate) mod request;
 mod server;
 pub(crate) mod turns;
+mod watchdog;

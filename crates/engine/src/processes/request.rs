@@ -5,12 +5,15 @@
 //! Invariant: the leader executes a request only after it has received all of it.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_turns::{Claim, Cut, KeySet};
 
+use super::follower::Follower;
+use super::watchdog::Watchdog;
 use crate::env::Uninherited;
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::compaction::{CompactReport, GarbageLimit};
@@ -240,18 +243,44 @@ fn fields_of(report: &mut CompactReport) -> [&mut u64; 7] {
     ]
 }
 
-#[derive(Debug)]
-struct Socket(Arc<Uninherited<UnixStream>>);
+pub(super) fn send_greeting(output: &mut impl Write, slot: Option<u64>) -> io::Result<()> {
+    output.number(VERSION)?.option(slot, Encode::number)?.flush()
+}
+
+#[derive(Clone, Debug)]
+struct Socket {
+    stream: Arc<Uninherited<UnixStream>>,
+    /// `None` at the leader's end, which waits without a limit.
+    follower: Option<Arc<Follower>>,
+}
+
+impl Socket {
+    /// Repeats a read or a write until it makes progress, or the watchdog ends the wait.
+    fn transfer(&self, mut call: impl FnMut(&UnixStream) -> io::Result<usize>) -> io::Result<usize> {
+        let (stream, mut watchdog) = (self.stream.get()?, None);
+        let Some(follower) = &self.follower else { return call(stream) };
+        loop {
+            match call(stream) {
+                Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+                done => return done,
+            }
+            if let Err(e) = watchdog.get_or_insert_with(|| Watchdog::new(follower)).check(stream) {
+                // Otherwise the drop of the buffered writer would wait again.
+                return stream.shutdown(Shutdown::Both).and(Err(e));
+            }
+        }
+    }
+}
 
 impl Read for Socket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.get()?.read(buffer)
+        self.transfer(|mut stream| stream.read(buffer))
     }
 }
 
 impl Write for Socket {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        self.0.get()?.write(buffer)
+        self.transfer(|mut stream| stream.write(buffer))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -271,19 +300,24 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(stream: Arc<Uninherited<UnixStream>>) -> Self {
+    pub(super) fn new(stream: Arc<Uninherited<UnixStream>>, follower: Option<Arc<Follower>>) -> Self {
+        let socket = Socket { stream, follower };
         Self {
-            input: BufReader::new(Socket(Arc::clone(&stream))),
-            output: BufWriter::new(Socket(stream)),
+            input: BufReader::new(socket.clone()),
+            output: BufWriter::new(socket),
             has_turns: false,
             has_ids: false,
         }
     }
 
     /// Names the member's slot, and waits until the leader is ready. The inner error is a refusal.
-    pub(super) fn greet(stream: Uninherited<UnixStream>, slot: Option<u64>) -> io::Result<Result<Self>> {
-        let mut connection = Self::new(Arc::new(stream));
-        connection.output.number(VERSION)?.option(slot, Encode::number)?.flush()?;
+    pub(super) fn greet(
+        stream: Uninherited<UnixStream>,
+        slot: Option<u64>,
+        follower: &Arc<Follower>,
+    ) -> io::Result<Result<Self>> {
+        let mut connection = Self::new(Arc::new(stream), Some(Arc::clone(follower)));
+        send_greeting(&mut connection.output, slot)?;
         Ok(match connection.input.number()? {
             version @ 1..=VERSION => Ok(Self { has_turns: version > 1, has_ids: version > 2, ..connection }),
             other => {

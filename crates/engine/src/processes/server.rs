@@ -18,11 +18,12 @@ use pentad_turns::{Claim, KeySet, Queue, Ticket};
 use super::follower::Generation;
 use super::request::{Connection, Request};
 use crate::env::lock::{Condvar, Mutex, MutexGuard};
-use crate::env::{Listener, Uninherited};
+use crate::env::{Disk, Listener, Uninherited};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::log::create::discard;
 use crate::log::head::{Flag, Flags};
+use crate::log::publisher::WriterLock;
 use crate::open::open_store::OpenStore;
 use crate::write::batch::{Batch, Expect};
 use crate::write::executor::Executor;
@@ -89,10 +90,13 @@ impl Server {
     }
 
     /// Removes the socket if no other member needs it, because some programs cannot copy a directory with one.
-    /// The caller must still hold the lock.
-    pub(super) fn remove_socket(flags: &Flags, store: &OpenStore) {
-        if matches!(flags.is_raised(Flag::Member), Ok(false)) {
-            discard(&store.state.environment.disk, &flags.path.join(names::SOCKET));
+    /// The caller must have lowered its flags and released the lock, so one of two closing members is the last.
+    pub(super) fn remove_socket(flags: &Flags, disk: &Arc<dyn Disk>) {
+        // After a failure, the next writer removes the socket.
+        if matches!(flags.is_raised(Flag::Member), Ok(false))
+            && let Ok(_lock) = WriterLock::take(disk, &flags.path, true)
+        {
+            discard(disk, &flags.path.join(names::SOCKET));
         }
     }
 }
@@ -125,7 +129,7 @@ impl Shared {
                 let (shared, generation, weak) =
                     (Arc::clone(&self), Arc::clone(&generation), Arc::downgrade(&stream));
                 // Every connection ends with an error. Its member repeats the request, or reports the failure.
-                let serve = move || drop(shared.serve(Connection::new(stream), &generation.store));
+                let serve = move || drop(shared.serve(Connection::new(stream, None), &generation.store));
                 state.connections.push((weak, Builder::new().name("pentad-serve".to_owned()).spawn(serve)?));
                 Ok(())
             });

@@ -85,8 +85,9 @@ impl Member {
         if Arc::strong_count(&counted) > CONNECTIONS_MAX + 1 {
             return Ok(None);
         }
-        let id = self
-            .call(&mut connection, None, |connection, _| request::send_claim(connection, claim, purpose))?;
+        let id = self.call(&mut connection, None, false, |connection, _| {
+            request::send_claim(connection, claim, purpose)
+        })?;
         Ok(id.map(|id| Turn { id, guard: Box::new((connection, counted)) }))
     }
 

@@ -67,18 +67,20 @@ fn register_fork_handlers() -> io::Result<()> {
 
 /// The process that opened a store.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Process {
+#[doc(hidden)]
+pub struct Process {
     forks: u64,
 }
 
 impl Process {
-    pub(crate) fn current() -> io::Result<Self> {
+    /// The calling process. After one success, this never fails.
+    pub fn current() -> io::Result<Self> {
         register_fork_handlers().map(|()| Self { forks: FORKS.load(Ordering::Relaxed) })
     }
 
     /// Whether the caller runs in this process, and not in a forked child of it.
     #[inline]
-    pub(crate) fn is_current(self) -> bool {
+    pub fn is_current(self) -> bool {
         self.forks == FORKS.load(Ordering::Relaxed)
     }
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
@@ -44,6 +45,16 @@ fn range_lock(
 
 fn open_in(dir: BorrowedFd<'_>, name: &str, flags: OFlags) -> io::Result<OwnedFd> {
     uninterrupted(|| Ok(rustix::fs::openat(dir, name, flags | OFlags::CLOEXEC, Mode::empty())?))
+}
+
+/// A socket that does not block.
+fn new_socket<T: AsRawFd + From<OwnedFd>>() -> io::Result<Uninherited<T>> {
+    use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+    #[cfg(target_os = "linux")]
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    #[cfg(not(target_os = "linux"))]
+    let flags = SocketFlags::empty();
+    Uninherited::open(|| Ok(socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?.into()))
 }
 
 impl SharedDirectory {
@@ -94,19 +105,7 @@ impl SharedDirectory {
             Err(e) => return Err(e.into()),
         }
         let model = rustix::fs::statat(dir, model, AtFlags::empty())?;
-        let family = rustix::net::AddressFamily::UNIX;
-        let socket = Uninherited::open(|| {
-            #[cfg(target_os = "linux")]
-            let flags = rustix::net::SocketFlags::CLOEXEC | rustix::net::SocketFlags::NONBLOCK;
-            #[cfg(not(target_os = "linux"))]
-            let flags = rustix::net::SocketFlags::empty();
-            Ok(UnixListener::from(rustix::net::socket_with(
-                family,
-                rustix::net::SocketType::STREAM,
-                flags,
-                None,
-            )?))
-        })?;
+        let socket = new_socket::<UnixListener>()?;
         rustix::net::bind(socket.get()?, &rustix::net::SocketAddrUnix::new(self.path()?.join(name))?)?;
         // Nobody can connect before `listen`, so the umask does not matter.
         rustix::fs::chmodat(dir, name, Mode::from_raw_mode(model.st_mode & 0o666), AtFlags::empty())?;
@@ -123,15 +122,23 @@ impl SharedDirectory {
         Ok(Listener(socket))
     }
 
-    /// Connects to the socket `name`; `None` if nobody listens.
-    pub(crate) fn connect(&self, name: &str) -> io::Result<Option<Uninherited<UnixStream>>> {
-        let path = self.path()?.join(name);
-        match Uninherited::open(|| uninterrupted(|| UnixStream::connect(&path))) {
-            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
-                Ok(None)
-            }
-            connected => connected.map(Some),
+    /// Connects to the socket `name`; `None` if nobody listens. A full backlog causes
+    /// [`io::ErrorKind::WouldBlock`], and so does a later read or write that waits for `timeout`.
+    pub(crate) fn connect(
+        &self,
+        name: &str,
+        timeout: Duration,
+    ) -> io::Result<Option<Uninherited<UnixStream>>> {
+        let socket = new_socket::<UnixStream>()?;
+        let stream = socket.get()?;
+        match rustix::net::connect(stream, &rustix::net::SocketAddrUnix::new(self.path()?.join(name))?) {
+            Err(Errno::NOENT | Errno::CONNREFUSED) => return Ok(None),
+            connected => connected?,
         }
+        stream.set_nonblocking(false)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        Ok(Some(socket))
     }
 }
 

@@ -3,4 +3,5 @@
 
 pub(super) mod changes;
 pub(super) mod directory;
+pub(super) mod peer;
 pub(super) mod words;

@@ -125,18 +125,18 @@ fn child() {
     }
 }
 
-struct Running {
-    child: Child,
-    history: PathBuf,
+pub(super) struct Running {
+    pub(super) child: Child,
+    pub(super) history: PathBuf,
 }
 
 impl Running {
-    fn progress(&mut self) -> u64 {
+    pub(super) fn progress(&mut self) -> u64 {
         assert_eq!(self.child.try_wait().unwrap(), None, "a process has failed");
         fs::metadata(&self.history).map_or(0, |file| file.len())
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(super) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 }
@@ -193,6 +193,7 @@ fn run(roles: &[&'static str]) {
     drop(processes);
 
     let store = small().open(dir.join("store")).unwrap();
+    assert!(!dir.join("store/socket").exists(), "the socket of a killed leader stays");
     let mut totals = BTreeSet::new();
     let total = total_of(&store.snapshot().unwrap());
     for (id, role) in started.into_iter().enumerate() {

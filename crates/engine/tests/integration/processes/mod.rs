@@ -6,5 +6,6 @@
 mod fixture;
 mod kills;
 mod model;
+mod paused;
 mod readers;
 mod writers;

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use pentad_engine::env::Environment;
 use pentad_engine::{Batch, ErrorKind, Options, Outcome, Retention, Store, WatchEvent, WatchFilter};
 use pentad_testkit::{Random, until};
 
@@ -59,6 +60,31 @@ fn f06_a_second_writer_needs_the_option_on_both_sides() {
         assert_eq!(Options::new().join_shared(true).open(dir.path()).is_ok(), first);
         // Older versions take only this lock.
         assert!(std::fs::File::open(dir.path().join("lock")).unwrap().try_lock_shared().is_err());
+    }
+    assert!(!dir.path().join("socket").exists());
+}
+
+/// An import that began during a restart of the workers once kept all of them from starting.
+#[test]
+fn f29_a_tool_shares_the_store_if_the_last_writer_did() {
+    let dir = tempfile::tempdir().unwrap();
+    for is_shared in [true, false] {
+        drop(Options::new().shared(is_shared).open(dir.path()).unwrap());
+        let _tool = Options::new().join_shared(true).open(dir.path()).unwrap();
+        let written = Options::new().shared(true).open(dir.path()).and_then(|worker| worker.put("a", "1"));
+        assert_eq!(written.is_ok(), is_shared, "{written:?}");
+    }
+}
+
+/// The socket once stayed if the last member had never led, and some programs cannot copy a socket.
+#[test]
+fn the_last_member_removes_the_socket() {
+    let dir = tempfile::tempdir().unwrap();
+    let options =
+        Options::new().environment(Environment { background: false, ..Environment::real() }).shared(true);
+    for member in [(); 2].map(|()| options.open(dir.path()).unwrap()) {
+        assert!(dir.path().join("socket").exists());
+        member.close().unwrap();
     }
     assert!(!dir.path().join("socket").exists());
 }

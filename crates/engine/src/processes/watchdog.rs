@@ -1,0 +1,86 @@
+//! Ends a member's wait for a paused leader, and lets it wait for a slow one.
+//!
+//! While a request waits, the member sends a *probe*: a greeting on a second connection. A running leader of any
+//! version answers it without the commit queue or the disk, except while it opens or closes the store.
+//!
+//! Invariant: the watchdog counts its checks and not the time, so a stall of the whole machine counts once.
+
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use super::follower::Follower;
+use super::request::send_greeting;
+use crate::env::{Clock, Peer, Uninherited};
+use crate::format::names;
+use crate::log::head::Flag;
+
+/// The time limit of a member's system calls on its socket.
+pub(super) const SOCKET_TIMEOUT: Duration = Duration::from_millis(250);
+const CHECK_PERIOD_NS: u64 = 1_000_000_000;
+/// A wait fails after this many checks in a row have found the leader stopped by a signal or a debugger.
+const STOPPED_CHECKS_MAX: u64 = 5;
+/// The same for a probe without an answer. The system does not report a frozen container as stopped.
+const SILENT_CHECKS_MAX: u64 = 60;
+
+/// The state of one wait.
+pub(super) struct Watchdog<'a> {
+    follower: &'a Follower,
+    probe: Option<Uninherited<UnixStream>>,
+    checked_ns: u64,
+    stopped_checks: u64,
+    silent_checks: u64,
+}
+
+impl<'a> Watchdog<'a> {
+    pub(super) fn new(follower: &'a Follower) -> Self {
+        let checked_ns = follower.clock.monotonic_ns();
+        Self { follower, probe: None, checked_ns, stopped_checks: 0, silent_checks: 0 }
+    }
+
+    /// Fails with [`io::ErrorKind::TimedOut`] if the wait on `stream` should end.
+    pub(super) fn check(&mut self, stream: &UnixStream) -> io::Result<()> {
+        let Follower { clock, dir, flags, options, .. } = self.follower;
+        if clock.monotonic_ns() - self.checked_ns < CHECK_PERIOD_NS {
+            return Ok(());
+        }
+        self.checked_ns = clock.monotonic_ns();
+        // Without a probe, for example for lack of descriptors, only the state of the process counts.
+        let (leader, has_answered) = (Peer::of(stream), self.poll_probe().ok());
+        let is_stopped = has_answered != Some(true) && leader.is_stopped();
+        let is_silent = has_answered == Some(false) && flags.directory.is_raised(Flag::Publishing)?;
+        self.stopped_checks = if is_stopped { self.stopped_checks + 1 } else { 0 };
+        self.silent_checks = if is_silent { self.silent_checks + 1 } else { 0 };
+        let checks_min = options.lock_timeout.as_secs();
+        let state = if self.stopped_checks >= STOPPED_CHECKS_MAX.max(checks_min) {
+            "is paused"
+        } else if self.silent_checks >= SILENT_CHECKS_MAX.max(checks_min) {
+            "does not answer"
+        } else {
+            return Ok(());
+        };
+        let text = format!("{leader} leads the shared store {} and {state}; resume or end it", dir.display());
+        Err(io::Error::new(io::ErrorKind::TimedOut, text))
+    }
+
+    /// Sends a probe unless one is under way. Returns whether the leader has answered or closed it.
+    fn poll_probe(&mut self) -> io::Result<bool> {
+        let Some(probe) = self.probe.take() else {
+            let probe = match self.follower.flags.directory.connect(names::SOCKET, SOCKET_TIMEOUT) {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+                probe => probe?.ok_or(io::ErrorKind::NotFound)?,
+            };
+            probe.get()?.set_nonblocking(true)?;
+            send_greeting(&mut probe.get()?, None)?;
+            self.probe = Some(probe);
+            return Ok(false);
+        };
+        match io::Read::read(&mut probe.get()?, &mut [0]) {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                self.probe = Some(probe);
+                Ok(false)
+            }
+            read => read.map(|_| true),
+        }
+    }
+}
