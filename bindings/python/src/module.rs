@@ -16,8 +16,6 @@ mod _pentad {
     #[pymodule_export]
     use crate::process::exit::_close_all;
     #[pymodule_export]
-    use crate::process::fork::_after_fork;
-    #[pymodule_export]
     use crate::process::wakeups::_wakeups;
     #[pymodule_export]
     use crate::range::Range;
@@ -34,6 +32,8 @@ mod _pentad {
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        // Registers the handlers for forks.
+        pentad_engine::env::Process::current()?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

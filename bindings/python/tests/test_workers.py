@@ -1,5 +1,6 @@
 """Handles that workers inherit or unpickle, and stores that several processes write."""
 
+import ctypes
 import multiprocessing
 import os
 import pickle
@@ -70,6 +71,25 @@ def test_transactions_of_all_workers_add_up(tmp_path: Path, method: str, size: i
         with workers(method, size, count, db, multiprocessing.get_context(method).Barrier(size)):
             pass
         assert int(db["sum"]) == size * 50
+
+
+def test_a_handle_survives_a_fork_without_the_hooks_of_the_interpreter(tmp_path: Path) -> None:
+    """uWSGI forks from C, and every call in its workers once failed."""
+    with pentad.open(tmp_path / "store", shared=True) as db:
+        # Such a fork needs an interpreter without other threads.
+        in_worker("spawn", increment_around_a_fork_from_c, db)
+        assert db["visits"] == b"2"
+
+
+def increment_around_a_fork_from_c(db: pentad.Store) -> None:
+    db.increment("visits")
+    if worker := ctypes.PyDLL(None).fork():
+        os.waitpid(worker, 0)
+        return
+    try:
+        db.increment("visits")
+    finally:
+        os._exit(0)
 
 
 def open_first(path: Path, parent: Connection) -> None:

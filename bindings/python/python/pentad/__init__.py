@@ -12,7 +12,6 @@ and backups. Every exception of a store is a ``pentad.Error``. ``pentad.aio`` is
 """
 
 import atexit
-import os
 from collections.abc import Mapping, MutableMapping
 
 from pentad._errors import (
@@ -56,7 +55,6 @@ from pentad._pentad import (
     Watch,
     WatchEvent,
     __version__,
-    _after_fork,
     _close_all,
     backups,
     connect,
@@ -116,6 +114,3 @@ MutableMapping.register(Store)
 
 # A store that is still open when the interpreter ends is closed, so that its next open is quick.
 atexit.register(_close_all)
-# A child process opens the stores of its parent again.
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)

@@ -6,20 +6,11 @@
 //! Invariant: a value that was made before a fork is neither used nor dropped in the child.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+use pentad_engine::env::Process;
 use pyo3::prelude::*;
 
 use crate::errors::ForkedError;
-
-/// The number of forks between the first process and this one.
-static GENERATION: AtomicU64 = AtomicU64::new(0);
-
-/// Called by the interpreter in the child after each fork.
-#[pyfunction]
-pub(crate) fn _after_fork() {
-    GENERATION.fetch_add(1, Ordering::Relaxed);
-}
 
 /// A value that only the process that made it may use.
 ///
@@ -28,17 +19,18 @@ pub(crate) fn _after_fork() {
 pub(crate) struct OfProcess<T: Send> {
     /// `Some`, except during the drop.
     inner: Option<T>,
-    generation: u64,
+    /// The engine also notices a fork from C, as in uWSGI, which runs no hooks of the interpreter.
+    process: Process,
 }
 
 impl<T: Send> OfProcess<T> {
     pub(crate) fn new(inner: T) -> Self {
-        Self { inner: Some(inner), generation: GENERATION.load(Ordering::Relaxed) }
+        Self { inner: Some(inner), process: Process::current().expect("it has worked at the import") }
     }
 
     /// Whether this is the process that made the value.
     pub(crate) fn is_here(&self) -> bool {
-        self.generation == GENERATION.load(Ordering::Relaxed)
+        self.process.is_current()
     }
 
     /// The value, or the error for a child.
