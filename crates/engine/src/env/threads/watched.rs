@@ -223,12 +223,18 @@ impl<T> Drop for RwLockWriteGuard<'_, T> {
 }
 
 /// [`std::sync::OnceLock`].
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct OnceLock<T> {
     inner: sync::OnceLock<T>,
     filled: AtomicBool,
     /// Held by the thread that sets the value.
     filling: sync::Mutex<()>,
+}
+
+impl<T> Default for OnceLock<T> {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl<T: Clone> Clone for OnceLock<T> {
