@@ -74,7 +74,7 @@ def test_transactions_of_all_workers_add_up(tmp_path: Path, method: str, size: i
 
 
 def test_a_handle_survives_a_fork_without_the_hooks_of_the_interpreter(tmp_path: Path) -> None:
-    """uWSGI forks from C, and every call in its workers once failed."""
+    """Every call once failed in the workers of uWSGI, which forks from C."""
     with pentad.open(tmp_path / "store", shared=True) as db:
         # Such a fork needs an interpreter without other threads.
         in_worker("spawn", increment_around_a_fork_from_c, db)
