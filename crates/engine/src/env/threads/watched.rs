@@ -50,6 +50,12 @@ pub(crate) struct MutexGuard<'a, T> {
     ordering: &'a HappensBefore,
 }
 
+impl<T> From<T> for Mutex<T> {
+    fn from(value: T) -> Self {
+        Self::new(value)
+    }
+}
+
 impl<T> Mutex<T> {
     pub(crate) const fn new(value: T) -> Self {
         Self { inner: sync::Mutex::new(value), ordering: HappensBefore(AtomicU64::new(0)) }
