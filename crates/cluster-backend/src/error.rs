@@ -7,6 +7,7 @@ use std::fmt;
 
 use pentad_client::wire;
 use pentad_client::wire::{Failure, FailureKind};
+use pentad_server::error::{failure, io_failure};
 use pentad_traits::ErrorCode;
 use tonic::Status;
 
@@ -71,25 +72,17 @@ pub struct Error {
 impl Error {
     /// An error of `kind` with the message `text`.
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        let failure = wire::Failure::new(kind.on_the_wire(), text);
-        Self {
-            failure: Box::new(match kind {
-                ErrorKind::Refused => failure.with_code(ErrorCode::StaleOperation),
-                ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::Overloaded => {
-                    failure.with_retry_after_ms(100)
-                }
-                _ => failure,
-            }),
+        let failure = failure(kind.on_the_wire(), text);
+        if kind == ErrorKind::Refused {
+            failure.with_code(ErrorCode::StaleOperation).into()
+        } else {
+            failure.into()
         }
     }
 
     /// An error of the operating system, which occurred while `doing` something.
     pub(crate) fn io(doing: impl fmt::Display, error: &std::io::Error) -> Self {
-        let kind = match error.kind() {
-            std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => ErrorKind::DiskFull,
-            _ => ErrorKind::Io,
-        };
-        Self::new(kind, format!("cannot {doing}: {error}"))
+        io_failure(doing, error).into()
     }
 
     /// Marks the outcome of the write as unknown.
@@ -218,27 +211,6 @@ pub(crate) fn failure_of(error: &pentad_engine::Error) -> Failure {
         (Engine::Poisoned, _) => failure.with_code(ErrorCode::StorageIoError),
         _ => failure,
     }
-}
-
-/// The failure behind an error of the keyspace.
-pub(crate) fn failure_in(error: &pentad_keyspace::Error) -> Failure {
-    let known = error.cause::<Failure>().cloned().or_else(|| error.cause().map(failure_of));
-    known.unwrap_or_else(|| {
-        use pentad_keyspace::ErrorKind as Kind;
-        let kind = match error.kind() {
-            Kind::InvalidInput | Kind::StoreNotFound | Kind::NotAStore => FailureKind::InvalidInput,
-            Kind::LimitExceeded => FailureKind::LimitExceeded,
-            Kind::KeyNotFound => FailureKind::KeyNotFound,
-            Kind::WrongType => FailureKind::WrongType,
-            Kind::Unavailable => FailureKind::Unavailable,
-            Kind::Closed => FailureKind::Stopped,
-            Kind::NotRetained => FailureKind::Pruned,
-            Kind::Damaged => FailureKind::Damaged,
-            Kind::Unsupported => FailureKind::Unsupported,
-            _ => FailureKind::Io,
-        };
-        Failure { outcome_unknown: error.is_outcome_unknown(), ..Failure::new(kind, error.to_string()) }
-    })
 }
 
 /// The status of a failed call. The details hold the complete error.

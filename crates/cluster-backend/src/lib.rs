@@ -31,22 +31,14 @@
 
 #![forbid(unsafe_code)]
 
-mod access;
-mod bucket;
-mod calls;
-mod client_api;
+mod backend;
 mod clock;
 mod command;
 mod disk;
 mod env;
 mod error;
-mod gateway;
-mod handler;
 mod health;
-mod http;
 mod identity;
-mod keyspace;
-mod kv_backend;
 mod maintenance;
 mod membership;
 mod node;
@@ -54,23 +46,18 @@ mod peers;
 mod planted;
 mod raft;
 mod random;
-mod reads;
-mod server;
+mod requests;
 #[cfg(test)]
 mod simulation;
 mod state;
-mod store_engine;
-mod telemetry;
-mod transport;
 
 pub use error::{Error, ErrorKind, Result};
-pub use gateway::{Connection, Gateway, Guest, Protocol};
-pub use node::{BucketRole, Node, NodeBuilder, Survivor};
+pub use node::{Node, NodeBuilder, Survivor};
 pub use pentad_client::Security;
 pub use pentad_engine::{Backups, Compression, Retention};
+pub use pentad_server::{BucketRole, Connection, Gateway, Guest, Protocol, Relay};
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, KvBackend, KvError,
     ReadConsistencyPolicy, StoreEngine,
 };
 pub use raft::Timing;
-pub use state::Relay;

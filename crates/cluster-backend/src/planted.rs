@@ -60,6 +60,7 @@ pub(crate) enum Bug {
     /// Time stands still without writes.
     NoClockEntries,
     /// A watch that continues on another node skips the commits in between.
+    #[cfg(test)]
     WatchResumesAtPresent,
     /// A node starts with log entries that contradict its store.
     ConflictingLogKept,

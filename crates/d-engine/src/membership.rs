@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::{Stream, stream};
 use pentad_client::wire::{MemberStatus, MembersResponse};
 use pentad_client::{Caller as _, Failure};
-use pentad_cluster_backend::{Gateway, Guest};
 use pentad_keyspace::At;
+use pentad_server::{Gateway, Guest};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 

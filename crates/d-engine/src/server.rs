@@ -8,7 +8,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use pentad_client::MESSAGE_BYTES_MAX;
-use pentad_cluster_backend::{Connection, Gateway, Protocol};
+use pentad_server::{Connection, Gateway, Protocol};
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 
@@ -20,7 +20,7 @@ use crate::wire::raft_client_service_server::RaftClientServiceServer;
 /// Streams of one connection.
 const STREAMS_MAX: u32 = 1_024;
 
-/// The client protocol of d-engine, for [`Node::serve_protocol`](pentad_cluster_backend::Node::serve_protocol).
+/// The client protocol of d-engine, for [`Server::serve_protocol`](pentad_server::Server::serve_protocol).
 #[derive(Debug, Default)]
 pub struct DEngine {
     membership: Arc<Membership>,

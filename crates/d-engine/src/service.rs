@@ -9,7 +9,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use hyper::Uri;
 use pentad_client::{Failure, MESSAGE_BYTES_MAX};
-use pentad_cluster_backend::{Gateway, Guest};
+use pentad_server::{Gateway, Guest};
 use tonic::{Request, Response, Status};
 
 use crate::membership::Membership;

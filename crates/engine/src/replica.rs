@@ -6,10 +6,11 @@
 //! | store a long value of that log without a second copy | [`SharedRecord`] |
 //! | commit the applied position together with the data | [`Batch::put_system`](crate::Batch::put_system) |
 //! | give a commit the same time on every replica | [`Batch::at`](crate::Batch::at) |
+//! | send a backup piece by piece | [`LentBackup`] |
 //! | receive a snapshot piece by piece | [`ArrivingBackup`] |
 //! | let a program read a replica and not write to it | [`Store::read_only_handle`](crate::Store::read_only_handle) |
 
-pub use crate::backup::{ArrivingBackup, MissingPart};
+pub use crate::backup::{ArrivingBackup, LentBackup, MissingPart};
 pub use crate::record_log::share::SharedRecord;
 pub use crate::record_log::{
     Group, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats, SMALL_BYTES_MAX, SMALL_COUNT_MAX,

@@ -66,7 +66,9 @@ impl Maintenance for Session {
         let caller = self.caller(&request).await?;
         let status = caller.complete_status();
         let extent = call::Kind::Extent(ExtentRequest { consistency: Consistency::Eventual.into() });
-        let stats = caller.replica_for(&extent).await.map_err(errors::of)?.stats();
+        caller.may_call().map_err(errors::of)?;
+        caller.permits(&extent).map_err(errors::of)?;
+        let stats = caller.report().map_err(errors::of)?;
         let shows_sizes = caller.covers_all_keys();
         let bytes = |bytes: u64| if shows_sizes { i64::try_from(bytes).unwrap_or(i64::MAX) } else { 0 };
         let errors = (!status.puts_refused.is_empty()).then(|| status.puts_refused.clone());

@@ -1,12 +1,12 @@
 //! `Etcd`: the protocol as a node sees it.
 
-use pentad_cluster_backend::{Connection, Gateway, Protocol};
+use pentad_server::{Connection, Gateway, Protocol};
 
 use crate::member::Member;
 use crate::session::Session;
 use crate::{http, leases};
 
-/// The protocol of etcd v3, for [`Node::serve_protocol`](pentad_cluster_backend::Node::serve_protocol).
+/// The protocol of etcd v3, for [`Server::serve_protocol`](pentad_server::Server::serve_protocol).
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Etcd {}

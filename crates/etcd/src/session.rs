@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use pentad_client::FailureKind;
-use pentad_cluster_backend::{Gateway, Guest};
+use pentad_server::{Gateway, Guest};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 

@@ -319,6 +319,18 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         Err(Error::new(ErrorKind::Unsupported, text))
     }
 
+    /// Whether a commit honours [`Batch::request`]. A server needs that, because its clients repeat writes. An
+    /// implementation that says yes must also answer eventual reads with a state that is no older than its last read.
+    fn applies_requests_once(&self) -> bool {
+        false
+    }
+
+    /// The files of the store, if this process has them.
+    #[doc(hidden)]
+    fn files(&self) -> Option<&dyn crate::files::Files> {
+        None
+    }
+
     /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
     #[doc(hidden)]
     fn implementation(&self) -> Option<&dyn Any> {

@@ -41,6 +41,8 @@ mod bucket;
 mod copies;
 mod error;
 mod extended;
+#[doc(hidden)]
+pub mod files;
 mod handoff;
 mod hash;
 mod interfaces;

@@ -199,6 +199,12 @@ pub trait View: Debug + Send + Sync + 'static {
         true
     }
 
+    /// The same commit at a later time; `None` if the backend cannot do that.
+    #[doc(hidden)]
+    fn later(&self, _time: u64) -> Option<Arc<dyn View>> {
+        None
+    }
+
     /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
     #[doc(hidden)]
     fn implementation(&self) -> Option<&dyn std::any::Any> {

@@ -4,6 +4,7 @@
 //! clock, even if store time is ahead of it.
 
 mod batch;
+mod files;
 mod view;
 mod watch;
 
@@ -225,6 +226,14 @@ impl Keyspace for Directory {
     fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
         let taken = self.store.backup(to, &mut |_| ()).map_err(keyspace_error)?.backup;
         Ok(Backup::new(taken.number, taken.sequence.0, taken.bytes))
+    }
+
+    fn applies_requests_once(&self) -> bool {
+        true
+    }
+
+    fn files(&self) -> Option<&dyn pentad_keyspace::files::Files> {
+        Some(self)
     }
 
     fn implementation(&self) -> Option<&dyn std::any::Any> {

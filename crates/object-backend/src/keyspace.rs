@@ -195,6 +195,10 @@ impl Keyspace for Bucket {
         })
     }
 
+    fn applies_requests_once(&self) -> bool {
+        true
+    }
+
     fn upload(&self) -> Result<Box<dyn Upload>> {
         Ok(Box::new(self.writer()?.stream()?))
     }

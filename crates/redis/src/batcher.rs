@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_cluster_backend::Guest;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
+use pentad_server::Guest;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::sleep;
 

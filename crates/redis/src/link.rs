@@ -6,7 +6,7 @@ use std::io;
 use std::pin::pin;
 
 use bytes::BytesMut;
-use pentad_cluster_backend::Connection;
+use pentad_server::Connection;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
 use crate::backlog::Backlog;

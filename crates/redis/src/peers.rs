@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use pentad_client::{Failure, FailureKind};
-use pentad_cluster_backend::Relay;
 use pentad_keyspace::{Consistency, Result};
+use pentad_server::Relay;
 use prost::Message as _;
 
 use crate::pubsub::{Message, Record, Wanted};

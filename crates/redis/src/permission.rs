@@ -3,8 +3,8 @@
 //! Invariant: the check reads no data, so a refusal reveals nothing about any key. A refused command fails
 //! alone, and never enters a batch.
 
-use pentad_cluster_backend::Guest;
 use pentad_keyspace::KeyRange;
+use pentad_server::Guest;
 
 use crate::arguments::is;
 use crate::commands::{Access, listed_range, set_depends};

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
-use pentad_cluster_backend::{Connection, Gateway, Guest, Protocol};
+use pentad_server::{Connection, Gateway, Guest, Protocol};
 
 use crate::batcher::Batcher;
 use crate::cursors::Cursors;
@@ -14,7 +14,7 @@ use crate::pubsub::{Channels, Journal, Notifier};
 use crate::scripts::Cache;
 use crate::session::Session;
 
-/// The Redis protocol, for [`Node::serve_protocol`](pentad_cluster_backend::Node::serve_protocol).
+/// The Redis protocol, for [`Server::serve_protocol`](pentad_server::Server::serve_protocol).
 #[derive(Debug, Default)]
 pub struct Redis {
     shared: OnceLock<Arc<Shared>>,

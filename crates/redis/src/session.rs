@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use pentad_cluster_backend::{Connection, Gateway, Guest};
+use pentad_server::{Connection, Gateway, Guest};
 
 use self::block::Block;
 use crate::batcher::{Batcher, Job, Watched};

@@ -33,6 +33,12 @@ struct Layer {
 /// Runtimes, transports, consensus and command lines, which the layers below the node do not use.
 const ABOVE: &[&str] = &["async-std", "clap", "hyper", "openraft", "smol", "tokio", "tonic"];
 
+/// The server and its protocols work with any keyspace, so they use no storage and no consensus.
+const STORAGE: &[&str] = &["clap", "openraft", "pentad-engine", "slatedb"];
+
+/// One released method of the server returns a type of the engine. Only the cluster enables this optional dependency.
+const RELEASED_EDGE: (&str, &str) = ("pentad-server", "pentad-local-backend");
+
 const LAYERS: &[Layer] = &[
     Layer {
         package: "pentad-traits",
@@ -78,8 +84,22 @@ const LAYERS: &[Layer] = &[
         never: &["clap", "openraft", "pentad-engine", "tonic"],
     },
     Layer {
+        package: "pentad-server",
+        uses: &["pentad-keyspace", "pentad-client", "pentad-local-backend"],
+        tests_use: &["pentad-any", "pentad-engine", "pentad-testkit", "pentad-traits"],
+        only: None,
+        never: STORAGE,
+    },
+    Layer {
         package: "pentad-cluster-backend",
-        uses: &["pentad-keyspace", "pentad-local-backend", "pentad-traits", "pentad-engine", "pentad-client"],
+        uses: &[
+            "pentad-server",
+            "pentad-keyspace",
+            "pentad-local-backend",
+            "pentad-traits",
+            "pentad-engine",
+            "pentad-client",
+        ],
         tests_use: &["pentad-cluster-backend", "pentad-testkit", "pentad-testkit-nodes"],
         only: None,
         never: &["clap"],
@@ -94,30 +114,36 @@ const LAYERS: &[Layer] = &[
             "pentad-client",
             "pentad-object-backend",
         ],
-        tests_use: &["pentad-any", "pentad-cluster-backend", "pentad-testkit", "pentad-testkit-nodes"],
+        tests_use: &[
+            "pentad-any",
+            "pentad-cluster-backend",
+            "pentad-server",
+            "pentad-testkit",
+            "pentad-testkit-nodes",
+        ],
         only: None,
         never: &["clap", "openraft"],
     },
     Layer {
         package: "pentad-d-engine",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-cluster-backend"],
-        tests_use: &[],
+        uses: &["pentad-keyspace", "pentad-client", "pentad-server"],
+        tests_use: &["pentad-cluster-backend"],
         only: None,
-        never: &["clap"],
+        never: STORAGE,
     },
     Layer {
         package: "pentad-etcd",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-cluster-backend"],
-        tests_use: &["pentad-etcd", "pentad-testkit", "pentad-testkit-nodes"],
+        uses: &["pentad-keyspace", "pentad-client", "pentad-server"],
+        tests_use: &["pentad-cluster-backend", "pentad-etcd", "pentad-testkit", "pentad-testkit-nodes"],
         only: None,
-        never: &["clap"],
+        never: STORAGE,
     },
     Layer {
         package: "pentad-redis",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-cluster-backend"],
-        tests_use: &["pentad-redis", "pentad-testkit", "pentad-testkit-nodes"],
+        uses: &["pentad-keyspace", "pentad-client", "pentad-server"],
+        tests_use: &["pentad-cluster-backend", "pentad-redis", "pentad-testkit", "pentad-testkit-nodes"],
         only: None,
-        never: &["clap"],
+        never: STORAGE,
     },
     Layer {
         package: "pentad",
@@ -132,6 +158,7 @@ const LAYERS: &[Layer] = &[
             "pentad-etcd",
             "pentad-object-backend",
             "pentad-redis",
+            "pentad-server",
             "pentad-ycsb",
         ],
         tests_use: &["pentad", "pentad-traits", "pentad-testkit"],
@@ -248,6 +275,21 @@ impl Graph {
                     built_with.insert(name_of[&dependency.pkg].clone());
                 }
             }
+        }
+        let (from, to) = RELEASED_EDGE;
+        let edges = |name| {
+            metadata
+                .packages
+                .iter()
+                .filter(move |it| it.name.as_str() == name)
+                .flat_map(|it| &it.dependencies)
+        };
+        let enables = |name| edges(name).any(|it| it.name == from && !it.features.is_empty());
+        let mut without_storage = LAYERS.iter().filter(|layer| layer.never == STORAGE);
+        if edges(from).any(|it| it.name == to && it.optional)
+            && !without_storage.any(|layer| enables(layer.package))
+        {
+            graph.built_with.entry(from.to_owned()).or_default().remove(to);
         }
         Ok(graph)
     }

@@ -215,3 +215,33 @@ fn f31_f32_applications_run_on_a_node() {
 fn f31_f32_applications_run_on_a_client() {
     check(Place::ClientOfThree);
 }
+
+#[test]
+fn f31_f32_applications_run_on_a_served_directory() {
+    check(Place::ServedDirectory);
+}
+
+/// The server does not see the writers beside it, so only the store can give a client its turn.
+#[test]
+fn f32_a_client_commits_beside_a_local_writer_and_loses_no_update() {
+    let site = Site::start(Place::ServedDirectory);
+    let (remote, local, is_done) = (site.database(), site.beside().unwrap(), AtomicBool::new(false));
+    let local: &pentad_any::Store = &local;
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let increments = std::iter::repeat_with(|| local.increment("n", 1).unwrap());
+            increments.take_while(|_| !is_done.load(Relaxed)).count() + 1
+        });
+        let added = (0..5).try_for_each(|_| {
+            remote.transact(|sum| {
+                let old = sum.get("n")?.map_or(0, |it| str::from_utf8(&it).unwrap().parse().unwrap());
+                thread::sleep(Duration::from_millis(50));
+                sum.put("n", (old + 1_u64).to_string());
+                Ok(())
+            })
+        });
+        is_done.store(true, Relaxed);
+        added.unwrap();
+        assert_eq!((writer.join().unwrap() + 5).to_string(), local.get("n").unwrap().unwrap());
+    });
+}

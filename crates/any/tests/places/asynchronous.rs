@@ -39,7 +39,7 @@ pub(crate) fn check(place: Place) {
 
 #[test]
 fn asynchronous_calls_work_in_a_directory_a_node_and_a_cluster() {
-    [Place::Directory, Place::Node, Place::Client].into_iter().for_each(check);
+    [Place::Directory, Place::ServedDirectory, Place::Node, Place::Client].into_iter().for_each(check);
 }
 
 async fn all<T>(items: impl Stream<Item = pentad_any::Result<T>>) -> Result<Vec<T>> {

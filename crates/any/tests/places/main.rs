@@ -79,6 +79,11 @@ fn f16_f17_a_directory_behaves_like_every_place() {
 }
 
 #[test]
+fn f16_f17_a_served_directory_behaves_like_every_place() {
+    check(Place::ServedDirectory, &State::OF_ONE_COPY);
+}
+
+#[test]
 fn f16_f17_a_node_behaves_like_every_place() {
     check(Place::Node, &[&State::OF_ONE_COPY[..], &[State::NewLeader]].concat());
 }

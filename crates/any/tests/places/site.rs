@@ -3,13 +3,16 @@
 use pentad_any::keyspace::wait;
 use pentad_any::{Client, Database, Options};
 use pentad_cluster_backend::NodeBuilder;
-use pentad_testkit::{PATIENCE, until};
+use pentad_server::Server;
+use pentad_testkit::{PATIENCE, free_address, until};
 use pentad_testkit_nodes::Cluster;
 use tempfile::TempDir;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     Directory,
+    /// A client of a server that shares its directory with other processes.
+    ServedDirectory,
     /// A single-node cluster, in this process.
     Node,
     /// The second of three nodes in this process.
@@ -36,7 +39,7 @@ impl Place {
     }
 
     pub(crate) fn is_cluster(self) -> bool {
-        self.nodes() > 0
+        self.nodes() > 0 || self == Self::ServedDirectory
     }
 }
 
@@ -44,6 +47,8 @@ pub(crate) struct Site {
     place: Place,
     database: Option<Database>,
     cluster: Cluster,
+    served: Option<(Server, pentad_engine::Store)>,
+    listen: String,
     /// For the methods of a node that need a runtime.
     runtime: tokio::runtime::Runtime,
     directory: TempDir,
@@ -64,7 +69,8 @@ impl Site {
             builder.threads(1)
         };
         let cluster = runtime.block_on(Cluster::start(place.nodes(), &options));
-        let mut site = Self { place, database: None, cluster, runtime, directory };
+        let mut site =
+            Self { place, database: None, cluster, served: None, listen: free_address(), runtime, directory };
         site.open();
         site
     }
@@ -73,6 +79,7 @@ impl Site {
         let path = self.directory.path().join("store").display().to_string();
         match self.place {
             Place::Directory => path,
+            Place::ServedDirectory => format!("pentad://{}", self.listen),
             #[cfg(feature = "object")]
             Place::Bucket => format!("file://{path}"),
             _ => format!("pentad://{}", self.cluster.addresses().join(",")),
@@ -80,6 +87,13 @@ impl Site {
     }
 
     fn open(&mut self) {
+        if self.place == Place::ServedDirectory {
+            let store =
+                pentad_engine::Options::new().shared(true).open(self.directory.path().join("store")).unwrap();
+            let keyspace = std::sync::Arc::new(pentad_local_backend::Directory::new(store.clone()));
+            self.served =
+                Some((Server::builder().listen(&self.listen).threads(1).start(keyspace).unwrap(), store));
+        }
         self.database = Some(match self.place {
             Place::Node => Database::new(self.cluster.node(0).keyspace()),
             Place::NodeOfThree => Database::new(self.cluster.all().nth(1).unwrap().keyspace()),
@@ -89,6 +103,13 @@ impl Site {
 
     pub(crate) fn database(&self) -> Database {
         self.database.clone().expect("the store is open")
+    }
+
+    /// A handle that writes to a served directory without its server.
+    pub(crate) fn beside(&self) -> Option<Database> {
+        Some(Database::new(std::sync::Arc::new(pentad_local_backend::Directory::new(
+            self.served.as_ref()?.1.clone(),
+        ))))
     }
 
     /// Closes the handle, so that another process can open the store. Nodes keep running.
@@ -104,6 +125,10 @@ impl Site {
 
     pub(crate) fn stop(&mut self) {
         self.close();
+        if let Some((server, store)) = self.served.take() {
+            wait(server.shutdown());
+            store.close().unwrap();
+        }
         (0..self.place.nodes()).for_each(|number| self.runtime.block_on(self.cluster.stop(number)));
     }
 

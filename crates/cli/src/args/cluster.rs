@@ -89,6 +89,9 @@ pub(crate) struct ServeArgs {
     /// Host and port for d-engine clients, as in 127.0.0.1:9081 [default: none]
     #[arg(long, value_name = "ADDR")]
     pub(crate) d_engine: Option<String>,
+    /// In a new directory, create a plain store instead of a node. An existing store is served without this
+    #[arg(long)]
+    pub(crate) standalone: bool,
     /// With a bucket: only read, and never take over from the writer
     #[arg(long)]
     pub(crate) read_only: bool,

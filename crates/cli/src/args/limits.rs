@@ -1,8 +1,8 @@
 //! Limits on the resources of a node.
 
 use clap::{Args, value_parser};
-use pentad_cluster_backend::NodeBuilder;
 use pentad_engine::Retention;
+use pentad_server::ServerBuilder;
 
 /// Limits of `serve`.
 #[derive(Args, Clone, Copy, Debug)]
@@ -36,12 +36,10 @@ fn retention(text: &str) -> Result<Retention, &'static str> {
 }
 
 impl LimitArgs {
-    /// A node with these limits.
-    pub(crate) fn apply(self, builder: NodeBuilder) -> NodeBuilder {
+    /// A server with these limits.
+    pub(crate) fn apply(self, builder: ServerBuilder) -> ServerBuilder {
         let size = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
-        self.retention
-            .into_iter()
-            .fold(builder, NodeBuilder::retention)
+        builder
             .connections_max(size(self.connections_max))
             .streams_max(self.streams_max)
             .call_bytes_max(self.call_bytes_max)

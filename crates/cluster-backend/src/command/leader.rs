@@ -8,8 +8,7 @@ use pentad_client::wire::complete::expiry::When;
 use pentad_client::wire::complete::operation::Kind;
 use pentad_client::wire::complete::{Expiry, Write};
 use pentad_engine::{BATCH_OPERATIONS_MAX, Store};
-
-use crate::reads::engine_bounds;
+use pentad_server::reads::range_of;
 
 /// Replaces every `after_ns` in `write` by a time, counted from `now_ns`; saturates.
 pub(crate) fn fix_times(write: &mut Write, now_ns: u64) {
@@ -44,7 +43,7 @@ pub(crate) fn may_delete_many(store: &Store, write: &Write) -> bool {
             }
             Some(Kind::Within(namespace)) => keyspace = store.find_namespace(&namespace.name).ok().flatten(),
             Some(Kind::DeleteRange(range)) => {
-                let bounds = engine_bounds(range.bounds.as_ref()).ok();
+                let bounds = range_of(range.bounds.as_ref()).ok();
                 let snapshot = keyspace.as_ref().and_then(|keyspace| keyspace.snapshot().ok());
                 let held = bounds.zip(snapshot).and_then(|(bounds, snapshot)| snapshot.estimate(bounds).ok());
                 keys += held.map_or(0, |held| held.keys);

@@ -2,12 +2,10 @@
 //!
 //! Invariant: the batch depends on the command alone, so all replicas apply the same changes.
 
-mod check;
 pub(crate) mod leader;
 mod long_values;
 mod write;
 
-pub(crate) use check::{check_write, decode_part, join_parts};
 pub(crate) use leader::fix_times;
 pub(crate) use leader::may_delete_many;
 pub(crate) use long_values::{long_put, long_puts};

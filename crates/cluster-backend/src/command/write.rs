@@ -9,10 +9,11 @@ use pentad_client::wire::complete::expiry::When;
 use pentad_client::wire::complete::operation::Kind;
 use pentad_client::wire::complete::{Previous, WriteResult, condition};
 use pentad_engine::{Batch, Expect, Expiry, Outcome, Sequence, SharedRecord, StagedStream, Store, Timestamp};
+use pentad_server::reads::range_of;
+use pentad_server::writes::{not_alone, unknown};
 
 use super::long_put;
 use crate::error::{Error, ErrorKind, Result};
-use crate::reads::engine_bounds;
 
 /// Finds the keyspace of a name. With `None` the batch stays in its keyspace.
 type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
@@ -82,7 +83,7 @@ fn require(
     let expect = match condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
         condition::Expect::Within(namespace) => return select_namespace(batch, namespace, find),
         condition::Expect::Range(range) => {
-            batch.when_range(engine_bounds(range.bounds.as_ref())?, range.keys, Sequence(range.since));
+            batch.when_range(range_of(range.bounds.as_ref())?, range.keys, Sequence(range.since));
             return Ok(());
         }
         condition::Expect::Absent(_) => Expect::Absent,
@@ -114,7 +115,7 @@ fn add(
             batch.put_expiring(&put.key, value, expiry_of(put.expiry.as_ref())?)
         }
         Kind::Delete(delete) => batch.delete(&delete.key),
-        Kind::DeleteRange(range) => batch.delete_range(engine_bounds(range.bounds.as_ref())?),
+        Kind::DeleteRange(range) => batch.delete_range(range_of(range.bounds.as_ref())?),
         Kind::Increment(increment) => batch.increment(&increment.key, increment.delta),
         Kind::SetExpiry(set) => batch.set_expiry(&set.key, expiry_of(set.expiry.as_ref())?),
         Kind::Rename(rename) => batch.rename(&rename.from, &rename.to),
@@ -132,12 +133,12 @@ fn add(
         Kind::PutHashed(put) => batch.put_hashed(put.hash, &put.value),
         Kind::DeleteWithHashed(delete) => batch.delete_with_hashed(&delete.key),
         Kind::DeleteHashed(hash) => batch.delete_hashed(*hash),
-        Kind::Stage(_) | Kind::StagedWrite(_) => return Err(not_alone()),
+        Kind::Stage(_) | Kind::StagedWrite(_) => return Err(not_alone().into()),
     };
     Ok(())
 }
 
-pub(super) fn expiry_of(expiry: Option<&wire::Expiry>) -> Result<Expiry> {
+fn expiry_of(expiry: Option<&wire::Expiry>) -> Result<Expiry> {
     let Some(expiry) = expiry else {
         return Ok(Expiry::Never);
     };
@@ -146,20 +147,6 @@ pub(super) fn expiry_of(expiry: Option<&wire::Expiry>) -> Result<Expiry> {
         // Only the parts of a staged write have durations. They count from the time of the entry on every node.
         When::AfterNs(after) => Expiry::After(Duration::from_nanos(*after)),
     })
-}
-
-pub(super) fn not_alone() -> Error {
-    Error::new(
-        ErrorKind::InvalidInput,
-        "a step of an upload and a staged write must each be a write of their own",
-    )
-}
-
-pub(super) fn unknown(what: &str) -> Error {
-    Error::new(
-        ErrorKind::Unsupported,
-        format!("a write has an unknown kind of {what}; is the client newer than the node?"),
-    )
 }
 
 /// The result of a write. It omits everything that differs between nodes, such as the tail of the log.

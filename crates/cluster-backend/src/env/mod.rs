@@ -16,12 +16,12 @@ pub(crate) use task_set::TaskSet;
 
 #[cfg(not(test))]
 pub(crate) use real::{
-    Channel, Interval, JoinHandle, RaftRuntime, environment, interval, now, sleep, spawn, spawn_blocking,
-    timeout, timeout_at,
+    Channel, JoinHandle, RaftRuntime, environment, interval, now, sleep, spawn, spawn_blocking, timeout,
+    timeout_at,
 };
 
 #[cfg(test)]
 pub(crate) use crate::simulation::{
-    Channel, Interval, JoinHandle, RaftRuntime, environment, interval, now, sleep, spawn, spawn_blocking,
-    timeout, timeout_at,
+    Channel, JoinHandle, RaftRuntime, environment, interval, now, sleep, spawn, spawn_blocking, timeout,
+    timeout_at,
 };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use pentad_engine::env::Environment;
+pub(crate) use pentad_server::host::spawn;
 pub(crate) use tokio::task::{JoinHandle, spawn_blocking};
 pub(crate) use tokio::time::Interval;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -11,11 +12,6 @@ pub(crate) use tokio::time::{sleep, timeout, timeout_at};
 pub(crate) use tonic::transport::Channel;
 
 pub(crate) use super::raft_runtime::RaftRuntime;
-
-/// Starts a task. It is boxed, so that all tasks with one result share the generic code of Tokio.
-pub(crate) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    tokio::spawn(futures_util::FutureExt::boxed(task))
-}
 
 /// The time of timers and leases. It stands still while the machine is suspended.
 pub(crate) fn now() -> Instant {

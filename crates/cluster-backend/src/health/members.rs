@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use pentad_client::wire::complete as wire;
 
+use super::Health;
 use crate::raft::{MemberState, State};
-use crate::state::Shared;
 
 /// A greater lag is a problem.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(10);
 
-impl Shared {
+impl Health {
     /// The condition of all members if this node leads, and otherwise of this node alone.
     pub(crate) fn member_health(&self, state: &State) -> Vec<wire::MemberHealth> {
-        let me = self.me.now().node_id;
+        let me = self.node.me.now().node_id;
         let known = state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
         let health = known.map(|member| wire::MemberHealth {
             id: member.info.id,
@@ -22,7 +22,7 @@ impl Shared {
                 .is_leader()
                 .then(|| u64::try_from(member.replication.lag.as_millis()).unwrap_or(u64::MAX)),
             problem: problem(member).unwrap_or_default(),
-            is_behind: member.info.id != me && is_behind(state, member, self.silent_max()),
+            is_behind: member.info.id != me && is_behind(state, member, self.node.timing.silent_max()),
         });
         health.collect()
     }

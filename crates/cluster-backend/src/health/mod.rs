@@ -5,12 +5,13 @@
 //! | `status` | the status of this node, and the list of members |
 //! | `members` | the version, the lag and the problem of each member |
 //! | `writability` | decides whether the cluster accepts writes |
-//! | `bucket` | the status and the members of a node that serves a bucket |
+//! | `metrics` | the metrics of Raft and of the disk |
 
-mod bucket;
 mod members;
+mod metrics;
 mod status;
 mod writability;
 
 pub(crate) use members::LAG_MAX;
+pub(crate) use status::Health;
 pub(crate) use writability::stall;

@@ -2,36 +2,44 @@
 //!
 //! Invariant: a member counts as reachable only if it responds in time with the store id from the membership.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::join_all;
 use pentad_client::wire::complete as wire;
+use pentad_server::backend::{Members, empty_status};
+use pentad_server::peers::STATUS_MAX;
 
 use super::members::combine_health;
 use super::writability::writability_of;
 use crate::error::Result;
-use crate::peers::VERSIONS;
 use crate::raft::Group;
-use crate::state::Shared;
+use crate::state::NodeState;
 use crate::{env, peers};
 
-/// How long a member may take to report its status.
-const STATUS_MAX: Duration = Duration::from_millis(700);
+pub(crate) struct Health {
+    pub(crate) node: Arc<NodeState>,
+    pub(crate) differences: Differences,
+    /// The number of new terms. Each had an election.
+    pub(crate) elections: AtomicU64,
+    /// The number of changes of the leader.
+    pub(crate) leader_changes: AtomicU64,
+    /// Snapshots taken by this node or received from others.
+    pub(crate) snapshots: AtomicU64,
+}
 
-impl Shared {
+impl Health {
+    pub(crate) fn new(node: Arc<NodeState>) -> Self {
+        let (differences, elections, leader_changes, snapshots) = Default::default();
+        Self { node, differences, elections, leader_changes, snapshots }
+    }
+
     /// The present status of the node, including its view of the cluster.
     pub(crate) fn status(&self) -> wire::StatusResponse {
-        let me = self.me.now();
-        let status = wire::StatusResponse {
-            node: Some(me.to_wire()),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            protocol_versions: VERSIONS.to_vec(),
-            ..wire::StatusResponse::default()
-        };
-        if let Some(server) = self.bucket() {
-            return super::bucket::status(server, status);
-        }
-        let Ok(group) = self.group() else {
+        let me = self.node.me.now();
+        let status = empty_status(me.to_wire());
+        let Ok(group) = self.node.group() else {
             return status;
         };
         let state = group.state();
@@ -69,17 +77,16 @@ impl Shared {
         group: &Group,
         info: &wire::MemberInfo,
     ) -> Option<wire::StatusResponse> {
-        let status = self.status_at(info.id, &group.addresses().now(info.id, &info.address)).await?;
-        let is_me = info.id == self.me.now().node_id;
-        (is_me || status.node.as_ref().is_some_and(|node| node.store_id == info.store_id)).then_some(status)
-    }
-
-    pub(super) async fn status_at(&self, id: u32, address: &str) -> Option<wire::StatusResponse> {
-        if id == self.me.now().node_id {
+        if info.id == self.node.me.now().node_id {
             return Some(self.status());
         }
-        let mut client = peers::cluster_client(self.channel(address).ok()?);
-        Some(env::timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?.ok()?.into_inner())
+        let channel = self.node.channel(&group.addresses().now(info.id, &info.address)).ok()?;
+        let status = env::timeout(STATUS_MAX, peers::cluster_client(channel).status(wire::StatusRequest {}))
+            .await
+            .ok()?
+            .ok()?
+            .into_inner();
+        status.node.as_ref().is_some_and(|node| node.store_id == info.store_id).then_some(status)
     }
 
     /// The present members. Asks each of the others for its status.
@@ -88,15 +95,10 @@ impl Shared {
     }
 
     /// The same, with the status of each member in the same order.
-    pub(crate) async fn members_and_answers(
-        &self,
-    ) -> Result<(wire::MembersResponse, Vec<Option<wire::StatusResponse>>)> {
-        if let Some(server) = self.bucket() {
-            return Ok(self.servers_of(server).await);
-        }
-        let group = self.group()?;
+    pub(crate) async fn members_and_answers(&self) -> Result<Members> {
+        let group = self.node.group()?;
         let state = group.state();
-        let me = self.me.now();
+        let me = self.node.me.now();
         let asked = state.members.iter().map(|member| self.status_of(&group, &member.info));
         let statuses = join_all(asked).await;
         let writability = writability_of(&state, &statuses);
@@ -130,5 +132,28 @@ impl Shared {
             health: combine_health(&state, &statuses),
         };
         Ok((members, statuses))
+    }
+}
+
+/// The replicas that differ, by node id, each with the place of the difference.
+#[derive(Debug, Default)]
+pub(crate) struct Differences(Mutex<BTreeMap<u32, String>>);
+
+impl Differences {
+    /// The nodes whose replicas differ from the majority.
+    pub(crate) fn nodes(&self) -> Vec<u32> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+    }
+
+    pub(crate) fn note(&self, node: u32, what: &str) {
+        let first =
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, what.to_owned()).is_none();
+        if first {
+            tracing::error!(
+                node,
+                "the replica of this node differs from the others {what}. Remove the node with `pentad \
+                 cluster remove {node}`, and add an empty directory"
+            );
+        }
     }
 }

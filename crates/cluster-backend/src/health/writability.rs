@@ -4,22 +4,25 @@ use std::time::Duration;
 
 use pentad_client::wire::complete as wire;
 
+use super::Health;
 use super::members::{combine_health, is_behind, problem};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::{Group, MemberState, State};
-use crate::state::Shared;
 
-impl Shared {
+impl Health {
     /// The reason why this leader refuses puts; `None` if it accepts them, or if this node is not the leader.
     pub(crate) fn refuses_puts(&self, group: &Group, state: &State) -> Option<String> {
         if !state.is_leader() {
             return None;
         }
         // A full disk can also be the cause of a stall, and says more.
-        let silent = silence(state, self.silent_max());
+        let silent = silence(state, self.node.timing.silent_max());
         silent.or_else(|| group.space().refuses_puts()).or_else(|| self.why_no_commits(state)).or_else(|| {
-            self.certificate_fault().map(|why| format!("clients refuse the certificate of the leader: {why}"))
+            self.node
+                .host
+                .certificate_fault()
+                .map(|why| format!("clients refuse the certificate of the leader: {why}"))
         })
     }
 
@@ -28,7 +31,7 @@ impl Shared {
         if !state.is_leader() {
             return None;
         }
-        silence(state, self.silent_max()).or_else(|| stall(state, self.silent_max()))
+        silence(state, self.node.timing.silent_max()).or_else(|| stall(state, self.node.timing.silent_max()))
     }
 
     /// Asks the leader whether it commits.
@@ -37,7 +40,7 @@ impl Shared {
     ///
     /// [`ErrorKind::Unavailable`] with the reason why it does not.
     pub(crate) async fn check_commits(&self) -> Result<()> {
-        let group = self.group()?;
+        let group = self.node.group()?;
         let state = group.state();
         let why_not = match state.leader.and_then(|id| state.member(id)) {
             None => "no leader is known at the moment".to_owned(),

@@ -5,17 +5,16 @@
 //! on it. A stored id never changes.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use pentad_client::security::Credentials;
 use pentad_client::wire;
+use pentad_server::peers::Peers;
 use prost::Message;
 
 use super::membership_status::MembershipStatus;
-use crate::env::{Channel, DiskPath};
+use crate::env::{Channel, DiskPath, TaskSet};
 use crate::error::{Error, ErrorKind, Result};
 use crate::{peers, random};
 
@@ -130,15 +129,12 @@ impl Identity {
 /// The identity of this node, shared by all its tasks.
 #[derive(Debug)]
 pub(crate) struct LocalNode {
-    /// `None` in the server of a bucket.
-    path: Option<DiskPath>,
+    path: DiskPath,
     current: ArcSwap<Identity>,
     /// Held during a change.
     changing: Mutex<()>,
-    /// The local address for outgoing connections, if the system would choose another. Not stored.
-    source_address: OnceLock<IpAddr>,
-    /// The certificates for connections to other nodes; unset without encryption. Not stored.
-    credentials: OnceLock<Arc<Credentials>>,
+    /// Set when the node starts. Not stored.
+    pub(crate) peers: OnceLock<Arc<Peers>>,
     /// Not stored.
     membership_status: MembershipStatus,
 }
@@ -162,27 +158,22 @@ impl LocalNode {
             );
             return Err(Error::new(ErrorKind::Damaged, text));
         };
-        Ok(Some(Self::of(Some(path), identity)))
+        Ok(Some(Self::of(path, identity)))
     }
 
     /// Stores a new identity at `path`. It is durable when this returns.
     pub(crate) fn create(path: &DiskPath, identity: Identity) -> Result<Arc<Self>> {
         path.replace(&identity.encode())?;
-        Ok(Self::of(Some(path), identity))
+        Ok(Self::of(path, identity))
     }
 
-    pub(crate) fn in_memory(identity: Identity) -> Arc<Self> {
-        Self::of(None, identity)
-    }
-
-    fn of(path: Option<&DiskPath>, identity: Identity) -> Arc<Self> {
+    fn of(path: &DiskPath, identity: Identity) -> Arc<Self> {
         let current = ArcSwap::from_pointee(identity);
         Arc::new(Self {
-            path: path.cloned(),
+            path: path.clone(),
             current,
             changing: Mutex::new(()),
-            source_address: OnceLock::new(),
-            credentials: OnceLock::new(),
+            peers: OnceLock::new(),
             membership_status: MembershipStatus::default(),
         })
     }
@@ -193,31 +184,12 @@ impl LocalNode {
     ///
     /// A description of the invalid address.
     pub(crate) fn channel(&self, address: &str) -> std::result::Result<Channel, String> {
-        peers::channel(address, self.source_address.get().copied(), self.credentials.get())
-    }
-
-    /// The certificates of the node; `None` without encryption.
-    pub(crate) fn credentials(&self) -> Option<&Arc<Credentials>> {
-        self.credentials.get()
-    }
-
-    /// Sets the certificates of the node.
-    pub(crate) fn set_credentials(&self, credentials: Arc<Credentials>) {
-        // Called once, when the node starts.
-        self.credentials.get_or_init(|| credentials);
-    }
-
-    /// Sets the address that the node listens on.
-    pub(crate) fn set_listen_address(&self, address: IpAddr) {
-        if !address.is_loopback() {
-            // For other machines the system chooses the right address.
-            return;
-        }
-        // A socket that is bound before it connects occupies a whole port, and ports are limited.
-        if ![IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)].contains(&address) {
-            // Called once, when the node starts.
-            self.source_address.get_or_init(|| address);
-        }
+        // If a task of a set calls this, the connection runs in that set.
+        let in_set =
+            |endpoint| TaskSet::current().into_iter().fold(endpoint, tonic::transport::Endpoint::executor);
+        peers::channel(address, |address| {
+            self.peers.get().ok_or("the node has not started")?.connect(address, in_set)
+        })
     }
 
     /// The membership status, as other nodes report it.
@@ -228,11 +200,6 @@ impl LocalNode {
     /// Evaluates why another node refuses this one.
     pub(crate) fn note_refused(&self, why: &str) {
         self.membership_status.note_refused(self.now().node_id, why);
-    }
-
-    /// Waits until the node is removed from its cluster.
-    pub(crate) fn removal(&self) -> impl Future<Output = ()> + Send + 'static {
-        self.membership_status.removal()
     }
 
     /// Whether the node has recorded that it is or was a member.
@@ -251,7 +218,7 @@ impl LocalNode {
         let mut identity = Identity::clone(&self.current.load());
         change(&mut identity)?;
         if identity != **self.current.load() {
-            self.path.iter().try_for_each(|path| path.replace(&identity.encode()))?;
+            self.path.replace(&identity.encode())?;
             self.current.store(Arc::new(identity));
         }
         Ok(self.now())

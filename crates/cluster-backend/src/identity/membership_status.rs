@@ -48,16 +48,6 @@ impl MembershipStatus {
     pub(crate) fn is_removed(&self) -> bool {
         *self.is_removed.borrow()
     }
-
-    /// Waits until the node is removed.
-    pub(crate) fn removal(&self) -> impl Future<Output = ()> + Send + 'static {
-        let mut is_removed = self.is_removed.subscribe();
-        async move {
-            if is_removed.wait_for(|is_removed| *is_removed).await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
+use crate::membership::Membership;
 use crate::raft::{Group, State};
-use crate::state::Shared;
 
 /// The pause between two checks of the free space.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ const TRANSFER_EVERY: Duration = Duration::from_secs(30);
 
 /// The last actions and their times.
 struct SpaceManager {
-    shared: Arc<Shared>,
+    membership: Arc<Membership>,
     ballast_at: Option<Instant>,
     transferred_at: Option<Instant>,
     reclaimed_at: Option<Instant>,
@@ -42,10 +42,10 @@ struct SpaceManager {
 }
 
 /// Watches the disk until the runtime ends.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(membership: Arc<Membership>) {
     let mut ticks = env::interval(CHECK_EVERY);
     let mut manager = SpaceManager {
-        shared,
+        membership,
         ballast_at: None,
         transferred_at: None,
         reclaimed_at: None,
@@ -55,7 +55,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     };
     loop {
         ticks.tick().await;
-        let Ok(group) = manager.shared.group() else { continue };
+        let Ok(group) = manager.membership.node.group() else { continue };
         if let Err(error) = group.space().measure() {
             tracing::debug!(%error, "cannot measure the free space on the disk");
         }
@@ -84,7 +84,7 @@ impl SpaceManager {
     /// Records whether a majority of the voters has space for puts. This node counts as having space, because
     /// it checks its own disk separately.
     fn check_voters(&mut self, group: &Group, state: &State) {
-        let me = self.shared.me.now().node_id;
+        let me = self.membership.node.me.now().node_id;
         let voters = || state.members.iter().filter(|member| member.is_voter);
         let have_space = voters().filter(|voter| voter.info.id == me || !group.is_disk_full(voter.info.id));
         let is_low = state.is_leader() && have_space.count() <= voters().count() / 2;
@@ -92,7 +92,7 @@ impl SpaceManager {
         if is_low && !self.was_majority_low {
             let text =
                 "the disks of other voters are nearly full: puts are refused until a majority has free space";
-            self.shared.telemetry.events.warn(text);
+            self.membership.node.host.telemetry.events.warn(text);
         }
         self.was_majority_low = is_low;
     }
@@ -101,7 +101,7 @@ impl SpaceManager {
     fn report(&mut self, group: &Group) {
         let (space, was_low) = (group.space(), self.was_low);
         self.was_low = space.is_low();
-        let (events, free_mib) = (&self.shared.telemetry.events, space.free_bytes() >> 20);
+        let (events, free_mib) = (&self.membership.node.host.telemetry.events, space.free_bytes() >> 20);
         match (was_low, self.was_low) {
             (false, true) => events.warn(format!(
                 "the disk is nearly full: puts are refused, reads and deletes continue; {free_mib} MiB are free"
@@ -147,7 +147,7 @@ impl SpaceManager {
             self.reclaimed_bytes = reclaimed_bytes;
         }
         let state = group.state();
-        let silent_max = self.shared.timing.silent_max();
+        let silent_max = self.membership.node.timing.silent_max();
         let lacking = state.members.iter().filter(|member| member.is_responsive(silent_max));
         let slowest_matched = lacking.map(|member| member.matched.unwrap_or(0)).min();
         let through =
@@ -171,7 +171,7 @@ impl SpaceManager {
         let store = group.view().store();
         let sealed = env::spawn_blocking(move || store.seal_segment()).await;
         sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
-        self.shared.directory().into_iter().for_each(|directory| directory.release_ballast());
+        self.membership.node.directory.release_ballast();
         let taken = group.force_snapshot().await;
         group.space().measure()?;
         self.reserve_ballast(group);
@@ -189,18 +189,16 @@ impl SpaceManager {
     fn reserve_ballast(&mut self, group: &Group) {
         self.ballast_at = Some(env::now());
         let node_bytes = group.view().store().stats().disk_bytes;
-        if let Ok(directory) = self.shared.directory()
-            && let Err(error) = directory.reserve_ballast_blocks(node_bytes)
-        {
+        if let Err(error) = self.membership.node.directory.reserve_ballast_blocks(node_bytes) {
             tracing::debug!(%error, "cannot reserve disk space for the next start");
         }
     }
 
     /// Transfers the leadership if this node has no space and a majority has.
     async fn transfer_if_full(&mut self, group: &Group, state: &State) {
-        let me = self.shared.me.now().node_id;
+        let me = self.membership.node.me.now().node_id;
         let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
-        let silent_max = self.shared.timing.silent_max();
+        let silent_max = self.membership.node.timing.silent_max();
         let have_space: Vec<u32> = others
             .filter(|other| other.is_responsive(silent_max) && !group.is_disk_full(other.info.id))
             .map(|other| other.info.id)
@@ -211,7 +209,7 @@ impl SpaceManager {
             return;
         }
         self.transferred_at = Some(env::now());
-        match self.shared.hand_over_leadership(group, have_space.first().copied()).await {
+        match self.membership.hand_over_leadership(group, have_space.first().copied()).await {
             Ok(leader) => {
                 tracing::info!(node = leader.id, "the leadership has moved to a node with free disk space")
             }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pentad_server::telemetry::{Counted, Severity};
 use tokio::time::Instant;
 
 use crate::env;
+use crate::health::Health;
 use crate::health::{LAG_MAX, stall};
 use crate::raft::{Group, State};
-use crate::state::Shared;
-use crate::telemetry::{Counted, Severity};
 
 /// The pause between two checks.
 const ROUND: Duration = Duration::from_millis(200);
@@ -72,31 +72,31 @@ struct Monitor {
 }
 
 /// Observes the cluster until the runtime ends.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(health: Arc<Health>) {
     let mut ticks = env::interval(ROUND);
     let mut monitor = Monitor::default();
     loop {
         ticks.tick().await;
-        let Ok(group) = shared.group() else { continue };
+        let Ok(group) = health.node.group() else { continue };
         let state = group.state();
-        if state.stopped.is_some() || shared.is_closing() {
+        if state.stopped.is_some() || health.node.host.is_closing() {
             continue;
         }
         group.sample_lag(&state);
-        let observation = monitor.observe(&shared, &group, &state);
-        monitor.count(&shared, &state, &observation);
+        let observation = monitor.observe(&health, &group, &state);
+        monitor.count(&health, &state, &observation);
         for (severity, text) in differences(monitor.last.as_ref(), &observation) {
-            shared.telemetry.events.add(severity, text);
+            health.node.host.telemetry.events.add(severity, text);
         }
         monitor.last = Some(observation);
     }
 }
 
 impl Monitor {
-    fn observe(&mut self, shared: &Shared, group: &Group, state: &State) -> Observation {
-        let silent_max = shared.timing.silent_max();
+    fn observe(&mut self, health: &Health, group: &Group, state: &State) -> Observation {
+        let silent_max = health.node.timing.silent_max();
         let led_for = since(&mut self.led_since, state.is_leader());
-        let me = shared.me.now().node_id;
+        let me = health.node.me.now().node_id;
         let members = state.members.iter().map(|member| {
             let is_known = led_for.is_some_and(|led_for| led_for > silent_max) && member.info.id != me;
             let answers = match member.is_responsive(silent_max) {
@@ -123,7 +123,7 @@ impl Monitor {
         });
         let leaderless_for = since(&mut self.leaderless_since, state.leader.is_none());
 
-        let appends = shared.telemetry.appends.read();
+        let appends = health.node.appends.read();
         if appends.since(&self.appends).longer_than(SLOW) > 0 {
             self.slow_at = Some(env::now());
         }
@@ -150,18 +150,16 @@ impl Monitor {
     }
 
     /// Updates the counters for the metrics.
-    fn count(&mut self, shared: &Shared, state: &State, observation: &Observation) {
-        let telemetry = &shared.telemetry;
-        telemetry.recent.sample(&telemetry.calls, state.applied.unwrap_or(0));
+    fn count(&mut self, health: &Health, state: &State, observation: &Observation) {
         if state.snapshot > self.snapshot && self.last.is_some() {
-            telemetry.snapshots.fetch_add(1, Ordering::Relaxed);
+            health.snapshots.fetch_add(1, Ordering::Relaxed);
         }
         self.snapshot = state.snapshot;
         let Some(last) = &self.last else { return };
-        telemetry.elections.fetch_add(observation.term.saturating_sub(last.term), Ordering::Relaxed);
+        health.elections.fetch_add(observation.term.saturating_sub(last.term), Ordering::Relaxed);
         if observation.leader.is_some() && (observation.leader, observation.term) != (last.leader, last.term)
         {
-            telemetry.leader_changes.fetch_add(1, Ordering::Relaxed);
+            health.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
     }
 }

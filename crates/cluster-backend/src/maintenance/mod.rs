@@ -3,7 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `tasks` | starts the tasks; proposes clock entries, discards abandoned uploads, promotes learners |
-//! | `snapshots` | takes snapshots: by the size of the log, on request, and for backups |
+//! | `snapshots` | takes snapshots: by the size of the log, and on request |
 //! | `disk_space` | frees space before the disk is full |
 //! | `health_monitor` | reports elections, lost members and slow disks |
 //! | `replica_check` | finds replicas that differ |
@@ -11,5 +11,5 @@
 mod disk_space;
 mod health_monitor;
 pub(crate) mod replica_check;
-mod snapshots;
+pub(crate) mod snapshots;
 pub(crate) mod tasks;

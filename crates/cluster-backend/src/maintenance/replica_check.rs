@@ -17,9 +17,9 @@ use pentad_client::wire;
 use pentad_engine::{Sequence, Store};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::health::Health;
 use crate::raft::Group;
-use crate::reads::keyspace;
-use crate::state::Shared;
+use crate::raft::keyspace;
 use crate::{env, peers};
 
 /// The bytes of keys and values in one part.
@@ -84,16 +84,16 @@ struct Position {
 }
 
 /// Compares one part every `pause`, as long as the node runs.
-pub(crate) async fn run(shared: Arc<Shared>, pause: Duration) {
+pub(crate) async fn run(health: Arc<Health>, pause: Duration) {
     let (mut position, mut differed) = (Position::default(), 0);
     loop {
         env::sleep(pause).await;
-        let Ok(group) = shared.group() else { continue };
+        let Ok(group) = health.node.group() else { continue };
         if !group.is_leader() || group.is_alone() {
             (position, differed) = (Position::default(), 0);
             continue;
         }
-        match shared.compare(&group, &position).await {
+        match health.compare(&group, &position).await {
             Ok(Compared { differing, .. }) if !differing.is_empty() && differed + 1 < TIMES => differed += 1,
             Ok(Compared { differing, next }) => {
                 for node in differing {
@@ -101,7 +101,7 @@ pub(crate) async fn run(shared: Arc<Shared>, pause: Duration) {
                         true => format!("from the key {} on", pentad_engine::escape_key(&position.start)),
                         false => format!("in the namespace {}", position.namespace),
                     };
-                    shared.differences.note(node, &what);
+                    health.differences.note(node, &what);
                 }
                 differed = 0;
                 let is_last = next.is_none();
@@ -127,7 +127,7 @@ struct Compared {
     next: Option<Position>,
 }
 
-impl Shared {
+impl Health {
     async fn compare(&self, group: &Group, position: &Position) -> Result<Compared> {
         let store = group.view().store();
         let sequence = store.sequence().0;
@@ -136,17 +136,17 @@ impl Shared {
         let own = blocking(move || part(&store, sequence, &namespace, &start, None, PART_BYTES));
         let (own, end) = own.await?;
         let state = group.state();
-        let me = self.me.now().node_id;
+        let me = self.node.me.now().node_id;
         let asked = state.members.iter().filter(|member| member.info.id != me).map(|member| async {
             let (id, address) = (member.info.id, &member.info.address);
             let request = wire::DigestRequest {
-                header: Some(self.me.header(id)),
+                header: Some(self.node.me.header(id)),
                 sequence,
                 namespace: position.namespace.clone(),
                 start: position.start.clone(),
                 end: end.clone(),
             };
-            let mut client = peers::client(self.channel(address).ok()?);
+            let mut client = peers::client(self.node.channel(address).ok()?);
             // An older node does not know this call. A replica that lags behind is asked again with the next
             // part.
             let answer = env::timeout(ANSWER_MAX, client.digest(request)).await.ok()?.ok()?.into_inner();
@@ -168,7 +168,7 @@ impl Shared {
 
     /// Computes the checksum of a part of this replica, for the leader.
     pub(crate) async fn digest(&self, request: wire::DigestRequest) -> Result<wire::DigestResponse> {
-        let group = self.group()?;
+        let group = self.node.group()?;
         group.check(request.header.as_ref())?;
         let late = |_| Error::new(ErrorKind::TimedOut, "this replica has not applied that commit yet");
         env::timeout(ANSWER_MAX, group.view().sequence(request.sequence)).await.map_err(late)??;

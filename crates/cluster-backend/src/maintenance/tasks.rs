@@ -18,14 +18,15 @@ use pentad_client::wire::complete::{command, operation};
 
 use super::snapshots::{save, wants_snapshot};
 use super::{disk_space, health_monitor};
-use crate::calls::{Change, propose};
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
+use crate::health::Health;
 use crate::identity::Stage;
-use crate::membership::may_be_promoted;
+use crate::membership::{Membership, may_be_promoted};
 use crate::planted::{Bug, planted};
 use crate::raft::{Group, MemberState, State, idle_uploads};
-use crate::state::Shared;
+use crate::requests::propose;
+use crate::state::NodeState;
 
 /// The pause between two checks for expired keys. Keys expire at most about this late.
 const CLOCK: Duration = Duration::from_millis(100);
@@ -36,20 +37,21 @@ const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(300);
 const UPLOAD_CHECK: Duration = Duration::from_secs(10);
 
 /// Starts the tasks. They end with the runtime.
-pub(crate) fn start(shared: &Arc<Shared>) {
-    env::spawn(clock(Arc::clone(shared)));
-    env::spawn(uploads(Arc::clone(shared)));
-    env::spawn(rounds(Arc::clone(shared)));
-    env::spawn(disk_space::run(Arc::clone(shared)));
-    env::spawn(health_monitor::run(Arc::clone(shared)));
+pub(crate) fn start(membership: &Arc<Membership>, health: &Arc<Health>) {
+    let node = &membership.node;
+    env::spawn(clock(Arc::clone(node)));
+    env::spawn(uploads(Arc::clone(node)));
+    env::spawn(rounds(Arc::clone(membership)));
+    env::spawn(disk_space::run(Arc::clone(membership)));
+    env::spawn(health_monitor::run(Arc::clone(health)));
 }
 
 /// Proposes a clock entry if a deadline has passed since the last applied time.
-async fn clock(shared: Arc<Shared>) {
+async fn clock(node: Arc<NodeState>) {
     let mut ticks = env::interval(CLOCK);
     loop {
         ticks.tick().await;
-        let Ok(group) = shared.group() else { continue };
+        let Ok(group) = node.group() else { continue };
         let state = group.state();
         if !state.is_leader() {
             continue;
@@ -62,12 +64,7 @@ async fn clock(shared: Arc<Shared>) {
         }
         let store = group.view().store();
         if store.next_deadline().is_some_and(|deadline| deadline.0 <= group.time_now()) {
-            let change = Change {
-                kind: command::Kind::Clock(wire::Nothing {}),
-                request: None,
-                turn: None,
-                can_wait: false,
-            };
+            let change = command::Kind::Clock(wire::Nothing {}).into();
             if let Err(error) = propose(&group, change).await {
                 tracing::debug!(%error, "cannot advance the time of the cluster");
             }
@@ -84,10 +81,10 @@ async fn record_level(group: &Group, state: &State) -> Result<()> {
         .map(drop)
 }
 
-async fn uploads(shared: Arc<Shared>) {
+async fn uploads(node: Arc<NodeState>) {
     loop {
         env::sleep(UPLOAD_CHECK).await;
-        if let Ok(group) = shared.group()
+        if let Ok(group) = node.group()
             && group.is_leader()
             && let Err(error) = discard_idle_uploads(&group).await
         {
@@ -102,40 +99,40 @@ async fn discard_idle_uploads(group: &Group) -> Result<()> {
         let stage = wire::Stage { upload, offset: 0, step: Some(Step::Discard(wire::Nothing {})) };
         let write =
             wire::Write { operations: vec![operation::Kind::Stage(stage).into()], ..Default::default() };
-        propose(
-            group,
-            Change { kind: command::Kind::Write(write), request: None, turn: None, can_wait: false },
-        )
-        .await?;
+        propose(group, command::Kind::Write(write).into()).await?;
         tracing::info!("discarded an upload that was idle for five minutes");
     }
     Ok(())
 }
 
-async fn rounds(shared: Arc<Shared>) {
+async fn rounds(membership: Arc<Membership>) {
+    let node = Arc::clone(&membership.node);
     let mut ticks = env::interval(ROUND);
     let mut asked_at = None;
     let mut saving: Option<env::JoinHandle<()>> = None;
     loop {
         ticks.tick().await;
-        let Ok(group) = shared.group() else { continue };
+        let Ok(group) = node.group() else { continue };
         let highest_id = group.view().highest_id();
         let state = group.state();
         if let Some(why) = &state.stopped
-            && !shared.is_closing()
+            && !node.host.is_closing()
         {
-            shared.fail(Error::new(
-                ErrorKind::Stopped,
-                format!("the node no longer takes part in its cluster: {why}"),
-            ));
+            node.host.fail(
+                Error::new(
+                    ErrorKind::Stopped,
+                    format!("the node no longer takes part in its cluster: {why}"),
+                )
+                .into(),
+            );
             continue;
         }
-        let me = shared.me.now();
-        if !shared.me.is_member()
+        let me = node.me.now();
+        if !node.me.is_member()
             && state.member(me.node_id).is_some()
-            && let Err(error) = shared.become_member().await
+            && let Err(error) = membership.become_member().await
         {
-            shared.fail(error);
+            node.host.fail(error.into());
         }
         // An uncommitted removal may still be reverted. A membership from before this node joined proves
         // nothing.
@@ -145,24 +142,24 @@ async fn rounds(shared: Arc<Shared>) {
             && (highest_id >= u64::from(me.node_id) || planted(Bug::OlderMembersMeanRemoval))
             && state.member(me.node_id).is_none()
         {
-            shared.me.membership_status().note_removed(me.node_id);
+            node.me.membership_status().note_removed(me.node_id);
         }
         let is_saving = saving.as_ref().is_some_and(|saving| !saving.is_finished());
-        if !is_saving && wants_snapshot(&shared, &group, &state) && asked_at != state.applied {
+        if !is_saving && wants_snapshot(&node, &group, &state) && asked_at != state.applied {
             asked_at = state.applied;
-            saving = Some(env::spawn(save(Arc::clone(&shared), group.clone())));
+            saving = Some(env::spawn(save(Arc::clone(&node), group.clone())));
         }
-        shared.settle_moves(&group, &state);
+        membership.settle_moves(&group, &state);
         if state.is_leader() {
-            settle_members(&shared, &group);
+            settle_members(&membership, &group);
         }
     }
 }
 
 /// Finishes a half-done change, or promotes one learner that is due and up to date.
-fn settle_members(shared: &Arc<Shared>, group: &Group) {
+fn settle_members(membership: &Membership, group: &Group) {
     // A membership change in progress comes first.
-    let Ok(changing) = Arc::clone(&shared.changing).try_lock_owned() else { return };
+    let Ok(changing) = Arc::clone(&membership.changing).try_lock_owned() else { return };
     let state = group.state();
     if state.is_half_changed && !planted(Bug::HalfChangeLeft) {
         let group = group.clone();
@@ -177,7 +174,7 @@ fn settle_members(shared: &Arc<Shared>, group: &Group) {
         });
         return;
     }
-    let (me, silent_max) = (shared.me.now().node_id, shared.timing.silent_max());
+    let (me, silent_max) = (membership.node.me.now().node_id, membership.node.timing.silent_max());
     let ready = |member: &&MemberState| {
         !member.is_voter
             && member.info.becomes_voter
@@ -186,14 +183,14 @@ fn settle_members(shared: &Arc<Shared>, group: &Group) {
     if state.is_changing {
         return;
     }
-    let Some(node) = state.members.iter().find(ready).map(|member| member.info.id) else { return };
+    let Some(id) = state.members.iter().find(ready).map(|member| member.info.id) else { return };
     let group = group.clone();
     env::spawn(async move {
-        match group.promote(node).await {
+        match group.promote(id).await {
             // The health monitor reports the promotion on every node.
             Ok(()) => {}
             Err(error) => {
-                tracing::warn!(node, %error, "cannot promote a learner; retrying")
+                tracing::warn!(node = id, %error, "cannot promote a learner; retrying")
             }
         }
         drop(changing);

@@ -11,9 +11,9 @@ use futures_util::future::join_all;
 use pentad_client::wire;
 use pentad_client::wire::{MemberInfo, NodeIdentity};
 
+use super::Membership;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::{Group, State};
-use crate::state::Shared;
 use crate::{env, peers};
 
 /// How long the member at an old address may take to respond. After that it counts as stopped.
@@ -26,7 +26,7 @@ fn is_member(node: &NodeIdentity, member: &MemberInfo) -> bool {
     node.node_id == member.id && node.store_id == member.store_id && node.incarnation == member.incarnation
 }
 
-impl Shared {
+impl Membership {
     /// Whether a node responds at `address` as `member`.
     async fn answers_as(&self, member: &MemberInfo, address: &str) -> bool {
         let answer = env::timeout(ANSWER_MAX, self.greet(address)).await;
@@ -49,20 +49,20 @@ impl Shared {
         }
         tracing::info!(
             from = known.address,
-            to = self.me.now().address,
+            to = self.node.me.now().address,
             "the node has moved, and notifies the other members"
         );
         // If this node is the leader, it updates its own address in the membership from this note.
-        self.group()?.addresses().note(known.id, &known.address, &self.me.now().address);
-        let (shared, seeds) = (Arc::clone(self), seeds.to_vec());
+        self.node.group()?.addresses().note(known.id, &known.address, &self.node.me.now().address);
+        let (membership, seeds) = (Arc::clone(self), seeds.to_vec());
         env::spawn(async move {
-            while !shared.is_closing() {
-                let Ok(group) = shared.group() else { return };
-                let (me, state) = (shared.me.now(), group.state());
+            while !membership.node.host.is_closing() {
+                let Ok(group) = membership.node.group() else { return };
+                let (me, state) = (membership.node.me.now(), group.state());
                 if state.member(me.node_id).is_none_or(|member| member.info.address == me.address) {
                     return;
                 }
-                shared.publish_address(&group, &state, &seeds).await;
+                membership.publish_address(&group, &state, &seeds).await;
                 env::sleep(AGAIN).await;
             }
         });
@@ -72,7 +72,7 @@ impl Shared {
     /// Greets all members once. Learns the addresses of others that have moved from the seeds, and from the
     /// members that respond.
     async fn publish_address(&self, group: &Group, state: &State, seeds: &[String]) {
-        let me = self.me.now().node_id;
+        let me = self.node.me.now().node_id;
         let others = state.members.iter().map(|member| &member.info).filter(|member| member.id != me);
         let known = others.map(|member| group.addresses().now(member.id, &member.address));
         let mut asked: BTreeSet<String> = known.chain(seeds.iter().cloned()).collect();
@@ -106,7 +106,7 @@ impl Shared {
 
     /// The addresses of the members, according to the node at `address`.
     async fn members_of(&self, address: &str) -> Vec<String> {
-        let Ok(channel) = self.channel(address) else { return Vec::new() };
+        let Ok(channel) = self.node.channel(address) else { return Vec::new() };
         let mut client = peers::cluster_client(channel);
         let answer = env::timeout(ANSWER_MAX, client.members(wire::MembersRequest {})).await;
         let members = answer.ok().and_then(Result::ok).map(|answer| answer.into_inner().members);
@@ -118,13 +118,13 @@ impl Shared {
     pub(crate) fn settle_moves(self: &Arc<Self>, group: &Group, state: &State) {
         for (id, address) in group.addresses().take_claims() {
             let Some(member) = state.member(id).map(|member| member.info.clone()) else { continue };
-            let (shared, group) = (Arc::clone(self), group.clone());
+            let (membership, group) = (Arc::clone(self), group.clone());
             env::spawn(async move {
                 let known = group.addresses().now(id, &member.address);
                 // The member must also respond at the new address.
                 if known != address
-                    && !shared.answers_as(&member, &known).await
-                    && shared.answers_as(&member, &address).await
+                    && !membership.answers_as(&member, &known).await
+                    && membership.answers_as(&member, &address).await
                 {
                     tracing::info!(node = id, from = known, to = address, "a member has moved");
                     group.addresses().note(id, &known, &address);
@@ -156,7 +156,7 @@ impl Shared {
 
     /// Records the address that a greeting node gives for itself.
     pub(crate) fn note_greeting(&self, node: &NodeIdentity) {
-        if let Ok(group) = self.group() {
+        if let Ok(group) = self.node.group() {
             group.note_address(node);
         }
     }

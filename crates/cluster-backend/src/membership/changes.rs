@@ -14,12 +14,12 @@ use std::time::Duration;
 use pentad_client::wire;
 use pentad_client::wire::MemberInfo;
 
+use super::Membership;
 use super::join::address_mismatch;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::{Certainty, Group, MemberState, State};
-use crate::state::Shared;
 
 /// How long a learner may take to catch up before its promotion fails.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
@@ -28,10 +28,10 @@ const TRANSFER_TRIES: usize = 6;
 /// The maximum number of missing log entries with which a learner can become a voter.
 const BEHIND_MAX: u64 = 1_000;
 
-impl Shared {
+impl Membership {
     /// The Raft group and its state, if this node is the leader.
     fn as_leader(&self) -> Result<(Group, State)> {
-        let group = self.group()?;
+        let group = self.node.group()?;
         let state = group.state();
         if state.is_leader() {
             return Ok((group, state));
@@ -50,7 +50,7 @@ impl Shared {
     /// the log and take effect when nobody expects it any more.
     async fn as_confirmed_leader(&self) -> Result<(Group, State)> {
         let (group, _) = self.as_leader()?;
-        let confirmed = env::timeout(self.timing.silent_max(), group.read_index(Certainty::Confirmed));
+        let confirmed = env::timeout(self.node.timing.silent_max(), group.read_index(Certainty::Confirmed));
         let answer = confirmed.await;
         if !matches!(&answer, Ok(Ok(_))) {
             // The node may have lost the leadership in the meantime.
@@ -91,8 +91,8 @@ impl Shared {
         level: u32,
         becomes_voter: bool,
     ) -> Result<wire::JoinResponse> {
-        let shared = Arc::clone(self);
-        self.change(async move { shared.admit_node_now(node, level, becomes_voter).await }).await
+        let membership = Arc::clone(self);
+        self.change(async move { membership.admit_node_now(node, level, becomes_voter).await }).await
     }
 
     async fn admit_node_now(
@@ -102,7 +102,7 @@ impl Shared {
         becomes_voter: bool,
     ) -> Result<wire::JoinResponse> {
         let (group, state) = self.as_confirmed_leader().await?;
-        let cluster_id = self.me.now().cluster_id.clone();
+        let cluster_id = self.node.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
             let text = format!(
                 "the node at {} belongs to another cluster; an empty directory can join this one",
@@ -126,28 +126,28 @@ impl Shared {
         if let Some(id) = known(state, &node)? {
             return Ok(id);
         }
-        let me = self.me.now();
+        let me = self.node.me.now();
         if state.member(me.node_id).is_some_and(|member| member.info.address != me.address) {
             let text =
                 "the leader is still recording its own address; nothing was changed. Try again in a moment";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         group.admit_level(&node.address, level)?;
-        let id = next_id(group, state, self.timing.silent_max()).await?;
+        let id = next_id(group, state, self.node.timing.silent_max()).await?;
         group.add_learner(as_member(id, node, becomes_voter)).await?;
         Ok(id)
     }
 
     /// Invites the node at an address as a learner of this cluster.
     pub(crate) async fn add(self: &Arc<Self>, address: &str, becomes_voter: bool) -> Result<()> {
-        let (shared, address) = (Arc::clone(self), address.to_owned());
-        self.change(async move { shared.add_now(&address, becomes_voter).await }).await
+        let (membership, address) = (Arc::clone(self), address.to_owned());
+        self.change(async move { membership.add_now(&address, becomes_voter).await }).await
     }
 
     async fn add_now(&self, address: &str, becomes_voter: bool) -> Result<()> {
         let (group, state) = self.as_confirmed_leader().await?;
         let (node, level) = self.greet_with_level(address).await?;
-        let cluster_id = self.me.now().cluster_id.clone();
+        let cluster_id = self.node.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
             return Err(Error::new(
                 ErrorKind::Mismatch,
@@ -169,18 +169,19 @@ impl Shared {
         }
         // Wait without the lock, so that other members can be changed in the meantime.
         // A learner that has the log and is silent will not report that it has applied it.
-        let is_silent =
-            |state: &State| !state.member(id).is_some_and(|it| it.is_responsive(self.timing.silent_max()));
+        let is_silent = |state: &State| {
+            !state.member(id).is_some_and(|it| it.is_responsive(self.node.timing.silent_max()))
+        };
         let is_decided =
             |state: &State| has_caught_up(state, id) && (state.has_applied_log(id) || is_silent(state));
         group.wait_for(CATCH_UP_MAX, |state| !state.is_leader() || is_decided(state)).await;
-        let shared = Arc::clone(self);
-        self.change(async move { shared.promote_now(id).await }).await
+        let membership = Arc::clone(self);
+        self.change(async move { membership.promote_now(id).await }).await
     }
 
     async fn promote_now(&self, id: u32) -> Result<()> {
         let (group, _) = self.as_leader()?;
-        let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
+        let (me, silent_max) = (self.node.me.now().node_id, self.node.timing.silent_max());
         // A member that was added or returned a moment ago may not have responded to the leader yet.
         let settled =
             |state: &State| !state.is_leader() || may_be_promoted(state, id, me, silent_max).is_ok();
@@ -196,14 +197,14 @@ impl Shared {
     /// Removes a member. If it is this node, transfers the leadership first, and returns an error that names
     /// the new leader.
     pub(crate) async fn remove(self: &Arc<Self>, id: u32) -> Result<()> {
-        let shared = Arc::clone(self);
-        self.change(async move { shared.remove_now(id).await }).await
+        let membership = Arc::clone(self);
+        self.change(async move { membership.remove_now(id).await }).await
     }
 
     async fn remove_now(&self, id: u32) -> Result<()> {
         let (group, state) = self.as_confirmed_leader().await?;
         let is_voter = member(&state, id)?.is_voter;
-        let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
+        let (me, silent_max) = (self.node.me.now().node_id, self.node.timing.silent_max());
         if is_voter {
             let (others, _) = without(&state, id, me, silent_max);
             if others == 0 {
@@ -236,7 +237,7 @@ impl Shared {
     /// Transfers the leadership to the given voter, or to the most up-to-date one. Returns the new leader.
     pub(crate) async fn transfer(self: &Arc<Self>, to: Option<u32>) -> Result<wire::LeaderHint> {
         let (group, state) = self.as_leader()?;
-        if to == Some(self.me.now().node_id) {
+        if to == Some(self.node.me.now().node_id) {
             return state
                 .leader_hint()
                 .ok_or_else(|| Error::new(ErrorKind::Unavailable, "no leader is known"));
@@ -252,7 +253,7 @@ impl Shared {
         group: &Group,
         to: Option<u32>,
     ) -> Result<wire::LeaderHint> {
-        let me = self.me.now().node_id;
+        let me = self.node.me.now().node_id;
         let has_moved = |state: &State| state.leader.is_some_and(|leader| leader != me);
         let mut asked = Vec::new();
         for _ in 0..TRANSFER_TRIES {
@@ -270,7 +271,7 @@ impl Shared {
             };
             asked.push(next);
             group.transfer(next).await?;
-            if group.wait_for(self.timing.election_max, has_moved).await.is_some() {
+            if group.wait_for(self.node.timing.election_max, has_moved).await.is_some() {
                 break;
             }
         }
@@ -286,7 +287,7 @@ impl Shared {
 
     /// The most up-to-date voter among those that respond and were asked the fewest times.
     fn next_leader(&self, state: &State, asked: &[u32]) -> Result<u32> {
-        let (me, silent_max) = (self.me.now().node_id, self.timing.silent_max());
+        let (me, silent_max) = (self.node.me.now().node_id, self.node.timing.silent_max());
         let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
         let responsive = others.filter(|member| member.is_responsive(silent_max));
         let times = |id: u32| asked.iter().filter(|asked| **asked == id).count();

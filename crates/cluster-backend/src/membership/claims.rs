@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use pentad_client::wire;
 
+use super::Membership;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{Claim, Identity, Stage};
-use crate::state::Shared;
 
-impl Shared {
+impl Membership {
     /// Checks the sender of a message, and the member that the sender expects here.
     pub(crate) fn note_sender(&self, header: Option<&wire::PeerHeader>) {
         let Some(from) = header.and_then(|header| header.from.as_ref()) else { return };
-        let (me, node_id) = (self.me.now(), header.map_or(0, |header| header.to_node_id));
+        let (me, node_id) = (self.node.me.now(), header.map_or(0, |header| header.to_node_id));
         // Invitations and greetings name no id.
         if node_id != 0 && !from.cluster_id.is_empty() && from.cluster_id != me.cluster_id {
             let claim = Claim { from: from.address.clone(), node_id };
-            self.me.membership_status().claim.send_if_modified(|known| {
+            self.node.me.membership_status().claim.send_if_modified(|known| {
                 let is_first = known.is_none();
                 known.get_or_insert(claim);
                 is_first
@@ -35,7 +35,7 @@ impl Shared {
     ///
     /// [`ErrorKind::Mismatch`] if a member contacts this node.
     pub(crate) async fn listen_for_members(&self) -> Result<()> {
-        let mut claim = self.me.membership_status().claim.subscribe();
+        let mut claim = self.node.me.membership_status().claim.subscribe();
         tracing::info!(
             "the directory is empty: this node checks briefly whether a cluster knows its address"
         );
@@ -43,17 +43,18 @@ impl Shared {
             Ok(Ok(claim)) => claim.clone(),
             _ => None,
         };
-        claim.map_or(Ok(()), |claim| Err(claimed(&self.me.now(), &claim)))
+        claim.map_or(Ok(()), |claim| Err(claimed(&self.node.me.now(), &claim)))
     }
 
     /// Ends this node if it has founded a cluster alone, and members of another cluster that knows its
     /// address appear later.
     pub(crate) async fn end_when_claimed(&self) {
-        let mut claim = self.me.membership_status().claim.subscribe();
+        let mut claim = self.node.me.membership_status().claim.subscribe();
         let Ok(claim) = claim.wait_for(Option::is_some).await.map(|claim| claim.clone()) else { return };
-        let is_alone = self.group().is_ok_and(|group| group.is_alone() && group.view().highest_id() <= 1);
+        let is_alone =
+            self.node.group().is_ok_and(|group| group.is_alone() && group.view().highest_id() <= 1);
         if let Some(claim) = claim.filter(|_| is_alone) {
-            self.fail(claimed(&self.me.now(), &claim));
+            self.node.host.fail(claimed(&self.node.me.now(), &claim).into());
         }
     }
 }

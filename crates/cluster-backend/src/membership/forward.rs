@@ -9,8 +9,8 @@ use pentad_client::Failure;
 use pentad_client::wire::complete as wire;
 use tonic::{Request, Status};
 
+use super::Membership;
 use crate::error::{Error, ErrorKind, Result};
-use crate::state::Shared;
 use crate::{env, peers};
 
 /// The header that marks a change forwarded by another node.
@@ -40,17 +40,17 @@ macro_rules! leader_call {
                 let hint = error.leader().map(|(id, address)| (id, address.to_owned()));
                 let hint = match hint {
                     Some(hint) => Some(hint),
-                    None => self.leader(LEADER_MAX).await?.map(|leader| (leader.id, leader.address)),
+                    None => self.node.leader(LEADER_MAX).await?.map(|leader| (leader.id, leader.address)),
                 };
                 let Some((id, address)) = hint else {
                     return Err(error);
                 };
                 // By id too, because a restored node leads before the members know its address.
-                if id == self.me.now().node_id || address == self.me.now().address {
+                if id == self.node.me.now().node_id || address == self.node.me.now().address {
                     answer = self.$here(message.clone()).await;
                     continue;
                 }
-                let mut client = peers::cluster_client(self.channel(&address)?);
+                let mut client = peers::cluster_client(self.node.channel(&address)?);
                 let mut request = Request::new(message.clone());
                 request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("1"));
                 let response = client.$method(request).await;
@@ -82,7 +82,7 @@ fn forwarding_error(address: &str, status: Status) -> Error {
     Error::new(ErrorKind::NotLeader, text)
 }
 
-impl Shared {
+impl Membership {
     leader_call!(ask_join, wire::JoinRequest => wire::JoinResponse, join, join_here);
     leader_call!(ask_add, wire::AddLearnerRequest => wire::MembersResponse, add_learner, add_here);
     leader_call!(ask_promote, wire::PromoteRequest => wire::MembersResponse, promote, promote_here);
@@ -94,6 +94,14 @@ impl Shared {
         transfer_here
     );
 
+    pub(crate) async fn ask_bootstrap(
+        self: &Arc<Self>,
+        request: wire::BootstrapRequest,
+    ) -> Result<wire::MembersResponse> {
+        self.bootstrap(&request.addresses).await?;
+        self.health.members().await
+    }
+
     async fn join_here(self: &Arc<Self>, request: wire::JoinRequest) -> Result<wire::JoinResponse> {
         let unnamed = || Error::new(ErrorKind::InvalidInput, "the request does not name the joining node");
         self.admit_node(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
@@ -101,17 +109,17 @@ impl Shared {
 
     async fn add_here(self: &Arc<Self>, request: wire::AddLearnerRequest) -> Result<wire::MembersResponse> {
         self.add(&request.address, request.becomes_voter).await?;
-        self.members().await
+        self.health.members().await
     }
 
     async fn promote_here(self: &Arc<Self>, request: wire::PromoteRequest) -> Result<wire::MembersResponse> {
         self.promote(request.id).await?;
-        self.members().await
+        self.health.members().await
     }
 
     async fn remove_here(self: &Arc<Self>, request: wire::RemoveRequest) -> Result<wire::MembersResponse> {
         self.remove(request.id).await?;
-        self.members().await
+        self.health.members().await
     }
 
     async fn transfer_here(

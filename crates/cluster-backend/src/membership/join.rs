@@ -13,11 +13,12 @@ use std::time::Duration;
 use pentad_client::wire::complete as wire;
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::health::Health;
 use crate::identity::{Identity, Stage};
 use crate::peers::VERSIONS;
 use crate::planted::{Bug, planted};
 use crate::raft::{Group, LEVEL};
-use crate::state::Shared;
+use crate::state::NodeState;
 use crate::{env, peers, random};
 
 /// How long another node may take to respond to a greeting or an invitation.
@@ -25,11 +26,25 @@ const GREETING_MAX: Duration = Duration::from_secs(5);
 /// The pause before a node asks the cluster again to join.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
-impl Shared {
+/// The part of a node that enters a cluster and changes its members.
+pub(crate) struct Membership {
+    pub(crate) node: Arc<NodeState>,
+    pub(super) health: Arc<Health>,
+    /// Held while the node enters a cluster.
+    entering: tokio::sync::Mutex<()>,
+    /// Held during a membership change by this node.
+    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Membership {
+    pub(crate) fn new(node: Arc<NodeState>, health: Arc<Health>) -> Self {
+        Self { node, health, entering: Default::default(), changing: Arc::default() }
+    }
+
     /// Founds a cluster of this node alone, or finishes founding it.
     pub(crate) async fn found(self: &Arc<Self>) -> Result<()> {
         let _entering = self.entering.lock().await;
-        let me = self.me.change(|me| {
+        let me = self.node.me.change(|me| {
             if me.stage == Stage::Waiting {
                 me.cluster_id = random::id()?.to_vec().into();
                 (me.node_id, me.stage) = (1, Stage::Founding);
@@ -40,7 +55,7 @@ impl Shared {
             // The node was invited into a cluster while it was listening for one.
             return Ok(());
         }
-        let group = self.start_group().await?;
+        let group = self.node.start_group().await?;
         if !group.is_used().await? {
             group.initialize(vec![me.as_member(true)]).await?;
             tracing::info!(node = me.node_id, "founded a new cluster of one node");
@@ -51,10 +66,10 @@ impl Shared {
     /// Records that the log must exist from now on.
     pub(crate) async fn become_member(&self) -> Result<()> {
         // Any other node has synced the vote of its leader by now.
-        if self.me.now().stage == Stage::Founding && !planted(Bug::FoundedBeforeSync) {
+        if self.node.me.now().stage == Stage::Founding && !planted(Bug::FoundedBeforeSync) {
             self.own_group().await?.sync_first_entry().await?;
         }
-        self.me.change(|me| {
+        self.node.me.change(|me| {
             me.stage = Stage::Member;
             me.founders.clear();
             Ok(())
@@ -87,8 +102,9 @@ impl Shared {
     }
 
     async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
-        let mut client = peers::cluster_client(self.channel(address)?);
-        let request = wire::JoinRequest { node: Some(self.me.now().to_wire()), becomes_voter, level: LEVEL };
+        let mut client = peers::cluster_client(self.node.channel(address)?);
+        let request =
+            wire::JoinRequest { node: Some(self.node.me.now().to_wire()), becomes_voter, level: LEVEL };
         let answer = env::timeout(GREETING_MAX * 2, client.join(request)).await;
         let answer =
             answer.map_err(|_| Error::new(ErrorKind::Unavailable, format!("{address} gave no answer")))?;
@@ -102,7 +118,7 @@ impl Shared {
             return Err(Error::new(ErrorKind::InvalidInput, "the request needs a cluster id and a node id"));
         }
         let mut is_new = false;
-        let me = self.me.change(|me| {
+        let me = self.node.me.change(|me| {
             if me.stage == Stage::Waiting {
                 me.cluster_id = cluster_id.to_vec().into();
                 (me.node_id, me.stage, is_new) = (node_id, Stage::Joined, true);
@@ -113,8 +129,8 @@ impl Shared {
             }
             Ok(())
         })?;
-        if self.group.borrow().is_none() {
-            self.start_group().await?;
+        if self.node.group.borrow().is_none() {
+            self.node.start_group().await?;
         }
         if is_new {
             tracing::info!(node = me.node_id, "the node has joined the cluster");
@@ -129,7 +145,7 @@ impl Shared {
     ///
     /// The reason why a founder refuses, or a changed address of this node.
     pub(crate) async fn resume_founding(self: &Arc<Self>) -> Result<()> {
-        let me = self.me.now();
+        let me = self.node.me.now();
         if !me.founders.contains(&me.address) {
             let text = format!(
                 "this node was founding a cluster of {}, but now listens on {}: listen on its earlier \
@@ -162,7 +178,7 @@ impl Shared {
     /// node starts again.
     pub(crate) async fn bootstrap(self: &Arc<Self>, addresses: &[String]) -> Result<()> {
         let _entering = self.entering.lock().await;
-        let me = self.me.now();
+        let me = self.node.me.now();
         let Some(own) = addresses.iter().position(|address| *address == me.address) else {
             let text =
                 format!("the addresses must include the node that receives the request, {}", me.address);
@@ -189,7 +205,7 @@ impl Shared {
         }
         let id = |place: usize| u32::try_from(place + 1).unwrap_or(u32::MAX);
         // Store the id of the cluster first, so that a second attempt continues with the same cluster.
-        let me = self.me.change(|me| match me.stage {
+        let me = self.node.me.change(|me| match me.stage {
             Stage::Waiting => {
                 me.cluster_id = random::id()?.to_vec().into();
                 (me.node_id, me.stage) = (id(own), Stage::Founding);
@@ -241,9 +257,9 @@ impl Shared {
 
     /// The Raft group; starts it if necessary.
     async fn own_group(&self) -> Result<Group> {
-        match self.group() {
+        match self.node.group() {
             Ok(group) => Ok(group),
-            Err(_) => self.start_group().await,
+            Err(_) => self.node.start_group().await,
         }
     }
 
@@ -254,8 +270,9 @@ impl Shared {
         id: u32,
         becomes_voter: bool,
     ) -> Result<wire::NodeIdentity> {
-        let mut client = peers::client(self.channel(address)?);
-        let request = wire::InviteRequest { header: Some(self.me.header(0)), node_id: id, becomes_voter };
+        let mut client = peers::client(self.node.channel(address)?);
+        let request =
+            wire::InviteRequest { header: Some(self.node.me.header(0)), node_id: id, becomes_voter };
         let answer = env::timeout(GREETING_MAX, client.invite(request)).await;
         let unavailable = |why: &str| {
             Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
@@ -279,10 +296,10 @@ impl Shared {
 
     /// The same, with the highest level of commands that the node knows.
     pub(super) async fn greet_with_level(&self, address: &str) -> Result<(wire::NodeIdentity, u32)> {
-        let mut client = peers::client(self.channel(address)?);
+        let mut client = peers::client(self.node.channel(address)?);
         let greeting = wire::Greeting {
             versions: VERSIONS.to_vec(),
-            node: Some(self.me.now().to_wire()),
+            node: Some(self.node.me.now().to_wire()),
             expected_node_id: 0,
             level: LEVEL,
         };

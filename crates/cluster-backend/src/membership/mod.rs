@@ -7,14 +7,13 @@
 //! | `changes` | adds, promotes and removes members on the leader, and transfers leadership |
 //! | `forward` | forwards these changes to the leader |
 //! | `address_change` | records the new address of a member |
-//! | `takeover` | chooses the writer among the servers of a bucket |
 
 mod address_change;
 mod changes;
 mod claims;
 mod forward;
 mod join;
-pub(crate) mod takeover;
 
 pub(crate) use changes::may_be_promoted;
 pub(crate) use forward::FORWARDED;
+pub(crate) use join::Membership;

@@ -1,24 +1,22 @@
 //! `NodeBuilder`: the options of a node, with working defaults. `start.rs` starts the node.
 
-use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use pentad_client::InterfaceLimits;
 use pentad_client::security::Security;
 use pentad_engine::{Compression, Retention};
+use pentad_server::{BucketRole, Server, ServerBuilder};
 
 use crate::raft::{LogSettings, Timing};
-use crate::state::{Limits, ServiceLimits};
+use crate::state::Limits;
 
 /// The options of a node, with working defaults.
 #[derive(Clone, Debug)]
 #[must_use = "a node runs when it is started"]
 pub struct NodeBuilder {
     pub(super) dir: PathBuf,
-    pub(super) listen: Option<String>,
-    pub(super) http: Option<String>,
-    pub(super) advertise: Option<String>,
+    pub(super) server: ServerBuilder,
     pub(super) join: Vec<String>,
     pub(super) waits: bool,
     pub(super) is_new_cluster: bool,
@@ -31,20 +29,14 @@ pub struct NodeBuilder {
     pub(super) compression: Compression,
     pub(super) index_memory_bytes: Option<u64>,
     pub(super) whole_history: bool,
-    pub(super) bucket: Option<(std::sync::Arc<dyn pentad_keyspace::SharedBucket>, super::BucketRole)>,
-    pub(super) security: Security,
-    pub(super) threads: usize,
-    pub(super) interface: InterfaceLimits,
+    pub(super) bucket: Option<(std::sync::Arc<dyn pentad_keyspace::SharedBucket>, BucketRole)>,
 }
 
 impl NodeBuilder {
     pub(super) fn new(dir: PathBuf) -> Self {
-        let threads = std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 8);
         Self {
             dir,
-            listen: None,
-            http: None,
-            advertise: None,
+            server: Server::builder(),
             join: Vec::new(),
             waits: false,
             is_new_cluster: false,
@@ -55,60 +47,43 @@ impl NodeBuilder {
             limits: Limits {
                 snapshot_bytes: 256 << 20,
                 log: LogSettings { kept: 10_000, kept_bytes: 1 << 30, one_copy: true },
-                services: ServiceLimits::default(),
             },
             retention: None,
             compression: Compression::None,
             index_memory_bytes: None,
             whole_history: false,
             bucket: None,
-            security: Security::default(),
-            threads,
-            interface: InterfaceLimits::default(),
         }
     }
 
-    /// Serves clients and other nodes at `address` (`host:port`); port 0 takes a free port.
-    ///
-    /// Without [`NodeBuilder::security`] connections are neither encrypted nor authenticated, so the address
-    /// must be 127.0.0.1 or \[::1\]. Without an address only this process can use the node, and it is a
-    /// cluster of one.
-    pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.listen = Some(address.into());
-        self
+    /// Replaces all options of the server at once, so call this first.
+    pub fn server(self, server: ServerBuilder) -> Self {
+        Self { server, ..self }
     }
 
-    /// Serves HTTP at `address` (`host:port`): `/metrics` for Prometheus, `/livez`, `/readyz`, and a status
-    /// page at `/`. Port 0 takes a free port; see [`Node::http_address`](crate::Node::http_address).
-    /// Off by default.
-    ///
-    /// These pages change nothing and contain no keys or values. But everyone who can reach the address sees
-    /// the members and their load.
-    pub fn http(mut self, address: impl Into<String>) -> Self {
-        self.http = Some(address.into());
-        self
+    /// See [`ServerBuilder::listen`]. Without an address only this process can use the node.
+    pub fn listen(self, address: impl Into<String>) -> Self {
+        Self { server: self.server.listen(address), ..self }
     }
 
-    /// The address for other nodes and clients, if it differs from the one given to [`NodeBuilder::listen`].
-    /// Required if the node listens on all addresses of its machine, 0.0.0.0 or \[::\].
-    pub fn advertise(mut self, address: impl Into<String>) -> Self {
-        self.advertise = Some(address.into());
-        self
+    /// See [`ServerBuilder::http`].
+    pub fn http(self, address: impl Into<String>) -> Self {
+        Self { server: self.server.http(address), ..self }
     }
 
-    /// Encrypts connections with the certificates in a directory, as created by `pentad certs node`. Other
-    /// nodes then have to present a certificate of the same CA, and clients a token; see
-    /// [`NodeBuilder::without_tokens`].
-    pub fn security(mut self, security: Security) -> Self {
-        self.security = security;
-        self
+    /// See [`ServerBuilder::advertise`].
+    pub fn advertise(self, address: impl Into<String>) -> Self {
+        Self { server: self.server.advertise(address), ..self }
     }
 
-    /// Serves clients without a token on encrypted connections too. Everyone who can reach the node may then
-    /// do everything.
-    pub fn without_tokens(mut self) -> Self {
-        self.limits.services.asks_for_tokens = false;
-        self
+    /// See [`ServerBuilder::security`].
+    pub fn security(self, security: Security) -> Self {
+        Self { server: self.server.security(security), ..self }
+    }
+
+    /// See [`ServerBuilder::without_tokens`].
+    pub fn without_tokens(self) -> Self {
+        Self { server: self.server.without_tokens(), ..self }
     }
 
     /// Joins the cluster of the node at `address`. Call this several times to name several nodes to ask. A
@@ -199,52 +174,41 @@ impl NodeBuilder {
         self
     }
 
-    /// The maximum number of connections from clients and other nodes. The node closes further ones
-    /// immediately. Other nodes have 64 additional connections, so that many clients cannot separate the
-    /// nodes. Default: 4,096. Each connection needs a file descriptor, and so do the files of the node.
-    pub fn connections_max(mut self, connections: usize) -> Self {
-        self.limits.services.connections = connections.max(1);
-        self
+    /// See [`ServerBuilder::connections_max`].
+    pub fn connections_max(self, connections: usize) -> Self {
+        Self { server: self.server.connections_max(connections), ..self }
     }
 
-    /// The maximum number of concurrent streams and requests on one connection. Further ones wait. Default:
-    /// 1,024.
-    pub fn streams_max(mut self, streams: u32) -> Self {
-        self.limits.services.streams = streams.max(1);
-        self
+    /// See [`ServerBuilder::streams_max`].
+    pub fn streams_max(self, streams: u32) -> Self {
+        Self { server: self.server.streams_max(streams), ..self }
     }
 
-    /// The maximum bytes of unanswered calls from all clients together. Further calls wait. Default: 256 MiB;
-    /// at least 64 MiB, the longest message.
-    pub fn call_bytes_max(mut self, bytes: u64) -> Self {
-        // The semaphore counts permits in 32 bits.
-        self.limits.services.call_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        self
+    /// See [`ServerBuilder::call_bytes_max`].
+    pub fn call_bytes_max(self, bytes: u64) -> Self {
+        Self { server: self.server.call_bytes_max(bytes), ..self }
     }
 
-    /// The maximum number of change streams. The node refuses further ones, and their clients try another
-    /// node. Each stream keeps a part of the log from being dropped. Default: 1,024.
-    pub fn watches_max(mut self, watches: usize) -> Self {
-        self.limits.services.watches = watches;
-        self
+    /// See [`ServerBuilder::watches_max`].
+    pub fn watches_max(self, watches: usize) -> Self {
+        Self { server: self.server.watches_max(watches), ..self }
     }
 
-    /// The maximum number of calls per second for each token. The node refuses further ones. A token that was
-    /// silent may make the calls of one second at once. Default: no limit.
-    pub fn calls_per_token_max(mut self, calls_per_second: u32) -> Self {
-        self.limits.services.calls_per_token = NonZeroU32::new(calls_per_second);
-        self
+    /// See [`ServerBuilder::calls_per_token_max`].
+    pub fn calls_per_token_max(self, calls_per_second: u32) -> Self {
+        Self { server: self.server.calls_per_token_max(calls_per_second), ..self }
     }
 
     /// The maximum length of values for `KvBackend` on this handle, in bytes. Default and maximum: 1 GiB.
     pub fn kv_value_bytes_max(mut self, bytes: usize) -> Self {
-        self.interface.kv_value_bytes_max = bytes.min(InterfaceLimits::default().kv_value_bytes_max);
+        self.server.limits.interface.kv_value_bytes_max =
+            bytes.min(InterfaceLimits::default().kv_value_bytes_max);
         self
     }
 
     /// The maximum number of live keys in the store for `KvBackend` on this handle. Default: no limit.
     pub fn kv_keys_max(mut self, keys: u64) -> Self {
-        self.interface.kv_keys_max = Some(keys);
+        self.server.limits.interface.kv_keys_max = Some(keys);
         self
     }
 
@@ -269,9 +233,8 @@ impl NodeBuilder {
         self
     }
 
-    /// The number of threads of the node's runtime. Default: one for each processor, 2 to 8.
-    pub fn threads(mut self, threads: usize) -> Self {
-        self.threads = threads.max(1);
-        self
+    /// See [`ServerBuilder::threads`].
+    pub fn threads(self, threads: usize) -> Self {
+        Self { server: self.server.threads(threads), ..self }
     }
 }

@@ -11,7 +11,7 @@
 //! that it opened, even if that is moved.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use pentad_engine::ClosedStore;
 use pentad_engine::env::{Lock, is_incidental};
@@ -24,7 +24,6 @@ use crate::error::{Error, ErrorKind, Result};
 #[derive(Debug)]
 pub(super) struct DataDirectory {
     path: DiskPath,
-    given: PathBuf,
     /// Released when this value is dropped or the process ends.
     _lock: Box<dyn Lock>,
 }
@@ -80,12 +79,7 @@ impl DataDirectory {
         if is_unfinished {
             grow::finish(&held)?;
         }
-        Ok(Self { path: held, given: path.to_owned(), _lock: lock })
-    }
-
-    /// The path as the caller gave it.
-    pub(super) fn path(&self) -> &Path {
-        &self.given
+        Ok(Self { path: held, _lock: lock })
     }
 
     pub(super) fn identity(&self) -> DiskPath {

@@ -3,25 +3,24 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use pentad_client::{InterfaceLimits, wire};
+use pentad_client::{Failure, wire};
 use pentad_engine::Store;
-use pentad_keyspace::{Interfaces, Keyspace};
-use tokio::runtime::Runtime;
+use pentad_keyspace::{Interfaces, Keyspace, SharedBucket};
+use pentad_server::backend::reply_to;
+use pentad_server::error::{no_cluster, stopped};
+use pentad_server::{BucketRole, Protocol, Server};
+use tokio::task::unconstrained;
 
 use super::builder::NodeBuilder;
-use super::directory::DataDirectory;
-use crate::access::Access;
-use crate::env;
-use crate::error::{Error, ErrorKind, Result};
-use crate::keyspace::{Host, Replica};
-use crate::state::Shared;
-
-/// How long a stopping leader waits for another node to take over.
-const TRANSFER_MAX: Duration = Duration::from_secs(10);
+use crate::backend::RaftBackend;
+#[cfg(doc)]
+use crate::error::ErrorKind;
+use crate::error::{Error, Result};
+use crate::maintenance::snapshots::snapshot;
 
 /// A node of a cluster, running in this process. Clones share it.
 ///
@@ -37,18 +36,11 @@ const TRANSFER_MAX: Duration = Duration::from_secs(10);
 /// ```
 #[derive(Clone)]
 pub struct Node {
-    running: Arc<Running>,
+    server: Server,
+    /// `None` in the server of a bucket.
+    raft: Option<Arc<RaftBackend>>,
     interfaces: Interfaces,
-}
-
-struct Running {
-    shared: Arc<Shared>,
-    handle: tokio::runtime::Handle,
-    bound: Bound,
-    interface: InterfaceLimits,
-    path: PathBuf,
-    /// Taken by the call that ends the node.
-    ends: Mutex<Option<(Runtime, Option<DataDirectory>)>>,
+    path: Arc<Path>,
 }
 
 impl Node {
@@ -57,25 +49,28 @@ impl Node {
         NodeBuilder::new(dir.into())
     }
 
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        runtime: Runtime,
-        directory: Option<DataDirectory>,
-        bound: Bound,
-        interface: InterfaceLimits,
-    ) -> Self {
-        let handle = runtime.handle().clone();
-        let host = Host {
-            shared: Arc::clone(&shared),
-            access: Access::Full,
-            limits: interface,
-            runtime: handle.clone(),
-        };
-        let path = directory.as_ref().map(|directory| directory.path().to_owned()).unwrap_or_default();
-        let ends = Mutex::new(Some((runtime, directory)));
-        let running = Arc::new(Running { shared, handle, bound, interface, path, ends });
-        let interfaces = Interfaces(Arc::new(Replica::new(host, Some(Arc::clone(&running) as _))));
-        Self { running, interfaces }
+    /// A node that serves a bucket, as [`start_bucket`](pentad_server::ServerBuilder::start_bucket) does without this
+    /// crate. Options and methods for Raft and for the replica do not apply to it.
+    pub fn bucket_builder(bucket: Arc<dyn SharedBucket>, role: BucketRole) -> NodeBuilder {
+        NodeBuilder { bucket: Some((bucket, role)), ..Self::builder("") }
+    }
+
+    pub(super) fn new(server: Server, raft: Option<Arc<RaftBackend>>, path: &Path) -> Self {
+        Self { interfaces: Interfaces(server.keyspace()), server, raft, path: path.into() }
+    }
+
+    /// The server in front of this node. A clone of it keeps the node running.
+    pub fn server(&self) -> &Server {
+        &self.server
+    }
+
+    /// See [`Server::serve_protocol`].
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub async fn serve_protocol(&self, address: &str, protocol: impl Protocol) -> Result<SocketAddr> {
+        Ok(self.server.serve_protocol(address, protocol).await.map_err(Failure::from)?)
     }
 
     /// The keys of the cluster behind the trait that all places share. Reads copy no value, and the futures need no
@@ -88,64 +83,39 @@ impl Node {
         &self.interfaces
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
-        &self.running.shared
+    pub(crate) fn raft(&self) -> Result<&Arc<RaftBackend>> {
+        Ok(self.raft.as_ref().ok_or_else(no_cluster)?)
     }
 
-    pub(crate) fn interface_limits(&self) -> InterfaceLimits {
-        self.running.interface
-    }
-
-    /// Runs `work` on the threads of the node, to spare those of the caller.
-    pub(crate) async fn run<T: Send + 'static>(
+    /// Runs `work` on the threads of the node. It goes on if the caller gives up.
+    pub(super) async fn run<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
         &self,
-        work: impl Future<Output = Result<T>> + Send + 'static,
+        work: impl FnOnce(Arc<RaftBackend>) -> F,
     ) -> Result<T> {
-        self.running.handle.spawn(work.boxed()).await.unwrap_or_else(|_| Err(closed()))
-    }
-
-    /// As `run`, but blocks the calling thread, which may be any thread, even a worker of another runtime. If
-    /// the node is shut down in the meantime, the outcome of the work is unknown.
-    pub(crate) fn wait_for<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = Result<T>> + Send + 'static,
-    ) -> Result<T> {
-        let (done, answer) = std::sync::mpsc::sync_channel(1);
-        self.running.handle.spawn(async move { drop(done.send(work.await)) }.boxed());
-        answer.recv().unwrap_or_else(|_| Err(closed().with_unknown_outcome()))
+        let raft = self.raft()?;
+        unconstrained(raft.node.host.runtime.spawn(work(Arc::clone(raft)).boxed()))
+            .await
+            .map_err(|_| stopped())?
     }
 
     /// Executes a call of a client.
     pub async fn call(&self, call: wire::Call) -> wire::Reply {
-        self.answer(call.into()).await.into()
-    }
-
-    pub(crate) async fn answer(&self, call: wire::complete::Call) -> wire::complete::Reply {
-        let call = match self.shared().answer_here(call).await {
-            Ok(reply) => return reply,
-            Err(call) => call,
-        };
-        let (shared, number) = (Arc::clone(self.shared()), call.number);
-        let reply = self.running.handle.spawn(async move { shared.answer(call).await }).await;
-        reply.unwrap_or_else(|_| {
-            let failure = closed().with_unknown_outcome().into();
-            crate::calls::reply_to(number, wire::complete::reply::Kind::Failure(failure))
-        })
+        reply_to(call.into(), |kind, limit| self.server.owner().call_within(kind, limit)).await.into()
     }
 
     /// The directory of the node.
     pub fn directory(&self) -> &Path {
-        &self.running.path
+        &self.path
     }
 
     /// The address that the node listens on; `None` without [`NodeBuilder::listen`].
     pub fn address(&self) -> Option<SocketAddr> {
-        self.running.bound.listen
+        self.server.address()
     }
 
     /// The address of its HTTP pages; `None` without [`NodeBuilder::http`].
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.running.bound.http
+        self.server.http_address()
     }
 
     /// Waits until the node belongs to a cluster that has a leader.
@@ -155,38 +125,12 @@ impl Node {
     /// The error that ended the node, for example [`ErrorKind::Mismatch`] if the cluster refuses it;
     /// [`ErrorKind::TimedOut`] after `limit`.
     pub async fn ready(&self, limit: Duration) -> Result<()> {
-        let shared = Arc::clone(self.shared());
-        let waiting = async move {
-            if let Some(server) = shared.bucket() {
-                while !server.is_read_only && server.leader().is_none() {
-                    env::sleep(Duration::from_millis(20)).await;
-                }
-                return Ok(());
-            }
-            let mut group = shared.group.subscribe();
-            let mut failed = shared.failed.subscribe();
-            tokio::select! {
-                _ = group.wait_for(Option::is_some) => {}
-                _ = failed.wait_for(Option::is_some) => {}
-            }
-            let group = shared.group()?;
-            let has_leader = group.wait_for(limit, |state| state.leader.is_some());
-            tokio::select! {
-                _ = has_leader => {}
-                _ = failed.wait_for(Option::is_some) => {}
-            }
-            shared.group().map(drop)
-        };
-        let late =
-            || Err(Error::new(ErrorKind::TimedOut, "the node belongs to no cluster with a leader yet"));
-        self.run(async move { tokio::time::timeout(limit, waiting).await.unwrap_or_else(|_| late()) }).await
+        Ok(self.server.ready(limit).await.map_err(Failure::from)?)
     }
 
     /// Waits until the node fails, and returns the reason. Never returns on a healthy node.
     pub async fn failed(&self) -> Error {
-        let mut failed = self.shared().failed.subscribe();
-        let error = failed.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
-        error.unwrap_or_else(closed)
+        Failure::from(self.server.failed().await).into()
     }
 
     /// The store of this replica, for reading. After a snapshot from another node this method returns a new
@@ -198,7 +142,7 @@ impl Node {
     ///
     /// [`ErrorKind::Unavailable`] while the node does not belong to a cluster.
     pub fn store(&self) -> Result<Arc<Store>> {
-        Ok(Arc::new(self.shared().group()?.view().store().read_only_handle()))
+        Ok(Arc::new(self.raft()?.store()?.read_only_handle()))
     }
 
     /// The present status of the node, including its view of the cluster.
@@ -208,7 +152,7 @@ impl Node {
 
     /// As [`Node::status`], with the free disk space and the replicas that differ.
     pub fn full_status(&self) -> wire::latest::StatusResponse {
-        self.shared().status().into()
+        self.server.owner().status()
     }
 
     /// The present members of the cluster.
@@ -226,8 +170,7 @@ impl Node {
     ///
     /// The same.
     pub async fn health(&self) -> Result<wire::latest::MembersResponse> {
-        let shared = Arc::clone(self.shared());
-        self.run(async move { shared.members().await }).await.map(Into::into)
+        Ok(self.server.owner().complete_members().await?.into())
     }
 
     /// Adds the node at `address`, which must be waiting for an invitation, as a learner. With
@@ -242,8 +185,7 @@ impl Node {
     /// - [`ErrorKind::Unavailable`]: no majority responds, or another change has not finished yet.
     pub async fn add(&self, address: &str, becomes_voter: bool) -> Result<wire::MembersResponse> {
         let request = wire::AddLearnerRequest { address: address.to_owned(), becomes_voter };
-        let shared = Arc::clone(self.shared());
-        self.run(async move { shared.ask_add(request, true).await }).await.map(Into::into)
+        Ok(self.run(|raft| async move { raft.membership.ask_add(request, true).await }).await?.into())
     }
 
     /// Promotes a learner to a voter when it has caught up.
@@ -252,10 +194,8 @@ impl Node {
     ///
     /// As [`Node::add`].
     pub async fn promote(&self, id: u32) -> Result<wire::MembersResponse> {
-        let shared = Arc::clone(self.shared());
-        self.run(async move { shared.ask_promote(wire::PromoteRequest { id }, true).await })
-            .await
-            .map(Into::into)
+        let request = wire::PromoteRequest { id };
+        Ok(self.run(|raft| async move { raft.membership.ask_promote(request, true).await }).await?.into())
     }
 
     /// Removes a member. If it is the leader, another node becomes the leader first.
@@ -265,10 +205,8 @@ impl Node {
     /// As [`Node::add`]; also [`ErrorKind::Refused`] if the remaining voters would not have a responding
     /// majority.
     pub async fn remove(&self, id: u32) -> Result<wire::MembersResponse> {
-        let shared = Arc::clone(self.shared());
-        self.run(async move { shared.ask_remove(wire::RemoveRequest { id }, true).await })
-            .await
-            .map(Into::into)
+        let request = wire::RemoveRequest { id };
+        Ok(self.run(|raft| async move { raft.membership.ask_remove(request, true).await }).await?.into())
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one.
@@ -277,8 +215,8 @@ impl Node {
     ///
     /// As [`Node::add`]; [`ErrorKind::Unavailable`] if the transfer did not finish in time.
     pub async fn transfer_leadership(&self, to: Option<u32>) -> Result<wire::TransferLeadershipResponse> {
-        let shared = Arc::clone(self.shared());
-        self.run(async move { shared.ask_transfer(wire::TransferLeadershipRequest { to }, true).await }).await
+        let request = wire::TransferLeadershipRequest { to };
+        self.run(|raft| async move { raft.membership.ask_transfer(request, true).await }).await
     }
 
     /// The old name of [`Node::transfer_leadership`]. It hides the method of the trait, so move an entry with
@@ -299,13 +237,8 @@ impl Node {
     /// [`ErrorKind::Mismatch`] if a node already belongs to a cluster; [`ErrorKind::Unavailable`] if one does
     /// not respond. Repeat the call with the same addresses to continue.
     pub async fn bootstrap(&self, addresses: &[String]) -> Result<wire::MembersResponse> {
-        let (shared, addresses) = (Arc::clone(self.shared()), addresses.to_vec());
-        self.run(async move {
-            shared.bootstrap(&addresses).await?;
-            shared.members().await
-        })
-        .await
-        .map(Into::into)
+        let request = wire::BootstrapRequest { addresses: addresses.to_vec() };
+        Ok(self.run(|raft| async move { raft.membership.ask_bootstrap(request).await }).await?.into())
     }
 
     /// Takes a snapshot on this node, and allows the log that it covers to be purged. Returns the log index
@@ -315,90 +248,19 @@ impl Node {
     ///
     /// [`ErrorKind::TimedOut`] if there is no snapshot after a minute.
     pub async fn snapshot(&self) -> Result<Option<u64>> {
-        let shared = Arc::clone(self.shared());
-        self.run(async move { shared.snapshot().await }).await
+        self.run(|raft| async move { snapshot(&raft.node).await }).await
     }
 
     /// Transfers leadership if this node is the leader, then stops the node. It accepts no new calls, and
     /// finishes those in progress. Problems are logged.
     pub async fn shutdown(&self) {
-        let shared = Arc::clone(self.shared());
-        let stopped = self.running.handle.spawn(async move { shared.stop(TRANSFER_MAX).await }).await;
-        if stopped.is_err() {
-            return;
-        }
-        let ends = self.running.ends.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some((runtime, directory)) = ends {
-            // Waiting for threads must not block a worker of the caller's runtime.
-            let (done, ended) = tokio::sync::oneshot::channel();
-            std::thread::spawn(move || {
-                runtime.shutdown_timeout(Duration::from_secs(10));
-                drop(directory);
-                done.send(()).unwrap_or_default();
-            });
-            drop(ended.await);
-        }
-    }
-}
-
-pentad_keyspace::forward!(AsyncDataStoreReader, AsyncDataStoreWriter for Node);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some((runtime, _directory)) = ends {
-            // Acknowledged writes are on disk. Everything else is as after a crash.
-            self.shared.closing.send_replace(true);
-            runtime.shutdown_background();
-        }
+        self.server.shutdown().await;
     }
 }
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let me = self.shared().me.now();
+        let me = self.status().node.unwrap_or_default();
         f.debug_struct("Node").field("id", &me.node_id).field("address", &me.address).finish_non_exhaustive()
     }
-}
-
-fn closed() -> Error {
-    Error::new(ErrorKind::Stopped, "the node was shut down")
-}
-
-impl Shared {
-    /// Transfers the leadership and leaves the group. The node keeps serving until then: the next leader
-    /// needs its vote, has to contact this node, and may not have a connection to this node yet.
-    pub(crate) async fn stop(self: &Arc<Self>, limit: Duration) {
-        let Ok(group) = self.group() else {
-            self.begin_closing();
-            if let Some(server) = self.bucket()
-                && env::timeout(limit, server.has_ended.subscribe().wait_for(|has_ended| *has_ended))
-                    .await
-                    .is_err()
-            {
-                tracing::warn!("the bucket does not answer; a standby takes it after the lease");
-            }
-            return;
-        };
-        let state = group.state();
-        let has_others = state.members.iter().filter(|member| member.is_voter).count() > 1;
-        if state.is_leader() && has_others {
-            match env::timeout(limit, self.transfer(None)).await {
-                Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "cannot transfer the leadership before the shutdown; the others will elect a leader")
-                }
-                Err(_) => tracing::warn!("the leadership transfer timed out; the others will elect a leader"),
-            }
-        }
-        self.begin_closing();
-        group.stop().await;
-    }
-}
-
-/// The addresses that the node listens on.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Bound {
-    pub(super) listen: Option<SocketAddr>,
-    pub(super) http: Option<SocketAddr>,
 }

@@ -21,6 +21,7 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use pentad_client::wire;
 use pentad_engine::{RecordLog, RecordLogOptions};
+use pentad_server::telemetry::Durations;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -29,7 +30,6 @@ use super::network::commit_notices::CommitNotices;
 use super::types::{Entry, LogId, Payload, Types, Vote};
 use crate::env::{DiskPath, DiskPermits};
 use crate::planted::{Bug, planted};
-use crate::telemetry::Durations;
 
 #[cfg(test)]
 mod durable;

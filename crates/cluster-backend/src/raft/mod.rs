@@ -40,7 +40,5 @@ pub(crate) use group::state::{MemberState, State};
 pub(crate) use log_store::DurableLog;
 pub(crate) use network::inbound::Inbound;
 pub(crate) use recovery::StoppedGroup;
-pub(crate) use replica::{
-    GroupDirectory, SnapshotFiles, StoppedStore, idle_uploads, offset_of, offset_of_commits,
-};
+pub(crate) use replica::{GroupDirectory, SnapshotFiles, StoppedStore, idle_uploads, keyspace, offset_of};
 pub use timing::Timing;

@@ -10,7 +10,7 @@ use pentad_client::wire::complete::{
 
 use super::cluster::{cluster, on_node};
 use super::executor::{below, chance, count, pick};
-use super::network::latency_ns;
+use super::network::{latency_ns, owner};
 use super::process::Process;
 use super::timers::{pass, timeout};
 
@@ -96,7 +96,7 @@ pub(super) async fn ask(process: &Rc<Process>, kind: call::Kind) -> Option<reply
     let timeout_ms = if cluster().is_calm.get() { 1_000 } else { pick(&[30, 300, 1_000]) };
     let call = wire::Call { number: 0, timeout_ms, kind: Some(kind) };
     pass(latency_ns()).await;
-    let answer = on_node(process, async |node| node.answer(call).await);
+    let answer = on_node(process, async |node| owner(node).answer(call).await);
     timeout(Duration::from_millis(1_200), answer).await.ok()??.kind
 }
 

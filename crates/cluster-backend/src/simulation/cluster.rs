@@ -20,8 +20,8 @@ use super::process::Process;
 use super::storage::Storage;
 use super::tasks::{spawn_here, spawn_in};
 use super::timers::pass;
+use crate::backend::RaftBackend;
 use crate::node::Node;
-use crate::state::Shared;
 
 /// The directory of every node, and its Raft log.
 const DIRECTORY: &str = "/simulated";
@@ -156,7 +156,7 @@ async fn supervise(machine: usize) {
     loop {
         pass(100 * MS).await;
         let process = cluster.process(machine);
-        if let Some(error) = process.failure().filter(|_| process.is_alive()) {
+        if let Some(error) = process.node.host.check_not_failed().err().filter(|_| process.is_alive()) {
             if !process.storage.is_faulty.get() {
                 return fail("nodes run", format!("machine {machine} has a sound disk, and fails: {error}"));
             }
@@ -176,7 +176,7 @@ async fn supervise(machine: usize) {
 /// Runs `work` on the node of a process. `None` if the node does not serve, or ends meanwhile.
 pub(super) async fn on_node<T: 'static>(
     process: &Rc<Process>,
-    work: impl AsyncFnOnce(Arc<Shared>) -> T + 'static,
+    work: impl AsyncFnOnce(Arc<RaftBackend>) -> T + 'static,
 ) -> Option<T> {
     let node = process.node()?;
     spawn_in(process, async move { work(node).await }).await.ok()

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pentad_client::wire;
 use pentad_engine::env::sim::{self, Op};
+use pentad_server::backend::Backend as _;
 
 use super::cluster::{MACHINES_MAX, cluster, on_node};
 use super::executor::{MS, below, chance, count, pick, time_ns};
@@ -15,6 +16,7 @@ use super::network::Links;
 use super::process::Process;
 use super::storage::TOTAL_BYTES;
 use super::timers::{pass, timeout};
+use crate::maintenance::snapshots::snapshot;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -109,7 +111,7 @@ impl Fault {
             Self::SlowStore => slow_down(&storage.store_latency_ns, lasts_ns).await,
             Self::FullDisk => {
                 // A node that has not started yet may refuse to, so the disk fills only under a member.
-                if victim.node().is_some_and(|node| node.me.is_member()) && victim.group().is_some() {
+                if victim.node().is_some_and(|node| node.node.me.is_member()) && victim.group().is_some() {
                     storage.leave_free(pick(&[0, 1 << 20]));
                 }
                 pass(lasts_ns).await;
@@ -146,16 +148,16 @@ impl Fault {
     /// Gives a command of an operator, which the cluster may refuse.
     async fn operate(self, asked: &Rc<Process>) {
         let command = on_node(asked, async move |node| {
-            let members = node.group()?.state().members;
+            let members = node.node.group()?.state().members;
             let Some(newest) = members.last() else { return Ok(()) };
             let id = if chance(300) { newest.info.id } else { pick(&members).info.id };
             match self {
                 Self::Transfer => {
                     let request = wire::TransferLeadershipRequest { to: chance(500).then_some(id) };
-                    node.ask_transfer(request, true).await.map(drop)
+                    node.membership.ask_transfer(request, true).await.map(drop)
                 }
-                Self::Removal => node.ask_remove(wire::RemoveRequest { id }, true).await.map(drop),
-                _ => node.snapshot().await.map(drop),
+                Self::Removal => node.membership.ask_remove(wire::RemoveRequest { id }, true).await.map(drop),
+                _ => snapshot(&node.node).await.map(drop),
             }
         });
         let answer = timeout(Duration::from_secs(5), command).await;

@@ -12,6 +12,7 @@ use super::scenario::write_at;
 use super::scripted_tests::{applied, check, until};
 use super::storage::TOTAL_BYTES;
 use super::timers::pass;
+use crate::maintenance::snapshots::snapshot;
 use crate::planted::Bug;
 use crate::raft::Replication;
 
@@ -46,12 +47,15 @@ fn seen_by(machine: usize, id: u32) -> Replication {
 }
 
 async fn writability_at(machine: usize) -> wire::Writability {
-    let members = on_node(&cluster().process(machine), async |node| node.members().await).await;
+    let members = on_node(&cluster().process(machine), async |node| node.health.members().await).await;
     members.unwrap().unwrap().writability.unwrap()
 }
 
 async fn commits_at(machine: usize) -> bool {
-    on_node(&cluster().process(machine), async |node| node.check_commits().await).await.unwrap().is_ok()
+    on_node(&cluster().process(machine), async |node| node.health.check_commits().await)
+        .await
+        .unwrap()
+        .is_ok()
 }
 
 /// A follower came back from an older image of its disk. The leader never sent it the lost entries again, and
@@ -63,7 +67,7 @@ fn f28_a_follower_from_an_older_image_is_noticed_and_catches_up() {
             take_image(2);
             write(&leader, 20).await;
             if is_purged {
-                on_node(&leader, async |node| node.snapshot().await.unwrap()).await;
+                on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
             }
             restart(2).await;
             // No further write helps it.
@@ -121,7 +125,7 @@ fn f20_f28_a_node_that_lost_entries_helps_to_elect_no_leader_without_them() {
 async fn refuse_snapshots(leader: &Rc<Process>) {
     cut_only(&[(1, 2)]);
     write(leader, 5).await;
-    on_node(leader, async |node| node.snapshot().await.unwrap()).await;
+    on_node(leader, async |node| snapshot(&node.node).await.unwrap()).await;
     pass(6_000 * MS).await;
     cluster().process(2).storage.leave_free(0);
     cut_only(&[]);

@@ -44,4 +44,4 @@ pub(crate) use process::environment;
 pub(crate) use raft_runtime::RaftRuntime;
 pub(crate) use storage::{delay_writes, move_tree, shares_every_value, store_latency};
 pub(crate) use tasks::{JoinHandle, spawn, spawn_blocking};
-pub(crate) use timers::{Interval, interval, now, sleep, timeout, timeout_at};
+pub(crate) use timers::{interval, now, sleep, timeout, timeout_at};

@@ -13,6 +13,8 @@ use futures_util::{FutureExt, TryFutureExt, stream};
 use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
+use pentad_server::Guest;
+use pentad_server::grpc::answer_cluster;
 use tokio::sync::{mpsc, oneshot};
 use tonic::body::Body;
 use tonic::{ConnectError, Status};
@@ -22,8 +24,8 @@ use super::cluster::{cluster, machine_at};
 use super::executor::{MS, below, chance, count, fingerprint, here, time_ns};
 use super::tasks::{spawn_here, spawn_in};
 use super::timers::pass;
+use crate::backend::RaftBackend;
 use crate::env::real;
-use crate::server::simulated::serve;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -99,7 +101,7 @@ async fn answer(uri: Uri, request_in: Receiver, response_out: Sender) {
     let mut request = Request::new(body);
     (*request.uri_mut(), *request.headers_mut()) = (uri, headers);
     let answering = async {
-        let (head, body) = serve(node, request).await.into_parts();
+        let (head, body) = answer_cluster(owner(node), request).await.into_parts();
         response_out.send(head.headers, body, |_| ()).await;
     };
     let cancelled = response_out.0.closed().then(|()| pass(latency_ns()));
@@ -113,7 +115,7 @@ async fn duplicate(uri: Uri, message: Bytes) {
     count("duplicated messages");
     let mut request = Request::new(Body::new(Full::new(message)));
     *request.uri_mut() = uri;
-    drop(serve(node, request).await.into_body().collect().await);
+    drop(answer_cluster(owner(node), request).await.into_body().collect().await);
 }
 
 /// The time for one message.
@@ -198,4 +200,9 @@ impl Receiver {
         }
         packet.ok_or_else(reset)
     }
+}
+
+/// A client of the node that may do everything.
+pub(super) fn owner(raft: std::sync::Arc<RaftBackend>) -> Guest {
+    Guest::owner(raft.node.host.clone(), raft)
 }

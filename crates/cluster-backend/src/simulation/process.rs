@@ -10,10 +10,10 @@ use pentad_engine::env::sim::{SimDisk, SimRandom};
 use super::clock::{Clock, EngineClock};
 use super::executor::{self, below, fingerprint, process};
 use super::storage::Storage;
+use crate::backend::RaftBackend;
 use crate::env::real;
 use crate::error::Error;
 use crate::raft::Group;
-use crate::state::Shared;
 
 /// The machine of the clients, the faults and the checks. It has no faults itself.
 pub(super) const OBSERVER: usize = 0;
@@ -25,7 +25,7 @@ pub(crate) struct Process {
     /// No task runs before this true time.
     pub(super) paused_until_ns: Cell<u64>,
     /// Set while the node serves.
-    pub(super) node: RefCell<Option<Arc<Shared>>>,
+    pub(super) node: RefCell<Option<Arc<RaftBackend>>>,
     pub(super) start_error: RefCell<Option<Error>>,
     environment: Environment,
     is_alive: Cell<bool>,
@@ -60,19 +60,23 @@ impl Process {
         self.is_alive.get()
     }
 
-    pub(super) fn node(&self) -> Option<Arc<Shared>> {
+    pub(super) fn node(&self) -> Option<Arc<RaftBackend>> {
         self.node.borrow().clone()
     }
 
     pub(super) fn group(&self) -> Option<Group> {
-        self.node()?.group().ok()
+        self.node()?.node.group().ok()
     }
 
     /// The error with which a real process would exit.
     pub(super) fn failure(&self) -> Option<Error> {
         // A real node cannot be stopped before it has started.
-        let is_stopping = self.node().is_some_and(|node| node.is_closing());
-        self.start_error.borrow().clone().filter(|_| !is_stopping).or_else(|| self.node()?.failure())
+        let is_stopping = self.node().is_some_and(|node| node.node.host.is_closing());
+        self.start_error
+            .borrow()
+            .clone()
+            .filter(|_| !is_stopping)
+            .or_else(|| self.node()?.node.host.check_not_failed().err())
     }
 
     /// Ends the process at once. Its destructors cannot write any more.

@@ -35,7 +35,8 @@ async fn found() {
     let addresses: Vec<String> = (1..=cluster.plan.nodes).map(address_of).collect();
     addresses.iter().for_each(|_| cluster.add_machine());
     pass(MS).await;
-    let founded = on_node(&cluster.process(1), async move |node| node.bootstrap(&addresses).await).await;
+    let founded =
+        on_node(&cluster.process(1), async move |node| node.membership.bootstrap(&addresses).await).await;
     founded.expect("the founder runs").expect("the bootstrap succeeds");
 }
 
@@ -117,10 +118,10 @@ fn describe(process: &Process) -> String {
     format!(
         "\n  machine {machine}: node {}, {:?} in term {}, removed {}, changing {}, log {:?}..{:?}, applied {:?}, snapshot {:?}, (id, voter, \
          matched) {members:?}",
-        node.me.now().node_id,
+        node.node.me.now().node_id,
         state.role,
         state.term,
-        node.check_not_removed().is_err(),
+        node.node.check_not_removed().is_err(),
         state.is_changing,
         state.purged,
         state.last_log,

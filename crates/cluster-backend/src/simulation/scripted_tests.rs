@@ -16,6 +16,7 @@ use super::scenario::{in_time, recover, run_script, write_at};
 use super::tasks::spawn_here;
 use super::tests::with_logs;
 use super::timers::pass;
+use crate::maintenance::snapshots::snapshot;
 use crate::planted::{Bug, PLANTED};
 use crate::raft::Certainty;
 
@@ -81,7 +82,7 @@ async fn die_with_a_store_ahead_of_the_log(old: Rc<Process>) {
     old.storage.stalls_at_truncation.set(true);
     isolation.await.unwrap();
     until(|| applied(&old) > before).await;
-    on_node(&old, async |node| node.group().unwrap().view().store().sync().unwrap()).await;
+    on_node(&old, async |node| node.node.group().unwrap().view().store().sync().unwrap()).await;
     old.halt();
 }
 
@@ -90,11 +91,12 @@ async fn die_with_a_store_ahead_of_the_log(old: Rc<Process>) {
 #[test]
 fn f20_f23_a_node_whose_log_begins_after_its_snapshot_takes_a_new_one() {
     check(Bug::SnapshotOlderThanPurge, "progress", 3, async |old| {
-        on_node(&old, async |node| node.snapshot().await.unwrap()).await;
+        on_node(&old, async |node| snapshot(&node.node).await.unwrap()).await;
         die_with_a_store_ahead_of_the_log(old).await;
         until(|| cluster().process(1).group().is_some()).await;
         recover().await;
-        on_node(&cluster().leader().unwrap(), async |node| node.transfer(Some(1)).await.unwrap()).await;
+        on_node(&cluster().leader().unwrap(), async |node| node.membership.transfer(Some(1)).await.unwrap())
+            .await;
         cluster().add_machine();
         pass(1_000 * MS).await;
     });
@@ -119,13 +121,13 @@ fn f20_a_founder_starts_after_a_crash_right_behind_the_bootstrap() {
 #[test]
 fn f23_a_node_that_lost_the_entry_of_its_joining_is_not_removed() {
     check(Bug::OlderMembersMeanRemoval, "progress", 1, async |leader| {
-        on_node(&leader, async |node| node.snapshot().await.unwrap()).await;
+        on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
         cluster().add_machine();
         let new = cluster().process(2);
         until(|| applied(&new).is_some()).await;
         new.storage.log_latency_ns.set(u64::MAX / 2);
         new.storage.is_store_stalled.set(true);
-        until(|| new.node().unwrap().me.is_member()).await;
+        until(|| new.node().unwrap().node.me.is_member()).await;
         new.halt();
         cut(|_, _| true, 4_000 * MS).await;
     });
@@ -142,8 +144,8 @@ fn f23_a_leader_with_a_slow_store_gives_no_id_twice() {
         let is_voter = || leader.group().unwrap().state().member(3).is_some_and(|member| member.is_voter);
         until(is_voter).await;
         on_node(&leader, async |node| {
-            node.ask_remove(wire::RemoveRequest { id: 3 }, true).await.unwrap();
-            node.transfer(Some(2)).await.unwrap();
+            node.membership.ask_remove(wire::RemoveRequest { id: 3 }, true).await.unwrap();
+            node.membership.transfer(Some(2)).await.unwrap();
         })
         .await;
         cluster().add_machine();
@@ -159,7 +161,7 @@ fn f21_f23_a_leader_that_is_being_removed_holds_no_lease() {
     check(Bug::LeaseOfLeavingLeader, "one lease", 2, async |leader| {
         let next = cluster().process(2);
         next.storage.log_latency_ns.set(30 * MS);
-        spawn_here(async move { on_node(&leader, async |node| node.group()?.remove(1).await).await });
+        spawn_here(async move { on_node(&leader, async |node| node.node.group()?.remove(1).await).await });
         until(|| next.group().unwrap().is_alone()).await;
         cut(|_, _| true, 1_000 * MS).await;
     });
@@ -171,8 +173,8 @@ fn f21_f23_a_leader_that_is_being_removed_holds_no_lease() {
 fn f23_a_removed_leader_changes_no_members() {
     check(Bug::RemovedLeaderChangesMembers, "no panic", 3, async |leader| {
         on_node(&leader, async |node| {
-            node.group().unwrap().remove(1).await.unwrap();
-            node.group().unwrap().remove(3).await.unwrap_err();
+            node.node.group().unwrap().remove(1).await.unwrap();
+            node.node.group().unwrap().remove(3).await.unwrap_err();
         })
         .await;
     });
@@ -193,11 +195,12 @@ fn f22_a_follower_keeps_a_log_that_reaches_beyond_the_snapshot() {
         }
         cluster().links.borrow_mut().cut.remove(&(2, 1));
         until(|| applied(&leader) > before).await;
-        on_node(&leader, async |node| node.snapshot().await.unwrap()).await;
+        on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
         // On the network, the snapshot would seldom overtake all heartbeats.
         let (vote, snapshot) =
-            on_node(&leader, async |node| node.group().unwrap().offer().await).await.unwrap();
-        on_node(&cluster().process(3), async move |node| node.group()?.install(vote, snapshot).await).await;
+            on_node(&leader, async |node| node.node.group().unwrap().offer().await).await.unwrap();
+        on_node(&cluster().process(3), async move |node| node.node.group()?.install(vote, snapshot).await)
+            .await;
         cluster().links.borrow_mut().cut.clear();
     });
 }
@@ -217,7 +220,8 @@ fn f21_answers_from_before_a_pause_renew_no_lease() {
             pass(3_000 * MS).await;
             for _ in 0..20 {
                 let leased =
-                    on_node(&leader, async |node| node.group()?.read_index(Certainty::Lease).await).await;
+                    on_node(&leader, async |node| node.node.group()?.read_index(Certainty::Lease).await)
+                        .await;
                 let is_replaced = cluster().leader().is_some_and(|leader| leader.machine != 1);
                 assert!(!(is_replaced && leased.unwrap().is_ok()), "a stale lease");
             }
@@ -241,7 +245,7 @@ fn f21_a_follower_gives_no_vote_while_its_leader_holds_a_lease() {
 #[test]
 fn f23_a_leader_completes_a_change_that_nobody_drives() {
     check(Bug::HalfChangeLeft, "progress", 1, async |leader| {
-        on_node(&leader, async |node| node.group().unwrap().change_by_half().await).await;
+        on_node(&leader, async |node| node.node.group().unwrap().change_by_half().await).await;
         pass(10 * MS).await;
     });
 }
@@ -251,7 +255,7 @@ fn f21_a_new_leader_finds_the_end_of_a_short_log() {
     check(Bug::ConflictCountsAsMatch, "progress", 3, async |leader| {
         cluster().links.borrow_mut().cut.extend([(1, 3), (2, 3)]);
         join_all((0..30).map(|_| write_at(&leader))).await;
-        on_node(&leader, async |node| node.transfer(Some(2)).await.unwrap()).await;
+        on_node(&leader, async |node| node.membership.transfer(Some(2)).await.unwrap()).await;
         cluster().links.borrow_mut().cut.remove(&(2, 3));
     });
 }

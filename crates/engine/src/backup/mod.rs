@@ -14,9 +14,11 @@
 //! | `transfer` | links or copies one file |
 //! | `repository` | opens the directory, lists backups, removes old ones |
 //! | `restore` | makes a store from a backup and verifies it |
+//! | `lend` | lends the files of a backup to a server |
 //! | `receive` | receives a backup of a cluster's replica over a network |
 //! | `report` | the public reports |
 
+mod lend;
 mod point;
 mod receive;
 mod report;
@@ -25,6 +27,7 @@ mod restore;
 mod take;
 mod transfer;
 
+pub use lend::LentBackup;
 pub use receive::{ArrivingBackup, MissingPart};
 pub use report::{BackupInfo, BackupReport, RestoreReport};
 pub use repository::Backups;

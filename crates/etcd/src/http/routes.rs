@@ -7,8 +7,8 @@ use http::{Request, Response, StatusCode, header::CONTENT_TYPE};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use pentad_cluster_backend::Connection;
 use pentad_keyspace::{At, Consistency};
+use pentad_server::Connection;
 use serde_json::json;
 use tonic::body::Body;
 

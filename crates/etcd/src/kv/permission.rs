@@ -3,8 +3,8 @@
 //! Invariant: the check reads no data, and covers both branches, as in etcd. So a refusal reveals nothing
 //! about any key.
 
-use pentad_cluster_backend::Guest;
 use pentad_keyspace::KeyRange;
+use pentad_server::Guest;
 use tonic::Status;
 
 use crate::errors;

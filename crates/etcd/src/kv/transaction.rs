@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use pentad_cluster_backend::Guest;
 use pentad_keyspace::{
     At, Batch, Consistency, ErrorKind, Expiry, KeyRange, Keyspace, Scan, Transaction, View,
 };
+use pentad_server::Guest;
 use tonic::Status;
 
 use super::range::{scan_of, select};

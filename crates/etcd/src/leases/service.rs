@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use pentad_cluster_backend::Guest;
 use pentad_keyspace::{Batch, Consistency, Expect, KeyRange, Lookup, View};
+use pentad_server::Guest;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::lessor::{Query, ask};

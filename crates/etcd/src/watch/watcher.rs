@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use pentad_cluster_backend::Guest;
 use pentad_keyspace::{self as keyspace, At, Change, Consistency, ErrorKind, KeyRange, Keyspace, Watch};
+use pentad_server::Guest;
 use tokio::sync::mpsc;
 use tonic::Status;
 

@@ -144,6 +144,11 @@ impl View for DirectoryView {
         stream::once(sorted).try_flatten().boxed()
     }
 
+    fn later(&self, time: u64) -> Option<Arc<dyn View>> {
+        let store_time = self.0.time().0.saturating_add(time.saturating_sub(self.time()));
+        Some(Arc::new(Self(self.0.later(Timestamp(store_time)))))
+    }
+
     fn implementation(&self) -> Option<&dyn std::any::Any> {
         Some(self)
     }

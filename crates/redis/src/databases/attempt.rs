@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use pentad_cluster_backend::Guest;
 use pentad_keyspace::{Batch, Consistency, ErrorKind, Keyspace, Result, Transaction, View};
+use pentad_server::Guest;
 
 use super::database::Database;
 use super::empty::Empty;

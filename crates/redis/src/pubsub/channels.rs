@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use pentad_cluster_backend::Guest;
+use pentad_server::Guest;
 
 use super::mailbox::Mailbox;
 use crate::databases::database_of;

@@ -1,12 +1,17 @@
-//! `serve`: runs a node until a signal ends it.
+//! `serve`: serves a store, a node or a bucket until a signal ends it.
 //!
 //! Invariant: standard output receives nothing before the node listens.
 
-use pentad_cluster_backend::{BucketRole, Node, Security};
+use std::sync::Arc;
+
+use pentad_cluster_backend::{Node, NodeBuilder};
 use pentad_d_engine::DEngine;
+use pentad_engine::{Options, Store};
 use pentad_etcd::Etcd;
 use pentad_keyspace::Address;
+use pentad_local_backend::Directory;
 use pentad_redis::Redis;
+use pentad_server::{BucketRole, Security, Server, ServerBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,12 +20,19 @@ use tracing_subscriber::EnvFilter;
 use crate::args::{Global, LogFormat, ServeArgs};
 use crate::error::{Failure, Result};
 use crate::interrupt;
+use crate::node_directory::{check_writable, is_plain_store};
 use crate::notify::notify;
 use crate::output::Output;
 
-/// Runs a node.
+/// The data of a server.
+enum Data {
+    Store,
+    Node,
+    Bucket(String),
+}
+
 pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
-    let bucket = bucket_of(global, arguments)?;
+    let data = data_of(global, arguments)?;
     let security = security(global, arguments)?;
     // A node runs for months, so it must return freed memory to the system.
     pentad_engine::give_back_freed_memory();
@@ -29,40 +41,11 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     if let Some(file) = &arguments.config {
         tracing::info!(file = %file.display(), "settings are read from a file");
     }
-    let role = if arguments.read_only { BucketRole::Reader } else { BucketRole::Writer };
-    let mut builder = match bucket {
-        Some(url) => Node::bucket_builder(crate::bucket::shared(&url, !arguments.read_only)?, role),
-        None => Node::builder(global.store()?),
-    };
-    builder = builder.listen(&arguments.listen).becomes_voter(!arguments.learner);
-    builder = builder.snapshot_bytes(arguments.snapshot_bytes).log_entries_kept(arguments.log_entries_kept);
-    builder = builder.log_bytes_kept(arguments.log_bytes_kept);
-    builder = builder.one_copy(!arguments.two_copies).whole_history(arguments.etcd.is_some());
-    builder = arguments.limits.apply(builder).compression(global.compression());
-    if let Some(bytes) = global.index_memory_bytes {
-        builder = builder.index_memory_bytes(bytes);
-    }
-    for address in &arguments.join {
-        builder = builder.join(address);
-    }
-    if let Some(address) = &arguments.http {
-        builder = builder.http(address);
-    }
-    builder = builder.security(security);
+    let mut options = arguments.limits.apply(Server::builder()).listen(&arguments.listen).security(security);
+    options = arguments.http.iter().fold(options, ServerBuilder::http);
+    options = arguments.advertise.iter().fold(options, ServerBuilder::advertise);
     if arguments.no_tokens {
-        builder = builder.without_tokens();
-    }
-    if let Some(address) = &arguments.advertise {
-        builder = builder.advertise(address);
-    }
-    if arguments.wait {
-        builder = builder.wait();
-    }
-    if arguments.moved {
-        builder = builder.moved();
-    }
-    if arguments.new_cluster {
-        builder = builder.new_cluster();
+        options = options.without_tokens();
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
@@ -79,32 +62,74 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         let mut interrupt = watch(SignalKind::interrupt());
         // Closing the terminal ends the node like any other signal, unless `nohup` prevents it.
         let mut hangup = (!interrupt::hangup_is_ignored()).then(|| watch(SignalKind::hangup()));
-        let node = builder.start()?;
+        let (server, store) = start(global, arguments, data, options)?;
         if let Some(address) = &arguments.redis {
-            let address = node.serve_protocol(address, Redis::default()).await?;
+            let address = server.serve_protocol(address, Redis::default()).await.map_err(refused)?;
             tracing::info!(%address, "clients of Redis are served");
         }
         if let Some(address) = &arguments.etcd {
-            let address = node.serve_protocol(address, Etcd::default()).await?;
+            let address = server.serve_protocol(address, Etcd::default()).await.map_err(refused)?;
             tracing::info!(%address, "clients of etcd are served");
         }
         if let Some(address) = &arguments.d_engine {
-            let address = node.serve_protocol(address, DEngine::default()).await?;
+            let address = server.serve_protocol(address, DEngine::default()).await.map_err(refused)?;
             tracing::info!(%address, "clients of d-engine are served");
         }
-        print_address(global, &node)?;
+        print_address(global, &server)?;
         notify_manager("READY=1");
         let ended = tokio::select! {
-            error = node.failed() => Err(Failure::from(error)),
+            error = server.failed() => Err(refused(error)),
             () = next(Some(&mut terminate)) => Ok(()),
             () = next(Some(&mut interrupt)) => Ok(()),
             () = next(hangup.as_mut()) => Ok(()),
         };
         tracing::info!("the node is shutting down");
         notify_manager("STOPPING=1");
-        node.shutdown().await;
-        ended
+        server.shutdown().await;
+        let closed = store.as_ref().map_or(Ok(()), Store::close);
+        ended.and(closed.map_err(Failure::from))
     })
+}
+
+/// The server, and the store that has to be closed after it.
+fn start(
+    global: &Global,
+    arguments: &ServeArgs,
+    data: Data,
+    options: ServerBuilder,
+) -> Result<(Server, Option<Store>)> {
+    let (retention, whole_history) = (arguments.limits.retention, arguments.etcd.is_some());
+    match data {
+        Data::Store => {
+            let engine =
+                global.options().shared(true).create(arguments.standalone).whole_history(whole_history);
+            let store = retention.into_iter().fold(engine, Options::retention).open(global.store()?)?;
+            Ok((options.start(Arc::new(Directory::new(store.clone()))).map_err(refused)?, Some(store)))
+        }
+        Data::Bucket(url) => {
+            let role = if arguments.read_only { BucketRole::Reader } else { BucketRole::Writer };
+            let bucket = crate::bucket::shared(&url, !arguments.read_only)?;
+            Ok((options.start_bucket(bucket, role).map_err(refused)?, None))
+        }
+        Data::Node => {
+            let mut node = Node::builder(global.store()?).server(options).becomes_voter(!arguments.learner);
+            node = node.snapshot_bytes(arguments.snapshot_bytes).log_entries_kept(arguments.log_entries_kept);
+            node = node.log_bytes_kept(arguments.log_bytes_kept).one_copy(!arguments.two_copies);
+            node = node.whole_history(whole_history).compression(global.compression());
+            node = retention.into_iter().fold(node, NodeBuilder::retention);
+            node = global.index_memory_bytes.into_iter().fold(node, NodeBuilder::index_memory_bytes);
+            node = arguments.join.iter().fold(node, NodeBuilder::join);
+            node = if arguments.wait { node.wait() } else { node };
+            node = if arguments.moved { node.moved() } else { node };
+            node = if arguments.new_cluster { node.new_cluster() } else { node };
+            Ok((node.start()?.server().clone(), None))
+        }
+    }
+}
+
+/// All servers end with the exit codes of a node.
+fn refused(error: pentad_keyspace::Error) -> Failure {
+    pentad_cluster_backend::Error::from(pentad_client::Failure::from(error)).into()
 }
 
 /// Raises the limit of open files to the hard limit. The usual soft limit of 1,024 exists for programs that
@@ -132,9 +157,9 @@ fn notify_manager(state: &str) {
     }
 }
 
-fn print_address(global: &Global, node: &Node) -> Result<()> {
-    let address = node.address().map(|address| address.to_string()).unwrap_or_default();
-    let id = node.status().node.map(|node| node.node_id).filter(|id| *id != 0);
+fn print_address(global: &Global, server: &Server) -> Result<()> {
+    let address = server.address().map(|address| address.to_string()).unwrap_or_default();
+    let id = server.owner().status().node.map(|node| node.node_id).filter(|id| *id != 0);
     let mut output = Output::new();
     match global.json {
         true => output.json(&json!({ "listening": address, "node": id }))?,
@@ -145,32 +170,44 @@ fn print_address(global: &Global, node: &Node) -> Result<()> {
 
 /// Refuses arguments with which no node would start.
 pub(crate) fn check(global: &Global, arguments: &ServeArgs) -> Result<()> {
-    bucket_of(global, arguments)?;
+    data_of(global, arguments)?;
     security(global, arguments).map(drop)
 }
 
-/// The URL, if the store is a bucket. Refuses the options that the place cannot honour.
-fn bucket_of(global: &Global, arguments: &ServeArgs) -> Result<Option<String>> {
-    let Address::Bucket(url) = global.address()? else {
-        global.store()?;
-        let text = "--read-only is for the server of a bucket; a node takes --learner";
-        return if arguments.read_only { Err(Failure::Usage(text.to_owned())) } else { Ok(None) };
+/// Finds out what `--store` names, and refuses the options that it cannot honour.
+fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
+    let refuse = |flags: &[(&str, bool)], why: &str| match flags.iter().find(|(_, is_given)| *is_given) {
+        Some((flag, _)) => Err(Failure::Usage(format!("{flag} {why}"))),
+        None => Ok(()),
     };
     let for_nodes = [
         ("--join", !arguments.join.is_empty()),
         ("--wait", arguments.wait),
         ("--moved", arguments.moved),
         ("--new-cluster", arguments.new_cluster),
-        ("--retention", arguments.limits.retention.is_some()),
-        ("--etcd", arguments.etcd.is_some()),
-        ("--d-engine", arguments.d_engine.is_some()),
     ];
-    match for_nodes.iter().find(|(_, is_given)| *is_given) {
-        Some((flag, _)) => {
-            Err(Failure::Usage(format!("{flag} needs a node with a directory, and not a bucket")))
-        }
-        None => Ok(Some(url)),
+    if let Address::Bucket(url) = global.address()? {
+        let for_directories = [
+            ("--retention", arguments.limits.retention.is_some()),
+            ("--etcd", arguments.etcd.is_some()),
+            ("--d-engine", arguments.d_engine.is_some()),
+        ];
+        refuse(
+            &[&for_nodes[..], &for_directories].concat(),
+            "needs a node with a directory, and not a bucket",
+        )?;
+        refuse(&[("--standalone", arguments.standalone)], "needs a directory, and not a bucket")?;
+        return Ok(Data::Bucket(url));
     }
+    let path = global.store()?;
+    refuse(&[("--read-only", arguments.read_only)], "is for the server of a bucket; a node takes --learner")?;
+    if !arguments.standalone && !is_plain_store(path)? {
+        return Ok(Data::Node);
+    }
+    check_writable(path)?;
+    let why = "is for a node, and not for a plain store: `pentad cluster init` turns a store into the first node, and \
+               further nodes join with empty directories";
+    refuse(&for_nodes, why).map(|()| Data::Store)
 }
 
 /// The security settings. Unencrypted connections need `--insecure`, and the node then accepts them only from

@@ -8,5 +8,6 @@ pub(crate) mod processes;
 mod recovery;
 mod scenarios;
 mod secure;
+mod standalone;
 mod views;
 mod writer;

@@ -2,7 +2,7 @@
 //! `pentad token`.
 
 mod certificates;
-mod certs;
+pub(super) mod certs;
 mod client_certificates;
 mod protocols;
 mod refusals;

@@ -77,7 +77,7 @@ fn f28_a_learner_is_promoted_when_it_has_applied_its_log() {
 async fn f23_a_change_that_was_left_half_done_is_finished_by_the_next_leader() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder(dir.path().join("node")).start().unwrap();
-    let group = node.shared().group().unwrap();
+    let group = node.raft().unwrap().node.group().unwrap();
     let voters = || group.state().members.iter().filter(|member| member.is_voter).count();
     // A leader can change the membership only after its first entry, the one after the initial membership, is
     // committed.
@@ -97,13 +97,13 @@ async fn f23_a_change_that_nobody_waits_for_runs_to_its_end() {
     let address = leader.address().unwrap().to_string();
     let learner = start("learner").join(address).becomes_voter(false).start().unwrap();
     learner.ready(PATIENCE).await.unwrap();
-    let shared = leader.shared();
-    let group = shared.group().unwrap();
-    let silent_max = shared.timing.silent_max();
+    let membership = &leader.raft().unwrap().membership;
+    let group = membership.node.group().unwrap();
+    let silent_max = membership.node.timing.silent_max();
     eventually("it can be promoted", async || may_be_promoted(&group.state(), 2, 1, silent_max).is_ok())
         .await;
 
-    let mut asked = Box::pin(shared.promote(2));
+    let mut asked = Box::pin(membership.promote(2));
     assert!(futures_util::poll!(&mut asked).is_pending());
     drop(asked);
     eventually("it is a voter", async || group.state().member(2).is_some_and(|member| member.is_voter)).await;
@@ -125,7 +125,8 @@ async fn f23_who_asks_while_the_cluster_begins_is_let_in() {
             address: "127.0.0.1:7".to_owned(),
             ..wire::NodeIdentity::default()
         };
-        let answer = node.shared().admit_node(asking, crate::raft::LEVEL, false).await.unwrap();
+        let answer =
+            node.raft().unwrap().membership.admit_node(asking, crate::raft::LEVEL, false).await.unwrap();
         assert_eq!(answer.node_id, 2, "round {round}");
         node.shutdown().await;
     }

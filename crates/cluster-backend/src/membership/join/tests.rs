@@ -18,13 +18,13 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
     let addresses = nodes.each_ref().map(|node| node.address().unwrap().to_string());
     let [first, second, third] = nodes;
     // The founding reaches the second node and then stops.
-    let begun = first.shared().me.change(|me| {
+    let begun = first.raft().unwrap().node.me.change(|me| {
         me.cluster_id = random::id()?.to_vec().into();
         (me.node_id, me.stage, me.founders) = (1, Stage::Founding, addresses.to_vec());
         Ok(())
     });
     begun.unwrap();
-    first.shared().invite(&addresses[1], 2, true).await.unwrap();
+    first.raft().unwrap().membership.invite(&addresses[1], 2, true).await.unwrap();
     third.shutdown().await;
     first.shutdown().await;
 

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use openraft::Raft;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use pentad_client::wire::complete as wire;
+use pentad_server::telemetry::Warnings;
 use tokio::time::Instant;
 
 use super::lag::Lag;
@@ -30,7 +31,6 @@ use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
 use crate::raft::types::{Command, Types};
-use crate::telemetry::Warnings;
 
 /// The version of this program.
 pub(in crate::raft) const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use openraft::errors::RaftError;
 use openraft::{AsyncRuntime as _, Raft};
 use pentad_client::wire::complete as wire;
+use pentad_server::telemetry::Durations;
 
 use super::handle::{Group, Parts, in_task_set, stopped};
 use super::proposal_queue::Proposals;
@@ -30,7 +31,6 @@ use crate::raft::replica::{Applier, GroupDirectory, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
 use crate::raft::types::{Member, NodeId};
-use crate::telemetry::Durations;
 
 /// How long the store may take to close.
 const CLOSE_MAX: Duration = Duration::from_secs(30);

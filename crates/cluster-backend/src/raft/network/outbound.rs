@@ -21,6 +21,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use pentad_client::security::Fault;
 use pentad_client::wire::complete as wire;
 use pentad_client::wire::complete::peer_client::PeerClient;
+use pentad_server::telemetry::Warnings;
 use tonic::Code;
 
 use super::addresses::Addresses;
@@ -38,7 +39,6 @@ use crate::raft::lost_entries::LostEntries;
 use crate::raft::replica::SnapshotData;
 use crate::raft::time::ClusterTime;
 use crate::raft::types::{LeaderId, LogId, Member, NodeId, Types, Vote};
-use crate::telemetry::Warnings;
 use crate::{env, peers};
 
 /// How long a follower may take to respond to an append, as a multiple of openraft's timeout for a message

@@ -7,9 +7,9 @@
 
 use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::Store;
+use pentad_server::error::no_namespace;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::reads::keyspace;
 
 /// Creates the namespaces that a write asks for. After a crash, the replay of the entry finds those that
 /// exist already.
@@ -34,4 +34,12 @@ pub(super) fn is_of_the_command(error: &Error) -> bool {
         error.kind(),
         ErrorKind::InvalidInput | ErrorKind::KeyNotFound | ErrorKind::LimitExceeded | ErrorKind::Unsupported
     )
+}
+
+/// Finds a keyspace by its name. The empty name means the main one.
+pub(crate) fn keyspace(store: &Store, name: &str) -> Result<Store> {
+    if name.is_empty() {
+        return Ok(store.own_keyspace());
+    }
+    Ok(store.find_namespace(name)?.ok_or_else(|| no_namespace(name))?)
 }

@@ -1,17 +1,15 @@
 //! The offsets of a cluster: a count of logical bytes that is equal on all nodes.
 //!
-//! Every commit counts [`COMMIT_BYTES`]. From the first write of level 1 on, the keys and values of puts count
+//! Every commit counts 16 bytes. From the first write of level 1 on, the keys and values of puts count
 //! too. Older nodes apply only the entries before that write, so an upgrade changes no count.
 //!
 //! Invariant: the count is part of the commit that raises it, so it survives whatever the commit survives.
 
 use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::{Batch, Store};
+use pentad_server::backend::offset_of_commits;
 
 use super::keys::{self, OffsetRecord};
-
-/// The bytes that a commit counts beside its keys and values.
-const COMMIT_BYTES: u64 = 16;
 
 /// The counted bytes of keys and values.
 #[derive(Clone, Copy, Debug)]
@@ -62,12 +60,6 @@ fn written_bytes(kind: &Kind) -> Option<u64> {
         | Kind::StagedWrite(_)
         | Kind::Tail(_) => None,
     }
-}
-
-/// The offset after the commit `last`, without any keys and values. Tokens that do not cover all keys get these
-/// offsets, which reveal no more than a sequence does.
-pub(crate) fn offset_of_commits(last: u64) -> u64 {
-    last.saturating_mul(COMMIT_BYTES)
 }
 
 /// The offset before the commit `sequence`. For a commit that is no longer among the last 1,024, this is the lower

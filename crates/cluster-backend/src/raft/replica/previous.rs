@@ -8,9 +8,9 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::Store;
+use pentad_server::reads::ANSWER_BYTES_MAX;
 
 use crate::error::{Error, ErrorKind};
-use crate::reads::ANSWER_BYTES_MAX;
 
 /// Maximum framing of a value in a response.
 const AROUND_BYTES: u64 = 12;

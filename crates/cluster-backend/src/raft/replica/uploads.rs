@@ -12,9 +12,10 @@ use std::io::Write as _;
 use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
 use pentad_engine::{BATCH_BYTES_MAX, Batch, StagedStream, Store, StreamWriter, VALUE_BYTES_MAX};
+use pentad_server::writes::{decode_part, join_parts};
 
 use super::keys::{self, UploadRecord};
-use crate::command::{StagedValues, decode_part, join_parts};
+use crate::command::StagedValues;
 use crate::error::{Error, ErrorKind, Result};
 
 /// The limits are part of the storage format: with other limits a node would give other results.

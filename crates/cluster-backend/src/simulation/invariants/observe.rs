@@ -8,10 +8,10 @@ use super::{
     durability, election_safety, equal_digests, leader_completeness, log_matching, membership, one_lease,
     sequences, state_machine_safety,
 };
+use crate::backend::RaftBackend;
 use crate::raft::types::{CommandResult, Entry, LogId, Payload};
 use crate::simulation::cluster::cluster;
 use crate::simulation::executor::{chance, count, fail, is_running};
-use crate::state::Shared;
 
 /// A node appends `entries` to a log that ends with `last`. Returns the entries.
 pub(crate) fn observe_append(
@@ -83,8 +83,8 @@ pub(crate) fn observe_apply<'e>(
 }
 
 /// Compares the present store of a node with the others.
-pub(in crate::simulation) fn observe_store(node: &Shared) {
-    let Ok(group) = node.group() else { return };
+pub(in crate::simulation) fn observe_store(node: &RaftBackend) {
+    let Ok(group) = node.node.group() else { return };
     let progress = group.view().progress();
     if let Some(applied) = progress.applied {
         equal_digests::check(&mut cluster().ledger.borrow_mut(), applied.index, &group.view().store());
@@ -92,7 +92,7 @@ pub(in crate::simulation) fn observe_store(node: &Shared) {
     if progress.installs > 0 {
         count("final stores from snapshots");
     }
-    if let Some(other) = node.differences.nodes().first() {
+    if let Some(other) = node.health.differences.nodes().first() {
         fail("equal digests", format!("the comparison of replicas reports node {other}"));
     }
 }

@@ -9,12 +9,13 @@ use futures_util::StreamExt;
 use pentad_client::wire::{self, watch_request::Filter, watch_response::Event};
 
 use super::lists::PREFIX;
-use crate::handler::CallHandler;
+use crate::backend::RaftBackend;
+use crate::planted::{Bug, planted};
 use crate::simulation::cluster::{cluster, on_node};
 use crate::simulation::executor::{MS, below, count, fail};
 use crate::simulation::invariants::Changes;
+use crate::simulation::network::owner;
 use crate::simulation::timers::{pass, timeout};
-use crate::state::Shared;
 
 /// Watches the lists.
 #[derive(Default)]
@@ -33,12 +34,13 @@ impl Watcher {
         }
     }
 
-    async fn watch(&self, node: Arc<Shared>) {
+    async fn watch(&self, node: Arc<RaftBackend>) {
         let (filter, from) = (Some(Filter::Prefix(PREFIX.into())), Some(self.position.get() + 1));
+        let (from, guest) = (from.filter(|_| !planted(Bug::WatchResumesAtPresent)), owner(Arc::clone(&node)));
         let request = wire::WatchRequest { filter, from, ..Default::default() };
-        let Ok(mut events) = node.watch(String::new(), request).await else {
+        let Ok(mut events) = guest.watch("", request).await else {
             // Like the client, continue at the oldest commit that the node retains.
-            let dropped = node.group().ok().map(|group| {
+            let dropped = node.node.group().ok().map(|group| {
                 let store = group.view().store();
                 store.oldest_batch().map_or(store.sequence().0, |oldest| oldest.0 - 1)
             });

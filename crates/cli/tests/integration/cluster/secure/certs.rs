@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 /// Certificates in a temporary directory.
-pub(super) struct Certs {
+pub(crate) struct Certs {
     dir: tempfile::TempDir,
 }
 
 impl Certs {
     /// The CAs of a cluster, and the directory `node` with certificates for this machine.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let certs = Self { dir: tempfile::tempdir().unwrap() };
         done(&certs.make(&["ca", certs.path("ca").to_str().unwrap()]));
         certs.node("node", &["127.0.0.1"]);
@@ -20,44 +20,44 @@ impl Certs {
         certs
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    pub(super) fn make(&self, arguments: &[&str]) -> Output {
+    pub(crate) fn make(&self, arguments: &[&str]) -> Output {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
         command.arg("certs").args(arguments).stdin(Stdio::null()).output().unwrap()
     }
 
     /// Creates or renews the certificates of a node.
-    pub(super) fn node(&self, name: &str, more: &[&str]) {
+    pub(crate) fn node(&self, name: &str, more: &[&str]) {
         let (ca, out) = (self.path("ca"), self.path(name));
         let arguments = ["node", "--ca", ca.to_str().unwrap(), "--out", out.to_str().unwrap()];
         done(&self.make(&[&arguments, more].concat()));
     }
 
     /// Writes the output of a verb to a file and returns the path.
-    pub(super) fn keep(&self, name: &str, output: &Output) -> String {
+    pub(crate) fn keep(&self, name: &str, output: &Output) -> String {
         done(output);
         fs::write(self.path(name), &output.stdout).unwrap();
         self.path(name).to_str().unwrap().to_owned()
     }
 
-    pub(super) fn client(&self) -> String {
+    pub(crate) fn client(&self) -> String {
         self.path("client").to_str().unwrap().to_owned()
     }
 }
 
-pub(super) fn done(output: &Output) -> String {
+pub(crate) fn done(output: &Output) -> String {
     assert!(output.status.success(), "{}", errors(output));
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-pub(super) fn errors(output: &Output) -> String {
+pub(crate) fn errors(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-pub(super) fn refused(output: &Output, because: &str) {
+pub(crate) fn refused(output: &Output, because: &str) {
     assert!(
         !output.status.success() && errors(output).contains(because),
         "not {because:?}: {}",

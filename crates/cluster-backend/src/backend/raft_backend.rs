@@ -1,0 +1,232 @@
+//! `RaftBackend`: the parts of a node, as its server calls them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::TryFutureExt as _;
+use pentad_client::wire::complete::{self as wire, call, peer_server::PeerServer, reply};
+use pentad_engine::Store;
+use pentad_keyspace::files::BackupFiles;
+use pentad_keyspace::{Backup, Info, async_trait, wait};
+use pentad_local_backend::Directory;
+use pentad_server::backend::{Backend, CALL_MAX, Generation, Members, Read, Source};
+use pentad_server::error::{Failure, FailureKind, Result, stopped};
+use pentad_server::grpc::unary;
+use pentad_server::telemetry::Exposition;
+use tokio::task::unconstrained;
+use tonic::body::Body;
+use tower_service::Service as _;
+
+use super::backup::{self, SnapshotBackup};
+use crate::env;
+use crate::error::{Error, ErrorKind};
+use crate::health::Health;
+use crate::maintenance::snapshots::snapshot;
+use crate::membership::{FORWARDED, Membership};
+use crate::peers::MESSAGE_BYTES_MAX;
+use crate::raft::{keyspace, offset_of};
+use crate::requests::{Reads, Writes};
+use crate::state::NodeState;
+
+/// How long the replica may take to catch up before a backup.
+const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) struct RaftBackend {
+    pub(crate) node: Arc<NodeState>,
+    reads: Arc<Reads>,
+    pub(super) writes: Writes,
+    pub(crate) health: Arc<Health>,
+    pub(crate) membership: Arc<Membership>,
+}
+
+impl RaftBackend {
+    pub(crate) fn start(node: Arc<NodeState>) -> Result<Arc<Self>, Error> {
+        let health = Arc::new(Health::new(Arc::clone(&node)));
+        Ok(Arc::new(Self {
+            writes: Writes::new(Arc::clone(&node))?,
+            reads: Arc::new(Reads::start(Arc::clone(&node))),
+            membership: Arc::new(Membership::new(Arc::clone(&node), Arc::clone(&health))),
+            health,
+            node,
+        }))
+    }
+
+    pub(crate) fn store(&self) -> Result<Arc<Store>, Error> {
+        Ok(self.node.group()?.view().store())
+    }
+}
+
+fn source_of(store: Arc<Store>, namespace: &str) -> Result<Source> {
+    Ok(Source { keyspace: Arc::new(Directory::new(keyspace(&store, namespace)?)), generation: Some(store) })
+}
+
+#[async_trait]
+impl Backend for RaftBackend {
+    fn identity(&self) -> wire::NodeIdentity {
+        self.node.me.now().to_wire()
+    }
+
+    fn current(&self) -> Result<Source> {
+        source_of(self.store()?, "")
+    }
+
+    async fn source(&self, read: Read<'_>) -> Result<Source> {
+        let (consistency, begun) = (read.consistency, env::now());
+        let store = if let Some(limit) = read.limit {
+            self.reads.store(consistency, limit).await?
+        } else if let Some(store) = unconstrained(self.reads.store_at_once(consistency)).await {
+            store
+        } else {
+            let (reads, left) = (Arc::clone(&self.reads), begun + CALL_MAX - env::now());
+            let waiting = self.node.host.run(async move { reads.store(consistency, left).await });
+            Box::pin(waiting).await.ok_or_else(stopped)??
+        };
+        source_of(store, read.namespace)
+    }
+
+    async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+        Ok(self.writes.answer(kind, limit).await?)
+    }
+
+    fn sequence(&self) -> u64 {
+        self.node.group.borrow().as_ref().map_or(0, |group| group.view().store().sequence().0)
+    }
+
+    fn status(&self) -> wire::StatusResponse {
+        self.health.status()
+    }
+
+    async fn members(&self) -> Result<Members> {
+        Ok(self.health.members_and_answers().await?)
+    }
+
+    fn has_history(&self) -> bool {
+        true
+    }
+
+    fn is_current(&self) -> bool {
+        self.node.group().is_ok_and(|group| group.is_current_alone())
+    }
+
+    fn is_replaced(&self, generation: &Generation) -> Result<bool> {
+        let store = self.store()?;
+        Ok(generation.as_ref().is_some_and(|old| !std::ptr::addr_eq(&raw const **old, &raw const *store)))
+    }
+
+    fn offset(&self, info: &Info) -> Result<u64> {
+        Ok(offset_of(&*self.store()?, info.sequence).map_err(Error::from)?)
+    }
+
+    fn time(&self) -> Result<u64> {
+        Ok(self.node.group()?.time_estimate())
+    }
+
+    fn token_time(&self) -> Result<u64> {
+        Ok(self.node.group()?.time_now())
+    }
+
+    fn check_member(&self) -> Result<()> {
+        Ok(self.node.check_not_removed()?)
+    }
+
+    fn check_live(&self) -> Result<()> {
+        let stopped = self.node.group().ok().and_then(|group| group.state().stopped);
+        stopped.map_or(Ok(()), |why| Err(Failure::new(FailureKind::Stopped, why)))
+    }
+
+    fn is_serving(&self) -> bool {
+        self.node.group().is_ok_and(|group| group.state().leader.is_some()) && self.check_member().is_ok()
+    }
+
+    async fn check_leader(&self) -> Result<()> {
+        Ok(self.health.check_commits().await?)
+    }
+
+    async fn ready(&self) {
+        while !self.node.leader(CALL_MAX).await.is_ok_and(|leader| leader.is_some()) {
+            env::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    fn addresses(&self) -> Result<Vec<(u32, String)>> {
+        let group = self.node.group()?;
+        let now = |info: &wire::MemberInfo| (info.id, group.addresses().now(info.id, &info.address));
+        Ok(group.state().members.iter().map(|member| now(&member.info)).collect())
+    }
+
+    fn metrics(&self, out: &mut Exposition) {
+        self.health.metrics(out);
+    }
+
+    fn reserved_bytes(&self) -> Option<u64> {
+        Some(self.node.group().ok()?.space().kept_bytes())
+    }
+
+    async fn backup(&self) -> Result<Arc<dyn BackupFiles>> {
+        self.refresh(CATCH_UP_MAX).await?;
+        Ok(Arc::new(SnapshotBackup::new(self.node.group()?.backup().await?)?))
+    }
+
+    fn take_backup(self: Arc<Self>, to: &Path) -> Result<Backup> {
+        let node = Arc::clone(&self.node);
+        let files = wait(node.host.run(async move { self.backup().await })).ok_or_else(stopped)??;
+        Ok(backup::store(&*files, &node, to)?)
+    }
+
+    /// The last snapshot has links to the old segments, so they still take their space.
+    async fn after_compaction(&self) -> Result<()> {
+        match self.node.group()?.force_snapshot().await {
+            // On a full disk `maintenance/disk_space.rs` takes this snapshot, with the help of the ballast.
+            Err(error) if error.kind() != ErrorKind::DiskFull => {
+                let text = format!(
+                    "the store is compacted, but its old files stay until the next snapshot: {error}"
+                );
+                Err(Error::new(error.kind(), text).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn grpc(self: Arc<Self>, request: http::Request<Body>) -> http::Response<Body> {
+        let (members, may_forward) = (&self.membership, !request.headers().contains_key(FORWARDED));
+        let snapshot =
+            |_: wire::SnapshotRequest| snapshot(&self.node).map_ok(|index| wire::SnapshotResponse { index });
+        match request.uri().path().strip_prefix("/pentad.v1.Cluster/") {
+            Some("Bootstrap") => unary(request, |it| members.ask_bootstrap(it)).await,
+            Some("Join") => unary(request, |it| members.ask_join(it, may_forward)).await,
+            Some("AddLearner") => unary(request, |it| members.ask_add(it, may_forward)).await,
+            Some("Promote") => unary(request, |it| members.ask_promote(it, may_forward)).await,
+            Some("Remove") => unary(request, |it| members.ask_remove(it, may_forward)).await,
+            Some("TransferLeadership") => unary(request, |it| members.ask_transfer(it, may_forward)).await,
+            Some("Snapshot") => unary(request, snapshot).await,
+            // This service also refuses the methods that no version has.
+            _ => {
+                let Ok(response) = PeerServer::from_arc(self)
+                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                    .call(request)
+                    .await;
+                response
+            }
+        }
+    }
+
+    /// Transfers the leadership and leaves the group. The node keeps serving until then: the next leader
+    /// needs its vote, has to contact this node, and may not have a connection to this node yet.
+    async fn stop(&self, limit: Duration) {
+        let Ok(group) = self.node.group() else { return self.node.host.begin_closing() };
+        let state = group.state();
+        let has_others = state.members.iter().filter(|member| member.is_voter).count() > 1;
+        if state.is_leader() && has_others {
+            match env::timeout(limit, self.membership.transfer(None)).await {
+                Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "cannot transfer the leadership before the shutdown; the others will elect a leader")
+                }
+                Err(_) => tracing::warn!("the leadership transfer timed out; the others will elect a leader"),
+            }
+        }
+        self.node.host.begin_closing();
+        group.stop().await;
+    }
+}

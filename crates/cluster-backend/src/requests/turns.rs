@@ -1,0 +1,78 @@
+//! Turns: the leader lets a transaction that has lost a conflict commit next on its keys.
+//!
+//! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any other
+//! write, a turn only delays proposals.
+
+use futures_util::TryFutureExt as _;
+use pentad_client::wire::complete::{Nothing, TurnRequest, TurnResponse, call, command, reply};
+use pentad_server::backend::CALL_MAX;
+use tokio::time::Instant;
+
+use super::write::{Change, Writes, propose};
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::raft::Group;
+
+impl Writes {
+    /// Asks the leader for a turn, or releases one.
+    pub(crate) async fn turn(&self, request: TurnRequest, deadline: Instant) -> Result<reply::Kind> {
+        let group = self.node.group()?;
+        let Some(leader) = group.state().leader_hint().filter(|_| !group.is_leader()) else {
+            return self.turn_as_leader(request, deadline).await;
+        };
+        match env::timeout_at(deadline, self.forward(leader, call::Kind::Turn(request), deadline)).await {
+            Ok(Ok(answer)) => Ok(answer),
+            // The leader is too old, or gone. The transaction continues without a turn.
+            Ok(Err(_)) | Err(_) => Ok(reply::Kind::Turn(TurnResponse::default())),
+        }
+    }
+
+    /// Grants a turn when all earlier writes to its keys are applied, or releases one.
+    pub(super) async fn turn_as_leader(
+        &self,
+        request: TurnRequest,
+        deadline: Instant,
+    ) -> Result<reply::Kind> {
+        let group = self.node.group()?;
+        if !group.is_leader() && request.release.is_none() {
+            return Ok(reply::Kind::Turn(TurnResponse::default()));
+        }
+        let (wants_lock, clock) = (request.lock, command::Kind::Clock(Nothing {}));
+        let barrier = |_| async { (None, wants_lock && propose(&group, clock.into()).await.is_ok()) };
+        Ok(reply::Kind::Turn(self.turns.answer(request, group.state().term, deadline, barrier).await?))
+    }
+
+    /// Proposes a change after the turns on its keys.
+    pub(super) async fn propose_in_order(
+        &self,
+        group: &Group,
+        mut change: Change,
+        deadline: Instant,
+    ) -> Result<reply::Kind> {
+        let command::Kind::Write(write) = &mut change.kind else { return propose(group, change).await };
+        let (ticket, term) = self.turns.enter(write, change.turn, || group.state().term);
+        if let Some(term) = term {
+            return Box::pin(in_term(group, term, propose(group, change))).await;
+        }
+        if !ticket.is_ready() {
+            Box::pin(in_term(
+                group,
+                group.state().term,
+                self.turns.wait(&ticket, change.can_wait, deadline).err_into(),
+            ))
+            .await?;
+        }
+        propose(group, change).await
+    }
+}
+
+/// Polls `work` only while the term lasts.
+async fn in_term<T>(group: &Group, term: u64, work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::select! {
+        biased;
+        _ = group.wait_for(2 * CALL_MAX, |state| state.term != term) => {
+            Err(Error::new(ErrorKind::Unavailable, "the leader changed during the write").with_unknown_outcome())
+        }
+        result = work => result,
+    }
+}

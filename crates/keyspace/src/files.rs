@@ -1,0 +1,89 @@
+//! `Files`: the maintenance of a store whose files this process has. A server offers it to operators.
+
+use std::fmt::Display;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error::Result;
+
+/// Takes the bytes that are done and their total, and says whether to continue.
+pub type Observer<'o> = &'o mut dyn FnMut(u64, u64) -> ControlFlow<()>;
+
+/// Reads of such a store are ready at once, and always see the newest commit. These methods block.
+pub trait Files: Send + Sync {
+    /// Identifies the history of the store. It outlasts a restart, but not a restore.
+    fn incarnation(&self) -> [u8; 16];
+
+    /// The time of the store on the wall clock.
+    fn time(&self) -> u64;
+
+    fn report(&self) -> Report;
+
+    /// Passes the name, the description and the value of each metric.
+    fn metrics(&self, add: &mut dyn FnMut(&'static str, &str, &dyn Display));
+
+    fn compact(&self, observer: Observer<'_>) -> Result<Compacted>;
+
+    fn verify(&self, observer: Observer<'_>) -> Result<Verified>;
+
+    /// A backup of this moment. Compactions wait until it is dropped.
+    fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>>;
+}
+
+/// The record of a backup, and the segments that it names.
+pub trait BackupFiles: Send + Sync {
+    fn record(&self) -> &[u8];
+
+    /// `None` if the backup has no such segment.
+    fn length(&self, segment: &str) -> Option<u64>;
+
+    /// Fills `buffer` from a segment that has a [length](Self::length).
+    fn read(&self, segment: &str, at: u64, buffer: &mut [u8]) -> Result<()>;
+}
+
+#[derive(Debug, Default)]
+pub struct Report {
+    pub keys: u64,
+    pub disk_bytes: u64,
+    pub live_bytes: u64,
+    pub dead_bytes: u64,
+    pub index_bytes: u64,
+    pub namespaces_fault: Option<String>,
+    /// Why the store has to be opened again.
+    pub failure: Option<String>,
+    /// Why a working store takes no writes.
+    pub refusal: Option<String>,
+    /// Sentences for operators.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug)]
+pub struct Compacted {
+    pub segments_before: u64,
+    pub segments_after: u64,
+    pub bytes_before: u64,
+    pub bytes_after: u64,
+    pub entries: u64,
+    pub damaged_segments: u64,
+    pub held_back_segments: u64,
+}
+
+#[derive(Debug)]
+pub struct Verified {
+    pub segments: u64,
+    pub frames: u64,
+    pub entries: u64,
+    pub bytes: u64,
+    pub damage: Vec<Damage>,
+}
+
+#[derive(Debug)]
+pub struct Damage {
+    pub file: String,
+    pub offset: u64,
+    pub sequence: Option<u64>,
+    pub key: Option<Bytes>,
+    pub what: String,
+}

@@ -1,0 +1,163 @@
+//! The figures, the maintenance and the backups of a directory, for its server.
+//!
+//! Invariant: the name of a metric never changes its meaning, because dashboards and alerts depend on it.
+
+use std::fmt::Display;
+use std::sync::{Arc, mpsc};
+
+use pentad_engine::replica::LentBackup;
+use pentad_engine::{self as engine, Progress, VerifyReport};
+use pentad_keyspace::files::{BackupFiles, Compacted, Damage, Files, Observer, Report, Verified};
+use pentad_keyspace::{Error, ErrorKind, Result, on_thread, wait};
+
+use super::Directory;
+use crate::errors::keyspace_error;
+
+impl Files for Directory {
+    fn incarnation(&self) -> [u8; 16] {
+        self.store.incarnation()
+    }
+
+    fn time(&self) -> u64 {
+        self.store.to_wall_time(self.store.now()).0
+    }
+
+    fn report(&self) -> Report {
+        let stats = self.store.stats();
+        let checkpoint =
+            stats.checkpoint_failure.iter().map(|why| format!("No checkpoint could be written: {why}"));
+        let poisoned =
+            stats.poisoned.then(|| "The disk has failed, and the store accepts no writes.".to_owned());
+        let closed =
+            self.store.get_system("-").err().filter(|error| error.kind() == engine::ErrorKind::Closed);
+        Report {
+            keys: stats.keys,
+            disk_bytes: stats.disk_bytes,
+            live_bytes: stats.live_bytes,
+            dead_bytes: stats.dead_bytes,
+            index_bytes: stats.index_bytes,
+            namespaces_fault: stats.namespaces_fault,
+            failure: poisoned.clone().or(closed.map(|error| error.to_string())),
+            refusal: self.store.is_read_only().then(|| "the store is open for reading only".to_owned()),
+            warnings: checkpoint.chain(stats.upkeep_failures).chain(poisoned).collect(),
+        }
+    }
+
+    fn metrics(&self, add: &mut dyn FnMut(&'static str, &str, &dyn Display)) {
+        let stats = self.store.stats();
+        for (name, help, value) in [
+            ("pentad_store_keys", "Live keys.", stats.keys),
+            ("pentad_store_sequence", "Sequence number of the last commit.", stats.sequence.0),
+            ("pentad_store_disk_bytes", "Size of the files of the store.", stats.disk_bytes),
+            (
+                "pentad_store_live_bytes",
+                "Bytes of entries that readers can still reach, including older versions.",
+                stats.live_bytes,
+            ),
+            ("pentad_store_held_bytes", "Bytes of older versions among the live bytes.", stats.held_bytes),
+            ("pentad_store_dead_bytes", "Bytes that compaction can free.", stats.dead_bytes),
+            (
+                "pentad_store_obsolete_bytes",
+                "Bytes of compacted files that the next checkpoint frees.",
+                stats.obsolete_bytes,
+            ),
+            ("pentad_store_index_bytes", "Memory of the indexes.", stats.index_bytes),
+            (
+                "pentad_store_checkpoint_age_bytes",
+                "Bytes of the log that the next start would read.",
+                stats.checkpoint_age_bytes,
+            ),
+            ("pentad_store_segments", "Segments of the store.", stats.segments + stats.stream_segments),
+            ("pentad_store_snapshots", "Open snapshots and ranges.", stats.snapshots),
+            (
+                "pentad_store_is_poisoned",
+                "Whether the store refuses writes after a disk failure.",
+                u64::from(stats.poisoned),
+            ),
+        ] {
+            add(name, help, &value);
+        }
+        let age = stats.oldest_snapshot_age.unwrap_or_default().as_secs_f64();
+        add("pentad_store_oldest_snapshot_seconds", "Age of the oldest open snapshot.", &age);
+        for (name, help, value) in [
+            ("pentad_store_commits_total", "Commits since the store was opened.", stats.commits),
+            ("pentad_store_syncs_total", "Syncs of the log of the store.", stats.syncs),
+            ("pentad_store_written_bytes_total", "Bytes written by commits.", stats.written_bytes),
+            ("pentad_store_compactions_total", "Compactions.", stats.compactions),
+            (
+                "pentad_store_compaction_read_bytes_total",
+                "Bytes read by compactions.",
+                stats.compaction_read_bytes,
+            ),
+            (
+                "pentad_store_compaction_written_bytes_total",
+                "Bytes written by compactions.",
+                stats.compaction_written_bytes,
+            ),
+        ] {
+            add(name, help, &value);
+        }
+    }
+
+    fn compact(&self, observer: Observer<'_>) -> Result<Compacted> {
+        let report = self
+            .store
+            .compact_with(&mut |it: Progress| observer(it.done_bytes, it.total_bytes))
+            .map_err(keyspace_error)?;
+        Ok(Compacted {
+            segments_before: report.segments_before,
+            segments_after: report.segments_after,
+            bytes_before: report.bytes_before,
+            bytes_after: report.bytes_after,
+            entries: report.entries,
+            damaged_segments: report.damaged_segments,
+            held_back_segments: report.held_back_segments,
+        })
+    }
+
+    fn verify(&self, observer: Observer<'_>) -> Result<Verified> {
+        let report = self.store.verify(&mut |it: Progress| observer(it.done_bytes, it.total_bytes));
+        let VerifyReport { segments, frames, entries, bytes, damage, .. } = report.map_err(keyspace_error)?;
+        let damage = damage.into_iter().map(|engine::Damage { file, offset, sequence, key, what }| Damage {
+            file: file.display().to_string(),
+            offset,
+            sequence: sequence.map(u64::from),
+            key,
+            what,
+        });
+        Ok(Verified { segments, frames, entries, bytes, damage: damage.collect() })
+    }
+
+    fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>> {
+        let (store, (lend, lent), (_release, released)) =
+            (self.store.clone(), mpsc::channel(), mpsc::channel());
+        // This thread keeps the files until the backup is dropped.
+        let keeper = on_thread("pentad-backup", move |_| {
+            store.lend_backup(|backup| drop((lend.send(backup), released.recv())))
+        })?;
+        let Ok(backup) = lent.recv() else {
+            wait(keeper)?.map_err(keyspace_error)?;
+            return Err(Error::new(ErrorKind::Other, "the store has lent no backup"));
+        };
+        Ok(Arc::new(Lent { backup, _release }))
+    }
+}
+
+struct Lent {
+    backup: LentBackup,
+    _release: mpsc::Sender<()>,
+}
+
+impl BackupFiles for Lent {
+    fn record(&self) -> &[u8] {
+        self.backup.record()
+    }
+
+    fn length(&self, segment: &str) -> Option<u64> {
+        self.backup.length(segment)
+    }
+
+    fn read(&self, segment: &str, at: u64, buffer: &mut [u8]) -> Result<()> {
+        self.backup.read(segment, at, buffer).map_err(keyspace_error)
+    }
+}

@@ -1,0 +1,20 @@
+//! Access control: the tokens of clients.
+//!
+//! A namespace stores the record of each token, so every node decides by its own replica.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `service` | authenticates a client by its token or its certificate |
+//! | `bearer` | looks up the token of a client for each call, and builds the refusals |
+//! | `scope` | decides which calls a record permits |
+//! | `rate` | limits the calls per second of a token |
+
+mod bearer;
+mod rate;
+mod scope;
+mod service;
+
+pub(crate) use bearer::{Access, refuse};
+pub(crate) use service::{NO_TOKEN, Service};
+#[cfg(test)]
+pub(crate) use {bearer::Bearer, bearer::TokenStore, rate::Rates};

@@ -1,0 +1,248 @@
+//! `Backend` for a server of a bucket. The writer appears as the leader, a standby as a follower, and a read-only
+//! server as a learner.
+//!
+//! Invariants: only the writer commits. A standby forwards a write, and repeats it only under its request id. A
+//! read-only server refuses writes, and names the writer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use futures_util::future::join_all;
+use pentad_client::security::TOKENS;
+use pentad_client::wire::complete::cluster_client::ClusterClient;
+use pentad_client::wire::complete::{self as wire, Role, call, operation::Kind, reply};
+use pentad_keyspace::{Consistency, ErrorKind, SharedBucket, async_trait, wait};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::body::Body;
+
+use super::store::BucketServer;
+use super::takeover::{self, Claim};
+use crate::backend::{Backend, Members, Read, Source, plain_members, plain_status, reply_to, within};
+use crate::error::{Failure, FailureKind, Result, failure, failure_of, no_cluster, timed_out};
+use crate::grpc::unary;
+use crate::host::{Host, random_id};
+use crate::peers::{AGAIN, STATUS_MAX, forward};
+use crate::telemetry::Exposition;
+use crate::writes::Writer;
+
+/// The part that a server of a bucket may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketRole {
+    /// It is the writer, or stands by until the writer stops. It creates a missing store.
+    Writer,
+    /// It only reads.
+    Reader,
+}
+
+/// Opens the store as a reader, and begins to compete for the writer's lease.
+pub(crate) fn start(
+    host: Arc<Host>,
+    address: String,
+    bucket: Arc<dyn SharedBucket>,
+    role: BucketRole,
+) -> pentad_keyspace::Result<Arc<dyn Backend>> {
+    if address.is_empty() {
+        return Err(Failure::invalid("the server of a bucket needs an address to listen on").into());
+    }
+    let reader = match bucket.open_reader() {
+        Err(error) if error.kind() == ErrorKind::StoreNotFound && role == BucketRole::Writer => {
+            // A server that starts at the same time may create the store instead.
+            let created = bucket.open_writer().and_then(|writer| writer.close());
+            bucket.open_reader().map_err(|error| created.err().unwrap_or(error))?
+        }
+        reader => reader?,
+    };
+    let claim = Claim::first(&*bucket, random_id()?)?;
+    let me = wire::NodeIdentity {
+        cluster_id: claim.writer.cluster_id.clone(),
+        group_id: 0,
+        // A server stores nothing, so its address gives its id.
+        node_id: crc32fast::hash(address.as_bytes()).max(1),
+        store_id: random_id()?,
+        incarnation: random_id()?,
+        address,
+    };
+    let server = Arc::new(BucketServer::new(host, me, bucket, role == BucketRole::Reader)?);
+    server.serve(Writer::new(reader).into(), None);
+    wait(server.reload(Consistency::Eventual))?;
+    server.host.runtime.spawn(takeover::run(Arc::clone(&server), claim));
+    Ok(server)
+}
+
+impl BucketServer {
+    async fn attempt(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+        let Some(leader) = self.leader().filter(|leader| leader.id != self.me.node_id) else {
+            return self.as_writer(kind, limit).await;
+        };
+        let mut client = self.host.peers.client(&leader.address)?;
+        forward((self.identity(), &leader), kind, limit, |request| client.forward(request)).await
+    }
+
+    async fn as_writer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+        let writer = self
+            .writer()
+            .ok_or_else(|| failure(FailureKind::NotLeader, "the bucket has no writer at the moment"))?;
+        let is_token =
+            |kind: &Kind| matches!(kind, Kind::Within(it) | Kind::DropNamespace(it) if it.name == TOKENS);
+        let changes_tokens = matches!(&kind, call::Kind::Write(it) if it.write.iter().flat_map(wire::Write::kinds).any(is_token));
+        let reply = writer.answer(kind, limit).await?;
+        if changes_tokens {
+            let reloaded = within(Some(limit), self.reload(Consistency::Eventual).map_err(failure_of)).await;
+            reloaded.map_err(|failure| Failure { outcome_unknown: true, ..failure })?;
+        }
+        Ok(reply)
+    }
+
+    async fn status_of(&self, member: &wire::Member) -> Option<wire::StatusResponse> {
+        if member.id == self.me.node_id {
+            return Some(self.status());
+        }
+        let mut client = ClusterClient::new(self.host.peers.channel(&member.address).ok()?);
+        Some(timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?.ok()?.into_inner())
+    }
+
+    fn check_sender(&self, header: Option<&wire::PeerHeader>) -> Result<()> {
+        let ours = header.and_then(|it| it.from.as_ref()).filter(|it| it.cluster_id == self.me.cluster_id);
+        ours.map(drop).ok_or_else(|| failure(FailureKind::Mismatch, "this server serves another store"))
+    }
+
+    async fn forwarded(&self, request: wire::ForwardRequest) -> Result<wire::Reply> {
+        self.check_sender(request.header.as_ref())?;
+        Ok(reply_to(request.call.unwrap_or_default(), |kind, limit| self.as_writer(kind, limit)).await)
+    }
+
+    async fn relayed(&self, request: wire::RelayRequest) -> Result<wire::RelayResponse> {
+        self.check_sender(request.header.as_ref())?;
+        self.host.receive(request).await
+    }
+}
+
+#[async_trait]
+impl Backend for BucketServer {
+    fn identity(&self) -> wire::NodeIdentity {
+        self.me.clone()
+    }
+
+    fn current(&self) -> Result<Source> {
+        self.main(Consistency::Eventual).map(Source::from).map_err(failure_of)
+    }
+
+    async fn source(&self, read: Read<'_>) -> Result<Source> {
+        let keyspace = async {
+            match read.key {
+                Some(key) => self.keyspace_for_key(read.namespace, key, read.consistency).await,
+                None => self.keyspace(read.namespace, read.consistency).await,
+            }
+        };
+        within(read.limit, keyspace.map_err(failure_of)).await.map(Source::from)
+    }
+
+    async fn write(&self, mut kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+        if self.is_read_only {
+            let leader = self.leader();
+            let writer = leader
+                .as_ref()
+                .map_or("no writer answers".to_owned(), |it| format!("the writer is {}", it.address));
+            return Err(failure(FailureKind::NotLeader, format!("this server is read-only; {writer}"))
+                .with_leader(leader));
+        }
+        let (open, deadline) = (self.request_ids.begin(), Instant::now() + limit);
+        if let call::Kind::Write(write) = &mut kind {
+            write.request.get_or_insert_with(|| open.id.clone());
+        }
+        let mut outcome_unknown = false;
+        loop {
+            let left = deadline - Instant::now();
+            let failure = match timeout(left, self.attempt(kind.clone(), left)).await {
+                Ok(Err(failure)) => failure,
+                answer => return answer.map_err(|_| timed_out(kind.is_write()))?,
+            };
+            outcome_unknown |= failure.outcome_unknown;
+            let passes = matches!(
+                failure.kind(),
+                FailureKind::NotLeader | FailureKind::Unavailable | FailureKind::Stopped
+            );
+            if !passes || self.host.is_closing() || Instant::now() + AGAIN >= deadline {
+                return Err(Failure { outcome_unknown, ..failure });
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    fn sequence(&self) -> u64 {
+        self.newest_sequence()
+    }
+
+    fn status(&self) -> wire::StatusResponse {
+        let role = match self.writer() {
+            Some(_) => Role::Leader,
+            None if self.is_read_only => Role::Learner,
+            None => Role::Follower,
+        };
+        wire::StatusResponse {
+            live_keys: self.status.load().entries,
+            ..plain_status(self, role, self.leader())
+        }
+    }
+
+    async fn members(&self) -> Result<Members> {
+        let members = self.members.load().to_vec();
+        let statuses = join_all(members.iter().map(|member| self.status_of(member))).await;
+        Ok(plain_members(self.me.cluster_id.clone(), members, statuses))
+    }
+
+    fn has_history(&self) -> bool {
+        false
+    }
+
+    /// The store is closed during a takeover, and tokens stay valid then.
+    fn token_time(&self) -> Result<u64> {
+        let wall = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        Ok(self.time().unwrap_or(u64::try_from(wall).unwrap_or(u64::MAX)))
+    }
+
+    fn token(&self, id: &str) -> Result<Option<Bytes>> {
+        Ok(self.cached_token(id))
+    }
+
+    async fn refresh(&self, limit: Duration) -> Result<()> {
+        within(Some(limit), self.reload(Consistency::Linearizable).map_err(failure_of)).await
+    }
+
+    async fn ready(&self) {
+        while !self.is_read_only && self.leader().is_none() {
+            sleep(AGAIN).await;
+        }
+    }
+
+    fn addresses(&self) -> Result<Vec<(u32, String)>> {
+        Ok(self.members.load().iter().map(|member| (member.id, member.address.clone())).collect())
+    }
+
+    fn metrics(&self, out: &mut Exposition) {
+        out.gauge(
+            "pentad_accepts_writes",
+            "1 on the writer of the bucket.",
+            u8::from(self.writer().is_some()),
+        );
+        out.gauge("pentad_bucket_sequence", "The newest commit that this server has seen.", self.sequence());
+        out.gauge("pentad_bucket_keys", "Live keys of the main keyspace.", self.status.load().entries);
+    }
+
+    async fn grpc(self: Arc<Self>, request: http::Request<Body>) -> http::Response<Body> {
+        match request.uri().path() {
+            "/pentad.v1.Peer/Forward" => unary(request, |message| self.forwarded(message)).await,
+            "/pentad.v1.Peer/Relay" => unary(request, |message| self.relayed(message)).await,
+            _ => tonic::Status::from(no_cluster()).into_http(),
+        }
+    }
+
+    async fn stop(&self, limit: Duration) {
+        self.host.begin_closing();
+        if timeout(limit, self.has_ended.subscribe().wait_for(|has_ended| *has_ended)).await.is_err() {
+            tracing::warn!("the bucket does not answer; a standby takes it after the lease");
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! `ServerBuilder`: the options of a server, and its start.
+//!
+//! Invariant: a failed start releases the ports, so the caller can try again at once.
+
+use std::net::TcpListener;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use pentad_client::security::{self, Credentials, NODE, Role, Security};
+use pentad_keyspace::{Keyspace, SharedBucket, wait};
+
+use crate::backend::Backend;
+use crate::bucket::{self, BucketRole};
+use crate::error::{Failure, Result, failure_of, io_failure, stopped};
+use crate::guest::Guest;
+use crate::host::{Host, spawn};
+use crate::limits::Limits;
+use crate::peers::{Peers, check_address};
+use crate::server::{Server, Threads};
+use crate::standalone::Standalone;
+use crate::transport::{addresses_of, bind};
+use crate::{grpc, monitoring};
+
+/// A backend, and the last step of its start, which runs when the ports answer.
+type Opened = (Arc<dyn Backend>, Option<BoxFuture<'static, Result<()>>>);
+
+/// The options of a server, with working defaults.
+#[derive(Clone, Debug)]
+#[must_use = "a server runs when it is started"]
+pub struct ServerBuilder {
+    #[doc(hidden)]
+    pub listen: Option<String>,
+    #[doc(hidden)]
+    pub limits: Limits,
+    http: Option<String>,
+    advertise: Option<String>,
+    security: Security,
+    threads: usize,
+}
+
+impl Server {
+    /// The options of a new server.
+    pub fn builder() -> ServerBuilder {
+        let threads = std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 8);
+        let (listen, limits, http, advertise, security) = Default::default();
+        ServerBuilder { listen, limits, http, advertise, security, threads }
+    }
+}
+
+impl ServerBuilder {
+    /// Serves clients and other nodes at `address` (`host:port`); port 0 takes a free port.
+    ///
+    /// Without [`ServerBuilder::security`] connections are neither encrypted nor authenticated, so the address
+    /// must be 127.0.0.1 or \[::1\].
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.listen = Some(address.into());
+        self
+    }
+
+    /// Serves HTTP at `address` (`host:port`): `/metrics` for Prometheus, `/livez`, `/readyz`, and a status
+    /// page at `/`. Port 0 takes a free port; see [`Server::http_address`].
+    /// Off by default.
+    ///
+    /// These pages change nothing and contain no keys or values. But everyone who can reach the address sees
+    /// the members and their load.
+    pub fn http(mut self, address: impl Into<String>) -> Self {
+        self.http = Some(address.into());
+        self
+    }
+
+    /// The address for other nodes and clients, if it differs from the one given to [`ServerBuilder::listen`].
+    /// Required if the server listens on all addresses of its machine, 0.0.0.0 or \[::\].
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.advertise = Some(address.into());
+        self
+    }
+
+    /// Encrypts connections with the certificates in a directory, as created by `pentad certs node`. Other
+    /// nodes then have to present a certificate of the same CA, and clients a token; see
+    /// [`ServerBuilder::without_tokens`].
+    pub fn security(mut self, security: Security) -> Self {
+        self.security = security;
+        self
+    }
+
+    /// Serves clients without a token on encrypted connections too. Everyone who can reach the server may then
+    /// do everything.
+    pub fn without_tokens(mut self) -> Self {
+        self.limits.asks_for_tokens = false;
+        self
+    }
+
+    /// The maximum number of connections from clients and other nodes. The server closes further ones
+    /// immediately. Other nodes have 64 additional connections, so that many clients cannot separate the
+    /// nodes. Default: 4,096. Each connection needs a file descriptor, and so do the files of the server.
+    pub fn connections_max(mut self, connections: usize) -> Self {
+        self.limits.connections = connections.max(1);
+        self
+    }
+
+    /// The maximum number of concurrent streams and requests on one connection. Further ones wait. Default:
+    /// 1,024.
+    pub fn streams_max(mut self, streams: u32) -> Self {
+        self.limits.streams = streams.max(1);
+        self
+    }
+
+    /// The maximum bytes of unanswered calls from all clients together. Further calls wait. Default: 256 MiB;
+    /// at least 64 MiB, the longest message.
+    pub fn call_bytes_max(mut self, bytes: u64) -> Self {
+        // The semaphore counts permits in 32 bits.
+        self.limits.call_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self
+    }
+
+    /// The maximum number of change streams. The server refuses further ones, and their clients try another
+    /// node. Each stream keeps a part of the log from being dropped. Default: 1,024.
+    pub fn watches_max(mut self, watches: usize) -> Self {
+        self.limits.watches = watches;
+        self
+    }
+
+    /// The maximum number of calls per second for each token. The server refuses further ones. A token that was
+    /// silent may make the calls of one second at once. Default: no limit.
+    pub fn calls_per_token_max(mut self, calls_per_second: u32) -> Self {
+        self.limits.calls_per_token = NonZeroU32::new(calls_per_second);
+        self
+    }
+
+    /// The number of threads of the server's runtime. Default: one for each processor, 2 to 8.
+    pub fn threads(mut self, threads: usize) -> Self {
+        self.threads = threads.max(1);
+        self
+    }
+
+    /// Serves the store of `keyspace` on threads of its own. Your program may go on using the store. Each write of a
+    /// client is durable when it is answered, whatever the options of the store say.
+    ///
+    /// # Errors
+    ///
+    /// - `InvalidInput`: other machines reach the address but there are no certificates, the certificates are
+    ///   unusable, or the keyspace is a namespace or cannot apply a repeated write once;
+    /// - `Io`: a port cannot be opened.
+    pub fn start(self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
+        let check = || match keyspace.name() {
+            "" if keyspace.applies_requests_once() => Ok(()),
+            "" => Err(Failure::invalid(format!(
+                "{} would apply a repeated write twice; serve a directory, or a bucket with `start_bucket`",
+                keyspace.place()
+            ))),
+            _ => Err(Failure::invalid(
+                "a server serves a whole store; a token can limit a client to a namespace",
+            )),
+        };
+        Ok(self.start_backend(check, |host, address, ()| {
+            let backend = Arc::new(Standalone::new(host, address, Arc::clone(&keyspace)));
+            spawn(Arc::clone(&backend).run());
+            Ok((backend, None))
+        })?)
+    }
+
+    /// Serves a bucket together with other servers. They talk to each other, so each must [listen](Self::listen).
+    ///
+    /// # Errors
+    ///
+    /// As [`ServerBuilder::start`], and those of the bucket.
+    pub fn start_bucket(
+        self,
+        bucket: Arc<dyn SharedBucket>,
+        role: BucketRole,
+    ) -> pentad_keyspace::Result<Server> {
+        let open = |host, address, (): &()| {
+            Ok((bucket::start(host, address, bucket, role).map_err(failure_of)?, None))
+        };
+        Ok(self.start_backend(|| Ok(()), open)?)
+    }
+
+    /// Checks the options, calls `lock`, binds the ports, and calls `open` with the advertised address. The result
+    /// of `lock` is held until the threads have ended.
+    #[doc(hidden)]
+    pub fn start_backend<L: Send + 'static>(
+        &self,
+        lock: impl FnOnce() -> Result<L>,
+        open: impl FnOnce(Arc<Host>, String, &L) -> Result<Opened>,
+    ) -> Result<Server> {
+        let credentials = Credentials::load(&self.security, Role::Node).map_err(Failure::invalid)?;
+        let addresses =
+            self.listen.as_deref().map(|it| addresses_of(it, credentials.is_some())).transpose()?;
+        self.advertise.as_deref().map(check_address).transpose().map_err(Failure::invalid)?;
+        let lock = lock()?;
+        let listener = addresses.as_deref().map(bind).transpose()?;
+        let http = self.http.as_deref().map(monitoring::bind).transpose()?;
+        let address = self.address(listener.as_ref())?;
+        if let Some(credentials) = credentials.as_ref().filter(|_| !address.is_empty()) {
+            // Others would refuse such a certificate.
+            security::check_address(&credentials.directory().join(NODE), &address)
+                .map_err(Failure::invalid)?;
+        }
+        let bound = [&listener, &http].map(|listener| listener.as_ref()?.local_addr().ok());
+        let (mut threads, runtime) = Threads::start(self.threads)?;
+        let host =
+            Host::new(runtime.clone(), Peers::new(credentials, bound[0].map(|it| it.ip())), self.limits);
+        let serve = || {
+            let _entered = runtime.enter();
+            let (backend, last_step) = open(Arc::clone(&host), address, &lock)?;
+            let owner = Guest::owner(Arc::clone(&host), backend);
+            // HTTP comes first, because it also reports why a server is not ready yet.
+            http.map(|listener| monitoring::start(&owner.service, listener)).transpose()?;
+            listener.map(|listener| grpc::serve(&owner.service, listener)).transpose()?;
+            if let Some(step) = last_step {
+                wait(tokio::task::unconstrained(spawn(step))).map_err(|_| stopped())??;
+            }
+            Ok(owner)
+        };
+        let served = serve();
+        threads.lock = Box::new(lock);
+        match served {
+            Ok(owner) => Ok(Server::new(owner, threads, bound)),
+            Err(failure) => {
+                host.begin_closing();
+                wait(threads.end());
+                Err(failure)
+            }
+        }
+    }
+
+    /// The address for other nodes; empty if they cannot reach this one.
+    fn address(&self, listener: Option<&TcpListener>) -> Result<String> {
+        let Some(listener) = listener else {
+            return Ok(String::new());
+        };
+        if let Some(address) = &self.advertise {
+            return Ok(address.clone());
+        }
+        let bound =
+            listener.local_addr().map_err(|error| io_failure("read the address of the socket", &error))?;
+        if bound.ip().is_unspecified() {
+            let text = format!(
+                "others cannot reach the node at {bound}, which stands for all addresses of this machine: \
+                 pass the HOST:PORT for other nodes with --advertise"
+            );
+            return Err(Failure::invalid(text));
+        }
+        Ok(bound.to_string())
+    }
+}

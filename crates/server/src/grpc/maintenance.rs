@@ -1,0 +1,171 @@
+//! The service `Maintenance`: compacts or verifies the store while the server serves.
+//!
+//! Invariants: one call works at a time, so waiting calls hold no thread. The caller gets a message every second
+//! until the result. The work stops when the caller leaves, the node shuts down, or a snapshot replaces the store.
+
+use std::ops::ControlFlow;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_client::wire;
+use pentad_client::wire::maintenance_response::Event;
+use pentad_client::wire::maintenance_server::Maintenance;
+use pentad_client::wire::{MaintenanceProgress as Progress, MaintenanceResponse};
+use pentad_keyspace::files::{Compacted, Damage, Files, Observer, Verified};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use crate::access::Service;
+use crate::error::{FailureKind, Result, failure, failure_of, stopped};
+use crate::host::{blocking, spawn};
+
+/// The interval of progress reports.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// How long the replica may take to catch up before a compaction.
+const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+
+type Responses = ReceiverStream<Result<MaintenanceResponse, Status>>;
+
+pub(super) struct MaintenanceService {
+    service: Arc<Service>,
+    /// Held by the call that works.
+    turn: Arc<Mutex<()>>,
+}
+
+impl MaintenanceService {
+    pub(super) fn new(service: &Arc<Service>) -> Self {
+        Self { service: Arc::clone(service), turn: Arc::default() }
+    }
+
+    /// Runs `work` in a task, and streams its progress and then its events.
+    fn start<F>(&self, work: impl FnOnce(Job) -> F) -> Response<Responses>
+    where
+        F: Future<Output = Result<Vec<Event>>> + Send + 'static,
+    {
+        let (progress, done) = watch::channel(Progress::default());
+        let work = work(Job { service: Arc::clone(&self.service), turn: Arc::clone(&self.turn), progress });
+        let (sender, responses) = mpsc::channel(1);
+        let mut closing = Box::pin(self.service.host.closing());
+        spawn(async move {
+            let response = |event| Ok(MaintenanceResponse { event: Some(event) });
+            let (mut work, mut ticks) = (pin!(work), tokio::time::interval(REPORT_EVERY));
+            let result = loop {
+                tokio::select! {
+                    result = &mut work => break result,
+                    _ = ticks.tick() => {
+                        // A caller that has not read the last report needs no further one.
+                        drop(sender.try_send(response(Event::Progress(*done.borrow()))));
+                    }
+                    () = sender.closed() => return,
+                    () = &mut closing => break Err(stopped()),
+                }
+            };
+            // Without a receiver of its progress, the work stops.
+            drop(done);
+            let last = match result {
+                Ok(events) => events.into_iter().map(response).collect(),
+                Err(error) => vec![Err(error.into())],
+            };
+            for message in last {
+                if sender.send(message).await.is_err() {
+                    return;
+                }
+            }
+        });
+        Response::new(ReceiverStream::new(responses))
+    }
+}
+
+#[tonic::async_trait]
+impl Maintenance for MaintenanceService {
+    type CompactStream = Responses;
+    type VerifyStream = Responses;
+
+    async fn compact(&self, request: Request<wire::CompactRequest>) -> Result<Response<Responses>, Status> {
+        Ok(self.start(|job| job.compact(request.into_inner())))
+    }
+
+    async fn verify(&self, _: Request<wire::VerifyRequest>) -> Result<Response<Responses>, Status> {
+        Ok(self.start(Job::verify))
+    }
+}
+
+/// The work of one call.
+struct Job {
+    service: Arc<Service>,
+    turn: Arc<Mutex<()>>,
+    progress: watch::Sender<Progress>,
+}
+
+impl Job {
+    async fn compact(self, request: wire::CompactRequest) -> Result<Vec<Event>> {
+        let service = Arc::clone(&self.service);
+        if request.catch_up {
+            service.backend.refresh(CATCH_UP_MAX).await?;
+        }
+        let report = self.run(|store, observer| store.compact(observer)).await?;
+        let (before, after) = (report.bytes_before, report.bytes_after);
+        service
+            .host
+            .telemetry
+            .events
+            .info(format!("a requested compaction has replaced {before} bytes by {after}"));
+        service.backend.after_compaction().await?;
+        Ok(vec![Event::Compacted(compacted(report))])
+    }
+
+    async fn verify(self) -> Result<Vec<Event>> {
+        let service = Arc::clone(&self.service);
+        let Verified { segments, frames, entries, bytes, damage } =
+            self.run(|store, observer| store.verify(observer)).await?;
+        if let Some(first) = damage.first() {
+            let (count, file) = (damage.len(), &first.file);
+            let text =
+                format!("a requested verification has found damage in {file}; damaged places: {count}");
+            service.host.telemetry.events.warn(text);
+        }
+        let verified = Event::Verified(wire::Verified { segments, frames, entries, bytes });
+        Ok(damage.into_iter().map(damaged).chain([verified]).collect())
+    }
+
+    /// Waits for its turn, and runs `work` on a thread that may block.
+    async fn run<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&dyn Files, Observer<'_>) -> pentad_keyspace::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let turn = self.turn.lock_owned().await;
+        let worked = blocking(move || {
+            let (_turn, source) = (turn, self.service.backend.current()?);
+            let is_replaced = || self.service.backend.is_replaced(&source.generation);
+            let result = work(source.files()?, &mut |done_bytes, total_bytes| {
+                let is_wanted = self.progress.send(Progress { done_bytes, total_bytes }).is_ok();
+                if is_wanted && is_replaced() == Ok(false) {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            });
+            let text = "a snapshot from the leader has replaced the store of this node meanwhile; ask again";
+            if is_replaced()? { Err(failure(FailureKind::Unavailable, text).into()) } else { result }
+        });
+        worked.await.map_err(failure_of)
+    }
+}
+
+fn compacted(report: Compacted) -> wire::Compacted {
+    wire::Compacted {
+        segments_before: report.segments_before,
+        segments_after: report.segments_after,
+        bytes_before: report.bytes_before,
+        bytes_after: report.bytes_after,
+        entries: report.entries,
+        damaged_segments: report.damaged_segments,
+        held_back_segments: report.held_back_segments,
+    }
+}
+
+fn damaged(Damage { file, offset, sequence, key, what }: Damage) -> Event {
+    Event::Damage(wire::Damage { file, offset, sequence, key, what })
+}

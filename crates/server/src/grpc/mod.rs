@@ -1,0 +1,28 @@
+//! The gRPC services of a server: those of `pentad.v1`, health and reflection.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `serve` | starts the server with its services and limits |
+//! | `authentication` | checks the token of a request |
+//! | `certificates` | reloads certificates, and warns before they expire |
+//! | `keys` | the service `Keys` |
+//! | `exchange`, `call_budget` | its stream of calls, and the limit on their bytes |
+//! | `long_changes` | splits long changes of a watch into messages |
+//! | `cluster`, `backup` | the service `Cluster`, and its stream for backups |
+//! | `maintenance` | the service `Maintenance` |
+
+mod authentication;
+mod backup;
+mod call_budget;
+mod certificates;
+mod cluster;
+mod exchange;
+mod keys;
+mod long_changes;
+mod maintenance;
+mod serve;
+#[cfg(test)]
+mod tests;
+
+pub use cluster::{answer_cluster, unary};
+pub(crate) use serve::serve;

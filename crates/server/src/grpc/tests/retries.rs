@@ -1,0 +1,191 @@
+//! Tests of calls whose replies are lost, refused or late.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use pentad_client::{Batch, Client, ClientApi, FailureKind, KvBackend};
+use pentad_testkit::{PATIENCE, eventually};
+
+use super::local::Behavior;
+use super::server::Server;
+
+fn swallowing(count: u32) -> Behavior {
+    Behavior { swallows: AtomicU32::new(count), ..Behavior::default() }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f19_a_write_whose_answer_is_lost_is_repeated_and_applied_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), swallowing(2)).await;
+    let builder = Client::builder().attempt(Duration::from_millis(100));
+    let client = builder.connect([server.address.clone()]).await.unwrap();
+    assert_eq!(client.increment("n", 1).await.unwrap(), 1);
+    assert_eq!(client.increment("n", 1).await.unwrap(), 2);
+    // A slow answer adds an attempt.
+    assert!(server.local.behavior.writes.load(Ordering::Relaxed) >= 4);
+    assert_eq!(server.local.store.sequence().0, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f19_a_write_that_is_not_answered_is_of_unknown_outcome() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), swallowing(u32::MAX)).await;
+    let client = server.client().await;
+    // On a busy machine the deadline may pass before the write leaves.
+    eventually("the outcome is unknown, and the deadline holds", async || {
+        let (begun, mut batch) = (Instant::now(), Batch::new());
+        batch.put("k", "v");
+        let failure =
+            client.with_deadline(Duration::from_millis(300)).keys().commit(batch).await.unwrap_err();
+        failure.outcome_unknown && begun.elapsed() < Duration::from_secs(3)
+    })
+    .await;
+    assert_eq!(
+        eventually("it is applied after all", async || client.keys().get("k").await.unwrap()).await,
+        "v"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_a_follower_refuses_is_asked_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let behavior = Behavior { refuses: AtomicU32::new(3), ..Behavior::default() };
+    let server = Server::start(&directory.path().join("store"), behavior).await;
+    let client = server.client().await;
+    ClientApi::put(&client, "k", "v").await.unwrap();
+    assert_eq!(server.local.behavior.refuses.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f13_calls_go_on_when_a_node_is_killed_and_comes_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    let client = server.client().await;
+    client.set("before", b"1").await.unwrap();
+    let writing = tokio::spawn({
+        let client = client.clone();
+        async move {
+            for number in 0..200 {
+                client.set(&format!("k{number}"), b"v").await.unwrap();
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        }
+    });
+    eventually("the writes are under way", async || server.local.store.len() > 10).await;
+    let server = server.restart().await;
+    writing.await.expect("every write was acknowledged");
+    assert_eq!(server.local.store.len(), 201);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_not_there_is_named_and_the_others_are_asked() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    let client = Client::connect(["127.0.0.1:1".to_owned(), server.address.clone()]).await.unwrap();
+    for number in 0..20 {
+        client.set(&format!("k{number}"), b"v").await.unwrap();
+        assert!(ClientApi::get_eventual(&client, format!("k{number}")).await.unwrap().is_some());
+    }
+    let failure = Client::connect(["127.0.0.1:1"]).await.unwrap_err();
+    assert_eq!(failure.kind(), FailureKind::Unavailable);
+    assert!(failure.message.contains("127.0.0.1:1"), "{failure}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_never_left_is_not_of_unknown_outcome() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    let client = server.client().await;
+    client.set("k", b"v").await.unwrap();
+    let client = client.with_deadline(Duration::from_millis(300));
+    server.kill();
+    eventually("nobody listens any more", async || {
+        tokio::net::TcpStream::connect(&server.address).await.is_err()
+    })
+    .await;
+    // This call may meet the old connection and have an unknown outcome. The next one must not.
+    let _meets_the_end = client.set("k", b"w").await;
+    let mut batch = Batch::new();
+    batch.put("k", "x");
+    let failure = client.keys().commit(batch).await.unwrap_err();
+    assert!(!failure.outcome_unknown, "{failure:?}");
+    assert_eq!(failure.kind(), FailureKind::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_that_are_made_together_travel_together() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    let client = server.client().await;
+    let writes = (0..500).map(|number| {
+        let client = client.clone();
+        async move { ClientApi::put(&client, format!("k{number}"), "v").await }
+    });
+    for written in futures_util::future::join_all(writes).await {
+        written.unwrap();
+    }
+    let reads = (0..500).map(|number| {
+        let client = client.clone();
+        async move { ClientApi::get(&client, format!("k{number}")).await }
+    });
+    for read in futures_util::future::join_all(reads).await {
+        assert_eq!(read.unwrap().as_deref(), Some(&b"v"[..]));
+    }
+}
+
+/// Regression: if a node of another cluster had taken over an address, the client asked it until the deadline
+/// and then reported it as unavailable.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_another_cluster_is_reported_at_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    let client = server.client().await.with_deadline(PATIENCE);
+    server.local.behavior.is_foreign.store(true, Ordering::Relaxed);
+    let begun = Instant::now();
+    let mut batch = Batch::new();
+    batch.put("k", "v");
+    let failure = client.keys().commit(batch).await.unwrap_err();
+    assert_eq!(failure.kind(), FailureKind::Mismatch, "{failure}");
+    assert!(!failure.outcome_unknown && failure.message.contains(&server.address), "{failure}");
+    assert!(begun.elapsed() < PATIENCE / 2);
+}
+
+/// Regression: such a change was reported as not made, and the command then asked the next node for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f19_f23_a_change_of_the_members_whose_connection_breaks_is_asked_for_once_and_of_unknown_outcome() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    let client = server.client().await;
+    let removing = tokio::spawn(async move { client.cluster().remove(1).await });
+    eventually("it is asked for", async || server.local.behavior.changes.load(Ordering::Relaxed) > 0).await;
+    server.kill();
+    let failure = removing.await.unwrap().unwrap_err();
+    assert!(failure.outcome_unknown && failure.to_string().contains("check the members"), "{failure}");
+    assert_eq!(server.local.behavior.changes.load(Ordering::Relaxed), 1);
+}
+
+/// Regression: a silent node got its turn again after half a second, and each such read waited for its timeout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn eventual_reads_avoid_a_silent_node_until_it_answers_a_probe() {
+    let directory = tempfile::tempdir().unwrap();
+    let healthy = Server::start(&directory.path().join("healthy"), Behavior::default()).await;
+    let silent = Server::start(&directory.path().join("silent"), Behavior::default()).await;
+    silent.local.store.put("k", "v").unwrap();
+    let connect = async || Client::connect([&healthy.address, &silent.address]).await;
+    // The deadline allows one attempt, so each read that goes to the silent node fails.
+    let client = eventually("a node answers", connect).await.with_deadline(Duration::from_millis(500));
+    let reaches_silent = async || client.get_eventual("k").await.ok().flatten();
+    eventually("the node is in use", reaches_silent).await;
+
+    let pause = silent.pause().await;
+    eventually("no read fails for longer than any backoff", async || {
+        for _ in 0..20 {
+            client.get_eventual("k").await.ok()?;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Some(())
+    })
+    .await;
+    drop(pause);
+    eventually("the node is in use again", reaches_silent).await;
+}

@@ -1,0 +1,71 @@
+//! A server on a free loopback port, which can be stopped and started again with the same store.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use pentad_client::Client;
+use pentad_engine::Options;
+use pentad_keyspace::wait;
+use pentad_local_backend::Directory;
+use pentad_testkit::free_address;
+
+use super::local::{Behavior, Local};
+use crate::standalone::Standalone;
+
+/// Longest value in these stores.
+pub(super) const VALUE_BYTES_MAX: usize = 100_000;
+
+pub(super) struct Server {
+    pub(super) address: String,
+    pub(super) local: Arc<Local>,
+    running: crate::Server,
+}
+
+impl Server {
+    /// Serves a new store at `path`.
+    pub(super) async fn start(path: &Path, behavior: Behavior) -> Self {
+        Self::serve(path, behavior, free_address())
+    }
+
+    fn serve(path: &Path, behavior: Behavior, address: String) -> Self {
+        let store =
+            Options::new().value_bytes_max(VALUE_BYTES_MAX as u64).open(path).expect("the store opens");
+        let mut local = None;
+        let running = crate::Server::builder().listen(&address).threads(1).start_backend(
+            || Ok(()),
+            |host, address, ()| {
+                let backend = Standalone::new(host, address, Arc::new(Directory::new(store.clone())));
+                Ok((Arc::clone(local.insert(Arc::new(Local { store, backend, behavior }))) as _, None))
+            },
+        );
+        Self { address, running: running.unwrap(), local: local.unwrap() }
+    }
+
+    /// A client that knows only this server.
+    pub(super) async fn client(&self) -> Client {
+        Client::connect([self.address.clone()]).await.expect("the server answers")
+    }
+
+    /// Blocks the only thread of the server, like a stopped process, until the result is dropped.
+    pub(super) async fn pause(&self) -> std::sync::mpsc::Sender<()> {
+        let ((resume, resumed), (pause, paused)) =
+            (std::sync::mpsc::channel(), tokio::sync::oneshot::channel());
+        self.running.owner().service.host.runtime.spawn(async move { (pause.send(()), resumed.recv()) });
+        paused.await.unwrap();
+        resume
+    }
+
+    /// Closes all connections at once, like a killed process. The backend skips the clean part of the shutdown.
+    pub(super) fn kill(&mut self) {
+        wait(self.running.shutdown());
+    }
+
+    /// Kills the server, and serves its store again at the same address.
+    pub(super) async fn restart(mut self) -> Self {
+        self.kill();
+        self.local.store.close().expect("the store closes");
+        let (path, address) = (self.local.store.path().to_owned(), self.address.clone());
+        drop(self);
+        Self::serve(&path, Behavior::default(), address)
+    }
+}

@@ -1,0 +1,209 @@
+//! Executes the calls of the wire protocol for a guest.
+//!
+//! Invariants: each call is checked immediately before it is executed, and each message of a stream before it is
+//! sent. Revoking a token therefore also ends its open streams.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::{Stream, TryFutureExt as _, TryStreamExt as _};
+use pentad_client::wire::complete::{self as wire, call, reply, watch_request::Filter, within_request::Kind};
+use pentad_client::{Caller, CompleteCaller, InterfaceLimits, wire as released};
+use pentad_keyspace::{Consistency, Namespaces};
+
+use super::handle::Guest;
+use super::watch::GuestWatch;
+use crate::backend::{CALL_MAX, Read, Source, offset_of_commits, reply_to, within};
+use crate::error::{Failure, FailureKind, failure_of, stopped};
+use crate::reads::{self, check_answer, consistency_of};
+use crate::telemetry::Timer;
+
+/// After this many reads that have not waited, a thread lets its other tasks run.
+const READS_PER_YIELD: u32 = 128;
+
+impl Guest {
+    /// Executes a call on the threads of the server.
+    #[doc(hidden)]
+    pub async fn answer(&self, call: wire::Call) -> wire::Reply {
+        reply_to(call, |kind, limit| self.execute(kind, Some(limit))).await
+    }
+
+    /// The same for a caller that may have no runtime. A read without a limit of its own runs in the caller's task.
+    #[doc(hidden)]
+    pub async fn call_within(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
+        let outcome_unknown = kind.is_write();
+        if !outcome_unknown && !matches!(kind, call::Kind::Turn(_)) && limit == CALL_MAX {
+            yield_periodically().await;
+            return self.execute(kind, None).await;
+        }
+        let guest = self.clone();
+        let answer =
+            self.service.host.run(Box::pin(async move { guest.execute(kind, Some(limit)).await })).await;
+        answer.unwrap_or_else(|| Err(Failure { outcome_unknown, ..stopped() }))
+    }
+
+    async fn execute(&self, mut kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
+        self.access.narrow_deletes(&mut kind)?;
+        self.access.check(&kind)?;
+        self.access.count()?;
+        let (timer, answer) = (Timer::start(&kind), self.dispatch(kind, limit).await);
+        self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());
+        answer
+    }
+
+    async fn dispatch(&self, kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
+        let (backend, consistency) = (&self.service.backend, consistency_of(kind.consistency()));
+        let unsupported = |text| Err(Failure::new(FailureKind::Unsupported, text));
+        let (name, read) = match kind {
+            call::Kind::Get(request) => (String::new(), Kind::Get(request)),
+            call::Kind::GetMulti(request) => (String::new(), Kind::GetMulti(request)),
+            call::Kind::Range(request) => (String::new(), Kind::Range(request)),
+            call::Kind::Describe(request) => (String::new(), Kind::Describe(request)),
+            call::Kind::Extent(request) => (String::new(), Kind::Extent(request)),
+            call::Kind::Batch(request) => (String::new(), Kind::Batch(request)),
+            call::Kind::Within(wire::WithinRequest { namespace, kind: Some(kind) }) => (namespace, kind),
+            call::Kind::Within(_) => {
+                return unsupported(
+                    "the read of a namespace is of a kind that this node does not know; is the client newer?",
+                );
+            }
+            call::Kind::View(_) => return unsupported("only the service Keys holds views"),
+            call::Kind::Namespaces(_) => {
+                return Box::pin(self.namespaces(Read { consistency, limit, ..Read::default() })).await;
+            }
+            call::Kind::Write(_) | call::Kind::PruneBatches(_) | call::Kind::Turn(_) => {
+                let mut answer = backend.write(kind, limit.unwrap_or(CALL_MAX)).await?;
+                if let reply::Kind::Write(result) = &mut answer
+                    && result.tail > 0
+                    && !self.access.covers_all_keys()
+                {
+                    result.tail = offset_of_commits(result.last_sequence);
+                }
+                return Ok(answer);
+            }
+        };
+        let (key, restriction) = match &read {
+            Kind::Get(wire::GetRequest { key, .. }) | Kind::Describe(wire::DescribeRequest { key, .. }) => {
+                (Some(&key[..]), None)
+            }
+            _ => (None, self.access.restriction()?),
+        };
+        let keyspace = backend.source(Read { namespace: &name, consistency, key, limit }).await?.keyspace;
+        // Boxed, because the future of every call is as large as its largest path. A local read never waits.
+        let answer = Box::pin(reads::answer(&*keyspace, read, restriction)).map_err(failure_of);
+        within(limit.filter(|_| keyspace.files().is_none()), answer).await
+    }
+
+    async fn namespaces(&self, read: Read<'_>) -> Result<reply::Kind, Failure> {
+        let keyspace = self.service.backend.source(read).await?.keyspace;
+        // The sequence comes first, so that the names are not older than the reported commit.
+        let applied_sequence = keyspace.sequence_seen();
+        let Namespaces { names, fault } =
+            within(read.limit, keyspace.namespaces(Consistency::Eventual).map_err(failure_of)).await?;
+        let mut answer = wire::NamespacesResponse { names, fault, applied_sequence };
+        self.access.hide(&mut answer)?;
+        check_answer("the list of namespaces", prost::Message::encoded_len(&answer))?;
+        Ok(reply::Kind::Namespaces(answer))
+    }
+
+    /// The changes of a namespace; an empty name is the store's own keyspace.
+    ///
+    /// # Errors
+    ///
+    /// The token does not permit it, or the node cannot report these changes.
+    pub async fn watch(
+        &self,
+        namespace: &str,
+        request: wire::WatchRequest,
+    ) -> Result<impl Stream<Item = Result<wire::WatchResponse, Failure>> + Send + 'static, Failure> {
+        let prefix = request.filter.as_ref().map_or(&b""[..], |(Filter::Key(key) | Filter::Prefix(key))| key);
+        self.access.check_stream_rights(namespace, prefix)?;
+        self.access.count()?;
+        let (backend, read) =
+            (&self.service.backend, Read { namespace, limit: Some(CALL_MAX), ..Read::default() });
+        // A replica needs no leader for a watch, unless it has not applied the creation of the namespace.
+        let source = match backend.source(Read { consistency: Consistency::Eventual, ..read }).await {
+            Ok(source) if source.keyspace.files().is_some() => source,
+            _ => backend.source(read).await?,
+        };
+        // The watch ends with its store, because another member may still have the commits that a snapshot skips.
+        let wrap = |watch| Box::new(GuestWatch::new(Arc::new(self.clone()), watch)) as _;
+        let messages = reads::watch(source.keyspace, request, wrap).await.map_err(failure_of)?;
+        Ok(self.checked(messages, 1).map_err(failure_of))
+    }
+
+    pub(crate) async fn newest_first(
+        &self,
+        request: wire::NewestFirstRequest,
+    ) -> Result<impl Stream<Item = Result<wire::NewestFirstResponse, Failure>> + use<>, Failure> {
+        self.access.check_stream_rights(&request.namespace, b"")?;
+        self.access.count()?;
+        let source = self.source(&request.namespace, consistency_of(request.consistency())).await?;
+        let messages = reads::newest_first(&*source.keyspace, &request).await.map_err(failure_of)?;
+        Ok(self.checked(messages, 1).map_err(failure_of))
+    }
+
+    /// A namespace whose eventual reads now satisfy `consistency`. This checks no right, and needs no runtime.
+    pub(super) async fn source(&self, namespace: &str, consistency: Consistency) -> Result<Source, Failure> {
+        yield_periodically().await;
+        self.service.backend.source(Read { namespace, consistency, ..Read::default() }).await
+    }
+
+    /// Counts a read in the metrics, as a call of this kind.
+    pub(super) async fn measured<T>(
+        &self,
+        kind: call::Kind,
+        read: impl Future<Output = pentad_keyspace::Result<T>>,
+    ) -> pentad_keyspace::Result<T> {
+        let (timer, result) = (Timer::start(&kind), read.await);
+        self.service
+            .host
+            .telemetry
+            .calls
+            .finished(timer, result.as_ref().err().cloned().map(failure_of).as_ref());
+        result
+    }
+}
+
+impl CompleteCaller for Guest {
+    fn call_complete(&self, kind: call::Kind) -> impl Future<Output = Result<reply::Kind, Failure>> + Send {
+        self.call_within(kind, CALL_MAX)
+    }
+}
+
+impl Caller for Guest {
+    fn call(
+        &self,
+        kind: released::call::Kind,
+    ) -> impl Future<Output = Result<released::reply::Kind, Failure>> + Send {
+        self.call_released(kind)
+    }
+
+    async fn members(&self) -> Result<released::MembersResponse, Failure> {
+        Ok(self.complete_members().await?.into())
+    }
+
+    fn limits(&self) -> InterfaceLimits {
+        self.service.host.limits.interface
+    }
+}
+
+/// Yields now and then, in a way that suits every executor. Otherwise a loop of reads that never wait would starve
+/// the other tasks of its thread.
+async fn yield_periodically() {
+    thread_local! {
+        static READS: Cell<u32> = const { Cell::new(0) };
+    }
+    let mut is_due = READS.replace(READS.get().wrapping_add(1)) % READS_PER_YIELD == READS_PER_YIELD - 1;
+    poll_fn(|context| {
+        if !std::mem::take(&mut is_due) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

@@ -1,0 +1,291 @@
+//! `Cursor`: answers a read on a view page by page, and long values piece by piece.
+//!
+//! Invariants:
+//! - A page ends after 1 MiB, or with the first piece of a long value. Each further piece is a page.
+//! - A scan without a limit begins with short pages, because its caller may need only a few rows.
+//! - A cursor only saves work: a new one answers the same request with the same page. It holds no copy of a value.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_client::wire::complete::view_request::Kind;
+use pentad_client::wire::complete::{
+    ViewAges, ViewEntry, ViewInfo, ViewLookup, ViewLookups, ViewRequest, ViewResponse, ViewScan, ViewValues,
+    view_lookup::By,
+};
+use pentad_client::{Failure, FailureKind, PAGE_BYTES_MAX};
+use pentad_keyspace::{
+    Aged, Estimate, Info, Items, KeyRange, Keyspace as _, Lookup, Result, Row, SHORT_BYTES_MAX, Scan, Values,
+    View,
+};
+use prost::Message as _;
+use tokio::sync::Semaphore;
+
+use super::view::GuestView;
+use crate::reads::{LANES, range_of};
+
+/// The rows and the bytes after which the first pages of a scan without a limit end.
+const FIRST_PAGES: [(usize, usize); 3] = [(16, 16 << 10), (256, 64 << 10), (4_096, 256 << 10)];
+
+/// The position of a read between two pages.
+#[derive(Default)]
+pub(super) struct Cursor {
+    /// The number of the next page.
+    pub(super) page: u64,
+    /// The entry whose value is not complete.
+    long: Option<Found>,
+    /// The rest of a listing by age, whose order is expensive.
+    listing: Option<Items<Found>>,
+}
+
+/// An entry. A long value is in `pieces`, and its length in `missing_bytes`.
+struct Found {
+    entry: ViewEntry,
+    pieces: Option<Items<Bytes>>,
+}
+
+impl Found {
+    /// An entry whose value is in place.
+    fn new(mut entry: ViewEntry, values: Values) -> Self {
+        let long = entry
+            .value
+            .take_if(|value| value.len() as u64 > SHORT_BYTES_MAX)
+            .filter(|_| values == Values::All);
+        entry.missing_bytes = long.as_ref().map_or(0, |value| value.len() as u64);
+        Self { entry, pieces: long.map(|value| stream::iter([Ok(value)]).boxed()) }
+    }
+
+    /// The entry with the next piece of its value, after `skip` bytes.
+    async fn take(&mut self, mut skip: u64) -> Result<ViewEntry> {
+        loop {
+            let Some(pieces) = &mut self.pieces else { return Ok(std::mem::take(&mut self.entry)) };
+            let beyond = || Failure::invalid("the request skips more bytes than the value has");
+            let mut piece = pieces.try_next().await?.ok_or_else(beyond)?;
+            let skipped = piece.len().min(usize::try_from(skip).unwrap_or(usize::MAX));
+            let mut rest = piece.split_off(skipped);
+            piece = rest.split_to(rest.len().min(PAGE_BYTES_MAX));
+            skip -= skipped as u64;
+            self.entry.missing_bytes =
+                self.entry.missing_bytes.saturating_sub((skipped + piece.len()) as u64);
+            if !rest.is_empty() {
+                // Only a value in place is longer than a page, and it is the only piece of its stream.
+                *pieces = stream::iter([Ok(rest)]).boxed();
+            }
+            if !piece.is_empty() {
+                return Ok(ViewEntry { value: Some(piece), ..self.entry.clone() });
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+}
+
+impl Cursor {
+    pub(super) async fn next_page(
+        &mut self,
+        view: &GuestView,
+        request: &ViewRequest,
+        listings: &Arc<Semaphore>,
+    ) -> Result<ViewResponse> {
+        let mut page = ViewResponse { sequence: view.sequence(), time_ns: view.time(), ..Default::default() };
+        self.page = request.page.saturating_add(1);
+        if let Some(long) = self.long.take() {
+            self.add(&mut page, long, 0).await?;
+            page.has_more = true;
+            return Ok(page);
+        }
+        let skip = request.skip_bytes;
+        match &request.kind {
+            Some(Kind::Open(_)) => {}
+            Some(Kind::Lookups(wanted)) => {
+                _ = self.fill(&mut page, &mut lookups(view, wanted)?, skip, PAGE_BYTES_MAX).await?
+            }
+            Some(Kind::Scan(scan)) => {
+                let (rows_max, bytes_max) = page_limits(request, scan);
+                self.fill(&mut page, &mut rows(view, scan)?.take(rows_max).boxed(), skip, bytes_max).await?;
+                page.has_more |= page.entries.len() == rows_max;
+            }
+            Some(Kind::NewestFirst(ages)) => {
+                let mut listing = self.listing.take().map_or_else(|| by_age(view, ages, listings), Ok)?;
+                self.listing =
+                    self.fill(&mut page, &mut listing, skip, PAGE_BYTES_MAX).await?.then_some(listing);
+            }
+            Some(Kind::Count(bounds)) => page.keys = view.count(range_of(Some(bounds))?).await?,
+            Some(Kind::Estimate(bounds)) => {
+                Estimate { keys: page.keys, bytes: page.bytes } =
+                    view.estimate(range_of(Some(bounds))?).await?;
+            }
+            Some(Kind::LastValue(_)) if skip > 0 => {
+                let text = "the node that sent the first pieces of the last value was lost; read it again";
+                return Err(Failure::new(FailureKind::Pruned, text).into());
+            }
+            Some(Kind::LastValue(_)) => {
+                let value = view.keyspace().last_value().await?;
+                self.add(&mut page, Found::new(ViewEntry { value, ..Default::default() }, Values::All), 0)
+                    .await?;
+            }
+            Some(Kind::StoredBytes(_)) => page.bytes = view.keyspace().stored_bytes().await?,
+            Some(Kind::Release(_)) | None => {
+                let text =
+                    "the read of a view is of a kind that this node does not know; is the client newer?";
+                return Err(Failure::new(FailureKind::Unsupported, text).into());
+            }
+        }
+        Ok(page)
+    }
+
+    /// Adds entries until the page is full. Returns whether `entries` continues behind the page.
+    async fn fill(
+        &mut self,
+        page: &mut ViewResponse,
+        entries: &mut BoxStream<'_, Result<Found>>,
+        mut skip: u64,
+        bytes_max: usize,
+    ) -> Result<bool> {
+        let mut bytes = 0;
+        while !page.has_more {
+            let added = match entries.next().await {
+                None => return Ok(false),
+                Some(Ok(found)) => self.add(page, found, std::mem::take(&mut skip)).await,
+                Some(Err(error)) => Err(error),
+            };
+            match added {
+                Ok(length) => bytes += length,
+                Err(error) if page.entries.is_empty() => return Err(error),
+                // The client gets the entries before the error. The next page meets it again.
+                Err(_) => {
+                    page.has_more = true;
+                    return Ok(false);
+                }
+            }
+            page.has_more |= bytes >= bytes_max;
+        }
+        Ok(true)
+    }
+
+    /// Adds an entry or its next piece, and returns the length of that.
+    async fn add(&mut self, page: &mut ViewResponse, mut found: Found, skip: u64) -> Result<usize> {
+        let entry = found.take(skip).await?;
+        // An empty entry takes memory too.
+        let length = entry.encoded_len() + 16;
+        page.has_more = entry.missing_bytes > 0;
+        self.long = page.has_more.then_some(found);
+        page.entries.push(entry);
+        Ok(length)
+    }
+}
+
+fn lookups<'r>(view: &GuestView, wanted: &'r ViewLookups) -> Result<BoxStream<'r, Result<Found>>> {
+    let lookup_of = |lookup: &'r ViewLookup| match &lookup.by {
+        Some(By::Key(key)) => Ok(Lookup::Key(key)),
+        Some(By::KeyOrHash(key)) => Ok(Lookup::KeyOrHash(key)),
+        Some(By::Hash(hash)) => Ok(Lookup::Hash(*hash)),
+        None => {
+            Err(Failure::new(FailureKind::Unsupported, "a lookup is of a kind that this node does not know"))
+        }
+    };
+    let lookups = wanted.lookups.iter().map(lookup_of).collect::<Result<Vec<_>, _>>()?;
+    let (view, lookups) = view.admitted(&lookups, wanted.values)?;
+    // In a bucket each lookup can take a request. Only the values that fit into the page are read.
+    let view = Arc::new(view);
+    let infos = stream::iter(0..lookups.len()).map(move |at| {
+        let (view, lookup) = (Arc::clone(&view), lookups[at]);
+        async move { (view.info(lookup).await, view, lookup) }
+    });
+    let entries = infos
+        .buffered(LANES)
+        .then(move |(info, view, lookup)| async move { look_up(&view, lookup, info?, wanted).await });
+    Ok(entries.boxed())
+}
+
+async fn look_up(
+    view: &GuestView,
+    mut lookup: Lookup<'_>,
+    info: Option<Info>,
+    wanted: &ViewLookups,
+) -> Result<Found> {
+    let mut found = Found { entry: ViewEntry::default(), pieces: None };
+    let Some(info) = info else { return Ok(found) };
+    if wanted.infos {
+        let (created_sequence, versions, offset) = (info.created, info.versions, info.offset);
+        let rest = ViewInfo {
+            value_bytes: info.length,
+            checksum: info.checksum,
+            created_sequence,
+            versions,
+            offset,
+        };
+        (found.entry.sequence, found.entry.deadline_ns, found.entry.info) =
+            (info.sequence, info.deadline, Some(rest));
+    }
+    if wanted.values && info.length <= SHORT_BYTES_MAX {
+        found.entry.value = view.get(lookup).await?;
+    } else if wanted.values {
+        // Only the value of a key is verified piece by piece.
+        if let Lookup::KeyOrHash(key) = lookup
+            && view.info(Lookup::Key(key)).await?.is_some()
+        {
+            lookup = Lookup::Key(key);
+        }
+        (found.entry.missing_bytes, found.pieces) = (info.length, view.pieces(lookup).await?);
+    }
+    Ok(found)
+}
+
+/// The rows and the bytes after which this page of a scan ends.
+fn page_limits(request: &ViewRequest, scan: &ViewScan) -> (usize, usize) {
+    // The limit of an unlimited scan counts down from the client's `usize::MAX`.
+    let page = usize::try_from(request.page).ok().filter(|_| scan.limit > u64::from(u32::MAX / 2));
+    match page.and_then(|page| FIRST_PAGES.get(page)) {
+        Some(&limits) if request.view.is_some_and(|view| view.holder != 0) => limits,
+        // Callers without a view often collect all rows, so a short listing keeps its single round trip.
+        Some(&(_, bytes)) => (usize::MAX, bytes),
+        None => (usize::MAX, PAGE_BYTES_MAX),
+    }
+}
+
+fn rows(view: &GuestView, wanted: &ViewScan) -> Result<Items<Found>> {
+    let (mut range, values) = (range_of(wanted.bounds.as_ref())?, values_of(wanted.values()));
+    let view = view.admitted_range(&range)?;
+    if let Some(after) = &wanted.after {
+        if !range.holds(after) {
+            return Err(
+                Failure::invalid("the last key of the previous page lies outside of the bounds").into()
+            );
+        }
+        range.pass(after.clone(), wanted.descending);
+    }
+    let limit = usize::try_from(wanted.limit).unwrap_or(usize::MAX);
+    let rows =
+        view.scan(Scan { range, reverse: wanted.descending, values, deadlines: wanted.deadlines, limit });
+    let found = move |Row { key, value, deadline }| {
+        Found::new(ViewEntry { key: Some(key), value, deadline_ns: deadline, ..Default::default() }, values)
+    };
+    Ok(rows.map_ok(found).boxed())
+}
+
+fn by_age(view: &GuestView, ages: &ViewAges, listings: &Arc<Semaphore>) -> Result<Items<Found>> {
+    let view = view.admitted_range(&KeyRange::ALL)?;
+    let text = "this node is at its limit of listings by age";
+    let permit =
+        Arc::clone(listings).try_acquire_owned().map_err(|_| Failure::new(FailureKind::Overloaded, text))?;
+    let [skip, limit] = [ages.skip, ages.limit].map(|count| usize::try_from(count).unwrap_or(usize::MAX));
+    let values = values_of(ages.values());
+    let entries = view.newest_first(values, limit).enumerate();
+    // An error before the first entry must not be skipped.
+    let entries = entries.filter(move |(at, entry)| std::future::ready(*at >= skip || entry.is_err()));
+    let found = move |Aged { key, hash, value, sequence }| {
+        let _held_by_the_listing = &permit;
+        Found::new(ViewEntry { key, hash, value, sequence, ..Default::default() }, values)
+    };
+    Ok(entries.map(|(_, entry)| entry).map_ok(found).boxed())
+}
+
+fn values_of(values: ViewValues) -> Values {
+    match values {
+        ViewValues::Unspecified => Values::All,
+        ViewValues::Short => Values::Short,
+        ViewValues::None => Values::None,
+    }
+}

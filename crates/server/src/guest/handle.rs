@@ -1,0 +1,201 @@
+//! `Guest`: a server, and the rights of one of its clients.
+//!
+//! Invariant: the `may_` methods read no key of the request, so a refusal reveals nothing about it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pentad_client::Failure;
+use pentad_client::security::Scope;
+use pentad_client::wire::{call, complete as wire};
+use pentad_keyspace::files::Report;
+use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
+
+use super::keyspace::GuestKeyspace;
+use crate::access::{Access, Service};
+use crate::backend::Backend;
+use crate::host::Host;
+
+/// An admitted client. Its calls are answered as far as its token permits.
+#[derive(Clone)]
+pub struct Guest {
+    pub(crate) service: Arc<Service>,
+    pub(crate) access: Access,
+}
+
+impl std::fmt::Debug for Guest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Guest").finish_non_exhaustive()
+    }
+}
+
+impl Guest {
+    /// A client that may do everything.
+    #[doc(hidden)]
+    pub fn owner(host: Arc<Host>, backend: Arc<dyn Backend>) -> Self {
+        Self { service: Service::new(host, backend), access: Access::Full }
+    }
+
+    pub(super) fn with_access(&self, access: Access) -> Self {
+        Self { service: Arc::clone(&self.service), access }
+    }
+
+    /// The id of the client's token or certificate; empty for full access. Equal ids have equal rights.
+    pub fn id(&self) -> &str {
+        self.access.id()
+    }
+
+    /// The keys of the cluster, as far as the token permits. Each read and each commit is checked and counted like
+    /// the same call over the wire.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        self.keyspace_of("")
+    }
+
+    /// The same for a namespace that need not exist yet.
+    pub fn keyspace_of(&self, namespace: &str) -> Arc<dyn Keyspace> {
+        Arc::new(GuestKeyspace::of(Arc::new(self.clone()), namespace))
+    }
+
+    /// The current view of the main keyspace, also for a token that covers only a [namespace](View::namespace).
+    /// Each read of the view is checked.
+    ///
+    /// # Errors
+    ///
+    /// The token is no longer valid, or the node cannot satisfy the consistency.
+    pub async fn view(&self, consistency: Consistency) -> pentad_keyspace::Result<Arc<dyn View>> {
+        self.access.check_scope(None)?;
+        GuestKeyspace::of(Arc::new(self.clone()), "").open_view(pentad_keyspace::At::Now(consistency)).await
+    }
+
+    /// The cheapest consistency for a view that has all writes acknowledged before this call. It suits the reads
+    /// that prepare a write: a cluster of one then still takes its fast path for lone writes.
+    pub fn consistency_for_update(&self) -> Consistency {
+        if self.service.backend.is_current() { Consistency::Eventual } else { Consistency::Linearizable }
+    }
+
+    /// The time of the cluster in nanoseconds since 1970-01-01 UTC. The [time of a view](View::time) stands still
+    /// while nothing is written and no key expires.
+    ///
+    /// # Errors
+    ///
+    /// The node belongs to no cluster, or has failed.
+    pub fn time(&self) -> pentad_keyspace::Result<u64> {
+        Ok(self.service.backend.time()?)
+    }
+
+    /// The prefix, possibly empty, of the keys of a namespace that the token may read; `None` if it may read
+    /// none. The node does not count that as a refusal.
+    ///
+    /// # Errors
+    ///
+    /// The token is no longer valid.
+    pub fn readable_prefix(&self, namespace: &str) -> pentad_keyspace::Result<Option<Bytes>> {
+        Ok(self.access.readable_prefix(namespace)?)
+    }
+
+    /// The replica of this node for reading, once it satisfies the consistency of `call`. The caller must
+    /// read only the keys of the call.
+    ///
+    /// # Errors
+    ///
+    /// The token does not permit the call, or the node cannot be sure to have everything.
+    #[cfg(feature = "replica")]
+    pub async fn replica_for(&self, call: &call::Kind) -> Result<pentad_local_backend::Store, Failure> {
+        self.access.check(&call.clone().into())?;
+        self.access.count()?;
+        let source = self.source("", crate::reads::consistency_of(call.consistency())).await?;
+        let directory = source.keyspace.implementation().and_then(|it| it.downcast_ref());
+        Ok(pentad_local_backend::Directory::store(directory.ok_or_else(crate::error::no_cluster)?)
+            .read_only_handle())
+    }
+
+    /// Checks whether the token permits a call.
+    ///
+    /// # Errors
+    ///
+    /// It does not.
+    pub fn permits(&self, call: &call::Kind) -> Result<(), Failure> {
+        self.access.check(&call.clone().into())
+    }
+
+    /// The same client for a protocol that reads metadata of keys before it writes them, for example to count
+    /// the keys that a delete finds. The scope write then suffices for describing a key, and for conditions
+    /// on its existence and its version. Values stay closed.
+    ///
+    /// The protocol first checks each request with [`Guest::permits`] of the ordinary client.
+    #[must_use]
+    pub fn preparing_writes(&self) -> Self {
+        self.with_access(self.access.preparing_writes())
+    }
+
+    /// Whether the client may see figures of the whole store, such as its size. False for a token that is
+    /// limited to a namespace or to a prefix.
+    pub fn covers_all_keys(&self) -> bool {
+        self.access.covers_all_keys()
+    }
+
+    /// The node as it sees itself and its cluster now. It has the number of keys and the free space only for
+    /// a client that [covers all keys](Self::covers_all_keys).
+    pub fn status(&self) -> pentad_client::wire::latest::StatusResponse {
+        self.complete_status().into()
+    }
+
+    /// The same with every field, for the other crates of Pentad.
+    #[doc(hidden)]
+    pub fn complete_status(&self) -> wire::StatusResponse {
+        self.access.restrict_status(self.service.backend.status())
+    }
+
+    #[doc(hidden)]
+    pub async fn complete_members(&self) -> Result<wire::MembersResponse, Failure> {
+        let backend = Arc::clone(&self.service.backend);
+        let members = self.service.host.run(async move { backend.members().await }).await;
+        Ok(members.ok_or_else(crate::error::stopped)??.0)
+    }
+
+    /// The figures of the store, whatever the token covers.
+    #[doc(hidden)]
+    pub fn report(&self) -> Result<Report, Failure> {
+        Ok(self.service.backend.current()?.files()?.report())
+    }
+}
+
+#[expect(clippy::missing_errors_doc, reason = "each method describes its refusal")]
+impl Guest {
+    /// Fails unless the token may read these keys of a namespace.
+    pub fn may_read(
+        &self,
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_ranges(&[Scope::Read], namespace, ranges)?)
+    }
+
+    /// Fails unless the token may write these keys of a namespace.
+    pub fn may_write(
+        &self,
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_ranges(&[Scope::Write], namespace, ranges)?)
+    }
+
+    /// Fails unless the token may both write and read these keys of a namespace.
+    pub fn may_update(
+        &self,
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_ranges(&[Scope::Write, Scope::Read], namespace, ranges)?)
+    }
+
+    /// Fails unless the token may prune the batch log.
+    pub fn may_prune(&self) -> pentad_keyspace::Result<()> {
+        Ok(self.access.check_scope(Some(Scope::Admin))?)
+    }
+
+    /// Counts a call that does not go through [`Guest::keyspace`], and fails if the token makes too many.
+    pub fn may_call(&self) -> pentad_keyspace::Result<()> {
+        Ok(self.access.count()?)
+    }
+}

@@ -1,0 +1,209 @@
+//! `GuestKeyspace`: the keyspace of a server, with the rights of one client.
+//!
+//! Invariant: the backend decides the writes. A read waits until the backend satisfies its consistency, and then reads
+//! the store in place.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pentad_client::keyspace::{calls, turn, write};
+use pentad_client::security::Scope;
+use pentad_client::wire::complete::call;
+use pentad_client::{Failure, Keys};
+use pentad_keyspace::turns::Claim;
+use pentad_keyspace::{
+    At, Backup, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup,
+    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest,
+    async_trait,
+};
+
+use super::handle::Guest;
+use super::view::{GuestView, ROWS_PER_CHECK};
+use super::watch::GuestWatch;
+
+#[derive(Clone, Debug)]
+pub(crate) struct GuestKeyspace {
+    guest: Arc<Guest>,
+    name: String,
+    /// Keeps the server of an embedding program running.
+    _server: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+impl GuestKeyspace {
+    pub(crate) fn new(guest: Guest, server: Option<Arc<dyn Any + Send + Sync>>) -> Self {
+        Self { guest: Arc::new(guest), name: String::new(), _server: server }
+    }
+
+    pub(crate) fn of(guest: Arc<Guest>, name: &str) -> Self {
+        Self { guest, name: name.to_owned(), _server: None }
+    }
+
+    /// Takes a view without a check of the token. The view checks its reads.
+    pub(crate) async fn open_view(&self, at: At) -> Result<Arc<dyn View>> {
+        let view = async { Ok(Arc::new(GuestView::open(&self.guest, &self.name, at, None).await?) as _) };
+        self.guest.measured(call::Kind::View(Default::default()), view).await
+    }
+
+    async fn source(&self, consistency: Consistency) -> Result<Arc<dyn Keyspace>, Failure> {
+        Ok(self.guest.source(&self.name, consistency).await?.keyspace)
+    }
+}
+
+#[async_trait]
+impl Keyspace for GuestKeyspace {
+    fn place(&self) -> String {
+        let me = self.guest.service.backend.identity();
+        if me.address.is_empty() { format!("node {}", me.node_id) } else { me.address }
+    }
+
+    fn store_id(&self) -> Vec<u8> {
+        self.guest.service.backend.identity().cluster_id.to_vec()
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        calls::capabilities(
+            self.guest.service.host.limits.interface,
+            !self.guest.service.backend.has_history(),
+        )
+    }
+
+    async fn view(&self, at: At) -> Result<Arc<dyn View>> {
+        self.guest.admit_namespace(&self.name)?;
+        self.open_view(at).await
+    }
+
+    async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
+        let lookup = self.guest.admit_value(&self.name, lookup)?;
+        self.guest
+            .measured(call::Kind::Get(Default::default()), async {
+                self.source(consistency).await?.get(lookup, Consistency::Eventual).await
+            })
+            .await
+    }
+
+    async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
+        let lookups = self.guest.admit_values(&self.name, lookups)?;
+        let values =
+            async { self.source(consistency).await?.get_many(&lookups, Consistency::Eventual).await };
+        self.guest.measured(call::Kind::GetMulti(Default::default()), values).await
+    }
+
+    async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
+        self.guest.admit_namespace(&self.name)?;
+        let info = async {
+            GuestView::open(&self.guest, &self.name, At::Now(consistency), None).await?.info(lookup).await
+        };
+        self.guest.measured(call::Kind::Describe(Default::default()), info).await
+    }
+
+    async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
+        self.guest.admit_range(&self.name, &scan.range)?;
+        let rows = async { self.source(consistency).await?.scan(scan, Consistency::Eventual).await };
+        let (sequence, rows) = self.guest.measured(call::Kind::Range(Default::default()), rows).await?;
+        Ok((sequence, self.guest.checked(rows, ROWS_PER_CHECK)))
+    }
+
+    async fn last_value(&self) -> Result<Option<Bytes>> {
+        self.guest.admit_range(&self.name, &KeyRange::ALL)?;
+        self.source(Consistency::Linearizable).await?.last_value().await
+    }
+
+    async fn commit(&self, batch: Batch) -> Result<Outcome> {
+        write::commit(&*self.guest, self, batch).await
+    }
+
+    async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        turn::claim(&*self.guest, &self.guest.service.host.runtime, claim).await
+    }
+
+    fn upload(&self) -> Result<Box<dyn Upload>> {
+        write::upload(Guest::clone(&self.guest), self)
+    }
+
+    /// Every commit of a server is durable when it returns.
+    async fn sync(&self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
+        Ok(Box::new(GuestWatch::open(&self.guest, &self.name, request).await?))
+    }
+
+    async fn commits(&self, from: u64) -> Result<Items<Commit>> {
+        self.guest.admit_range(&self.name, &KeyRange::ALL)?;
+        let commits = self.source(Consistency::Linearizable).await?.commits(from).await?;
+        Ok(self.guest.checked(commits, 1))
+    }
+
+    async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
+        self.guest.admit_range(&self.name, &KeyRange::ALL)?;
+        let pairs = async { self.source(Consistency::Linearizable).await?.pairs(sequence).await };
+        self.guest.measured(call::Kind::Batch(Default::default()), pairs).await
+    }
+
+    async fn prune(&self, before: u64) -> Result<u64> {
+        let dropped = Keys::new(&*self.guest).prune(before).await?;
+        // A prune takes no sequence, so only a linearizable read waits until this replica has applied it.
+        let done =
+            format!("the prune took place, of {dropped} batches, but this replica does not show it yet");
+        self.guest
+            .source("", Consistency::Linearizable)
+            .await
+            .map_err(|failure| Error::from(failure).context(done))?;
+        Ok(dropped)
+    }
+
+    async fn status(&self, consistency: Consistency) -> Result<Status> {
+        calls::status(&*self.guest, &self.name, consistency).await
+    }
+
+    fn sequence_seen(&self) -> u64 {
+        self.guest.service.backend.sequence()
+    }
+
+    async fn stored_bytes(&self) -> Result<u64> {
+        // The size depends on all keys.
+        self.guest.access.check_scope((!self.guest.access.covers_all_keys()).then_some(Scope::Admin))?;
+        self.guest.access.count()?;
+        self.guest.source("", Consistency::Linearizable).await?.keyspace.stored_bytes().await
+    }
+
+    async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
+        if !create {
+            return self.find_namespace(name, Consistency::Linearizable).await;
+        }
+        calls::ensure_namespace(&*self.guest, name).await?;
+        Ok(Some(Arc::new(Self { name: name.to_owned(), ..self.clone() })))
+    }
+
+    async fn find_namespace(
+        &self,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Option<Arc<dyn Keyspace>>> {
+        let exists = calls::has_namespace(&*self.guest, name, consistency).await?;
+        Ok(exists.then(|| Arc::new(Self { name: name.to_owned(), ..self.clone() }) as _))
+    }
+
+    async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
+        calls::namespaces(&*self.guest, consistency).await
+    }
+
+    async fn members(&self) -> Result<Members> {
+        calls::members(&*self.guest).await
+    }
+
+    fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
+        self.guest.access.check_scope(Some(Scope::Admin))?;
+        Ok(Arc::clone(&self.guest.service.backend).take_backup(to)?)
+    }
+
+    fn close(&self) -> Result<()> {
+        Ok(())
+    }
+}

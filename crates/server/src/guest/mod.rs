@@ -1,0 +1,24 @@
+//! The keyspace as one client may use it: over the wire, through another protocol, or in the server's own program.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `handle` | [`Guest`] and its public methods |
+//! | `calls` | checks and executes the calls of the wire protocol |
+//! | `rights` | checks the other reads in the same way |
+//! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
+//! | `held_views`, `cursor` | the views that the server holds for a remote client, and the reads on them |
+
+mod calls;
+mod cursor;
+mod handle;
+mod held_views;
+mod keyspace;
+mod rights;
+#[cfg(test)]
+mod tests;
+mod view;
+mod watch;
+
+pub use handle::Guest;
+pub(crate) use held_views::{HeldViews, ViewLimits};
+pub(crate) use keyspace::GuestKeyspace;

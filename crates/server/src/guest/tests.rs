@@ -1,0 +1,153 @@
+//! Tests of the rights of a token, in the keyspace of a gateway client and in the views of a client.
+
+use std::num::NonZeroU32;
+use std::sync::{Arc, Mutex};
+
+use futures_util::TryStreamExt as _;
+use pentad_client::Failure;
+use pentad_client::security::{Grant, Scope, Token, TokenRecord};
+use pentad_client::wire::complete::view_request::Kind;
+use pentad_client::wire::complete::{
+    Bounds, Nothing, ViewAges, ViewCall, ViewLookup, ViewLookups, ViewRequest, ViewScan, view_lookup::By,
+};
+use pentad_keyspace::{
+    At, Batch, Error, ErrorKind, KeyRange, Keyspace as _, Lookup, Result, Scan, Values, key_hash,
+};
+use tokio::sync::Semaphore;
+
+use super::{Guest, GuestKeyspace, HeldViews, ViewLimits};
+use crate::access::{Access, Bearer, Rates, TokenStore};
+use crate::standalone::owner_of;
+use crate::telemetry::Reason;
+
+/// The record of the only token, until it is revoked.
+struct Tokens(Mutex<Option<TokenRecord>>);
+
+impl TokenStore for Tokens {
+    fn find(&self, _: &str) -> Result<Option<TokenRecord>, Failure> {
+        Ok(self.0.lock().unwrap().clone())
+    }
+
+    fn now_ns(&self) -> Result<u64, Failure> {
+        Ok(0)
+    }
+
+    fn refused(&self, _: Reason, _: &str) {}
+}
+
+async fn start() -> (tempfile::TempDir, Guest) {
+    let dir = tempfile::tempdir().unwrap();
+    let owner = owner_of(&pentad_engine::Store::open(dir.path()).unwrap());
+    let mut batch = Batch::new();
+    batch.put("shop/a", "1").put("secret", "2").put_hashed(key_hash(b"shop/h"), vec![3]);
+    owner.keyspace().commit(batch).await.unwrap();
+    (dir, owner)
+}
+
+/// A user whose token covers the prefix `shop/`.
+fn shop(owner: &Guest, scope: Scope, calls_per_second: u32) -> (Guest, Arc<Tokens>) {
+    let token = Token::draw().unwrap();
+    let grant = Grant { scopes: vec![scope], prefix: "shop/".into(), ..Grant::default() };
+    let tokens = Arc::new(Tokens(Mutex::new(Some(token.record(grant)))));
+    let bearer = Bearer::new(&token, Arc::clone(&tokens) as _)
+        .limited_by(&Rates::new(NonZeroU32::new(calls_per_second)));
+    (owner.with_access(Access::Limited(bearer)), tokens)
+}
+
+#[track_caller]
+fn assert_denied<T>(result: Result<T>) {
+    assert_eq!(result.err().map(|error| error.kind()), Some(ErrorKind::PermissionDenied));
+}
+
+#[tokio::test]
+async fn f24_every_read_of_a_view_is_checked_against_the_token() {
+    let (_dir, owner) = start().await;
+    let (guest, tokens) = shop(&owner, Scope::Read, 0);
+    let keyspace = GuestKeyspace::new(guest, None);
+    let view = keyspace.view(At::NOW).await.unwrap();
+    assert_eq!(view.get(Lookup::KeyOrHash(b"shop/a")).await.unwrap().unwrap(), "1");
+    assert_eq!(view.get(Lookup::KeyOrHash(b"shop/h")).await.unwrap(), None, "it may be the entry of any key");
+    assert_eq!(view.estimate(KeyRange::prefix("shop/")).await.unwrap().bytes, 7);
+    assert_eq!(keyspace.status(Default::default()).await.unwrap().entries, 1);
+    for lookup in [Lookup::Key(b"secret"), Lookup::KeyOrHash(b"secret"), Lookup::Hash(key_hash(b"shop/a"))] {
+        assert_denied(view.get(lookup).await);
+        assert_denied(view.get_many(&[Lookup::Key(b"shop/a"), lookup]).await);
+        assert_denied(view.info(lookup).await);
+        assert_denied(view.entry(lookup).await);
+        assert_denied(view.pieces(lookup).await);
+        assert_denied(keyspace.get(lookup, Default::default()).await);
+        assert_denied(keyspace.get_many(&[lookup], Default::default()).await);
+        assert_denied(keyspace.info(lookup, Default::default()).await);
+    }
+    assert_denied(view.scan(Scan::keys(KeyRange::ALL)).try_next().await);
+    assert_denied(view.newest_first(Values::None, 1).try_next().await);
+    assert_denied(view.count(KeyRange::prefix("s")).await);
+    assert_denied(view.estimate(KeyRange::ALL).await);
+    assert_denied(view.namespace(pentad_client::security::TOKENS).await);
+    assert_denied(keyspace.scan(Scan::keys(KeyRange::ALL), Default::default()).await);
+    assert_denied(keyspace.watch(Default::default()).await);
+    assert_denied(keyspace.last_value().await);
+    assert_denied(keyspace.commits(1).await);
+    assert_denied(keyspace.pairs(1).await);
+    assert_denied(keyspace.stored_bytes().await);
+    tokens.0.lock().unwrap().take();
+    assert_denied(view.get(Lookup::Key(b"shop/a")).await);
+}
+
+#[tokio::test]
+async fn f24_a_writer_sees_metadata_only_while_it_prepares_writes_and_reads_count_against_the_rate() {
+    let (_dir, owner) = start().await;
+    let view = async |guest: Guest| GuestKeyspace::new(guest, None).view(At::NOW).await.unwrap();
+    let (writer, key) = (shop(&owner, Scope::Write, 0).0, Lookup::Key(b"shop/a"));
+    assert_denied(view(writer.clone()).await.info(key).await);
+    let preparing = view(Guest { access: writer.access.preparing_writes(), ..writer }).await;
+    assert_eq!(preparing.info(key).await.unwrap().unwrap().length, 1);
+    assert_denied(preparing.entry(key).await);
+
+    let limited = view(shop(&owner, Scope::Read, 1).0).await;
+    limited.get(key).await.unwrap();
+    let refused =
+        std::iter::repeat_with(|| pentad_keyspace::wait(limited.get(key))).take(100).find_map(Result::err);
+    assert!(refused.unwrap().to_string().contains("calls per second"));
+}
+
+#[tokio::test]
+async fn f24_the_views_of_a_client_are_checked_against_the_token_and_are_limited() {
+    let (_dir, owner) = start().await;
+    let (guest, _) = shop(&owner, Scope::Read, 0);
+    let views = HeldViews::new(ViewLimits::new(Arc::new(Semaphore::new(1))));
+    let call = |id, kind| {
+        let request = ViewRequest { id, hold: id > 0, kind: Some(kind), ..Default::default() };
+        ViewCall { consistency: pentad_client::Consistency::Eventual.into(), request: Some(request) }
+    };
+    let ask = async |id, kind| views.answer(&guest, call(id, kind)).await.map_err(Error::from);
+    let lookup = |by, values| {
+        Kind::Lookups(ViewLookups { lookups: vec![ViewLookup { by: Some(by) }], values, infos: true })
+    };
+    let scan = |prefix, after| {
+        Kind::Scan(ViewScan { bounds: Some(Bounds::prefix(prefix)), after, limit: 9, ..Default::default() })
+    };
+    assert_eq!(ask(0, scan("shop/", None)).await.unwrap().entries.len(), 1);
+    assert_eq!(ask(0, scan("shop/", Some("a".into()))).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+    for kind in [
+        lookup(By::Key("secret".into()), true),
+        lookup(By::KeyOrHash("secret".into()), false),
+        lookup(By::Hash(key_hash(b"secret")), true),
+        lookup(By::Hash(key_hash(b"secret")), false),
+        scan("s", None),
+        Kind::NewestFirst(ViewAges::default()),
+        Kind::Count(Bounds::all()),
+        Kind::Estimate(Bounds::all()),
+        Kind::LastValue(Nothing {}),
+        Kind::StoredBytes(Nothing {}),
+    ] {
+        assert_denied(ask(0, kind).await);
+    }
+
+    for id in 1..=8_192 {
+        ask(id, Kind::Open(Nothing {})).await.unwrap();
+    }
+    assert_eq!(ask(9_000, Kind::Open(Nothing {})).await.unwrap_err().kind(), ErrorKind::LimitExceeded);
+    ask(7, Kind::Release(Nothing {})).await.unwrap();
+    ask(9_000, Kind::Open(Nothing {})).await.unwrap();
+}

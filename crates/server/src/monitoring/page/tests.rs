@@ -1,0 +1,85 @@
+//! Tests of the status page: its statements, and the escaping of text.
+
+use std::time::SystemTime;
+
+use pentad_client::wire::complete as wire;
+
+use super::*;
+use crate::telemetry::{Event, Process};
+
+const EVIL: &str = "<script>alert(1)</script>";
+
+fn data() -> PageData {
+    let member = |id: u32| Member {
+        member: wire::Member {
+            id,
+            address: format!("{EVIL}:{id}"),
+            role: Role::Follower.into(),
+            ..Default::default()
+        },
+        status: (id != 3).then(|| wire::StatusResponse { applied_index: Some(1_000), ..Default::default() }),
+        health: wire::MemberHealth { version: EVIL.into(), ..Default::default() },
+    };
+    PageData {
+        now: SystemTime::UNIX_EPOCH,
+        me: wire::NodeIdentity { node_id: 1, address: EVIL.into(), ..Default::default() },
+        writability: wire::Writability { is_writable: true, ..Default::default() },
+        members: (1..=3).map(member).collect(),
+        differing: Vec::new(),
+        last_log: 3_500,
+        applied_per_second: 0.0,
+        calls: Vec::new(),
+        stats: None,
+        disk_free_bytes: None,
+        disk_kept_bytes: None,
+        process: Process::default(),
+        events: vec![Event { at: SystemTime::UNIX_EPOCH, severity: Severity::Warning, text: EVIL.into() }],
+    }
+}
+
+fn refusing(why: &str) -> PageData {
+    PageData { writability: wire::Writability { why_not: why.into(), ..Default::default() }, ..data() }
+}
+
+#[test]
+fn f24_texts_of_others_are_no_markup() {
+    let page = render(&refusing(EVIL), "abc");
+    assert!(!page.contains(EVIL) && page.contains("&lt;script&gt;alert(1)"), "{page}");
+    assert_eq!(page.matches("<script").count(), 1, "its own");
+    assert!(page.contains("<script nonce=\"abc\">") && page.contains("<style nonce=\"abc\">"));
+}
+
+#[test]
+fn the_page_marks_a_replica_that_differs() {
+    let page = render(&data(), "");
+    assert!(!page.contains("differs from the other"));
+    let page = render(&PageData { differing: vec![2], ..data() }, "");
+    assert_eq!(page.matches("<td>differs from the other replicas").count(), 1, "{page}");
+}
+
+#[test]
+fn f28_the_page_shows_the_version_and_the_problem_of_a_member() {
+    let mut data = data();
+    data.members[1].health = wire::MemberHealth {
+        version: "7.8.9".into(),
+        problem: "lags 12 s behind".into(),
+        ..Default::default()
+    };
+    let page = render(&data, "");
+    assert!(page.contains("<td>lags 12 s behind<td") && page.contains("<td>7.8.9</tr>"), "{page}");
+}
+
+#[test]
+fn the_page_says_first_whether_the_cluster_accepts_writes() {
+    let page = render(&data(), "");
+    assert!(
+        page.contains("The cluster accepts writes.")
+            && page.contains("<title>node 1: accepts writes</title>")
+    );
+    assert!(page.contains("does not answer<td") && page.contains(">2,500<"), "{page}");
+    let page = render(&refusing("it has no leader"), "");
+    assert!(page.contains("The cluster accepts no writes.</strong> It has no leader.</p>"), "{page}");
+    let mut warned = data();
+    warned.writability.warning = "no answer from node 3".into();
+    assert!(render(&warned, "").contains("accepts writes.</strong> No answer from node 3.</p>"));
+}

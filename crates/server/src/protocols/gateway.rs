@@ -1,0 +1,175 @@
+//! The types that the server of another protocol works with.
+//!
+//! Invariant: its clients pass the same checks as all others. A server with certificates encrypts their connections,
+//! and checks the scopes and the rate of the token for each call.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use pentad_client::Failure;
+use pentad_client::security::{CLIENT_PROTOCOL, Identity};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::access::{Access, NO_TOKEN, Service};
+use crate::guest::Guest;
+use crate::telemetry::{Process, Reason};
+use crate::transport::Transport;
+
+/// A protocol that a node speaks beside its own.
+pub trait Protocol: Send + Sync + 'static {
+    /// The answer to a client without TLS, where the node takes encrypted connections only.
+    const PLAIN_REFUSAL: &'static [u8];
+
+    /// Serves one connection until it ends.
+    fn serve(&self, connection: Connection, gateway: Gateway) -> impl Future<Output = ()> + Send;
+
+    /// Work that the protocol has to do without being asked, for as long as the node runs. Nothing by default.
+    fn work(&self, gateway: Gateway) -> impl Future<Output = ()> + Send {
+        drop(gateway);
+        std::future::ready(())
+    }
+}
+
+/// A connection of a client, encrypted where the node has certificates.
+pub struct Connection {
+    pub(super) stream: Transport,
+    pub(super) peer: SocketAddr,
+}
+
+impl Connection {
+    /// Whether the client has chosen HTTP/2 in its TLS handshake.
+    pub fn is_http2(&self) -> bool {
+        matches!(&self.stream, Transport::Encrypted(stream) if stream.get_ref().1.alpn_protocol() == Some(CLIENT_PROTOCOL))
+    }
+
+    /// The address of the client.
+    pub fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").field("peer", &self.peer).finish_non_exhaustive()
+    }
+}
+
+/// Lets the client of a connection make calls, once it has shown its token.
+#[derive(Clone)]
+pub struct Gateway {
+    pub(super) service: Arc<Service>,
+    /// The client of the connection; `None` for the work of the protocol itself.
+    pub(super) peer: Option<SocketAddr>,
+    pub(super) identity: Option<Arc<Identity>>,
+    pub(super) address: Arc<str>,
+}
+
+impl std::fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Gateway").field("needs_token", &self.needs_token()).finish_non_exhaustive()
+    }
+}
+
+impl Gateway {
+    /// Whether a client has to show a token or a certificate.
+    pub fn needs_token(&self) -> bool {
+        self.service.needs_token(self.is_encrypted())
+    }
+
+    /// Whether the client has presented a certificate, valid or not.
+    pub fn has_certificate(&self) -> bool {
+        self.identity.is_some()
+    }
+
+    /// The host and port at which clients reach this protocol. If it listens on all interfaces, the host is the
+    /// node's advertised one.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Asks the leader whether it commits.
+    ///
+    /// # Errors
+    ///
+    /// There is no leader, it does not answer, or no majority has answered it for some seconds.
+    pub async fn check_leader(&self) -> Result<(), Failure> {
+        self.service.backend.check_leader().await
+    }
+
+    /// Whether the connections use TLS.
+    pub fn is_encrypted(&self) -> bool {
+        self.service.host.peers.credentials.is_some()
+    }
+
+    /// The resident memory of the process in bytes, if the system reports it.
+    pub fn resident_bytes(&self) -> Option<u64> {
+        Process::now().resident_bytes
+    }
+
+    /// The most connections that the port accepts.
+    pub fn connections_max(&self) -> usize {
+        self.service.host.limits.connections
+    }
+
+    /// A client that may do everything, for the work of the protocol itself.
+    pub fn trusted(&self) -> Guest {
+        self.client_with(Access::Full)
+    }
+
+    fn client_with(&self, access: Access) -> Guest {
+        Guest { service: Arc::clone(&self.service), access }
+    }
+
+    /// Admits a client with this token, or else with the certificate of its connection.
+    ///
+    /// # Errors
+    ///
+    /// The token is missing, unknown, revoked or expired.
+    pub async fn admit(&self, token: Option<&str>) -> Result<Guest, Failure> {
+        Ok(self.client_with(
+            self.service.access(token, self.identity.as_deref(), self.is_encrypted(), self.peer).await?,
+        ))
+    }
+
+    /// Counts and logs a request that the protocol has refused itself, because no token came before it.
+    /// Refusals by [`Gateway::admit`] and by a [`Guest`] need no report.
+    pub fn report_missing_token(&self) {
+        self.service.host.telemetry.refusals.record(Reason::NoToken, self.peer, NO_TOKEN);
+    }
+
+    /// Counts and logs a connection that the protocol closes because its client speaks another one.
+    pub fn report_wrong_protocol(&self, why: &str) {
+        self.service.host.telemetry.refusals.record(Reason::WrongProtocol, self.peer, why);
+    }
+}

@@ -1,0 +1,67 @@
+//! The port of a protocol: accepts and encrypts its connections.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{Connection, Gateway, Protocol};
+use crate::access::Service;
+use crate::error::{Result, io_failure};
+use crate::host::spawn;
+use crate::transport::{Accepted, Handshakes, Listener, Purpose, Transport, listen_on};
+
+/// How long a client may take for the TLS handshake.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+
+/// Listens on `address`, and starts the tasks of the protocol.
+pub(crate) fn serve(service: Arc<Service>, address: &str, protocol: impl Protocol) -> Result<SocketAddr> {
+    let listener = listen_on(address, service.host.peers.credentials.is_some())?;
+    let failed = |error: std::io::Error| io_failure(format!("listen on {address}"), &error);
+    let bound = listener.local_addr().map_err(failed)?;
+    let listener = TcpListener::from_std(listener).map_err(failed)?;
+    let own = service.backend.identity().address;
+    let named = if bound.ip().is_unspecified() { &own } else { address };
+    let host = named.rsplit_once(':').map_or("localhost", |(host, _)| host);
+    let address = format!("{host}:{}", bound.port()).into();
+    let (protocol, gateway) = (Arc::new(protocol), Gateway { service, peer: None, identity: None, address });
+    spawn(accept(listener, Arc::clone(&protocol), gateway.clone()));
+    spawn(async move { protocol.work(gateway).await });
+    Ok(bound)
+}
+
+/// Accepts connections until the runtime of the node ends.
+async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: Gateway) {
+    let refusals = &gateway.service.host.telemetry.refusals;
+    let handshakes = gateway.service.host.peers.credentials.as_ref().map(|credentials| {
+        Arc::new(
+            Handshakes::new(Arc::clone(credentials), Arc::clone(refusals)).refusing_with(P::PLAIN_REFUSAL),
+        )
+    });
+    let permits = [(Purpose::Clients, gateway.service.host.limits.connections)];
+    let mut listener = Listener::new(listener, &permits, Arc::clone(refusals));
+    loop {
+        let Accepted { stream, peer, permit, .. } = listener.accept().await;
+        let open = gateway.service.host.telemetry.connections.one();
+        let (protocol, handshakes) = (Arc::clone(&protocol), handshakes.clone());
+        let mut gateway = Gateway { peer: Some(peer), ..gateway.clone() };
+        spawn(async move {
+            if let Some(stream) = encrypted(stream, handshakes, &mut gateway).await {
+                protocol.serve(Connection { stream, peer }, gateway).await;
+            }
+            drop((permit, open));
+        });
+    }
+}
+
+async fn encrypted(
+    stream: TcpStream,
+    handshakes: Option<Arc<Handshakes>>,
+    gateway: &mut Gateway,
+) -> Option<Transport> {
+    let Some(handshakes) = handshakes else { return Some(Transport::Plain(stream)) };
+    let (stream, _) = tokio::time::timeout(HANDSHAKE_MAX, handshakes.greet(stream)).await.ok()??;
+    gateway.identity = handshakes.identify(&stream);
+    Some(Transport::Encrypted(Box::new(stream)))
+}

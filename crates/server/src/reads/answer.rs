@@ -1,0 +1,118 @@
+//! Answers the reads by key, and those of the batch log and of the extent.
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_client::wire::complete::{self as wire, reply::Kind as Reply, within_request::Kind as Read};
+use pentad_keyspace::{Bytes, Consistency, KeyRange, Keyspace, Lookup, Result, View};
+
+use super::pages::{page, view};
+use super::sizes::{bytes_of, check_answer};
+
+/// The most concurrent lookups of one call.
+pub(crate) const LANES: usize = 32;
+
+/// `restriction` is the prefix of a token that does not cover all keys. Counts and sizes then depend on no other key.
+pub(crate) async fn answer(keyspace: &dyn Keyspace, read: Read, restriction: Option<Bytes>) -> Result<Reply> {
+    Ok(match read {
+        Read::Get(request) => {
+            let (value, applied_sequence) = get(keyspace, &request).await?;
+            check_answer("a value", value.as_ref().map_or(0, Bytes::len))?;
+            Reply::Get(wire::GetResponse { value, applied_sequence })
+        }
+        Read::GetMulti(request) => {
+            let view = view(keyspace, request.at_sequence).await?;
+            let values = values_of(&*view, &request.keys, keyspace.files().is_some()).await?;
+            Reply::GetMulti(wire::GetMultiResponse { values, applied_sequence: view.sequence() })
+        }
+        Read::Describe(request) => {
+            let view = view(keyspace, request.at_sequence).await?;
+            let absent = wire::DescribeResponse {
+                now_ns: view.time(),
+                applied_sequence: view.sequence(),
+                ..Default::default()
+            };
+            Reply::Describe(view.info(Lookup::Key(&request.key)).await?.map_or(absent, |info| {
+                wire::DescribeResponse {
+                    found: true,
+                    value_bytes: info.length,
+                    modified_sequence: info.sequence,
+                    created_sequence: info.created,
+                    versions: info.versions,
+                    checksum: info.checksum,
+                    deadline_ns: info.deadline,
+                    ..absent
+                }
+            }))
+        }
+        Read::Range(request) => {
+            Reply::Range(Box::pin(page(keyspace, &request, restriction.is_some())).await?)
+        }
+        Read::Extent(_) => {
+            // Clients read this sequence at this time. A time after a later commit would expire keys that it renewed.
+            let (view, status) = (view(keyspace, None).await?, keyspace.status(Consistency::Eventual).await?);
+            Reply::Extent(wire::ExtentResponse {
+                sequence: status.sequence,
+                oldest_batch: status.oldest_commit,
+                live_keys: match restriction.filter(|prefix| !prefix.is_empty()) {
+                    Some(prefix) => view.count(KeyRange::prefix(prefix)).await?,
+                    None => status.entries,
+                },
+                now_ns: view.time(),
+                oldest_readable: status.oldest_view.filter(|_| status.sequence > 0).map(|it| it.max(1)),
+                namespaces_fault: keyspace.files().and_then(|files| files.report().namespaces_fault),
+            })
+        }
+        Read::Batch(request) => {
+            let pairs = keyspace.pairs(request.sequence).await?;
+            let row = |(key, value)| wire::Row { key, value, deadline_ns: None };
+            let (found, pairs) = (pairs.is_some(), Vec::from_iter(pairs.into_iter().flatten().map(row)));
+            check_answer("a commit", pairs.iter().map(bytes_of).sum())?;
+            Reply::Batch(wire::BatchResponse { found, pairs })
+        }
+    })
+}
+
+async fn get(keyspace: &dyn Keyspace, request: &wire::GetRequest) -> Result<(Option<Bytes>, u64)> {
+    let lookup = Lookup::Key(&request.key);
+    if request.at_sequence.is_none() && keyspace.files().is_some() {
+        // If no commit happened during the lookup, its sequence is known without a view.
+        let (before, value) = (keyspace.sequence_seen(), keyspace.get(lookup, Consistency::Eventual).await?);
+        if keyspace.sequence_seen() == before {
+            return Ok((value, before));
+        }
+    }
+    let view = view(keyspace, request.at_sequence).await?;
+    Ok((view.get(lookup).await?, view.sequence()))
+}
+
+/// Stops at the limit of a message. Remote values are read concurrently, so their lengths come first.
+async fn values_of(view: &dyn View, keys: &[Bytes], is_local: bool) -> Result<Vec<wire::Previous>> {
+    let (mut values, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+    let mut add = |value| {
+        bytes += bytes_of(values.push_mut(wire::Previous { value }));
+        check_answer("an answer", bytes)
+    };
+    // The blocks of one chunk stay in the cache between the two reads.
+    for keys in keys.chunks(if is_local { 1 } else { 8 * LANES }) {
+        if is_local {
+            add(view.get(Lookup::Key(&keys[0])).await?)?;
+            continue;
+        }
+        let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
+        let infos = Vec::from_iter(lookups.iter().map(|lookup| view.info(*lookup)));
+        let infos: Vec<_> = stream::iter(infos).buffer_unordered(LANES).try_collect().await?;
+        let length: u64 = infos.iter().flatten().map(|info| info.length).sum();
+        check_answer("an answer", usize::try_from(length).unwrap_or(usize::MAX))?;
+        view.get_many(&lookups).await?.into_iter().try_for_each(&mut add)?;
+    }
+    Ok(values)
+}
+
+pub(crate) fn consistency_of(consistency: pentad_client::Consistency) -> Consistency {
+    match consistency {
+        pentad_client::Consistency::Eventual => Consistency::Eventual,
+        pentad_client::Consistency::Lease => Consistency::Lease,
+        pentad_client::Consistency::Linearizable | pentad_client::Consistency::Unspecified => {
+            Consistency::Linearizable
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! Answers the reads of the wire protocol from any keyspace.
+//!
+//! Invariant: a response reflects one commit and names it, and it fits into a message. The caller has checked the
+//! rights, and the keyspace satisfies the consistency of the request.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `answer` | reads by key, the batch log and the extent |
+//! | `pages`, `page_token`, `bounds` | ranges, page by page |
+//! | `newest_first` | entries by age |
+//! | `watch` | streams of changes |
+//! | `sizes` | the length of a response |
+
+mod answer;
+mod bounds;
+mod newest_first;
+mod page_token;
+mod pages;
+mod sizes;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+pub(crate) use answer::{LANES, answer, consistency_of};
+pub use bounds::range_of;
+pub(crate) use newest_first::newest_first;
+pub(crate) use pages::{retained, sampled_estimate};
+pub use sizes::ANSWER_BYTES_MAX;
+pub(crate) use sizes::check_answer;
+pub(crate) use watch::watch;

@@ -1,0 +1,109 @@
+//! Reads ranges page by page.
+//!
+//! Invariants:
+//! - A page reflects one view. It has at most 1 MiB of rows, unless it is a single row.
+//! - All pages of a listing together have every key that existed the whole time exactly once, in order.
+//! - With `one_view` all pages use the view of the first one, including its time: keys that had expired then
+//!   are omitted, even if the commit is older than their deadline.
+
+use std::sync::Arc;
+
+use futures_util::TryStreamExt as _;
+use pentad_client::{PAGE_BYTES_MAX, wire};
+use pentad_keyspace::{
+    At, Consistency, Error, ErrorKind, Estimate, KeyRange, Keyspace, PageToken, Result, Row, Scan, Values,
+    View,
+};
+
+use super::sizes::{bytes_of, check_answer};
+use super::{page_token, range_of};
+
+/// The number of rows whose average size stands for a range.
+const SAMPLE_ROWS: usize = 100;
+
+pub(super) async fn view(keyspace: &dyn Keyspace, at: Option<u64>) -> Result<Arc<dyn View>> {
+    keyspace.view(at.map_or(At::Now(Consistency::Eventual), At::Commit)).await
+}
+
+/// The view with this sequence and this time, from the history.
+pub(crate) async fn retained(keyspace: &dyn Keyspace, sequence: u64, time: u64) -> Result<Arc<dyn View>> {
+    if !keyspace.capabilities().history {
+        let text = "the server that held this view is gone, and a bucket keeps no older states; read again";
+        return Err(Error::new(ErrorKind::NotRetained, text));
+    }
+    // The store may have the commit only at a later time, when more entries have expired.
+    let view = view(keyspace, Some(sequence)).await?;
+    view.later(time).filter(|_| view.time() <= time || sequence == 0).ok_or_else(|| {
+        let text = format!("the store as of commit {sequence} is not kept at the time of the view");
+        Error::new(ErrorKind::NotRetained, text)
+    })
+}
+
+/// An estimate that depends on no key outside of `range`.
+pub(crate) async fn sampled_estimate(view: &dyn View, range: KeyRange) -> Result<Estimate> {
+    let keys = view.count(range.clone()).await?;
+    let sample = view.scan(Scan { limit: SAMPLE_ROWS, ..Scan::new(range) }).map_ok(Row::into_pair);
+    let lengths: Vec<_> =
+        sample.map_ok(|(key, value)| (key.len() + value.len()) as u64).try_collect().await?;
+    let bytes = keys.saturating_mul(lengths.iter().sum()) / (lengths.len() as u64).max(1);
+    Ok(Estimate { keys, bytes })
+}
+
+pub(super) async fn page(
+    keyspace: &dyn Keyspace,
+    request: &wire::RangeRequest,
+    is_restricted: bool,
+) -> Result<wire::RangeResponse> {
+    let mut range = range_of(request.bounds.as_ref())?;
+    let token = page_token::decode(request, &range)?;
+    let (sequence, time) = token.as_ref().and_then(|token| token.view).unzip();
+    let view =
+        view(keyspace, sequence.filter(|_| keyspace.capabilities().history).or(request.at_sequence)).await?;
+    if sequence.is_some_and(|sequence| sequence != view.sequence()) {
+        let text =
+            "the bucket has changed since the first page, and keeps no older states; hold a view instead";
+        return Err(Error::new(ErrorKind::NotRetained, text));
+    }
+    let view = time.and_then(|time| view.later(time)).unwrap_or(view);
+    let mut page = wire::RangeResponse { applied_sequence: view.sequence(), ..Default::default() };
+    if request.count_only {
+        return Ok(wire::RangeResponse { count: view.count(range).await?, ..page });
+    }
+    if request.estimate_only {
+        let Estimate { keys, bytes } =
+            if is_restricted { sampled_estimate(&*view, range).await? } else { view.estimate(range).await? };
+        return Ok(wire::RangeResponse { estimate: Some(wire::Estimate { keys, bytes }), ..page });
+    }
+    if let Some(token) = token {
+        range.pass(token.key, request.descending);
+    }
+    let values = if request.keys_only { Values::None } else { Values::All };
+    let (mut rows, mut bytes) = (
+        view.scan(Scan {
+            reverse: request.descending,
+            values,
+            deadlines: request.deadlines,
+            // One more row shows whether another page follows.
+            limit: if request.limit == 0 { usize::MAX } else { (request.limit as usize).saturating_add(1) },
+            range,
+        }),
+        0,
+    );
+    while let Some(Row { key, value, deadline }) = rows.try_next().await? {
+        let row = wire::Row { key, value: value.unwrap_or_default(), deadline_ns: deadline };
+        bytes += bytes_of(&row);
+        if let Some(last) = page.rows.last()
+            && (bytes > PAGE_BYTES_MAX || page.rows.len() == request.limit as usize)
+        {
+            let view = request.one_view.then(|| (view.sequence(), view.time()));
+            page.token = page_token::encode(&PageToken { key: last.key.clone(), view }, request);
+            break;
+        }
+        check_answer("a row", bytes)?;
+        page.rows.push(row);
+    }
+    Ok(page)
+}
+
+#[cfg(test)]
+mod tests;

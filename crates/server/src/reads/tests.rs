@@ -1,0 +1,106 @@
+//! Tests of reads by key and by age from a real store.
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use pentad_client::wire::complete::{reply::Kind as Reply, within_request::Kind as Read};
+use pentad_client::wire::{
+    DescribeRequest, GetMultiRequest, GetMultiResponse, GetRequest, NewestFirstRequest, NewestFirstResponse,
+};
+use pentad_keyspace::wait;
+use pentad_local_backend::{Directory, Store};
+use prost::Message as _;
+
+use super::{ANSWER_BYTES_MAX, answer};
+use crate::error::{Failure, FailureKind, Result, failure_of};
+use crate::standalone::owner_of;
+
+fn read(store: &Store, read: Read) -> Result<Reply> {
+    wait(answer(&Directory::new(store.clone()), read, None)).map_err(failure_of)
+}
+
+fn get_multi(store: &Store, request: &GetMultiRequest) -> Result<GetMultiResponse> {
+    let Reply::GetMulti(response) = read(store, Read::GetMulti(request.clone()))? else {
+        panic!("another kind")
+    };
+    Ok(response)
+}
+
+#[test]
+fn answers_name_the_commit_that_they_are_of() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path().join("store")).unwrap();
+    store.put("a", "1").unwrap();
+    store.put("a", "22").unwrap();
+    let key = || Bytes::from_static(b"a");
+    let get = |at_sequence| GetRequest { key: key(), at_sequence, ..GetRequest::default() };
+    let Ok(Reply::Get(got)) = read(&store, Read::Get(get(None))) else { panic!("no value") };
+    assert_eq!((got.value.as_deref(), got.applied_sequence), (Some(&b"22"[..]), 2));
+    let Ok(Reply::Get(got)) = read(&store, Read::Get(get(Some(1)))) else { panic!("no value") };
+    assert_eq!((got.value.as_deref(), got.applied_sequence), (Some(&b"1"[..]), 1));
+    let keys = vec![key(), Bytes::from_static(b"none"), key()];
+    let got = get_multi(&store, &GetMultiRequest { keys, ..GetMultiRequest::default() }).unwrap();
+    let values: Vec<_> = got.values.iter().map(|value| value.value.as_deref()).collect();
+    assert_eq!(values, [Some(&b"22"[..]), None, Some(b"22")]);
+    let Ok(Reply::Describe(got)) =
+        read(&store, Read::Describe(DescribeRequest { key: key(), ..DescribeRequest::default() }))
+    else {
+        panic!("no entry")
+    };
+    assert_eq!((got.found, got.value_bytes, got.modified_sequence), (true, 2, 2));
+    assert_eq!((got.created_sequence, got.versions), (Some(1), Some(2)));
+}
+
+/// Regression: the framing of values was not counted. With many short values it is most of the response,
+/// so the response became too long and ended its stream.
+#[test]
+fn f24_short_values_that_no_message_holds_are_refused_too() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path().join("store")).unwrap();
+    store.put("a", "1".repeat(50)).unwrap();
+    // With 4 bytes around it.
+    let framed = 54;
+    let get = |count| {
+        let request = GetMultiRequest { keys: vec![Bytes::from_static(b"a"); count], ..Default::default() };
+        get_multi(&store, &request)
+    };
+    let longest = get(ANSWER_BYTES_MAX / framed).unwrap();
+    assert!(longest.encoded_len() <= ANSWER_BYTES_MAX + 16);
+    let failure = get(ANSWER_BYTES_MAX / framed + 1).unwrap_err();
+    assert_eq!(failure.kind(), FailureKind::InvalidInput);
+}
+
+#[test]
+fn f24_values_that_no_message_holds_are_refused_with_limit_and_size() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path().join("store")).unwrap();
+    store.put("a", vec![0; 20 << 20]).unwrap();
+    let keys = vec![Bytes::from_static(b"a"); 4];
+    let failure = get_multi(&store, &GetMultiRequest { keys, ..GetMultiRequest::default() }).unwrap_err();
+    assert_eq!(failure.kind(), FailureKind::InvalidInput);
+    assert!(failure.message.contains("83886120") && failure.message.contains("66846720"), "{failure}");
+}
+
+#[tokio::test]
+async fn entries_come_by_age_in_messages_that_end_in_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path().join("store")).unwrap();
+    for (key, length) in [("a", 600_000), ("c", 600_000), ("b", 10)] {
+        store.put(key, vec![b'v'; length]).unwrap();
+    }
+    let listed = async |request: NewestFirstRequest| {
+        let messages: Vec<_> = owner_of(&store).newest_first(request).await.unwrap().collect().await;
+        let keys = |message: Result<NewestFirstResponse, Failure>| {
+            let message = message.unwrap();
+            assert_eq!(message.applied_sequence, 3);
+            let keys: Vec<_> = message.rows.into_iter().map(|row| row.key.unwrap()).collect();
+            keys.concat()
+        };
+        messages.into_iter().map(keys).collect::<Vec<_>>()
+    };
+    assert_eq!(listed(NewestFirstRequest::default()).await, [&b"bc"[..], b"a"]);
+    let keys_only = NewestFirstRequest { keys_only: true, ..Default::default() };
+    assert_eq!(listed(keys_only).await, [b"bca"]);
+    assert_eq!(listed(NewestFirstRequest { limit: 1, ..Default::default() }).await, [b"b"]);
+    let nowhere = NewestFirstRequest { namespace: "none".to_owned(), ..Default::default() };
+    assert_eq!(owner_of(&store).newest_first(nowhere).await.err().unwrap().kind(), FailureKind::KeyNotFound);
+}

@@ -1,0 +1,146 @@
+//! Turns a watch of the keyspace into a stream of messages.
+//!
+//! Invariants:
+//! - An event is taken from the keyspace only when the receiver is ready for it. A receiver that does not read
+//!   therefore occupies only the memory for the handles of one commit.
+//! - A large commit is split into consecutive messages. A long change has a message to itself.
+//! - If the log no longer has the receiver's position, the stream reports that and continues.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::task::Poll;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pentad_client::wire::{
+    self, Change, WatchedCommit, watch_request::Filter, watch_response::Event as Message,
+};
+use pentad_client::{Failure, PAGE_BYTES_MAX};
+use pentad_keyspace::{
+    Consistency, Error, ErrorKind, Event, Items, Keyspace, Result, Watch, WatchFilter, WatchRequest,
+};
+
+use super::sizes::bytes_of;
+
+/// `wrap` adds progress reports to the watch of the keyspace.
+pub(crate) async fn watch(
+    keyspace: Arc<dyn Keyspace>,
+    wire::WatchRequest { filter, from, previous, until_now, whole_log }: wire::WatchRequest,
+    wrap: impl FnOnce(Box<dyn Watch>) -> Box<dyn Watch>,
+) -> Result<Items<wire::WatchResponse>> {
+    let has_history = keyspace.capabilities().history;
+    if whole_log && has_history && !(until_now && !previous && filter.is_none()) {
+        let text = "a watch of the whole log must end at the newest commit, cover all keys, and omit previous values";
+        return Err(Failure::invalid(text).into());
+    }
+    let filter = match filter {
+        None => WatchFilter::All,
+        Some(Filter::Key(key)) => WatchFilter::Key(key),
+        Some(Filter::Prefix(prefix)) => WatchFilter::Prefix(prefix),
+    };
+    let (oldest, end) = extent(&*keyspace).await?;
+    let first = from.unwrap_or(end).max(1);
+    let request = WatchRequest { filter: filter.clone(), from: Some(first), previous, skip_lost: false };
+    if !(oldest.min(end)..=end).contains(&first) {
+        // Another replica may have the commit, and this one may get it soon. The store has the better words.
+        let own = format!("a watch can begin at the commits {oldest} to {end}, and not at {first}");
+        let text = keyspace.watch(request).await.err().map_or(own, String::from);
+        return Err(Error::new(ErrorKind::NotRetained, text));
+    }
+    let events = if until_now && !previous && (whole_log || !has_history) {
+        let events = logged(keyspace, first, end).await?.try_filter_map(move |mut event| {
+            let Event::Commit(commit) = &mut event else { return ready(Ok(Some(event))) };
+            commit.changes.retain(|change| filter.matches(&change.key));
+            ready(Ok((whole_log || !commit.changes.is_empty()).then_some(event)))
+        });
+        events.boxed()
+    } else {
+        let watch = keyspace.watch(WatchRequest { skip_lost: true, ..request }).await?;
+        watched(wrap(watch), if until_now { end } else { u64::MAX })
+    };
+    let messages = events.map_ok(|event| stream::iter(messages_of(event)).map(Ok)).try_flatten();
+    let messages = stream::iter([Ok(Message::WatchingFrom(first))]).chain(messages);
+    Ok(messages.map_ok(|event| wire::WatchResponse { event: Some(event) }).boxed())
+}
+
+/// The oldest retained commit, and the next one to come.
+async fn extent(keyspace: &dyn Keyspace) -> Result<(u64, u64)> {
+    let status = keyspace.status(Consistency::Eventual).await?;
+    Ok((status.oldest_commit.unwrap_or(status.sequence + 1), status.sequence + 1))
+}
+
+/// The events of a watch, until it has reached `end` and would have to wait.
+fn watched(watch: Box<dyn Watch>, end: u64) -> Items<Event> {
+    let mut open = Some(watch);
+    Box::pin(stream::poll_fn(move |context| {
+        let Some(watch) = &mut open else { return Poll::Ready(None) };
+        let last = match watch.poll_next_unpin(context) {
+            Poll::Pending if watch.resume_at() < end => return Poll::Pending,
+            Poll::Pending | Poll::Ready(None) => Ok(Event::Progress(watch.resume_at())),
+            Poll::Ready(Some(Err(error))) => Err(error),
+            event @ Poll::Ready(_) => return event,
+        };
+        open = None;
+        Poll::Ready(Some(last))
+    }))
+}
+
+/// The retained commits from `first` up to `end`, also those without changes.
+async fn logged(keyspace: Arc<dyn Keyspace>, first: u64, end: u64) -> Result<Items<Event>> {
+    let start = Some((keyspace.commits(first).await?, keyspace, first));
+    let events = stream::try_unfold(start, move |state| async move {
+        let Some((mut commits, keyspace, next)) = state else { return Ok(None) };
+        let oldest = match if next < end { commits.next().await } else { None } {
+            None => return Ok(Some((Event::Progress(next.max(end)), None))),
+            Some(Ok(commit)) if commit.sequence <= next => {
+                return Ok(Some((Event::Commit(commit), Some((commits, keyspace, next + 1)))));
+            }
+            Some(Ok(commit)) => commit.sequence,
+            Some(Err(error)) if error.kind() == ErrorKind::NotRetained => {
+                Some(extent(&*keyspace).await?.0).filter(|oldest| *oldest > next).ok_or(error)?
+            }
+            Some(Err(error)) => return Err(error),
+        };
+        Ok(Some((Event::Lost(oldest), Some((keyspace.commits(oldest).await?, keyspace, oldest)))))
+    });
+    Ok(events.boxed())
+}
+
+fn messages_of(event: Event) -> Vec<Message> {
+    let change = |pentad_keyspace::Change { key, value, deadline, previous }| Change {
+        key,
+        value,
+        deadline_ns: deadline,
+        previous,
+    };
+    match event {
+        Event::Commit(commit) => {
+            in_parts(commit.sequence, commit.time, commit.changes.into_iter().map(change))
+        }
+        Event::Expired { key, deadline, sequence } => {
+            vec![Message::Expired(wire::WatchedExpiry { key, sequence, deadline_ns: deadline })]
+        }
+        Event::Lost(oldest) => vec![Message::ResumeAt(oldest)],
+        Event::Progress(next) => vec![Message::ToldBefore(next)],
+    }
+}
+
+/// The messages of a commit.
+fn in_parts(sequence: u64, time_ns: u64, all: impl Iterator<Item = Change>) -> Vec<Message> {
+    let part =
+        |changes, is_continued| Message::Commit(WatchedCommit { sequence, time_ns, changes, is_continued });
+    let (mut parts, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for change in all {
+        let length = bytes_of(&change);
+        if !changes.is_empty() && bytes + length > PAGE_BYTES_MAX {
+            parts.push(part(std::mem::take(&mut changes), true));
+            bytes = 0;
+        }
+        bytes += length;
+        changes.push(change);
+    }
+    parts.push(part(changes, false));
+    parts
+}
+
+#[cfg(test)]
+mod tests;

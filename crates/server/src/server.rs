@@ -1,0 +1,152 @@
+//! `Server`: the handle that users hold, and the shutdown.
+
+use std::any::Any;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use pentad_keyspace::{Error, Keyspace, Result, on_thread};
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use crate::access::Service;
+use crate::error::{Failure, FailureKind, io_failure, stopped};
+use crate::guest::{Guest, GuestKeyspace};
+use crate::protocols::{self, Protocol};
+
+/// How long a stopping server waits for another to take over, and then for its threads.
+const STOP_MAX: Duration = Duration::from_secs(10);
+
+/// A server that runs in this process, on threads of its own. Clones share it.
+///
+/// [`Server::shutdown`] ends it cleanly, and dropping the last clone ends it at once. Acknowledged writes are
+/// durable either way.
+#[derive(Clone, Debug)]
+#[must_use = "the server ends when it is dropped"]
+pub struct Server(Arc<Running>);
+
+#[derive(Debug)]
+struct Running {
+    owner: Guest,
+    /// The addresses of the wire protocol and of HTTP.
+    bound: [Option<SocketAddr>; 2],
+    /// Taken by the call that ends the server.
+    threads: Mutex<Option<Threads>>,
+}
+
+impl Server {
+    pub(crate) fn new(owner: Guest, threads: Threads, bound: [Option<SocketAddr>; 2]) -> Self {
+        Self(Arc::new(Running { owner, bound, threads: Mutex::new(Some(threads)) }))
+    }
+
+    /// The address that the server listens on; `None` without [`listen`](crate::ServerBuilder::listen).
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.0.bound[0]
+    }
+
+    /// The address of its HTTP pages; `None` without [`http`](crate::ServerBuilder::http).
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.0.bound[1]
+    }
+
+    /// The keys as a client with all rights has them, without a network. The keyspace keeps the server running.
+    pub fn keyspace(&self) -> Arc<dyn Keyspace> {
+        Arc::new(GuestKeyspace::new(self.0.owner.clone(), Some(Arc::clone(&self.0) as _)))
+    }
+
+    #[doc(hidden)]
+    pub fn owner(&self) -> &Guest {
+        &self.0.owner
+    }
+
+    /// Serves clients of another protocol on `address` until the server ends. Returns the address that it listens on.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if other machines reach the address, but the server has no certificates; `Io` if the port
+    /// cannot be opened.
+    pub async fn serve_protocol(&self, address: &str, protocol: impl Protocol) -> Result<SocketAddr> {
+        let address = address.to_owned();
+        Ok(self.run(|service| async move { protocols::serve(service, &address, protocol) }).await??)
+    }
+
+    /// Waits until the bucket has a writer, or the cluster a leader. The server of a directory is ready at once.
+    ///
+    /// # Errors
+    ///
+    /// The error that ended the server; `Unavailable` after `limit`.
+    pub async fn ready(&self, limit: Duration) -> Result<()> {
+        let late =
+            |_| Failure::new(FailureKind::TimedOut, "the node belongs to no cluster with a leader yet");
+        let waiting = self.run(|service| async move {
+            tokio::select! {
+                biased;
+                failure = service.host.failed() => Err(failure),
+                ready = tokio::time::timeout(limit, service.backend.ready()) => ready.map_err(late),
+            }
+        });
+        Ok(waiting.await??)
+    }
+
+    /// Waits until the server fails, for example with its disk, and returns the reason.
+    pub async fn failed(&self) -> Error {
+        self.0.owner.service.host.failed().await.into()
+    }
+
+    /// Hands the work to the other servers, if there are any, and closes the ports. A store that your program has
+    /// opened stays open. Problems are logged.
+    pub async fn shutdown(&self) {
+        // This fails only if another call has ended the threads.
+        drop(self.run(|service| async move { service.backend.stop(STOP_MAX).await }).await);
+        let threads = self.0.threads.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(threads) = threads {
+            threads.end().await;
+        }
+    }
+
+    async fn run<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Arc<Service>) -> F,
+    ) -> Result<F::Output, Failure> {
+        let service = &self.0.owner.service;
+        service.host.run(work(Arc::clone(service))).await.ok_or_else(stopped)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.owner.service.host.begin_closing();
+    }
+}
+
+/// The runtime of a server. Dropping it does not wait.
+#[derive(Debug)]
+pub(crate) struct Threads {
+    runtime: Option<Runtime>,
+    /// Released after the runtime.
+    pub(crate) lock: Box<dyn Any + Send>,
+}
+
+impl Threads {
+    pub(crate) fn start(count: usize) -> Result<(Self, Handle), Failure> {
+        let runtime =
+            Builder::new_multi_thread().worker_threads(count).thread_name("pentad-node").enable_all().build();
+        let runtime = runtime.map_err(|error| io_failure("start the threads of the node", &error))?;
+        let handle = runtime.handle().clone();
+        Ok((Self { runtime: Some(runtime), lock: Box::new(()) }, handle))
+    }
+
+    /// Waits for the threads. Tokio forbids that on a worker of the caller's runtime.
+    pub(crate) async fn end(mut self) {
+        let ending =
+            on_thread("pentad-stop", move |_| self.runtime.take().map(|it| it.shutdown_timeout(STOP_MAX)));
+        if let Err(error) = async { ending?.await }.await {
+            tracing::warn!(%error, "cannot wait for the threads of the server");
+        }
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}

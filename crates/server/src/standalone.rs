@@ -1,0 +1,125 @@
+//! `Standalone`: the backend of a server that is alone with its keyspace.
+//!
+//! Invariant: other handles and processes may write beside the server, so it keeps no data of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_client::wire::complete::{self as wire, Role, call, reply};
+use pentad_keyspace::files::Report;
+use pentad_keyspace::{Keyspace, async_trait, key_hash};
+
+use crate::backend::{Backend, Members, Read, Source, plain_members, plain_status, within};
+use crate::error::{Failure, FailureKind, Result, stopped};
+use crate::host::Host;
+use crate::telemetry::Exposition;
+use crate::writes::Writer;
+
+pub(crate) struct Standalone {
+    host: Arc<Host>,
+    me: wire::NodeIdentity,
+    writer: Writer,
+}
+
+impl Standalone {
+    pub(crate) fn new(host: Arc<Host>, address: String, keyspace: Arc<dyn Keyspace>) -> Self {
+        // Clients and backups know a store by this id, so it has to outlast a restart.
+        let id = match keyspace.files() {
+            Some(files) => files.incarnation().to_vec(),
+            None => key_hash(keyspace.place().as_bytes()).to_be_bytes().repeat(2),
+        };
+        let me = wire::NodeIdentity { cluster_id: id.into(), node_id: 1, address, ..Default::default() };
+        Self { host, me, writer: Writer::new(keyspace) }
+    }
+
+    /// Discards abandoned uploads, and ends the server when its store has failed.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if let Err(failure) = self.check_live() {
+                return self.host.fail(failure);
+            }
+            self.writer.expire_uploads().await;
+        }
+    }
+
+    fn report(&self) -> Report {
+        self.writer.keyspace.files().map(|files| files.report()).unwrap_or_default()
+    }
+}
+
+#[async_trait]
+impl Backend for Standalone {
+    fn identity(&self) -> wire::NodeIdentity {
+        self.me.clone()
+    }
+
+    fn current(&self) -> Result<Source> {
+        if self.host.is_closing() { Err(stopped()) } else { Ok(Arc::clone(&self.writer.keyspace).into()) }
+    }
+
+    async fn source(&self, read: Read<'_>) -> Result<Source> {
+        if read.namespace.is_empty() && self.is_current() {
+            return self.current();
+        }
+        Box::pin(within(read.limit, self.current()?.namespace(read.namespace, read.consistency))).await
+    }
+
+    async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+        self.current()?;
+        self.writer.answer(kind, limit).await
+    }
+
+    fn sequence(&self) -> u64 {
+        self.writer.keyspace.sequence_seen()
+    }
+
+    fn status(&self) -> wire::StatusResponse {
+        let (leader, report) = (wire::LeaderHint { id: 1, address: self.me.address.clone() }, self.report());
+        wire::StatusResponse {
+            live_keys: report.keys,
+            replica: self.me.cluster_id.clone(),
+            puts_refused: report.failure.or(report.refusal).unwrap_or_default(),
+            ..plain_status(self, Role::Leader, Some(leader))
+        }
+    }
+
+    async fn members(&self) -> Result<Members> {
+        let (role, status) = (Role::Leader.into(), wire::MemberStatus::Active.into());
+        let me = wire::Member { id: 1, address: self.me.address.clone(), role, status, ..Default::default() };
+        Ok(plain_members(self.me.cluster_id.clone(), vec![me], vec![Some(self.status())]))
+    }
+
+    fn has_history(&self) -> bool {
+        self.writer.keyspace.capabilities().history
+    }
+
+    fn is_current(&self) -> bool {
+        self.writer.keyspace.files().is_some()
+    }
+
+    fn check_live(&self) -> Result<()> {
+        self.report().failure.map_or(Ok(()), |why| Err(Failure::new(FailureKind::Stopped, why)))
+    }
+
+    async fn check_leader(&self) -> Result<()> {
+        self.check_live()
+    }
+
+    fn metrics(&self, out: &mut Exposition) {
+        let accepts_writes = u8::from(self.status().puts_refused.is_empty());
+        out.gauge("pentad_accepts_writes", "Whether the store accepts writes.", accepts_writes);
+    }
+
+    async fn stop(&self, _: Duration) {
+        self.host.begin_closing();
+    }
+}
+
+/// The owner of a server without a port, on the runtime of a test.
+#[cfg(test)]
+pub(crate) fn owner_of(store: &pentad_engine::Store) -> crate::Guest {
+    let host = Host::new(tokio::runtime::Handle::current(), Default::default(), Default::default());
+    let keyspace = Arc::new(pentad_local_backend::Directory::new(store.clone()));
+    crate::Guest::owner(Arc::clone(&host), Arc::new(Standalone::new(host, String::new(), keyspace)))
+}

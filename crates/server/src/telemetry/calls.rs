@@ -1,0 +1,137 @@
+//! Counts client calls by kind: their durations and failures.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use pentad_client::wire::complete::{call, within_request};
+use pentad_client::{Failure, FailureKind};
+
+use super::durations::{Counted, Durations};
+
+/// The kinds of calls, under their names in metrics. A read in a namespace counts as a read of its kind.
+pub(crate) const CALLS: [&str; 11] = [
+    "get",
+    "get_multi",
+    "range",
+    "describe",
+    "extent",
+    "batch",
+    "namespaces",
+    "write",
+    "prune_batches",
+    "view",
+    "turn",
+];
+
+/// Above the number of failure kinds. A higher number counts as 0, which is unspecified.
+const FAILURES_MAX: usize = 32;
+
+/// The calls that a node has answered.
+#[derive(Debug, Default)]
+pub(crate) struct Calls {
+    kinds: [Kind; CALLS.len()],
+}
+
+#[derive(Debug, Default)]
+struct Kind {
+    durations: Durations,
+    failures: [AtomicU64; FAILURES_MAX],
+}
+
+/// Measures a call in progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timer {
+    kind: usize,
+    begun: Instant,
+}
+
+impl Timer {
+    /// Starts when the call arrives.
+    pub(crate) fn start(call: &call::Kind) -> Self {
+        Self { kind: number_of(call), begun: Instant::now() }
+    }
+}
+
+impl Calls {
+    /// Counts a call that has just finished.
+    pub(crate) fn finished(&self, timer: Timer, failure: Option<&Failure>) {
+        let kind = &self.kinds[timer.kind];
+        kind.durations.record(timer.begun.elapsed());
+        if let Some(failure) = failure {
+            let number = usize::try_from(failure.kind).ok().filter(|number| *number < FAILURES_MAX);
+            kind.failures[number.unwrap_or(0)].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// The durations of each kind, in the order of [`CALLS`].
+    pub(crate) fn durations(&self) -> [Counted; CALLS.len()] {
+        std::array::from_fn(|kind| self.kinds[kind].durations.read())
+    }
+
+    /// The failures so far: the kind of the call, the kind of the failure, and the number.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = (&'static str, String, u64)> {
+        CALLS.iter().zip(&self.kinds).flat_map(|(call, kind)| {
+            let counts = kind.failures.iter().enumerate();
+            let counts = counts.map(|(number, count)| (number, count.load(Ordering::Relaxed)));
+            counts.filter(|(_, count)| *count > 0).map(|(number, count)| (*call, failure_name(number), count))
+        })
+    }
+}
+
+/// The protocol's name of a failure kind without its prefix, for example `not_leader`.
+fn failure_name(number: usize) -> String {
+    let kind = i32::try_from(number).ok().and_then(|number| FailureKind::try_from(number).ok());
+    let name = kind.unwrap_or(FailureKind::Unspecified).as_str_name();
+    name.trim_start_matches("FAILURE_KIND_").to_ascii_lowercase()
+}
+
+fn number_of(call: &call::Kind) -> usize {
+    use within_request::Kind as Within;
+    let name = match call {
+        call::Kind::Get(_) => "get",
+        call::Kind::GetMulti(_) => "get_multi",
+        call::Kind::Range(_) => "range",
+        call::Kind::Describe(_) => "describe",
+        call::Kind::Extent(_) => "extent",
+        call::Kind::Batch(_) => "batch",
+        call::Kind::Namespaces(_) => "namespaces",
+        call::Kind::Write(_) => "write",
+        call::Kind::PruneBatches(_) => "prune_batches",
+        call::Kind::View(_) => "view",
+        call::Kind::Turn(_) => "turn",
+        call::Kind::Within(within) => match within.kind {
+            None | Some(Within::Get(_)) => "get",
+            Some(Within::GetMulti(_)) => "get_multi",
+            Some(Within::Range(_)) => "range",
+            Some(Within::Describe(_)) => "describe",
+            Some(Within::Extent(_)) => "extent",
+            Some(Within::Batch(_)) => "batch",
+        },
+    };
+    CALLS.iter().position(|call| *call == name).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use pentad_client::wire::complete as wire;
+
+    use super::*;
+
+    #[test]
+    fn calls_are_counted_by_kind_and_failures_by_reason() {
+        let calls = Calls::default();
+        let within = within_request::Kind::Range(wire::RangeRequest::default());
+        let range = call::Kind::Within(wire::WithinRequest { kind: Some(within), ..Default::default() });
+        calls.finished(Timer::start(&range), None);
+        let write = call::Kind::Write(wire::WriteRequest::default());
+        let full = wire::Failure { kind: FailureKind::DiskFull.into(), ..Default::default() };
+        calls.finished(Timer::start(&write), Some(&full));
+        let newer = wire::Failure { kind: 1_000, ..Default::default() };
+        calls.finished(Timer::start(&write), Some(&newer));
+
+        let count = |name| calls.durations()[CALLS.iter().position(|call| *call == name).unwrap()].count();
+        assert_eq!([count("range"), count("write"), count("get")], [1, 2, 0]);
+        let failures: Vec<_> = calls.failures().collect();
+        assert_eq!(failures, [("write", "unspecified".to_owned(), 1), ("write", "disk_full".to_owned(), 1)]);
+    }
+}

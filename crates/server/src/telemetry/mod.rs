@@ -1,0 +1,34 @@
+//! Telemetry of a server: durations of calls, refusals, and events for operators.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `durations` | a lock-free histogram of durations |
+//! | `calls` | durations and failures of client calls by kind |
+//! | `warnings` | logs a lasting problem once |
+//! | `refusals` | refused clients and connections, by reason |
+//! | `events` | the newest events; each is logged once |
+//! | `recent` | rates and percentiles of the last minute |
+//! | `process` | memory, processor time and open files of the process |
+//! | `exposition` | the text format of Prometheus |
+//! | `counters` | combines all of the above, and counts open connections and change streams |
+
+mod calls;
+mod counters;
+mod durations;
+mod events;
+mod exposition;
+mod process;
+mod recent;
+mod refusals;
+mod warnings;
+
+pub(crate) use calls::{CALLS, Timer};
+pub(crate) use counters::OpenGuard;
+pub use counters::Telemetry;
+pub use durations::{Counted, Durations};
+pub use events::{Event, Events, Severity};
+pub use exposition::{Exposition, Family};
+pub(crate) use process::Process;
+pub(crate) use recent::CallRate;
+pub(crate) use refusals::{Reason, Refusals};
+pub use warnings::Warnings;

@@ -1,0 +1,73 @@
+//! Assigns request ids to calls that have none, so that this node can repeat them after a change of leader.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use bytes::Bytes;
+use pentad_client::wire;
+
+/// The node in its role as a client of its cluster.
+#[derive(Debug)]
+pub struct RequestIds {
+    client: Bytes,
+    numbers: Mutex<Numbers>,
+}
+
+#[derive(Debug, Default)]
+struct Numbers {
+    last: u64,
+    /// Numbers that may still be repeated.
+    open: BTreeSet<u64>,
+}
+
+impl RequestIds {
+    /// `client` is new and random, so the numbers of an earlier run do not count.
+    pub fn new(client: Bytes) -> Self {
+        Self { client, numbers: Mutex::default() }
+    }
+
+    /// The next request id. It is settled when the guard is dropped.
+    pub fn begin(&self) -> OpenRequest<'_> {
+        let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
+        numbers.last += 1;
+        let number = numbers.last;
+        numbers.open.insert(number);
+        let settled_below = numbers.open.first().copied().unwrap_or(number);
+        OpenRequest {
+            request_ids: self,
+            id: wire::RequestId { client: self.client.clone(), number, settled_below },
+        }
+    }
+}
+
+/// A request that may be repeated while this guard exists.
+#[derive(Debug)]
+pub struct OpenRequest<'a> {
+    request_ids: &'a RequestIds,
+    pub id: wire::RequestId,
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        let mut numbers = self.request_ids.numbers.lock().unwrap_or_else(PoisonError::into_inner);
+        numbers.open.remove(&self.id.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f19_only_what_nobody_repeats_is_settled() {
+        let request_ids = RequestIds::new(Bytes::new());
+        let first = request_ids.begin();
+        let second = request_ids.begin();
+        assert_eq!((first.id.number, first.id.settled_below), (1, 1));
+        assert_eq!((second.id.number, second.id.settled_below), (2, 1));
+        drop(second);
+        assert_eq!(request_ids.begin().id.settled_below, 1);
+        drop(first);
+        assert_eq!(request_ids.begin().id.settled_below, 4);
+    }
+}

@@ -1,0 +1,132 @@
+//! `Writer`: commits the writes of clients to a keyspace.
+//!
+//! Invariants: a write is durable when it is answered. Its request id goes into its batch, so the store applies a
+//! repeated write once, even after a restart or a takeover.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use pentad_client::wire::complete::{self as wire, call, operation::Kind, reply};
+use pentad_keyspace::{Durability, Error, ErrorKind, Keyspace, Outcome, Result};
+use tokio::time::{Instant, timeout_at};
+
+use super::batch::Plan;
+use super::check::check_write;
+use super::turns::Turns;
+use super::uploads::Uploads;
+use crate::error::{Failure, failure_of, timed_out};
+use crate::host::blocking;
+use crate::reads::check_answer;
+
+/// A keyspace, and the state of its clients between two writes.
+pub(crate) struct Writer {
+    pub(crate) keyspace: Arc<dyn Keyspace>,
+    uploads: Arc<Uploads>,
+    turns: Turns,
+}
+
+impl Writer {
+    pub(crate) fn new(keyspace: Arc<dyn Keyspace>) -> Self {
+        Self { keyspace, uploads: Arc::default(), turns: Turns::default() }
+    }
+
+    pub(crate) async fn expire_uploads(&self) {
+        let uploads = Arc::clone(&self.uploads);
+        // This fails only at a shutdown, which discards all uploads.
+        drop(tokio::task::spawn_blocking(move || uploads.expire()).await);
+    }
+
+    pub(crate) async fn answer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
+        let (deadline, is_write) = (Instant::now() + limit, kind.is_write());
+        timeout_at(deadline, self.execute(kind, deadline))
+            .await
+            .map_err(|_| timed_out(is_write))?
+            .map_err(failure_of)
+    }
+
+    async fn execute(&self, kind: call::Kind, deadline: Instant) -> Result<reply::Kind> {
+        Ok(match kind {
+            call::Kind::Write(mut request) => {
+                let write = request.write.get_or_insert_default();
+                check_write(write)?;
+                let (ticket, turn) = self.turns.enter_store(write, request.turn);
+                if !ticket.is_ready() {
+                    Box::pin(self.turns.wait(&ticket, request.can_wait, deadline)).await?;
+                }
+                request.turn = turn.as_ref().map(|turn| turn.id);
+                let reply = reply::Kind::Write(self.commit(request).await?);
+                check_answer("the write was committed, but its answer", reply.encoded_len())
+                    .map_err(|failure| Failure { outcome_unknown: true, ..failure })?;
+                reply
+            }
+            call::Kind::PruneBatches(request) => {
+                let dropped = self.keyspace.prune(request.prune.unwrap_or_default().before).await?;
+                reply::Kind::PruneBatches(wire::PruneBatchesResult { dropped })
+            }
+            call::Kind::Turn(request) => {
+                let secure = |claim| async move {
+                    // If the store has failed, the commit reports it.
+                    let granted = self.keyspace.claim(&claim).await.ok().flatten();
+                    granted.map_or((None, false), |(turn, is_lock)| (Some(turn), is_lock))
+                };
+                reply::Kind::Turn(Box::pin(self.turns.answer(request, 0, deadline, secure)).await?)
+            }
+            _ => return Err(Error::new(ErrorKind::Unsupported, "only writes are forwarded to the writer")),
+        })
+    }
+
+    async fn commit(&self, request: wire::WriteRequest) -> Result<wire::WriteResult> {
+        let keyspace = &self.keyspace;
+        let (write, uploads) = (request.write.unwrap_or_default(), Arc::clone(&self.uploads));
+        if let [wire::Operation { kind: Some(Kind::Stage(stage)) }] = &write.operations[..] {
+            let (keyspace, stage) = (Arc::clone(keyspace), stage.clone());
+            blocking(move || uploads.step(&keyspace, stage)).await?;
+            return Ok(wire::WriteResult { applied: true, ..Default::default() });
+        }
+        let id = request.request.map(id_of).transpose()?;
+        let may_block = write.kinds().any(has_upload);
+        let mut plan = match may_block {
+            false => Plan::of(write, &uploads)?,
+            true => {
+                let uploads = Arc::clone(&uploads);
+                blocking(move || Plan::of(write, &uploads)).await.unwrap_or_else(Plan::refused)
+            }
+        };
+        for name in &plan.new_namespaces {
+            keyspace.namespace(name, true).await?;
+        }
+        (plan.batch.request, plan.batch.turn, plan.batch.durability) =
+            (id, request.turn, Durability::Durable);
+        let wants_tail = plan.batch.tail || plan.refusal.is_some();
+        let Outcome { applied, sequence, tail, deleted, renewed, counter, previous } =
+            keyspace.commit(plan.batch).await?;
+        if let Some(refusal) = plan.refusal.filter(|_| !applied) {
+            return Err(refusal);
+        }
+        if applied && !plan.used_up.is_empty() {
+            tokio::task::spawn_blocking(move || uploads.remove(&plan.used_up));
+        }
+        let previous = previous.into_iter().map(|value| wire::Previous { value }).collect();
+        let tail = if wants_tail { tail } else { 0 };
+        let last_sequence = if tail > 0 { sequence.unwrap_or_else(|| keyspace.sequence_seen()) } else { 0 };
+        Ok(wire::WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, last_sequence })
+    }
+}
+
+fn id_of(wire::RequestId { client, number, .. }: wire::RequestId) -> Result<Bytes> {
+    if client.len() != 16 || number == 0 {
+        return Err(Error::new(
+            ErrorKind::InvalidInput,
+            "a request id needs a client of 16 bytes, and a number above 0",
+        ));
+    }
+    Ok([&client[..], &number.to_be_bytes()].concat().into())
+}
+
+fn has_upload(kind: &Kind) -> bool {
+    matches!(
+        kind,
+        Kind::PutStaged(_) | Kind::StagedWrite(_) | Kind::PutHashed(wire::PutHashed { staged: Some(_), .. })
+    )
+}
