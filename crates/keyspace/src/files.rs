@@ -19,6 +19,13 @@ pub trait Files: Send + Sync {
     /// The time of the store on the wall clock.
     fn time(&self) -> u64;
 
+    /// The live keys of the main keyspace.
+    fn keys(&self) -> u64;
+
+    /// Fails if the store is read-only, closed or poisoned.
+    fn check_writable(&self) -> Result<()>;
+
+    /// Visits every segment.
     fn report(&self) -> Report;
 
     /// Passes the name, the description and the value of each metric.
@@ -51,10 +58,6 @@ pub struct Report {
     pub dead_bytes: u64,
     pub index_bytes: u64,
     pub namespaces_fault: Option<String>,
-    /// Why the store has to be opened again.
-    pub failure: Option<String>,
-    /// Why a working store takes no writes.
-    pub refusal: Option<String>,
     /// Sentences for operators.
     pub warnings: Vec<String>,
 }

@@ -26,6 +26,8 @@ mod batcher;
 mod commands;
 mod cursors;
 mod databases;
+#[cfg(doctest)]
+mod guide;
 mod invocation;
 mod link;
 mod pattern;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_client::wire::complete::{self as wire, Role, call, reply};
-use pentad_keyspace::files::Report;
-use pentad_keyspace::{Keyspace, async_trait, key_hash};
+use pentad_keyspace::files::Files;
+use pentad_keyspace::{Error, ErrorKind, Keyspace, async_trait, key_hash};
 
 use crate::backend::{Backend, Members, Read, Source, plain_members, plain_status, within};
 use crate::error::{Failure, FailureKind, Result, stopped};
@@ -43,8 +43,8 @@ impl Standalone {
         }
     }
 
-    fn report(&self) -> Report {
-        self.writer.keyspace.files().map(|files| files.report()).unwrap_or_default()
+    fn refusal(&self) -> Option<Error> {
+        self.writer.keyspace.files()?.check_writable().err()
     }
 }
 
@@ -75,11 +75,12 @@ impl Backend for Standalone {
     }
 
     fn status(&self) -> wire::StatusResponse {
-        let (leader, report) = (wire::LeaderHint { id: 1, address: self.me.address.clone() }, self.report());
+        let leader = wire::LeaderHint { id: 1, address: self.me.address.clone() };
         wire::StatusResponse {
-            live_keys: report.keys,
+            term: 1,
+            live_keys: self.writer.keyspace.files().map_or(0, Files::keys),
             replica: self.me.cluster_id.clone(),
-            puts_refused: report.failure.or(report.refusal).unwrap_or_default(),
+            puts_refused: self.refusal().map(String::from).unwrap_or_default(),
             ..plain_status(self, Role::Leader, Some(leader))
         }
     }
@@ -99,7 +100,8 @@ impl Backend for Standalone {
     }
 
     fn check_live(&self) -> Result<()> {
-        self.report().failure.map_or(Ok(()), |why| Err(Failure::new(FailureKind::Stopped, why)))
+        let failure = self.refusal().filter(|error| error.kind() != ErrorKind::ReadOnly);
+        failure.map_or(Ok(()), |why| Err(Failure::new(FailureKind::Stopped, why)))
     }
 
     async fn check_leader(&self) -> Result<()> {
@@ -107,7 +109,7 @@ impl Backend for Standalone {
     }
 
     fn metrics(&self, out: &mut Exposition) {
-        let accepts_writes = u8::from(self.status().puts_refused.is_empty());
+        let accepts_writes = u8::from(self.refusal().is_none());
         out.gauge("pentad_accepts_writes", "Whether the store accepts writes.", accepts_writes);
     }
 

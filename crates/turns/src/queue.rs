@@ -178,6 +178,11 @@ impl Ticket {
         }
     }
 
+    /// Whether this turn lasts, and no other write has changed its keys since it began.
+    pub fn is_intact(&self) -> bool {
+        self.number.is_some_and(|number| self.shared.change(|state| state.is_intact(number)))
+    }
+
     /// Whether this turn has ended.
     pub fn is_over(&self) -> bool {
         self.number.is_none_or(|number| !self.shared.change(|state| state.has_turn(number)))

@@ -20,13 +20,21 @@ pub struct Servers {
 impl Servers {
     /// A cluster that speaks both protocols. The variable `PENTAD` names the command.
     pub fn pentad(nodes: usize) -> Self {
+        Self::serve(nodes, "--new-cluster")
+    }
+
+    /// The same for a plain store, without Raft.
+    pub fn standalone() -> Self {
+        Self::serve(1, "--standalone")
+    }
+
+    fn serve(nodes: usize, first: &str) -> Self {
         let program =
             std::env::var("PENTAD").expect("PENTAD names the command; `cargo xtask interop` sets it");
         let program = std::fs::canonicalize(program).expect("PENTAD is the path of a file");
         let (mut servers, own) = Self::new(nodes);
         for (node, port) in own.iter().enumerate() {
-            let how =
-                if node == 0 { "--new-cluster".to_owned() } else { format!("--join 127.0.0.1:{}", own[0]) };
+            let how = if node == 0 { first.to_owned() } else { format!("--join 127.0.0.1:{}", own[0]) };
             let (redis, etcd) = (servers.redis[node], servers.etcd[node]);
             let line = format!(
                 "serve --store n{node} --insecure {how} --listen 127.0.0.1:{port} \

@@ -13,8 +13,11 @@ pub const VALUE_BYTES: usize = 100;
 /// Names of loads with their operations per second.
 pub type Rates = Vec<(String, f64)>;
 
-/// Prints the table of one node beside Redis.
+/// Prints the tables of a served directory and of one node beside Redis.
 pub fn compare_with_redis() {
+    println!("\nA served directory:");
+    compare("Redis", || redis(&Servers::standalone()), || redis(&Servers::real_redis()));
+    println!("\nOne node:");
     compare("Redis", || redis(&Servers::pentad(1)), || redis(&Servers::real_redis()));
 }
 

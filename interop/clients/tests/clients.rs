@@ -11,7 +11,7 @@ use redis::Commands as _;
 
 #[test]
 fn programs_for_redis_run_unchanged() {
-    for servers in [Servers::real_redis(), Servers::pentad(3)] {
+    for servers in [Servers::real_redis(), Servers::standalone(), Servers::pentad(3)] {
         let last = servers.redis.len() - 1;
         let port = servers.redis[last];
         for (database, protocol) in [(0, "resp2"), (1, "resp3")] {

@@ -141,7 +141,13 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "pentad-redis",
         uses: &["pentad-keyspace", "pentad-client", "pentad-server"],
-        tests_use: &["pentad-cluster-backend", "pentad-redis", "pentad-testkit", "pentad-testkit-nodes"],
+        tests_use: &[
+            "pentad-cluster-backend",
+            "pentad-any",
+            "pentad-redis",
+            "pentad-testkit",
+            "pentad-testkit-nodes",
+        ],
         only: None,
         never: STORAGE,
     },

@@ -156,7 +156,7 @@ async fn supervise(machine: usize) {
     loop {
         pass(100 * MS).await;
         let process = cluster.process(machine);
-        if let Some(error) = process.node.host.check_not_failed().err().filter(|_| process.is_alive()) {
+        if let Some(error) = process.failure().filter(|_| process.is_alive()) {
             if !process.storage.is_faulty.get() {
                 return fail("nodes run", format!("machine {machine} has a sound disk, and fails: {error}"));
             }

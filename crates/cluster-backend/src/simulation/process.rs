@@ -76,7 +76,7 @@ impl Process {
             .borrow()
             .clone()
             .filter(|_| !is_stopping)
-            .or_else(|| self.node()?.node.host.check_not_failed().err())
+            .or_else(|| self.node()?.node.host.check_not_failed().err().map(Error::from))
     }
 
     /// Ends the process at once. Its destructors cannot write any more.

@@ -109,6 +109,19 @@ impl Store {
             .unwrap_or_else(CommitFuture::refused)
     }
 
+    /// For a server: fails if the store is read-only, closed or poisoned.
+    #[doc(hidden)]
+    pub fn check_health(&self) -> Result<()> {
+        self.writable()?;
+        let lifecycle = &self.state().lifecycle;
+        // The state of a member that forwards its commits is read-only.
+        if lifecycle.is_read_only() && !self.is_read_only() {
+            lifecycle.check_open()
+        } else {
+            lifecycle.check_writable()
+        }
+    }
+
     /// A writer for a value of any length. A batch of this store then puts the finished value.
     ///
     /// # Errors

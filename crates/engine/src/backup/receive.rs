@@ -14,6 +14,7 @@ use super::transfer::{COMPARED_BYTES, Transfer, length_at, unfinished};
 use crate::env::{Access, File, Lock, LockMode};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupFault, BackupRecord, Owner, length_of};
+use crate::format::identity::Identity;
 use crate::format::names;
 use crate::options::Options;
 
@@ -105,7 +106,10 @@ impl Backups {
             // The next call reports the errors.
             _ => cluster_id,
         };
-        let backups = Self::open_or_create(dir.as_ref(), Owner::Cluster(owner), options)?;
+        // The server of a plain store names itself by the incarnation. Its backups continue the local ones.
+        let plain = Identity::decode(&record.catalog.identity).ok().filter(|it| it.incarnation == cluster_id);
+        let owner = plain.map_or(Owner::Cluster(owner), |identity| Owner::Store(identity.store_id));
+        let backups = Self::open_or_create(dir.as_ref(), owner, options)?;
         let lock = backups.lock(LockMode::Exclusive)?;
         record.number = backups.next_number()?;
         let report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };

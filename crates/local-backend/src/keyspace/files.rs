@@ -22,14 +22,20 @@ impl Files for Directory {
         self.store.to_wall_time(self.store.now()).0
     }
 
+    fn keys(&self) -> u64 {
+        self.store.own_keyspace().len()
+    }
+
+    fn check_writable(&self) -> Result<()> {
+        self.store.check_health().map_err(keyspace_error)
+    }
+
     fn report(&self) -> Report {
         let stats = self.store.stats();
         let checkpoint =
             stats.checkpoint_failure.iter().map(|why| format!("No checkpoint could be written: {why}"));
         let poisoned =
             stats.poisoned.then(|| "The disk has failed, and the store accepts no writes.".to_owned());
-        let closed =
-            self.store.get_system("-").err().filter(|error| error.kind() == engine::ErrorKind::Closed);
         Report {
             keys: stats.keys,
             disk_bytes: stats.disk_bytes,
@@ -37,8 +43,6 @@ impl Files for Directory {
             dead_bytes: stats.dead_bytes,
             index_bytes: stats.index_bytes,
             namespaces_fault: stats.namespaces_fault,
-            failure: poisoned.clone().or(closed.map(|error| error.to_string())),
-            refusal: self.store.is_read_only().then(|| "the store is open for reading only".to_owned()),
             warnings: checkpoint.chain(stats.upkeep_failures).chain(poisoned).collect(),
         }
     }

@@ -31,11 +31,12 @@ impl Guest {
         reply_to(call, |kind, limit| self.execute(kind, Some(limit))).await
     }
 
-    /// The same for a caller that may have no runtime. A read without a limit of its own runs in the caller's task.
+    /// The same for a caller that may have no runtime. A local read with the usual limit runs in the caller's task.
     #[doc(hidden)]
     pub async fn call_within(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
         let outcome_unknown = kind.is_write();
-        if !outcome_unknown && !matches!(kind, call::Kind::Turn(_)) && limit == CALL_MAX {
+        let is_read = !outcome_unknown && !matches!(kind, call::Kind::Turn(_));
+        if is_read && limit == CALL_MAX && self.service.backend.has_history() {
             yield_periodically().await;
             return self.execute(kind, None).await;
         }

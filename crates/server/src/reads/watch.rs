@@ -64,7 +64,9 @@ pub(crate) async fn watch(
 
 /// The oldest retained commit, and the next one to come.
 async fn extent(keyspace: &dyn Keyspace) -> Result<(u64, u64)> {
-    let status = keyspace.status(Consistency::Eventual).await?;
+    // A namespace would count its keys.
+    let main = keyspace.find_namespace("", Consistency::Eventual).await?;
+    let status = main.as_deref().unwrap_or(keyspace).status(Consistency::Eventual).await?;
     Ok((status.oldest_commit.unwrap_or(status.sequence + 1), status.sequence + 1))
 }
 

@@ -13,6 +13,7 @@ use pentad_client::wire::complete::{TurnRequest, TurnResponse, Write};
 use pentad_client::{Failure, KEY_BYTES_MAX};
 use pentad_keyspace::Turn;
 use pentad_keyspace::turns::{Claim, Cut, KeySet, Queue, Ticket};
+use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{FailureKind, Result, failure};
@@ -25,12 +26,15 @@ pub struct Turns {
     open: Mutex<HashMap<u64, OpenTurn>>,
 }
 
+/// The same turn in the store, which holds back the writers beside the server, and whether the turn is a lock. It is
+/// taken once: a second one would not protect the reads that the client has made since the first.
+type Secured = Arc<OnceCell<(Option<Turn>, bool)>>;
+
 #[derive(Debug)]
 struct OpenTurn {
     ticket: Arc<Ticket>,
     epoch: u64,
-    /// The same turn in the store, which holds back the writers beside the server.
-    in_store: Option<Arc<Turn>>,
+    secured: Secured,
 }
 
 impl Turns {
@@ -63,7 +67,7 @@ impl Turns {
         let name = request.ticket.unwrap_or(ticket.id());
         // Only the map owns the ticket, so a release ends the turn during this wait too.
         let (id, waiting) = (ticket.id(), Arc::downgrade(&ticket));
-        self.open().entry(name).or_insert(OpenTurn { ticket, epoch, in_store: None });
+        self.open().entry(name).or_insert(OpenTurn { ticket, epoch, secured: Arc::default() });
         let ready =
             poll_fn(|context| waiting.upgrade().map_or(Poll::Ready(()), |ticket| ticket.poll(context)));
         if timeout(time_left(deadline) / 2, ready).await.is_err() {
@@ -72,11 +76,11 @@ impl Turns {
             }
             return Ok(TurnResponse { is_waiting: request.ticket.is_some(), ..TurnResponse::default() });
         }
-        // A repeated request must not wait for its own turn.
-        self.open().entry(name).and_modify(|turn| turn.in_store = None);
+        let secured =
+            self.open().get(&name).filter(|it| it.ticket.id() == id).map(|it| Arc::clone(&it.secured));
         // Without a lock, the commit keeps all its conditions.
-        let (in_store, is_lock) = timeout(time_left(deadline) / 2, secure(claim)).await.unwrap_or_default();
-        self.open().entry(name).and_modify(|turn| turn.in_store = in_store.map(Arc::new));
+        let secure = || async { timeout(time_left(deadline) / 2, secure(claim)).await.unwrap_or_default() };
+        let is_lock = if let Some(secured) = secured { secured.get_or_init(secure).await.1 } else { false };
         Ok(TurnResponse { id: Some(id), is_waiting: false, is_lock })
     }
 
@@ -104,9 +108,9 @@ impl Turns {
     }
 
     /// Queues a write whose fences the store decides. Returns its ticket, and its turn in the store.
-    pub(super) fn enter_store(&self, write: &Write, turn: Option<u64>) -> (Ticket, Option<Arc<Turn>>) {
-        let in_store =
-            turn.and_then(|id| self.open().values().find(|it| it.ticket.id() == id)?.in_store.clone());
+    pub(super) fn enter_store(&self, write: &Write, turn: Option<u64>) -> (Ticket, Option<Secured>) {
+        let in_store = turn
+            .and_then(|id| Some(Arc::clone(&self.open().values().find(|it| it.ticket.id() == id)?.secured)));
         (self.queue.write(turn, write.has_fence(), || keys_of(write)), in_store)
     }
 
@@ -121,7 +125,12 @@ impl Turns {
             }
             ticket.overtake();
             ticket.ready().await;
-            self.open().values_mut().for_each(|turn| turn.in_store = None);
+            // The overtaken turns end in the store too.
+            for turn in
+                self.open().values_mut().filter(|it| it.secured.initialized() && !it.ticket.is_intact())
+            {
+                turn.secured = Arc::new((None, false).into());
+            }
         }
         Ok(())
     }
@@ -180,4 +189,21 @@ fn keys_of(write: &Write) -> KeySet {
         }
     }
     keys
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn f32_a_repeated_request_keeps_its_first_turn_in_the_store() {
+        let (turns, deadline) = (Turns::default(), Instant::now() + pentad_testkit::PATIENCE);
+        let request = TurnRequest { ticket: Some(7), lock: true, length_ms: 7_000, ..TurnRequest::default() };
+        for id in [1, 2] {
+            let secure = |_| async move { (Some(Turn { id, guard: Box::new(()) }), true) };
+            let granted = turns.answer(request.clone(), 0, deadline, secure).await.unwrap();
+            let secured = turns.enter_store(&Write::default(), granted.id).1.unwrap();
+            assert!(granted.is_lock && matches!(secured.get(), Some((Some(Turn { id: 1, .. }), true))));
+        }
+    }
 }

@@ -54,7 +54,7 @@ impl Writer {
                 if !ticket.is_ready() {
                     Box::pin(self.turns.wait(&ticket, request.can_wait, deadline)).await?;
                 }
-                request.turn = turn.as_ref().map(|turn| turn.id);
+                request.turn = turn.as_ref().and_then(|turn| Some(turn.get()?.0.as_ref()?.id));
                 let reply = reply::Kind::Write(self.commit(request).await?);
                 check_answer("the write was committed, but its answer", reply.encoded_len())
                     .map_err(|failure| Failure { outcome_unknown: true, ..failure })?;

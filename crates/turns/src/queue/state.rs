@@ -102,6 +102,10 @@ impl State {
         !self.turns.is_empty()
     }
 
+    pub(super) fn is_intact(&self, number: u64) -> bool {
+        self.turns.get(&number).is_some_and(|turn| turn.is_intact)
+    }
+
     pub(super) fn has_turn(&self, number: u64) -> bool {
         self.turns.contains_key(&number)
     }

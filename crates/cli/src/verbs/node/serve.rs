@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pentad_cluster_backend::{Node, NodeBuilder};
 use pentad_d_engine::DEngine;
-use pentad_engine::{Options, Store};
+use pentad_engine::{ErrorKind, Options, Store};
 use pentad_etcd::Etcd;
 use pentad_keyspace::Address;
 use pentad_local_backend::Directory;
@@ -101,9 +101,16 @@ fn start(
     let (retention, whole_history) = (arguments.limits.retention, arguments.etcd.is_some());
     match data {
         Data::Store => {
-            let engine =
-                global.options().shared(true).create(arguments.standalone).whole_history(whole_history);
-            let store = retention.into_iter().fold(engine, Options::retention).open(global.store()?)?;
+            let engine = global.options().create(arguments.standalone).whole_history(whole_history);
+            let engine = retention.into_iter().fold(engine, Options::retention);
+            let store = match engine.clone().shared(true).open(global.store()?) {
+                Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                    let store = engine.open(global.store()?)?;
+                    tracing::warn!(%error, "no other process can write to the store while it is served");
+                    store
+                }
+                store => store?,
+            };
             Ok((options.start(Arc::new(Directory::new(store.clone()))).map_err(refused)?, Some(store)))
         }
         Data::Bucket(url) => {

@@ -69,6 +69,7 @@ fn a_served_store_has_tokens_and_backups_and_keeps_its_tokens_as_a_node() {
         |key| run(&sandbox, &remote, &format!("--certs {} --token-file token get {key}", certs.client()));
     assert_eq!(limited("shop:tea").text(), "3");
     assert!(limited("other").errors.contains("is good for keys that begin with"));
+    sandbox.done(&["backup", "backups"]);
     for line in ["backup backups", "put other 1", "compact", "verify", "backup backups"] {
         admin(line);
     }
