@@ -15,6 +15,11 @@ use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, StructKind, VariantKin
 const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 /// The modules of `wire` whose types have the same names.
 const WIRE_MODULES: [&str; 2] = ["latest", "complete"];
+/// Items that have moved, and the crate that has released them and still re-exports them.
+const MOVED: [(&str, &str, &str); 2] = [
+    ("pentad_server", "Protocol", "pentad_cluster_backend"),
+    ("pentad_server", "BucketRole", "pentad_cluster_backend"),
+];
 
 struct Library {
     json: Crate,
@@ -61,6 +66,10 @@ fn declaration(item: &PublicItem, own_crate: &str) -> String {
             text += &format!("{word}::");
         }
         is_crate = !is_module;
+    }
+    for (home, name, released) in MOVED {
+        let old = if released == own_crate { name.to_owned() } else { format!("{released}::{name}") };
+        text = text.replace(&format!("{home}::{name}"), &old);
     }
     text.trim_start_matches("#[non_exhaustive] ").trim_start_matches("pub ").to_owned()
 }
