@@ -161,6 +161,9 @@ fn hint(error: &Error) -> &'static str {
         Some(ErrorKind::Damaged) if !error.to_string().contains("`pentad repair`") => {
             "; `pentad verify` lists what is damaged, `pentad repair` copies the rest into a new store"
         }
+        Some(ErrorKind::Poisoned) if error.to_string().contains("the outcome is unknown") => {
+            "; the write may still take place when that process resumes"
+        }
         Some(ErrorKind::Poisoned) => {
             "; run the command again: recovery determines which writes reached the disk"
         }

@@ -77,7 +77,10 @@ class DiskFullError(StorageError):
 
 
 class PoisonedError(Error):
-    """A write or sync has failed. Check the disk, then close the store and open it again."""
+    """A write or sync has failed. Check the disk, then close the store and open it again.
+
+    Behind the paused leader of a shared store, the write may still take place when that process resumes.
+    """
 
 
 class DamagedError(Error):

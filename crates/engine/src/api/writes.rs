@@ -48,7 +48,8 @@ impl Store {
     /// # Errors
     ///
     /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) means that the outcome is unknown until the store
-    /// is opened again. With every other kind nothing was written;
+    /// is opened again. Behind the paused leader of a shared store, it is unknown until a later commit of this
+    /// handle succeeds. With every other kind nothing was written;
     /// [`ErrorKind::ConditionFailed`](crate::ErrorKind::ConditionFailed) is the kind for a condition of
     /// [`Batch::ensure`].
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {

@@ -246,6 +246,19 @@ impl Member {
         // A close makes the commits of its handle durable.
         let needs_sync = lock(&self.session).needs_sync && !self.is_leader();
         let synced = if needs_sync { self.lead(&[Job::Sync]).pop() } else { None };
+        // `Locked` would invite the caller to repeat commits that the leader has, or may still apply.
+        let synced = synced.map(|synced| {
+            synced.map_err(|error| match error.kind() {
+                ErrorKind::Locked => {
+                    let cause = error.to_string().replace("; nothing was written", "");
+                    Error::new(
+                        ErrorKind::Poisoned,
+                        format!("the outcome is unknown for the last commits: {cause}"),
+                    )
+                }
+                _ => error,
+            })
+        });
         let was_closed = self.is_closed.swap(true, Ordering::AcqRel);
 
         self.task.get().into_iter().for_each(Task::stop);

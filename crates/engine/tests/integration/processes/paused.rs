@@ -33,6 +33,10 @@ fn f29_writes_behind_a_paused_leader_fail_and_name_it() {
     for member in [&connected, &large] {
         member.increment("count", 1).unwrap();
     }
+    let closing = open(Duration::ZERO);
+    let mut batch = pentad_engine::Batch::new();
+    batch.put("unsynced", "1").durability(pentad_engine::Durability::Os);
+    closing.commit(batch).unwrap();
     leader.signal(Signal::STOP);
     waitpid(Some(Pid::from_child(&leader.child)), WaitOptions::UNTRACED).unwrap();
 
@@ -45,6 +49,7 @@ fn f29_writes_behind_a_paused_leader_fail_and_name_it() {
                 (ErrorKind::Locked, "nothing was written"),
             ),
             (scope.spawn(|| connected.increment("count", 10).map(drop)), unknown),
+            (scope.spawn(|| closing.put("late", "1").map(drop).or_else(|_| closing.close())), unknown),
             // This request does not fit into the socket.
             (scope.spawn(|| large.put("large", vec![1; 4 << 20]).map(drop)), unknown),
         ] {
