@@ -159,7 +159,7 @@ pub(crate) enum Verb {
     /// Create a store from a backup, and verify all of it
     #[command(after_help = help::RESTORE)]
     Restore(RestoreArgs),
-    /// Run a node of a cluster; a single node is a cluster too
+    /// Serve a store, a bucket, or a node of a cluster
     #[command(after_help = SERVE_AFTER_HELP, arg = no_lock_timeout())]
     Serve(ServeArgs),
     /// Show the state of a cluster, and change its members

@@ -10,7 +10,12 @@ use super::limits::LimitArgs;
 use crate::error::{Failure, Result};
 
 pub(super) const SERVE_AFTER_HELP: &str = "\
---store names the node's directory, which holds its replica, its Raft log and its identity. In a new directory the node
+If --store names an existing store, the server serves it as it is, and local programs can go on sharing it. --standalone
+creates such a store, and `pentad cluster init` turns one into a node.
+
+  pentad serve --store demo.pentad --listen 127.0.0.1:7420 --redis 127.0.0.1:6379 --insecure
+
+Any other directory is a node's, and holds its replica, its Raft log and its identity. In a new directory the node
 starts a single-node cluster, unless you pass --join or --wait. A node that already belongs to a cluster stays in it,
 whatever the options. Before it starts a new cluster, the node listens for three seconds. If members of an existing
 cluster contact it, its disk is lost or not mounted, so it exits with instructions. --new-cluster skips this check.

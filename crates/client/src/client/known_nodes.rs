@@ -221,7 +221,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_node_that_failed_is_asked_last() {
         let known_nodes = KnownNodes::new(&["a:1".to_owned(), "b:1".to_owned()], Dialer::default()).unwrap();
         let hint = LeaderHint { id: 1, address: "a:1".to_owned() };

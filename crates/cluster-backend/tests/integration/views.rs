@@ -115,8 +115,8 @@ async fn f17_a_view_and_its_reads_continue_at_another_node() {
     let mut aged = view.newest_first(Values::All, usize::MAX).map_ok(|aged| aged.value.unwrap());
     assert_eq!(rows.try_next().await.unwrap(), Some(("a".into(), "1".into())));
     assert_eq!(aged.try_next().await.unwrap().unwrap(), "2");
-    let holds = |number: &usize| trio.node(*number).store().unwrap().stats().snapshots > 2;
-    trio.kill((0..3).find(holds).unwrap());
+    let held = |number: &usize| trio.node(*number).store().unwrap().stats().snapshots;
+    trio.kill((0..3).max_by_key(held).filter(|number| held(number) > 0).unwrap());
 
     let mut read = Vec::new();
     while let Some(piece) = pieces.try_next().await.unwrap() {

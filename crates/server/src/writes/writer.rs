@@ -3,7 +3,7 @@
 //! Invariants: a write is durable when it is answered. Its request id goes into its batch, so the store applies a
 //! repeated write once, even after a restart or a takeover.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,11 +24,13 @@ pub(crate) struct Writer {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     uploads: Arc<Uploads>,
     turns: Turns,
+    /// The newest commit whose tail a client has asked for, and that tail.
+    tail: Mutex<Option<(u64, u64)>>,
 }
 
 impl Writer {
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>) -> Self {
-        Self { keyspace, uploads: Arc::default(), turns: Turns::default() }
+        Self { keyspace, uploads: Arc::default(), turns: Turns::default(), tail: Mutex::default() }
     }
 
     pub(crate) async fn expire_uploads(&self) {
@@ -108,9 +110,18 @@ impl Writer {
             tokio::task::spawn_blocking(move || uploads.remove(&plan.used_up));
         }
         let previous = previous.into_iter().map(|value| wire::Previous { value }).collect();
-        let tail = if wants_tail { tail } else { 0 };
-        let last_sequence = if tail > 0 { sequence.unwrap_or_else(|| keyspace.sequence_seen()) } else { 0 };
+        let (last_sequence, tail) = if wants_tail { self.tail_after(sequence, tail) } else { (0, 0) };
         Ok(wire::WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, last_sequence })
+    }
+
+    /// The last commit and its tail. A write that changes nothing must not move the tail, although its receipt
+    /// goes into the log.
+    fn tail_after(&self, commit: Option<u64>, tail: u64) -> (u64, u64) {
+        let reached = (commit.unwrap_or_else(|| self.keyspace.sequence_seen()), tail);
+        let mut newest = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let answer = newest.filter(|newest| commit.is_none() && newest.0 >= reached.0).unwrap_or(reached);
+        *newest = Some(answer).max(*newest);
+        answer
     }
 }
 

@@ -51,8 +51,8 @@ async fn f24_what_is_not_understood_is_refused_as_a_whole() {
     let operations = vec![Operation { kind: None }];
     let write = Write { operations, ..Write::default() };
     let refused = keys.transact(WriteRequest { write: Some(write), request: None }).await.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::InvalidArgument);
-    assert_eq!(Failure::from(refused).kind(), FailureKind::InvalidInput);
+    assert_eq!(refused.code(), tonic::Code::Unimplemented);
+    assert_eq!(Failure::from(refused).kind(), FailureKind::Unsupported);
     let token = Bytes::from_static(b"no token");
     let refused = keys.range(RangeRequest { token, ..RangeRequest::default() }).await.unwrap_err();
     assert_eq!(Failure::from(refused).kind(), FailureKind::InvalidInput);
