@@ -161,7 +161,7 @@ impl Options {
     /// older sequences. 0 keeps none; `u64::MAX` keeps all that the batch log reaches back to. Each kept
     /// version takes about 40 bytes of memory besides its entry on disk. The store records the limit as it
     /// records the retention. Default: the recorded limit, or else 64 MiB, or a quarter of the live data if
-    /// that is more.
+    /// that is more. With [`Options::whole_history`], the default is the recorded limit or none.
     pub fn history_bytes(mut self, bytes: u64) -> Self {
         self.history_bytes = Some(bytes);
         self
@@ -169,8 +169,8 @@ impl Options {
 
     /// Builds the indexes from the log even if there is a checkpoint, so that older sequences are readable as
     /// far back as the disk holds them. Without this option, the history of a store that opens from a
-    /// checkpoint begins with the next commit. With it, opening takes time in proportion to the log. Default
-    /// no.
+    /// checkpoint begins with the next commit. With it, opening takes time in proportion to the log, and only
+    /// the retention and a stated [`Options::history_bytes`] shorten the history. Default no.
     pub fn whole_history(mut self, whole: bool) -> Self {
         self.whole_history = whole;
         self

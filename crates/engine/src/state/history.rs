@@ -150,6 +150,7 @@ impl StoreState {
         let held = self.index.held_bytes();
         let limit = match self.history_limit() {
             Some(limit) => limit,
+            None if self.options.whole_history => return 0,
             // The cheap test first: summing up the live bytes takes longer.
             None if held <= HISTORY_BYTES_MIN => return 0,
             None => HISTORY_BYTES_MIN.max(self.live_bytes().saturating_sub(held) / 4),
