@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::Result;
+use crate::watch::Watch;
 
 /// Takes the bytes that are done and their total, and says whether to continue.
 pub type Observer<'o> = &'o mut dyn FnMut(u64, u64) -> ControlFlow<()>;
@@ -21,6 +22,9 @@ pub trait Files: Send + Sync {
 
     /// The live keys of the main keyspace.
     fn keys(&self) -> u64;
+
+    /// A watch of all keys that reads no value, so that every change looks like a delete. It skips lost commits.
+    fn watch_keys(&self, from: Option<u64>) -> Result<Box<dyn Watch>>;
 
     /// Fails if the store is read-only, closed or poisoned.
     fn check_writable(&self) -> Result<()>;

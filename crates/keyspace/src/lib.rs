@@ -42,6 +42,8 @@ mod copies;
 mod error;
 mod extended;
 #[doc(hidden)]
+pub mod feed;
+#[doc(hidden)]
 pub mod files;
 mod handoff;
 mod hash;

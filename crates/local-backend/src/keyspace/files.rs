@@ -8,9 +8,10 @@ use std::sync::{Arc, mpsc};
 use pentad_engine::replica::LentBackup;
 use pentad_engine::{self as engine, Progress, VerifyReport};
 use pentad_keyspace::files::{BackupFiles, Compacted, Damage, Files, Observer, Report, Verified};
-use pentad_keyspace::{Error, ErrorKind, Result, on_thread, wait};
+use pentad_keyspace::{Error, ErrorKind, Result, Watch, WatchRequest, on_thread, wait};
 
 use super::Directory;
+use super::watch::DirectoryWatch;
 use crate::errors::keyspace_error;
 
 impl Files for Directory {
@@ -24,6 +25,11 @@ impl Files for Directory {
 
     fn keys(&self) -> u64 {
         self.store.own_keyspace().len()
+    }
+
+    fn watch_keys(&self, from: Option<u64>) -> Result<Box<dyn Watch>> {
+        let request = WatchRequest { from, skip_lost: true, ..WatchRequest::default() };
+        Ok(Box::new(DirectoryWatch::open(&self.store, request).map_err(keyspace_error)?.without_values()))
     }
 
     fn check_writable(&self) -> Result<()> {

@@ -44,6 +44,10 @@ impl DirectoryWatch {
         Ok(Self { store: store.clone(), watch, skip_lost, began_late: first != from.map(Sequence) })
     }
 
+    pub(super) fn without_values(self) -> Self {
+        Self { watch: self.watch.without_values(), ..self }
+    }
+
     fn event(&self, event: WatchEvent) -> Option<Event> {
         let on_the_wall_clock = |deadline: Timestamp| self.store.to_wall_time(deadline).0;
         match event {

@@ -16,6 +16,7 @@ use super::rate::Rates;
 use crate::backend::Backend;
 use crate::error::{Failure, FailureKind, Result};
 use crate::host::Host;
+use crate::reads::Feeds;
 use crate::telemetry::Reason;
 
 /// How long the lookup in the newest commit may take.
@@ -28,12 +29,18 @@ pub(crate) const NO_TOKEN: &str = "it sent no token";
 pub(crate) struct Service {
     pub(crate) host: Arc<Host>,
     pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) feeds: Feeds,
     rates: Rates,
 }
 
 impl Service {
     pub(crate) fn new(host: Arc<Host>, backend: Arc<dyn Backend>) -> Arc<Self> {
-        Arc::new(Self { rates: Rates::new(host.limits.calls_per_token), host, backend })
+        Arc::new(Self {
+            rates: Rates::new(host.limits.calls_per_token),
+            feeds: Feeds::default(),
+            host,
+            backend,
+        })
     }
 
     /// Whether a client has to show a token.

@@ -131,8 +131,8 @@ impl Guest {
             _ => backend.source(read).await?,
         };
         // The watch ends with its store, because another member may still have the commits that a snapshot skips.
-        let wrap = |watch| Box::new(GuestWatch::new(Arc::new(self.clone()), watch)) as _;
-        let messages = reads::watch(source.keyspace, request, wrap).await.map_err(failure_of)?;
+        let open = |request| GuestWatch::of_source(self, &source, request);
+        let messages = reads::watch(Arc::clone(&source.keyspace), request, open).await.map_err(failure_of)?;
         Ok(self.checked(messages, 1).map_err(failure_of))
     }
 

@@ -131,7 +131,7 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
-        Ok(Box::new(GuestWatch::open(&self.guest, &self.name, request).await?))
+        Ok(Box::new(GuestWatch::open(&self.guest, &self.name, request, None).await?.with_progress()))
     }
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {

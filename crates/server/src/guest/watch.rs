@@ -9,11 +9,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
-use pentad_keyspace::{At, Consistency, ErrorKind, Event, Result, Watch, WatchFilter, WatchRequest, wait};
+use pentad_keyspace::{
+    At, Consistency, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
+};
 use tokio::task::{JoinHandle, unconstrained};
 
 use super::handle::Guest;
-use crate::backend::Generation;
+use crate::backend::{Generation, Source};
 use crate::error::stopped;
 use crate::telemetry::OpenGuard;
 
@@ -22,21 +24,72 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) struct GuestWatch {
     guest: Arc<Guest>,
-    /// The store, the namespace and the request of a watch that continues in a new store.
-    resume: Option<(Generation, String, WatchRequest)>,
+    /// The store, the namespace, the request and the range of a watch that continues in a new store.
+    resume: Option<(Generation, String, WatchRequest, Option<KeyRange>)>,
     watch: Box<dyn Watch>,
-    /// A timer on the threads of the node; `None` after the end of the watch.
+    /// A timer on the threads of the node; `None` without progress reports.
     tick: Option<JoinHandle<()>>,
+    is_over: bool,
     _open: OpenGuard,
 }
 
-impl GuestWatch {
-    pub(super) fn new(guest: Arc<Guest>, watch: Box<dyn Watch>) -> Self {
-        let (tick, _open) = (Some(tick(&guest)), guest.service.host.telemetry.watches.one());
-        Self { guest, resume: None, watch, tick, _open }
+impl Guest {
+    /// A watch of the main keyspace that may leave out the commits that change no key of `range`. Without progress
+    /// reports it has no timer, and the caller must call [`Guest::check_watches`] every few seconds.
+    #[doc(hidden)]
+    pub async fn watch_range(
+        &self,
+        request: WatchRequest,
+        range: KeyRange,
+        reports_progress: bool,
+    ) -> Result<Box<dyn Watch>> {
+        let watch = GuestWatch::open(&Arc::new(self.clone()), "", request, Some(range)).await?;
+        Ok(Box::new(if reports_progress { watch.with_progress() } else { watch }))
     }
 
-    pub(super) async fn open(guest: &Arc<Guest>, name: &str, request: WatchRequest) -> Result<Self> {
+    /// Fails if the node will get no further commits, or the token is no longer valid.
+    #[doc(hidden)]
+    pub fn check_watches(&self) -> Result<()> {
+        self.service.backend.check_member()?;
+        Ok(self.access.check_scope(None)?)
+    }
+
+    async fn subscribe(
+        &self,
+        source: &Source,
+        request: WatchRequest,
+        range: Option<KeyRange>,
+    ) -> Result<Box<dyn Watch>> {
+        self.service.feeds.watch(&self.service.host.runtime, source, request, range).await
+    }
+}
+
+impl GuestWatch {
+    fn new(guest: Arc<Guest>, watch: Box<dyn Watch>) -> Self {
+        let _open = guest.service.host.telemetry.watches.one();
+        Self { guest, resume: None, watch, tick: None, is_over: false, _open }
+    }
+
+    pub(super) fn with_progress(self) -> Self {
+        Self { tick: Some(tick(&self.guest)), ..self }
+    }
+
+    /// A watch that ends with its store. The caller has checked the rights.
+    pub(super) async fn of_source(
+        guest: &Guest,
+        source: &Source,
+        request: WatchRequest,
+    ) -> Result<Box<dyn Watch>> {
+        let watch = guest.subscribe(source, request, None).await?;
+        Ok(Box::new(Self::new(Arc::new(guest.clone()), watch).with_progress()))
+    }
+
+    pub(super) async fn open(
+        guest: &Arc<Guest>,
+        name: &str,
+        request: WatchRequest,
+        range: Option<KeyRange>,
+    ) -> Result<Self> {
         let prefix = match &request.filter {
             WatchFilter::Key(key) | WatchFilter::Prefix(key) => &key[..],
             WatchFilter::All => b"",
@@ -44,16 +97,16 @@ impl GuestWatch {
         guest.access.check_stream_rights(name, prefix)?;
         guest.access.count()?;
         let source = guest.source(name, Consistency::Linearizable).await?;
-        let watch = Self::new(Arc::clone(guest), source.keyspace.watch(request.clone()).await?);
-        Ok(Self { resume: Some((source.generation, name.to_owned(), request)), ..watch })
+        let watch =
+            Self::new(Arc::clone(guest), guest.subscribe(&source, request.clone(), range.clone()).await?);
+        Ok(Self { resume: Some((source.generation, name.to_owned(), request, range)), ..watch })
     }
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>>> {
-        let Some(timer) = &mut self.tick else { return Poll::Ready(Ok(None)) };
         let event = match self.watch.poll_next_unpin(context) {
             Poll::Ready(Some(Ok(event))) => Some(event),
             Poll::Ready(end) => {
-                let Some((generation, name, request)) = &mut self.resume else {
+                let Some((generation, name, request, range)) = &mut self.resume else {
                     return Poll::Ready(end.transpose());
                 };
                 let (backend, next) = (&self.guest.service.backend, self.watch.resume_at());
@@ -68,19 +121,18 @@ impl GuestWatch {
                 {
                     return Poll::Ready(Err(error));
                 }
-                self.watch =
-                    wait(successor.keyspace.watch(WatchRequest { from: Some(next), ..request.clone() }))?;
+                let request = WatchRequest { from: Some(next), ..request.clone() };
+                self.watch = wait(self.guest.subscribe(&successor, request, range.clone()))?;
                 *generation = successor.generation;
                 return self.poll_event(context);
             }
-            Poll::Pending => match ready!(unconstrained(&mut *timer).poll_unpin(context)) {
-                Ok(()) => {
-                    *timer = tick(&self.guest);
-                    self.guest.service.backend.check_member()?;
-                    Some(Event::Progress(self.watch.resume_at()))
-                }
-                Err(_) => return Poll::Ready(Err(stopped().into())),
-            },
+            Poll::Pending => {
+                let Some(timer) = &mut self.tick else { return Poll::Pending };
+                ready!(unconstrained(&mut *timer).poll_unpin(context)).map_err(|_| stopped())?;
+                *timer = tick(&self.guest);
+                self.guest.service.backend.check_member()?;
+                Some(Event::Progress(self.watch.resume_at()))
+            }
         };
         self.guest.access.check_scope(None)?;
         Poll::Ready(Ok(event))
@@ -95,10 +147,8 @@ impl Stream for GuestWatch {
     type Item = Result<Event>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let event = ready!(self.poll_event(context)).transpose();
-        if !matches!(event, Some(Ok(_))) {
-            self.tick = None;
-        }
+        let event = if self.is_over { None } else { ready!(self.poll_event(context)).transpose() };
+        self.is_over = !matches!(event, Some(Ok(_)));
         Poll::Ready(event)
     }
 }

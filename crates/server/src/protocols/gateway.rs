@@ -142,6 +142,11 @@ impl Gateway {
         self.service.host.limits.connections
     }
 
+    /// The configured limit on the streams of a connection.
+    pub fn streams_max(&self) -> u32 {
+        self.service.host.limits.streams
+    }
+
     /// A client that may do everything, for the work of the protocol itself.
     pub fn trusted(&self) -> Guest {
         self.client_with(Access::Full)

@@ -8,11 +8,12 @@
 //! | `answer` | reads by key, the batch log and the extent |
 //! | `pages`, `page_token`, `bounds` | ranges, page by page |
 //! | `newest_first` | entries by age |
-//! | `watch` | streams of changes |
+//! | `watch`, `feeds` | streams of changes, and their shared readers of the log |
 //! | `sizes` | the length of a response |
 
 mod answer;
 mod bounds;
+mod feeds;
 mod newest_first;
 mod page_token;
 mod pages;
@@ -23,6 +24,7 @@ mod watch;
 
 pub(crate) use answer::{LANES, answer, consistency_of};
 pub use bounds::range_of;
+pub(crate) use feeds::Feeds;
 pub(crate) use newest_first::newest_first;
 pub(crate) use pages::{retained, sampled_estimate};
 pub use sizes::ANSWER_BYTES_MAX;

@@ -21,11 +21,11 @@ use pentad_keyspace::{
 
 use super::sizes::bytes_of;
 
-/// `wrap` adds progress reports to the watch of the keyspace.
-pub(crate) async fn watch(
+/// `open` opens a watch of the keyspace that reports its progress.
+pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
     keyspace: Arc<dyn Keyspace>,
     wire::WatchRequest { filter, from, previous, until_now, whole_log }: wire::WatchRequest,
-    wrap: impl FnOnce(Box<dyn Watch>) -> Box<dyn Watch>,
+    open: impl FnOnce(WatchRequest) -> F,
 ) -> Result<Items<wire::WatchResponse>> {
     let has_history = keyspace.capabilities().history;
     if whole_log && has_history && !(until_now && !previous && filter.is_none()) {
@@ -54,8 +54,8 @@ pub(crate) async fn watch(
         });
         events.boxed()
     } else {
-        let watch = keyspace.watch(WatchRequest { skip_lost: true, ..request }).await?;
-        watched(wrap(watch), if until_now { end } else { u64::MAX })
+        let watch = open(WatchRequest { skip_lost: true, ..request }).await?;
+        watched(watch, if until_now { end } else { u64::MAX })
     };
     let messages = events.map_ok(|event| stream::iter(messages_of(event)).map(Ok)).try_flatten();
     let messages = stream::iter([Ok(Message::WatchingFrom(first))]).chain(messages);

@@ -37,6 +37,7 @@ pub struct Watch {
     reported: usize,
     /// How many expiries this watch has passed, counted from the first one that the index ever reported.
     expiries: u64,
+    with_values: bool,
     with_previous: bool,
     /// The watch has returned an error or its last event.
     is_over: bool,
@@ -83,6 +84,7 @@ impl Watch {
             hint: None,
             reported: 0,
             expiries,
+            with_values: true,
             with_previous: false,
             is_over: false,
             failure: None,
@@ -96,6 +98,14 @@ impl Watch {
     #[must_use]
     pub fn with_previous(mut self) -> Self {
         self.with_previous = true;
+        self
+    }
+
+    /// Reads only the keys, so that every change looks like a delete.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_values(mut self) -> Self {
+        self.with_values = false;
         self
     }
 
@@ -210,7 +220,7 @@ impl Watch {
                 (self.keyspace, &self.filter),
                 (self.next, self.reported),
                 self.hint,
-                self.with_previous,
+                (self.with_values, self.with_previous),
             )? {
                 CommitLookup::Pruned => return Err(self.lost()),
                 CommitLookup::PreviousNotRetained => return Err(self.previous_lost()),
@@ -273,7 +283,7 @@ impl Watch {
         }
         let has_missed = self.state.expiries_before() + self.expiries < newest.expiries_before();
         let mut moved = Self::new(newest, (self.keyspace, self.filter.clone()), Some(self.next));
-        (moved.expiries, moved.with_previous) = (0, self.with_previous);
+        (moved.expiries, moved.with_values, moved.with_previous) = (0, self.with_values, self.with_previous);
         *self = moved;
         if has_missed { Err(self.expiries_lost()) } else { Ok(true) }
     }

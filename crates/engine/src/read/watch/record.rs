@@ -46,16 +46,17 @@ impl StoreState {
         (keyspace, filter): (Keyspace, &WatchFilter),
         (sequence, reported): (Sequence, usize),
         hint: Option<PositionHint>,
-        with_previous: bool,
+        (with_values, with_previous): (bool, bool),
     ) -> Result<CommitLookup> {
         let Some(place) = self.find_commit(sequence, hint)? else { return Ok(CommitLookup::Pruned) };
         let Some(segment) = self.log.segments.get(place.segment) else { return Ok(CommitLookup::Pruned) };
-        let (mut commit, has_more) = match self.changes_of(&segment, &place, (keyspace, filter), reported) {
-            Ok(commit) => commit,
-            // A stream segment is removed together with the last segment that refers to it.
-            Err(_) if self.log.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
-            Err(error) => return Err(error),
-        };
+        let (mut commit, has_more) =
+            match self.changes_of(&segment, &place, (keyspace, filter), reported, with_values) {
+                Ok(commit) => commit,
+                // A stream segment is removed together with the last segment that refers to it.
+                Err(_) if self.log.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
+                Err(error) => return Err(error),
+            };
         if with_previous && !commit.changes.is_empty() && !self.add_previous(keyspace, &mut commit, &place)? {
             return Ok(CommitLookup::PreviousNotRetained);
         }
@@ -69,6 +70,7 @@ impl StoreState {
         place: &CommitLocation,
         (keyspace, filter): (Keyspace, &WatchFilter),
         reported: usize,
+        with_values: bool,
     ) -> Result<(WatchedCommit, bool)> {
         let map = segment.map()?;
         let end = segment.end();
@@ -80,7 +82,7 @@ impl StoreState {
                 if let Some(key) = head.subject.key_in(keyspace)
                     && filter.matches(key)
                 {
-                    let at = (!head.is_tombstone()).then_some(layout.start);
+                    let at = (with_values && !head.is_tombstone()).then_some(layout.start);
                     found.push((Bytes::copy_from_slice(key), at, head.deadline));
                     numbers.push(number);
                 }

@@ -1,9 +1,14 @@
 //! Tests of watches of a real store, message by message.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake};
+
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use pentad_client::wire::{WatchRequest, WatchResponse, watch_request, watch_response::Event};
-use pentad_engine::{Batch, Options, Retention, Sequence, Store};
+use pentad_engine::{Batch, Durability, Options, Retention, Sequence, Store};
+use pentad_keyspace::{self as keyspace, KeyRange, Watch, WatchFilter};
 
 use crate::error::{Failure, FailureKind, Result};
 use crate::standalone::owner_of;
@@ -168,4 +173,69 @@ fn the_whole_log_has_the_commits_too_that_changed_nothing() {
         let refused = runtime().block_on(watch(&store, request)).err().unwrap();
         assert_eq!(refused.kind(), FailureKind::InvalidInput);
     }
+}
+
+#[derive(Default)]
+struct WakeCount(AtomicUsize);
+
+impl Wake for WakeCount {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+/// The sequences of the commits that a watch has ready.
+fn drain(watch: &mut Box<dyn Watch>, wakes: &Arc<WakeCount>) -> Vec<u64> {
+    let (waker, mut sequences) = (Arc::clone(wakes).into(), Vec::new());
+    while let Poll::Ready(event) = watch.poll_next_unpin(&mut Context::from_waker(&waker)) {
+        let Some(Ok(keyspace::Event::Commit(commit))) = event else { panic!("{event:?}") };
+        sequences.push(commit.sequence);
+    }
+    sequences
+}
+
+/// Every commit used to wake every watch, which then read the commit.
+#[tokio::test]
+async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
+    let (_directory, store) = store();
+    let (guest, mut watches) = (owner_of(&store), Vec::new());
+    let keys = ["a", "aa", "aab", "ab", "abc", "b", "ba"];
+    for key in keys {
+        for (filter, range) in [
+            (WatchFilter::key(key), KeyRange::only(key.into())),
+            (WatchFilter::prefix(key), KeyRange::prefix(key)),
+            (WatchFilter::All, KeyRange::new(key.."bb")),
+        ] {
+            let request = keyspace::WatchRequest { filter, from: Some(1), ..Default::default() };
+            let mut watch = guest.watch_range(request.clone(), range.clone(), false).await.unwrap();
+            let wakes = Arc::default();
+            watches.push((drain(&mut watch, &wakes), watch, wakes, request, range));
+        }
+    }
+    let mut all = guest.watch_range(Default::default(), KeyRange::ALL, false).await.unwrap();
+    for (sequence, key) in (1..).zip(keys.into_iter().chain(["0", "aaa", "abd", "ac", "c", "a"])) {
+        store.put(key, "").unwrap();
+        assert_eq!(drain(&mut all, &Arc::default()), [sequence]);
+        for (seen, watch, wakes, _, range) in &mut watches {
+            let expected = Vec::from_iter(range.holds(key.as_bytes()).then_some(sequence));
+            assert_eq!(wakes.0.swap(0, Ordering::SeqCst), expected.len(), "{key} in {range:?}");
+            assert_eq!((&drain(watch, wakes), watch.resume_at()), (&expected, sequence + 1));
+            seen.extend(expected);
+        }
+    }
+    for (seen, _, wakes, request, range) in watches {
+        assert_eq!(drain(&mut guest.watch_range(request, range, false).await.unwrap(), &wakes), seen);
+    }
+}
+
+#[tokio::test]
+async fn f33_a_watch_whose_queue_is_full_misses_no_commit() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Options::new().durability(Durability::Os).open(directory.path().join("store")).unwrap();
+    let request = keyspace::WatchRequest { filter: WatchFilter::key("a"), ..Default::default() };
+    let mut watch = owner_of(&store).watch_range(request, KeyRange::only("a".into()), false).await.unwrap();
+    for key in ["a", "b"].repeat(4_200) {
+        store.put(key, "").unwrap();
+    }
+    assert!(drain(&mut watch, &Arc::default()).into_iter().eq((1..8_400).step_by(2)));
 }
