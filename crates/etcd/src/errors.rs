@@ -64,6 +64,14 @@ pub(crate) fn response_too_large() -> Status {
     Status::resource_exhausted("etcdserver: the response is too large; set a limit")
 }
 
+pub(crate) fn events_too_large(revision: i64) -> Status {
+    Status::resource_exhausted(format!("etcdserver: the events of revision {revision} are too large"))
+}
+
+pub(crate) fn too_many_streams() -> Status {
+    Status::resource_exhausted("etcdserver: too many streams on this connection; see --streams-max")
+}
+
 pub(crate) fn answer_lost(cause: Status) -> Status {
     Status::unknown(format!(
         "etcdserver: the transaction was committed, but its answer is lost: {}",

@@ -17,7 +17,7 @@ impl Protocol for Etcd {
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {
-        http::serve(connection, Session { member: Member::of(&gateway), gateway }).await;
+        http::serve(connection, Session::new(gateway)).await;
     }
 
     async fn work(&self, gateway: Gateway) {

@@ -6,6 +6,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use pentad_client::FailureKind;
 use pentad_server::{Gateway, Guest};
+use tokio::sync::Semaphore;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -17,6 +18,11 @@ use crate::wire::ResponseHeader;
 const TOKEN: &str = "token";
 /// The metadata by which a client asks for an error if the node has no leader.
 pub(crate) const REQUIRE_LEADER: &str = "hasleader";
+/// Some clients open a stream for each watch, and never a second connection. So a connection may have this many
+/// times the configured streams, within the bounds below.
+const STREAMS_FACTOR: u32 = 16;
+const STREAMS_MIN: u32 = 1_024;
+const STREAMS_MAX: u32 = 1 << 28;
 
 type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -25,9 +31,19 @@ type Responses<T> = BoxStream<'static, Result<T, Status>>;
 pub(crate) struct Session {
     pub(crate) gateway: Gateway,
     pub(crate) member: Arc<Member>,
+    /// The most streams of watches and renewals, and a permit for each.
+    pub(crate) streams_max: u32,
+    streams: Arc<Semaphore>,
 }
 
 impl Session {
+    pub(crate) fn new(gateway: Gateway) -> Self {
+        let streams_max =
+            gateway.streams_max().saturating_mul(STREAMS_FACTOR).clamp(STREAMS_MIN, STREAMS_MAX);
+        let streams = Arc::new(Semaphore::new(streams_max as usize));
+        Self { member: Member::of(&gateway), gateway, streams_max, streams }
+    }
+
     /// The authenticated client of a request.
     pub(crate) async fn caller<T>(&self, request: &Request<T>) -> Result<Guest, Status> {
         self.admit(request.metadata()).await
@@ -56,9 +72,15 @@ impl Session {
         &self,
         metadata: &MetadataMap,
         responses: Responses<T>,
-    ) -> Response<Responses<T>> {
+    ) -> Result<Response<Responses<T>>, Status> {
+        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| errors::too_many_streams())?;
+        let responses = responses
+            .inspect(move |_| {
+                let _held_by_the_stream = &permit;
+            })
+            .boxed();
         if !requires_leader(metadata) {
-            return Response::new(responses);
+            return Ok(Response::new(responses));
         }
         let guarded = stream::try_unfold(
             (responses, self.member.has_leader.subscribe()),
@@ -70,7 +92,7 @@ impl Session {
                 Ok(next.map(|next| (next, (responses, has_leader))))
             },
         );
-        Response::new(guarded.boxed())
+        Ok(Response::new(guarded.boxed()))
     }
 }
 

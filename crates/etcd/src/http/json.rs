@@ -21,6 +21,7 @@ use tonic::{Code, Status, Streaming};
 use super::{grpc, json_request};
 use crate::kv::LongRange;
 use crate::session::{REQUIRE_LEADER, Session};
+use crate::watch::ValueBytesMax;
 
 /// Twice etcd's longest request in base64.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -107,6 +108,8 @@ async fn to_grpc(method: &MethodDescriptor, request: Request<Incoming>) -> Resul
     let messages =
         messages.iter().map(|message| grpc::framed(&message.encode_to_vec(), 0)).collect::<Vec<_>>().concat();
     let mut request = Request::post(format!("/{}/{}", method.parent_service().full_name(), method.name()));
+    // The translation needs a whole message in memory.
+    request = request.extension(ValueBytesMax(pentad_client::VALUE_BYTES_MAX));
     for (name, metadata) in [(AUTHORIZATION.as_str(), "token"), ("grpc-metadata-hasleader", REQUIRE_LEADER)] {
         if let Some(value) = head.headers.get(name) {
             request = request.header(metadata, value);

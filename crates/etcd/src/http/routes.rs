@@ -17,7 +17,9 @@ use super::{grpc, json};
 use crate::cluster::ETCD_VERSION;
 use crate::session::Session;
 
-const STREAMS_MAX: u32 = 1_024;
+/// The calls that a connection with all its streams can still make. A client waits in silence at the limit of
+/// HTTP/2, so the streams, which never end, must not reach it.
+const CALLS_MAX: u32 = 1_024;
 /// `h2` counts each unread frame as 256 bytes, and closes a connection if they exceed half of its window. A stream
 /// with a full window of lease renewals must stay below that.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
@@ -36,7 +38,7 @@ pub(crate) async fn serve(connection: Connection, session: Session) {
     }
     builder
         .http2()
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(session.streams_max + CALLS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     if let Err(error) = builder.serve_connection(TokioIo::new(AnyAuthority::new(connection)), service).await {

@@ -4,25 +4,27 @@
 //! - A node becomes the lessor by a commit, and then gives every lease its whole time to live.
 //! - It acknowledges a renewal only after a linearizable read has shown that it is still the lessor.
 //! - It expires a lease only on the condition that it is still the lessor.
-//! - Renewals and expiries take turns in one task. After an unknown outcome, the node becomes the lessor anew.
+//! - It renews no lease whose expiry has begun. Each expiry is a task of its own, and delays no other lease.
+//! - After an unknown outcome, the node becomes the lessor anew.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{FutureExt as _, StreamExt as _};
 use pentad_keyspace::{
     At, Batch, Error, ErrorKind, Event, Expect, Expiry, Keyspace, Lookup, Result, View, Watch, WatchFilter,
     WatchRequest,
 };
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::records::{Granted, LEASES, LESSOR, id, ids, record, revoke, written};
+use super::records::{Granted, LEASES, LESSOR, LISTINGS, id, ids, record, written};
+use super::removal::revoke;
 
 /// The time that clients get to reconnect after an election or an outage, beyond the time to live.
 const GRACE: Duration = Duration::from_secs(2);
-/// The most leases that expire between two batches of renewals.
+/// The most leases that expire at the same time.
 const EXPIRIES_MAX: usize = 256;
 
 #[derive(Clone, Copy)]
@@ -42,6 +44,9 @@ pub(super) struct Deadlines {
     changed: HashMap<i64, u64>,
     leases: HashMap<i64, Lease>,
     by_deadline: BTreeSet<(Instant, i64)>,
+    /// The leases whose expiry has begun, with the versions of their records. They are not in `by_deadline`.
+    ending: HashSet<(i64, Option<u64>)>,
+    expiries: JoinSet<(i64, Lease, Result<()>)>,
 }
 
 impl Deadlines {
@@ -56,11 +61,11 @@ impl Deadlines {
             .put(LESSOR, i64::from(node).to_be_bytes());
         let epoch = records.commit(batch).await?.sequence;
         let view = records.view(At::NOW).await?;
-        let (changed, leases, by_deadline) = Default::default();
-        let mut deadlines = Self { records, epoch, changes, changed, leases, by_deadline };
+        let (changed, leases, by_deadline, ending, expiries) = Default::default();
+        let mut deadlines = Self { records, epoch, changes, changed, leases, by_deadline, ending, expiries };
         deadlines.load(&*view, ids(&*view, LEASES).await?).await?;
         // Version 0.1.0 lets the record of a lease expire before its keys.
-        for id in ids(&*view, "a").await? {
+        for id in ids(&*view, LISTINGS).await? {
             deadlines.expire_if_unknown(id);
         }
         deadlines.extend_all();
@@ -135,20 +140,36 @@ impl Deadlines {
         if let Some(old) = self.leases.remove(&id) {
             self.by_deadline.remove(&(old.deadline, id));
         }
-        self.by_deadline.extend(lease.map(|lease| (lease.deadline, id)));
+        let living = lease.filter(|lease| !self.ending.contains(&(id, lease.sequence)));
+        self.by_deadline.extend(living.map(|lease| (lease.deadline, id)));
         self.leases.extend(lease.map(|lease| (id, lease)));
     }
 
+    /// Gives every lease its whole time to live after an outage.
     pub(super) fn extend_all(&mut self) {
+        self.extend(|lease| lease.time_to_live);
+    }
+
+    /// The same after a pause of the lessor. If the commit of a large expiry may have caused it, the clients have
+    /// kept their connections, and only their waiting renewals need time.
+    pub(super) fn extend_after_stall(&mut self) {
+        if self.ending.is_empty() { self.extend_all() } else { self.extend(|_| Duration::ZERO) }
+    }
+
+    fn extend(&mut self, time: fn(&Lease) -> Duration) {
         let start = Instant::now() + GRACE;
-        self.leases.values_mut().for_each(|lease| lease.deadline = start + lease.time_to_live);
-        self.by_deadline = self.leases.iter().map(|(id, lease)| (lease.deadline, *id)).collect();
+        for (id, lease) in self.leases.clone() {
+            self.set(id, Some(Lease { deadline: lease.deadline.max(start + time(&lease)), ..lease }));
+        }
     }
 
     /// The remaining seconds of a lease, after a renewal if `renews`; `None` if there is no such lease.
     pub(super) fn remaining(&mut self, id: i64, renews: bool) -> Option<u64> {
         let (mut lease, now) =
             (*self.leases.get(&id).filter(|lease| lease.sequence.is_some())?, Instant::now());
+        if self.ending.contains(&(id, lease.sequence)) {
+            return Some(0);
+        }
         if renews {
             lease.deadline = now + lease.time_to_live;
             self.set(id, Some(lease));
@@ -157,30 +178,76 @@ impl Deadlines {
     }
 
     pub(super) fn is_any_due(&self, now: Instant) -> bool {
-        self.by_deadline.first().is_some_and(|(deadline, _)| *deadline <= now)
+        self.ending.len() < EXPIRIES_MAX
+            && self.by_deadline.first().is_some_and(|(deadline, _)| *deadline <= now)
     }
 
-    /// Revokes some of the leases that were due at `now`.
-    pub(super) async fn expire(&mut self, now: Instant) -> Result<()> {
-        let due = self.by_deadline.range(..=(now, i64::MAX)).take(EXPIRIES_MAX);
-        let (due, records, epoch) =
-            (Vec::from_iter(due.map(|(_, id)| (*id, self.leases[id]))), &self.records, self.epoch);
-        let revocations = due.into_iter().map(|(id, lease)| async move {
-            (id, lease, revoke(records, id, &[(LESSOR.into(), epoch), (record(id), lease.sequence)]).await)
-        });
-        for (id, lease, outcome) in join_all(revocations).await {
-            match outcome {
+    /// Begins to revoke the leases that were due at `now`.
+    pub(super) fn expire(&mut self, now: Instant) {
+        while self.is_any_due(now)
+            && let Some((_, id)) = self.by_deadline.pop_first()
+        {
+            let (lease, records) = (self.leases[&id], Arc::clone(&self.records));
+            let expected = [(LESSOR.into(), self.epoch), (record(id), lease.sequence)];
+            self.ending.insert((id, lease.sequence));
+            self.expiries.spawn(async move { (id, lease, revoke(&records, id, &expected).await) });
+        }
+    }
+
+    /// Waits until at least one expiry has finished. Dropping the future loses none.
+    pub(super) async fn finish_expiries(&mut self) -> Result<()> {
+        let Some(first) = self.expiries.join_next().await else { return std::future::pending().await };
+        let mut first = Some(first);
+        while let Some(joined) = first.take().or_else(|| self.expiries.try_join_next()) {
+            let (id, lease, outcome) =
+                joined.map_err(|error| Error::new(ErrorKind::Closed, error.to_string()))?;
+            self.ending.remove(&(id, lease.sequence));
+            let left = match outcome {
                 // If its record has changed instead, the next view brings the lease back.
-                Ok(()) => self.set(id, None),
+                Ok(()) => None,
                 Err(error) if error.is_outcome_unknown() || error.kind() == ErrorKind::Unavailable => {
                     return Err(error);
                 }
                 Err(error) => {
                     tracing::warn!(id, %error, "cannot delete the keys of an expired lease; retrying");
-                    self.set(id, Some(Lease { deadline: Instant::now() + GRACE, ..lease }));
+                    Some(Lease { deadline: Instant::now() + GRACE, ..lease })
                 }
+            };
+            // A client may have granted the same id again.
+            if self.leases.get(&id).is_some_and(|known| known.sequence == lease.sequence) {
+                self.set(id, left);
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::records::NAMESPACE;
+    use super::*;
+
+    /// The lessor used to wait for each expiry, and neither renewed nor expired another lease meanwhile. The runtime
+    /// of this test has one thread, so no expiry advances between two `await`s.
+    #[tokio::test]
+    async fn f33_an_unfinished_expiry_delays_no_other_lease() {
+        let node = pentad_testkit_nodes::Member::start(&|builder| builder).await;
+        let records = node.keyspace().namespace(NAMESPACE, true).await.unwrap().unwrap();
+        let mut batch = Batch::new();
+        batch.put(record(1), "1000").put(record(2), "3000").put(record(3), "9000");
+        records.commit(batch).await.unwrap();
+        let mut deadlines = Deadlines::take_over(Arc::clone(&records), 1, None).await.unwrap();
+        for (later, expected) in [(2_000, [0, 3_000, 9_000]), (4_000, [0, 0, 9_000])] {
+            deadlines.expire(Instant::now() + Duration::from_secs(later));
+            deadlines.extend_all();
+            assert_eq!([1, 2, 3].map(|id| deadlines.remaining(id, true).unwrap()), expected);
+        }
+        assert_eq!(deadlines.expiries.len(), 2);
+        while !deadlines.ending.is_empty() {
+            deadlines.finish_expiries().await.unwrap();
+        }
+        assert_eq!(ids(&*records.view(At::NOW).await.unwrap(), LEASES).await.unwrap(), [3]);
+        assert_eq!(deadlines.remaining(1, true), None);
+        node.shutdown().await;
     }
 }

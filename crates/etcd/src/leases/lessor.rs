@@ -7,11 +7,13 @@ use std::time::Duration;
 use pentad_keyspace::{At, Consistency, Lookup, Result};
 use prost::Message;
 use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::deadlines::Deadlines;
 use super::records::{LESSOR, NAMESPACE, id, present};
+use super::removal::sweep;
 use crate::errors;
 use crate::member::Member;
 
@@ -129,21 +131,28 @@ async fn serve(
 ) -> Result<()> {
     let (records, mut has_leader) = (member.trusted.keyspace_of(NAMESPACE), member.has_leader.subscribe());
     let (mut term, mut waiting) = (member.trusted.complete_status().term, Vec::new());
+    // The set ends its task when this node is no longer the lessor.
+    let mut sweeper = JoinSet::new();
+    sweeper.spawn(sweep(member.trusted.keyspace_of(NAMESPACE)));
     loop {
         // Every renewal that has arrived by now precedes the next expiries.
         let now = Instant::now();
         let is_due = deadlines.is_any_due(now);
-        drop(
-            timeout(if is_due { Duration::ZERO } else { TICK }, queries.recv_many(&mut waiting, WAITING_MAX))
-                .await,
-        );
+        let pause = if is_due { Duration::ZERO } else { TICK };
+        tokio::select! {
+            _ = timeout(pause, queries.recv_many(&mut waiting, WAITING_MAX)) => {}
+            finished = deadlines.finish_expiries() => finished?,
+        }
+        waiting.extend(std::iter::from_fn(|| queries.try_recv().ok()).take(WAITING_MAX));
         let consistency =
             if is_due || !waiting.is_empty() { Consistency::Linearizable } else { Consistency::Eventual };
         let view = records.view(At::Now(consistency)).await?;
         deadlines.follow(&*view).await?;
-        let had_outage = has_leader.borrow_and_update().has_changed() || now.elapsed() > STALL_MAX;
+        let had_outage = has_leader.borrow_and_update().has_changed();
         if std::mem::replace(&mut term, member.trusted.complete_status().term) != term || had_outage {
             deadlines.extend_all();
+        } else if now.elapsed() > STALL_MAX {
+            deadlines.extend_after_stall();
         }
         for (Query { ids, renews }, sender) in waiting.drain(..) {
             let seconds =
@@ -151,6 +160,8 @@ async fn serve(
             // The client may have gone.
             drop(sender.send(Remaining { seconds: seconds.collect() }));
         }
-        deadlines.expire(now).await?;
+        if is_due {
+            deadlines.expire(now);
+        }
     }
 }

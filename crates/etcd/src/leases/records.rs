@@ -7,23 +7,21 @@
 //! | `k` and a key | the id of the lease |
 //! | `n` | the node that is the lessor |
 //!
-//! Invariants: an attachment counts only if the commit that wrote it also wrote the key. So a later write
-//! without a lease detaches the key, through any interface. The commit that deletes a lease deletes its last keys.
+//! Invariant: an attachment counts only if the commit that wrote it also wrote the key. So a later write
+//! without a lease detaches the key, through any interface. A stale attachment never counts again.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::{
-    At, Batch, Consistency, ErrorKind, Expect, KeyRange, Keyspace, Lookup, Result, Scan, Transaction, View,
-};
+use pentad_keyspace::{At, Batch, Consistency, Expect, KeyRange, Keyspace, Lookup, Result, Scan, View};
 
 pub(crate) const NAMESPACE: &str = "etcd-leases";
 pub(super) const LEASES: &str = "l";
+pub(super) const LISTINGS: &str = "a";
 pub(super) const LESSOR: &[u8] = b"n";
-/// The keys of a lease that one commit deletes, in bytes. Each key counts [`KEY_OVERHEAD`] more.
-const REVOKED_BYTES_MAX: usize = 4 << 20;
+/// Each key counts this many bytes more against the limit of a listing.
 const KEY_OVERHEAD: usize = 32;
 
 /// The value of a lease's record.
@@ -62,8 +60,8 @@ pub(crate) fn attachment_key(key: &[u8]) -> Bytes {
 }
 
 /// The key of the record that lists a key under its lease.
-fn listing(id: i64, key: &[u8]) -> Bytes {
-    [b"a", &id.to_be_bytes()[..], key].concat().into()
+pub(super) fn listing(id: i64, key: &[u8]) -> Bytes {
+    [LISTINGS.as_bytes(), &id.to_be_bytes()[..], key].concat().into()
 }
 
 /// Decodes the id of a lease or a node.
@@ -90,83 +88,34 @@ pub(super) async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> 
 /// A key that was written with a lease.
 pub(super) struct Attachment {
     pub(super) key: Bytes,
+    pub(super) listing: Bytes,
     /// The commit that attached it.
-    sequence: u64,
+    pub(super) sequence: u64,
     /// False if the key was deleted since, or written with another lease or none.
     pub(super) is_held: bool,
 }
 
-/// The first attachments of a lease, and whether they are all.
+/// The first attachments in a range of listings, and whether they are all.
 pub(super) async fn attachments(
     leases: &dyn View,
-    id: i64,
+    listings: KeyRange,
     bytes_max: usize,
 ) -> Result<(Vec<Attachment>, bool)> {
-    let (mut found, mut bytes, prefix) = (Vec::new(), 0, listing(id, b""));
+    let (mut found, mut bytes) = (Vec::new(), 0);
     let keys = leases.namespace("").await?.expect("every store has a main keyspace");
-    let mut rows = leases.scan(Scan::keys(KeyRange::prefix(&prefix)));
+    let mut rows = leases.scan(Scan::keys(listings));
     while let Some(row) = rows.try_next().await? {
-        let key = row.key.slice(prefix.len()..);
+        let key = row.key.slice(row.key.len().min(9)..);
         bytes += key.len() + KEY_OVERHEAD;
         if bytes > bytes_max {
             return Ok((found, false));
         }
         let Some(sequence) = written(leases, &row.key).await? else { continue };
-        found.push(Attachment { is_held: written(&*keys, &key).await? == Some(sequence), key, sequence });
+        let is_held = written(&*keys, &key).await? == Some(sequence);
+        found.push(Attachment { key, listing: row.key, sequence, is_held });
         tokio::task::coop::consume_budget().await;
     }
     Ok((found, true))
-}
-
-/// Deletes a lease and its keys. Gives up as soon as one of the `expected` records has another version.
-pub(super) async fn revoke(
-    records: &Arc<dyn Keyspace>,
-    id: i64,
-    expected: &[(Bytes, Option<u64>)],
-) -> Result<()> {
-    let begin = || Transaction::begin(Arc::clone(records));
-    let (mut transaction, mut has_range_conditions) = (begin().await?, true);
-    loop {
-        let (leases, mut batch) = (Arc::clone(transaction.view()), Batch::new());
-        for (key, sequence) in expected {
-            if written(&*leases, key).await? != *sequence {
-                return Ok(());
-            }
-            batch.when(key, sequence.map_or(Expect::Absent, Expect::Unmodified));
-        }
-        let (attachments, is_last) = attachments(&*leases, id, REVOKED_BYTES_MAX).await?;
-        if is_last {
-            transaction.delete(record(id));
-        }
-        if has_range_conditions {
-            // The commit fails if a client attaches another key first.
-            drop(transaction.scan(Scan::keys(KeyRange::prefix(listing(id, b"")))));
-        }
-        for Attachment { key, sequence, .. } in &attachments {
-            let is_newest = written(&*leases, &attachment_key(key)).await? == Some(*sequence);
-            for name in is_newest.then(|| attachment_key(key)).into_iter().chain([listing(id, key)]) {
-                batch.when(&name, Expect::Unmodified(*sequence)).delete(&name);
-            }
-        }
-        batch.in_namespace("");
-        for Attachment { key, sequence, .. } in attachments.iter().filter(|it| it.is_held) {
-            batch.when(key, Expect::Unmodified(*sequence)).delete(key);
-        }
-        transaction = match transaction.commit_with(batch).await {
-            Ok(_) if is_last => return Ok(()),
-            Ok(_) => begin().await?,
-            Err(error) if error.kind() == ErrorKind::Conflict => transaction.again().await?,
-            // A member is too old for conditions on ranges. The next lessor deletes the keys that this misses.
-            Err(error)
-                if error.kind() == ErrorKind::Unsupported
-                    && !error.is_outcome_unknown()
-                    && std::mem::take(&mut has_range_conditions) =>
-            {
-                begin().await?
-            }
-            Err(error) => return Err(error),
-        };
-    }
 }
 
 /// The ids in the records with this first letter, each once.

@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::lessor::{Query, ask};
 use super::records::{self, Granted, LEASES, NAMESPACE, SECONDS_MAX, present, record};
+use super::removal::revoke;
 use crate::errors;
 use crate::session::{Session, header_now};
 use crate::wire::{
@@ -98,7 +99,7 @@ impl Lease for Session {
         let caller = self.caller(&request).await?;
         let (id, prefix) = (request.get_ref().id, admit(&caller, true)?);
         find(self.leases().await?.as_deref(), &prefix, id).await?.ok_or_else(errors::lease_not_found)?;
-        records::revoke(&self.member.trusted.keyspace_of(NAMESPACE), id, &[]).await.map_err(errors::of)?;
+        revoke(&self.member.trusted.keyspace_of(NAMESPACE), id, &[]).await.map_err(errors::of)?;
         Ok(Response::new(LeaseRevokeResponse { header: header_now(&caller) }))
     }
 
@@ -114,8 +115,7 @@ impl Lease for Session {
             let (caller, session) = (caller.clone(), session.clone());
             async move { session.renew(&caller, Result::from_iter(ids)?).await }
         });
-        Ok(self
-            .stream(&metadata, answers.map_ok(|answers| stream::iter(answers).map(Ok)).try_flatten().boxed()))
+        self.stream(&metadata, answers.map_ok(|answers| stream::iter(answers).map(Ok)).try_flatten().boxed())
     }
 
     async fn lease_time_to_live(
@@ -133,7 +133,9 @@ impl Lease for Session {
         {
             (response.ttl, response.granted_ttl) = (ttl, granted.seconds.cast_signed());
             if let Some(leases) = leases.filter(|_| with_keys) {
-                let (found, _) = records::attachments(&*leases, id, usize::MAX).await.map_err(errors::of)?;
+                let listings = KeyRange::prefix(records::listing(id, b""));
+                let (found, _) =
+                    records::attachments(&*leases, listings, usize::MAX).await.map_err(errors::of)?;
                 response.keys.extend(
                     found.into_iter().filter(|it| it.is_held && it.key.starts_with(&prefix)).map(|it| it.key),
                 );

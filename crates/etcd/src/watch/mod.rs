@@ -7,3 +7,5 @@
 
 mod stream;
 mod watcher;
+
+pub(crate) use stream::ValueBytesMax;

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Wake as _;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -23,7 +24,8 @@ use crate::errors;
 use crate::ranges::range_of;
 use crate::session::{Session, header, revision};
 use crate::wire::{
-    WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion, watch_server::Watch,
+    KeyValue, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+    watch_server::Watch,
 };
 
 /// The capacity of the queue of responses to the client.
@@ -32,6 +34,14 @@ const WAITING_MAX: usize = 64;
 const NO_ID: i64 = -1;
 /// The events of a fragment, unless a single one is longer.
 const FRAGMENT_BYTES_MAX: usize = 1_536 << 10;
+/// A gRPC message ends at 2 GiB. This leaves room for the other fields of a response.
+const EVENTS_BYTES_MAX: usize = (2 << 30) - 1_024;
+/// How often a stream checks its token and the membership of the node.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// An extension of a request: a longer value cancels a watch.
+#[derive(Clone, Copy)]
+pub(crate) struct ValueBytesMax(pub(crate) usize);
 
 #[tonic::async_trait]
 impl Watch for Session {
@@ -41,17 +51,19 @@ impl Watch for Session {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (metadata, _, requests) = request.into_parts();
+        let (metadata, extensions, requests) = request.into_parts();
+        let value_bytes_max = extensions.get::<ValueBytesMax>().map_or(usize::MAX, |limit| limit.0);
         let (caller, keys) = (self.admit(&metadata).await?, Arc::clone(&self.member.keys));
         let ((responses, sent), (queue, ready)) = (mpsc::channel(WAITING_MAX), mpsc::unbounded_channel());
-        let mut stream = Watches { caller, keys, responses, queue, watchers: HashMap::new(), next_id: 0 };
+        let mut stream =
+            Watches { caller, keys, responses, queue, watchers: HashMap::new(), next_id: 0, value_bytes_max };
         tokio::spawn(async move {
             if let Err(status) = stream.serve(requests, ready).await {
                 // The client may have gone.
                 drop(stream.responses.send(Err(status)).await);
             }
         });
-        Ok(self.stream(&metadata, ReceiverStream::new(sent).boxed()))
+        self.stream(&metadata, ReceiverStream::new(sent).boxed())
     }
 }
 
@@ -62,6 +74,7 @@ struct Watches {
     queue: mpsc::UnboundedSender<i64>,
     watchers: HashMap<i64, Watcher>,
     next_id: i64,
+    value_bytes_max: usize,
 }
 
 impl Watches {
@@ -72,6 +85,8 @@ impl Watches {
     ) -> Result<(), Status> {
         // A client may close its side and keep listening.
         let mut requests = requests.fuse();
+        let mut checks = tokio::time::interval(CHECK_EVERY);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 Some(request) = requests.next() => match request?.request_union {
@@ -85,9 +100,19 @@ impl Watches {
                     watcher.readiness.is_queued.store(false, Ordering::SeqCst);
                     self.report(id, self.now()).await?;
                 }
+                _ = checks.tick(), if !self.watchers.is_empty() => self.check().await?,
                 () = self.responses.closed() => return Ok(()),
             }
         }
+    }
+
+    async fn check(&mut self) -> Result<(), Status> {
+        if let Err(status) = self.caller.check_watches().map_err(errors::of) {
+            for id in Vec::from_iter(self.watchers.keys().copied()) {
+                self.fail(id, status.clone()).await?;
+            }
+        }
+        Ok(())
     }
 
     fn now(&self) -> i64 {
@@ -179,6 +204,14 @@ impl Watches {
                 Ok(None) => break,
                 Err(status) => return self.fail(id, status).await,
             };
+            let lengths = all.iter().map(|event| prost::encoding::message::encoded_len(11, event));
+            let longest = if watcher.request.fragment { lengths.max().unwrap_or(0) } else { lengths.sum() };
+            let is_too_long = |row: &KeyValue| row.value.len() > self.value_bytes_max;
+            if longest > EVENTS_BYTES_MAX
+                || all.iter().any(|it| it.kv.iter().chain(&it.prev_kv).any(is_too_long))
+            {
+                return self.fail(id, errors::events_too_large(at)).await;
+            }
             let (mut events, mut bytes) = (Vec::new(), 0);
             for event in all {
                 bytes += event.encoded_len();

@@ -61,7 +61,7 @@ impl Watcher {
         // Revision 1 has no commit.
         let first =
             if (1..=now).contains(&request.start_revision) { request.start_revision.max(2) } else { now + 1 };
-        let log = open_log(caller, &range, sequence(first), sequence(request.start_revision)).await?;
+        let log = open_log(caller, &range, sequence(first), &request).await?;
         Ok(Self { request, readiness: Arc::new(readiness), range, log, peeked: None })
     }
 
@@ -124,7 +124,7 @@ impl Watcher {
                 }
                 Poll::Ready(_) => {
                     tokio::time::sleep(REOPEN_AFTER).await;
-                    self.log = open_log(caller, &self.range, next, start).await?;
+                    self.log = open_log(caller, &self.range, next, &self.request).await?;
                 }
             }
         }
@@ -184,18 +184,18 @@ impl Watcher {
     }
 }
 
-/// Opens the log at the commit `from`. Skips pruned commits before `start`, which the watch would not report.
+/// Opens the log at the commit `from`. Skips pruned commits before the start of the watch.
 async fn open_log(
     caller: &Guest,
     range: &KeyRange,
     mut from: u64,
-    start: u64,
+    watch: &WatchCreateRequest,
 ) -> Result<Box<dyn Watch>, Status> {
-    let keys = caller.keyspace();
+    let (keys, start) = (caller.keyspace(), sequence(watch.start_revision));
     loop {
         let request =
             keyspace::WatchRequest { filter: filter_of(range), from: Some(from), ..Default::default() };
-        let opened = keys.watch(request).await;
+        let opened = caller.watch_range(request, range.clone(), watch.progress_notify).await;
         let later = start.min(keys.sequence_seen() + 1);
         match opened {
             Err(error) if error.kind() == ErrorKind::NotRetained && from < later => from = later,

@@ -1,5 +1,6 @@
 //! Tests the protocol as etcd clients see it.
 
+mod ageing;
 mod beside_etcd;
 mod calls;
 mod contention;

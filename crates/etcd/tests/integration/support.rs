@@ -35,7 +35,7 @@ impl Served {
         builder.whole_history(true)
     }
 
-    async fn serve(node: Member) -> Self {
+    pub(crate) async fn serve(node: Member) -> Self {
         let address = free_address();
         node.serve_protocol(&address, Etcd::default()).await.unwrap();
         Self { node, channel: connect(&address), address }
