@@ -94,7 +94,10 @@ impl Backups {
                 Owner::Store(_) => "another store",
                 Owner::Cluster(_) => "another cluster",
             };
-            let text = format!("{} holds the backups of {other}; name another directory", dir.display());
+            let mut text = format!("{} holds the backups of {other}; name another directory", dir.display());
+            if std::mem::discriminant(&found) != std::mem::discriminant(&owner) {
+                text.push_str(" (a cluster shares none with a store, even if it has grown from that store)");
+            }
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         Ok(Self { dir: resolved, owner, options })

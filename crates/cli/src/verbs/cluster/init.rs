@@ -15,8 +15,9 @@ pub(super) fn run(global: &Global) -> Result<()> {
         output.json(&json!({ "changed": is_changed }))?;
     } else if is_changed {
         output.line(&format!(
-            "{path} is now the first node of a cluster. Start it with `pentad serve --store {path}`, and let \
-             other nodes join it with empty directories"
+            "{path} is now the first node of a cluster. Start it with `pentad serve --store {path}` and \
+             --certs or --insecure. Other nodes join it with empty directories. The backups of the cluster need a \
+             new backup directory"
         ))?;
     } else {
         output.line(&format!("{path} is a node already; nothing was changed"))?;

@@ -24,6 +24,8 @@ use crate::node_directory::{check_writable, is_plain_store};
 use crate::notify::notify;
 use crate::output::Output;
 
+const WHOLE_STORE: &str = "does not limit a server; give the clients tokens for that namespace";
+
 /// The data of a server.
 enum Data {
     Store,
@@ -38,6 +40,9 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     pentad_engine::give_back_freed_memory();
     start_log(arguments.log);
     raise_descriptor_limit();
+    if global.namespace().is_some() {
+        tracing::warn!("--namespace {WHOLE_STORE}");
+    }
     if let Some(file) = &arguments.config {
         tracing::info!(file = %file.display(), "settings are read from a file");
     }
@@ -111,6 +116,7 @@ fn start(
                 }
                 store => store?,
             };
+            tracing::info!("serving a plain store, without replication");
             Ok((options.start(Arc::new(Directory::new(store.clone()))).map_err(refused)?, Some(store)))
         }
         Data::Bucket(url) => {
@@ -207,11 +213,13 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
         return Ok(Data::Bucket(url));
     }
     let path = global.store()?;
-    refuse(&[("--read-only", arguments.read_only)], "is for the server of a bucket; a node takes --learner")?;
+    let read_only = [("--read-only", arguments.read_only)];
     if !arguments.standalone && !is_plain_store(path)? {
-        return Ok(Data::Node);
+        return refuse(&read_only, "is for the server of a bucket; a node takes --learner").map(|()| Data::Node);
     }
-    check_writable(path)?;
+    refuse(&read_only, "is for the server of a bucket; give the clients tokens with the scope `read`")?;
+    refuse(&[("--namespace", global.namespace().is_some())], WHOLE_STORE)?;
+    check_writable(path).map_err(|failure| failure.after("to start a node, omit --standalone".to_owned()))?;
     let why = "is for a node, and not for a plain store: `pentad cluster init` turns a store into the first node, and \
                further nodes join with empty directories";
     refuse(&for_nodes, why).map(|()| Data::Store)

@@ -22,7 +22,8 @@ use crate::text::escape::escape;
 pub(crate) fn run(global: &Global, arguments: &TokenArgs) -> Result<()> {
     let unnamed = || {
         Failure::Usage(
-            "tokens belong to a cluster: name some of its nodes with --endpoints HOST:PORT".to_owned(),
+            "tokens belong to a cluster: name some of its nodes with --endpoints HOST:PORT, or the server of a \
+             directory or a bucket".to_owned(),
         )
     };
     let endpoints = global.endpoints().ok_or_else(unnamed)?;
