@@ -141,6 +141,7 @@ impl SpaceManager {
         }
         let reclaimed_bytes = stats.compaction_reclaimed_bytes;
         let is_stale = reclaimed_bytes != self.reclaimed_bytes
+            || group.obsolete_snapshot_bytes()? > 0
             || group.view().unsaved_bytes() >= group.space().segment_bytes() / 2;
         if is_stale {
             self.snapshot(group).await?;

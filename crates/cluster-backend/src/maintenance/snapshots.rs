@@ -1,4 +1,4 @@
-//! Takes snapshots: when the log has grown, and when an operator asks.
+//! Takes snapshots: when the log has grown, when the last one keeps deleted files, and when an operator asks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,5 +49,25 @@ pub(super) async fn save(node: Arc<NodeState>, group: Group) {
         && !node.host.is_closing()
     {
         tracing::error!(%error, "cannot take a snapshot; the log grows until one can be taken");
+    }
+}
+
+/// The pause between two checks for files that only the snapshot keeps.
+const OBSOLETE_CHECK: Duration = Duration::from_secs(5);
+
+/// Replaces a snapshot that keeps many deleted files. Without writes, no other snapshot would follow.
+pub(super) async fn release_deleted_files(node: Arc<NodeState>) {
+    loop {
+        env::sleep(OBSOLETE_CHECK).await;
+        let Ok(group) = node.group() else { continue };
+        // Without hard links a snapshot copies the store, so its gain has to grow with the store.
+        let gain_min = (node.limits.snapshot_bytes / 4).max(group.view().store().disk_bytes() / 8);
+        let released = match group.obsolete_snapshot_bytes() {
+            Ok(bytes) if bytes > gain_min => group.force_snapshot().await,
+            checked => checked.map(drop),
+        };
+        if let Some(error) = released.err().filter(|_| !node.host.is_closing()) {
+            tracing::warn!(%error, "cannot release the deleted files of the snapshot; retrying");
+        }
     }
 }

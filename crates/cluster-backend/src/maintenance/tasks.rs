@@ -16,7 +16,7 @@ use pentad_client::wire::complete as wire;
 use pentad_client::wire::complete::stage::Step;
 use pentad_client::wire::complete::{command, operation};
 
-use super::snapshots::{save, wants_snapshot};
+use super::snapshots::{release_deleted_files, save, wants_snapshot};
 use super::{disk_space, health_monitor};
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
@@ -41,6 +41,7 @@ pub(crate) fn start(membership: &Arc<Membership>, health: &Arc<Health>) {
     let node = &membership.node;
     env::spawn(clock(Arc::clone(node)));
     env::spawn(uploads(Arc::clone(node)));
+    env::spawn(release_deleted_files(Arc::clone(node)));
     env::spawn(rounds(Arc::clone(membership)));
     env::spawn(disk_space::run(Arc::clone(membership)));
     env::spawn(health_monitor::run(Arc::clone(health)));

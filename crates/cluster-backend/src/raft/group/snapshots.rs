@@ -25,6 +25,11 @@ impl Group {
         self.take_snapshot(true).await
     }
 
+    /// The bytes that [`Group::force_snapshot`] would release. Lists the files of the store.
+    pub(crate) fn obsolete_snapshot_bytes(&self) -> Result<u64> {
+        self.snapshotter.obsolete_bytes()
+    }
+
     /// A snapshot of the present state for a backup. Its files exist until the last holder drops it.
     pub(crate) async fn backup(&self) -> Result<Arc<SnapshotFiles>> {
         self.snapshotter.take().await

@@ -138,6 +138,11 @@ impl GroupDirectory {
         open_store(path, create, self.options.clone())
     }
 
+    /// The names of the files of a store of this group.
+    pub(super) fn files_of(&self, store: &Store) -> Result<Vec<String>> {
+        self.path.join(store.path()).names()
+    }
+
     /// Removes a closed store of this group.
     pub(super) fn discard_store(&self, store: &Store) {
         self.path.join(store.path()).discard();

@@ -3,6 +3,7 @@
 //! Invariants: a snapshot under its final name is complete and durable. A snapshot from another node is
 //! verified byte by byte and opened before it replaces anything.
 
+use std::collections::HashSet;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -156,6 +157,17 @@ impl SnapshotFiles {
             Ok(wire::SnapshotFile { name, bytes })
         });
         sized.collect()
+    }
+
+    /// The bytes of the segments that are not among `names`, the files of the store (`docs/format.md` §12).
+    pub(super) fn bytes_beyond(&self, names: &[String]) -> Result<u64> {
+        let segments = names.iter().filter_map(|name| name.split_once('.'));
+        let segments: HashSet<_> = segments.collect();
+        let dropped = |file: &wire::SnapshotFile| {
+            let (id, rest) = file.name.strip_prefix("segments/")?.split_once('-')?;
+            (!segments.contains(&(id, rest.split_once('.')?.1))).then_some(file.bytes)
+        };
+        Ok(self.files()?.iter().filter_map(dropped).sum())
     }
 
     /// The directory with the files.

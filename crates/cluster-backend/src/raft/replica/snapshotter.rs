@@ -41,6 +41,11 @@ impl Snapshotter {
         self.newest().and_then(|newest| newest.meta.last_log_id).map(|id| id.index)
     }
 
+    /// The bytes of the newest snapshot that the store has compacted or deleted since.
+    pub(crate) fn obsolete_bytes(&self) -> Result<u64> {
+        self.newest().map_or(Ok(0), |newest| newest.bytes_beyond(&self.group.files_of(&self.view.store())?))
+    }
+
     /// Makes `snapshot` the newest, unless there is a newer one. The files of the replaced snapshot are
     /// removed after their last reader.
     pub(super) fn keep(&self, snapshot: Arc<SnapshotFiles>) {

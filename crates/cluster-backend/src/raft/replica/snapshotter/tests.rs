@@ -112,3 +112,17 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     let behind = view.progress().applied.unwrap().index - last.unwrap().index;
     assert!(view.unsaved_bytes() <= (behind + 2) * 3_000, "{} for {behind} entries", view.unsaved_bytes());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f33_a_snapshot_counts_the_files_that_its_store_has_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
+    apply(&mut applier, 0..300).await;
+    let (store, snapshotter) = (applier.view().store(), Arc::clone(applier.snapshotter()));
+    snapshotter.take().await.unwrap();
+    assert_eq!(snapshotter.obsolete_bytes().unwrap(), 0);
+    store.compact().unwrap();
+    pentad_testkit::until("the store drops its log", || snapshotter.obsolete_bytes().unwrap() > 400_000);
+    snapshotter.take_forced().await.unwrap();
+    assert_eq!(snapshotter.obsolete_bytes().unwrap(), 0);
+}
