@@ -340,7 +340,8 @@ impl<C: Caller> Keys<C> {
         }
     }
 
-    /// The number of keys in `bounds`.
+    /// The number of keys in `bounds`, in one call. A large range of a bucket can outlast the deadline of that call;
+    /// a view of [`Client::keyspace`](crate::Client::keyspace) counts it page by page.
     ///
     /// # Errors
     ///

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::Result;
+use crate::keyspace::{Consistency, Keyspace};
 use crate::watch::Watch;
 
 /// Takes the bytes that are done and their total, and says whether to continue.
@@ -93,4 +94,16 @@ pub struct Damage {
     pub sequence: Option<u64>,
     pub key: Option<Bytes>,
     pub what: String,
+}
+
+/// The number of entries in all namespaces.
+pub async fn all_entries(keyspace: &dyn Keyspace) -> Result<u64> {
+    let mut entries = 0;
+    for name in keyspace.namespaces(Consistency::Eventual).await?.names.iter().map(String::as_str).chain([""])
+    {
+        if let Some(namespace) = keyspace.namespace(name, false).await? {
+            entries += namespace.status(Consistency::Eventual).await?.entries;
+        }
+    }
+    Ok(entries)
 }

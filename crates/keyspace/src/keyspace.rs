@@ -331,6 +331,14 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         None
     }
 
+    /// Compacts the whole store, and blocks meanwhile. Reads and commits go on.
+    #[doc(hidden)]
+    fn compact_online(&self, observer: crate::files::Observer<'_>) -> Result<crate::files::Compacted> {
+        let refusal =
+            || Error::new(ErrorKind::Unsupported, format!("cannot compact {} from here", self.place()));
+        self.files().ok_or_else(refusal)?.compact(observer)
+    }
+
     /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
     #[doc(hidden)]
     fn implementation(&self) -> Option<&dyn Any> {

@@ -300,6 +300,22 @@ impl Transaction {
         Ok(self.part().keys[key].map(pending))
     }
 
+    /// Like [`Transaction::info`] for each key, with overlapping reads. Later calls of `info` read nothing for them.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::info`].
+    pub async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
+        self.check_running()?;
+        let part = self.part();
+        let unread = keys.iter().filter(|key| !part.keys.contains_key(*key) && part.write_of(key).is_none());
+        let unread = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(key)));
+        let lookups = Vec::from_iter(unread.iter().map(|key| Lookup::Key(key)));
+        let infos = self.checked(part.view.info_many(&lookups).await)?;
+        self.parts[self.selected].keys.extend(unread.into_iter().zip(infos));
+        Ok(())
+    }
+
     /// The rows of the view, merged with the transaction's own writes. The commit depends on the whole range,
     /// however many rows are read, except after [`Transaction::with_partial_ranges`].
     pub fn rows(&mut self, scan: Scan) -> Rows {

@@ -157,6 +157,12 @@ pub trait View: Debug + Send + Sync + 'static {
     /// The metadata of an entry. Its value is not read.
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>>;
 
+    /// [`View::info`] for several entries, in the order of `lookups`. The reads overlap.
+    async fn info_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Info>>> {
+        let reads = stream::iter(0..lookups.len()).map(|at| self.info(lookups[at]));
+        reads.buffered(READS_AT_ONCE).boxed().try_collect().await
+    }
+
     /// The value of an entry, and its metadata.
     async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
         let (value, info) = try_join(self.get(lookup), self.info(lookup)).await?;

@@ -9,11 +9,12 @@ mod watch;
 use std::sync::Arc;
 
 use futures_util::{TryStreamExt as _, stream};
+use pentad_keyspace::files::{Compacted, Observer, all_entries};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Batch, Bytes, Capabilities, Commit, Consistency, Error, ErrorKind, Info, Items, Keyspace, Lookup,
     Members, Namespaces, Outcome, Result, Status, Turn, Upload, Values, View as _, Watch, WatchRequest,
-    async_trait, escape_key,
+    async_trait, escape_key, wait,
 };
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
 
@@ -197,6 +198,21 @@ impl Keyspace for Bucket {
 
     fn applies_requests_once(&self) -> bool {
         true
+    }
+
+    fn compact_online(&self, _: Observer<'_>) -> Result<Compacted> {
+        let store =
+            self.writer().map_err(|error| error.context("only the writer of a bucket compacts it"))?;
+        let (done, entries) = (store.compact_tables(false)?, wait(all_entries(self))?);
+        Ok(Compacted {
+            segments_before: done.tables_before,
+            segments_after: done.tables_after,
+            bytes_before: done.bytes_before,
+            bytes_after: done.bytes_after,
+            entries,
+            damaged_segments: 0,
+            held_back_segments: 0,
+        })
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

@@ -3,8 +3,9 @@
 
 use std::time::Instant;
 
-use pentad_keyspace::{Consistency, wait};
-use pentad_object_backend::{ErrorKind, ObjectBackend, Verified};
+use pentad_keyspace::files::all_entries;
+use pentad_keyspace::wait;
+use pentad_object_backend::{ErrorKind, Verified};
 use serde_json::{Value, json};
 
 use super::open::options;
@@ -55,7 +56,7 @@ pub(crate) fn verify(global: &Global, url: &str) -> Result<()> {
 pub(crate) fn compact(global: &Global, url: &str, prune: bool) -> Result<()> {
     let backend = options(url)?.create(false).open(url)?;
     let pruned = if prune { backend.store().prune(u64::MAX)? } else { 0 };
-    let (done, entries) = (backend.store().compact()?, entries(&backend)?);
+    let (done, entries) = (backend.store().compact()?, wait(all_entries(&*backend.keyspace()))?);
     backend.close()?;
     let object = json!({
         "segments_before": done.tables_before,
@@ -76,18 +77,6 @@ pub(crate) fn compact(global: &Global, url: &str, prune: bool) -> Result<()> {
         counted(entries, "entry", "entries"),
     );
     print(global, &object, &line)
-}
-
-/// The number of entries in all namespaces.
-fn entries(backend: &ObjectBackend) -> Result<u64> {
-    let (keyspace, mut entries) = (backend.keyspace(), 0);
-    for name in wait(keyspace.namespaces(Consistency::Eventual))?.names.iter().map(String::as_str).chain([""])
-    {
-        if let Some(namespace) = wait(keyspace.namespace(name, false))? {
-            entries += wait(namespace.status(Consistency::Eventual))?.entries;
-        }
-    }
-    Ok(entries)
 }
 
 pub(super) fn print(global: &Global, object: &Value, line: &str) -> Result<()> {

@@ -19,8 +19,6 @@ use crate::client::Hold;
 use crate::wire::complete::view_request::Kind;
 use crate::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
 
-const BUCKET_READS_AT_ONCE: usize = 32;
-
 #[derive(Debug)]
 pub(super) struct Held {
     base: Retained,
@@ -150,10 +148,8 @@ impl View for Held {
     }
 
     async fn entry_many(&self, wanted: &[Lookup<'_>]) -> Result<Vec<Option<(Bytes, Info)>>> {
-        // A bucket's server reads the values of one call in turn, and each may take a request.
-        if wanted.is_empty() || self.base.client.serves_bucket() {
-            let reads = stream::iter(0..wanted.len()).map(|at| self.entry(wanted[at]));
-            return reads.buffered(BUCKET_READS_AT_ONCE).boxed().try_collect().await;
+        if wanted.is_empty() {
+            return Ok(Vec::new());
         }
         let entries = self.reading(lookups(true, true)).of(wanted).entries().map_ok(value_and_info);
         or_older(entries.try_collect().await, self.base.entry_many(wanted)).await
@@ -173,6 +169,11 @@ impl View for Held {
     }
 
     async fn count(&self, range: KeyRange) -> Result<u64> {
+        if self.base.client.serves_bucket() {
+            // The server has to download the range, which can outlast the deadline of one call.
+            let rows = self.scan(Scan::keys(range));
+            return rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await;
+        }
         let page = self.reading(Kind::Count(range.clone().into())).fetch().await;
         or_older(page.map(|page| page.keys), self.base.count(range)).await
     }

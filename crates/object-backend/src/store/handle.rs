@@ -387,12 +387,25 @@ impl Store {
     ///
     /// As [`Store::commit`], and if a table is damaged. No error changes an entry.
     pub fn compact(&self) -> Result<Compacted> {
+        self.compact_tables(true)
+    }
+
+    /// Without `reclaims`, running reads keep the replaced tables until their usual collection. The sizes then cover
+    /// only the current tables.
+    pub(crate) fn compact_tables(&self, reclaims: bool) -> Result<Compacted> {
         let Side::Writer { pieces: Pieces { db, maintenance, .. }, .. } = &self.shared.side else {
             return Err(self.read_only());
         };
         let tables = || db.manifest().all_sst_views().count() as u64;
+        let bytes = async || match reclaims {
+            true => self.object_bytes().await,
+            false => Ok(db.manifest().all_sst_views().map(|view| view.estimate_size()).sum()),
+        };
         self.wait(async {
-            let (tables_before, bytes_before) = (tables(), self.object_bytes().await?);
+            if !reclaims {
+                maintenance.flush(db).await?;
+            }
+            let (tables_before, bytes_before) = (tables(), bytes().await?);
             self.order(Job::Upgrade).await?;
             self.order(Job::Sweep).await?;
             maintenance.flush(db).await?;
@@ -401,8 +414,10 @@ impl Store {
             // waits for a running commit, which may still read the replaced tables.
             self.order(Job::Sweep).await?;
             maintenance.flush(db).await?;
-            maintenance.reclaim(db).await?;
-            let bytes_after = self.object_bytes().await?;
+            if reclaims {
+                maintenance.reclaim(db).await?;
+            }
+            let bytes_after = bytes().await?;
             Ok(Compacted { tables_before, tables_after: tables(), bytes_before, bytes_after })
         })
     }

@@ -87,6 +87,18 @@ fn a_sweep_overlaps_its_lookups() {
 }
 
 #[test]
+fn a_transaction_overlaps_the_lookups_that_it_prefetches() {
+    assert_overlaps(&filled(100, 4_000), 1, |store| {
+        let main = wait(store.namespace("", false)).unwrap().unwrap();
+        let mut transaction = wait(pentad_keyspace::Transaction::begin(main)).unwrap();
+        let keys = Vec::from_iter((0..=100).map(|key| format!("{key:04}").into()));
+        transaction.delete("0007");
+        wait(transaction.prefetch_info(&keys)).unwrap();
+        assert_eq!(keys.iter().filter_map(|key| wait(transaction.info(key)).unwrap()).count(), 99);
+    });
+}
+
+#[test]
 fn calls_by_age_and_by_hash_overlap_their_lookups() {
     let service = filled(100, 4_000);
     let list = |store: &dyn Keyspace| {

@@ -9,6 +9,7 @@ use crate::refusal::{Outcome, wrong};
 use crate::reply::Reply;
 
 pub(super) async fn delete(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    keys.prefetch_info(arguments).await?;
     let mut deleted = 0;
     for key in arguments {
         if keys.info(key).await?.is_some() {
@@ -20,6 +21,7 @@ pub(super) async fn delete(keys: &mut Database, arguments: &[Bytes]) -> Outcome 
 }
 
 pub(super) async fn count(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    keys.prefetch_info(arguments).await?;
     let mut found = 0;
     for key in arguments {
         found += i64::from(keys.info(key).await?.is_some());

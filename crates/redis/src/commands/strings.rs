@@ -117,6 +117,7 @@ pub(super) fn set_many(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
 
 pub(super) async fn set_many_if_absent(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_pairs(keys, arguments, "msetnx")?;
+    keys.prefetch_info(&Vec::from_iter(arguments.iter().step_by(2).cloned())).await?;
     for pair in arguments.chunks_exact(2) {
         if keys.info(&pair[0]).await?.is_some() {
             return Ok(Reply::yes(false));

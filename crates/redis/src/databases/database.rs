@@ -73,15 +73,12 @@ impl Database {
 
     /// The same for several keys. Without writes, they count as one call against the rate of the token.
     pub(crate) async fn read_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
-        let mut values = Vec::new();
-        if self.is_read_only {
+        let values = if self.is_read_only {
             let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
-            values = self.transaction.view().get_many(&lookups).await?;
+            self.transaction.view().get_many(&lookups).await?
         } else {
-            for key in keys {
-                values.push(self.get(key).await?);
-            }
-        }
+            self.transaction.get_many(keys).await?
+        };
         values.iter().for_each(|value| self.count(value.is_some()));
         Ok(values)
     }
@@ -92,6 +89,11 @@ impl Database {
 
     pub(crate) async fn info(&mut self, key: &[u8]) -> Result<Option<Pending>> {
         self.transaction.info(key).await
+    }
+
+    /// Looks several keys up together, because each can take a request to a bucket.
+    pub(crate) async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
+        if keys.len() > 1 { self.transaction.prefetch_info(keys).await } else { Ok(()) }
     }
 
     pub(crate) fn scan(&mut self, scan: Scan) -> Items<Row> {

@@ -118,11 +118,12 @@ impl Session {
         }
         let main = self.caller().view(Consistency::Linearizable).await?;
         let view = main.namespace(&self.namespace).await?;
-        for key in keys {
-            let version = match &view {
-                Some(view) => view.info(Lookup::Key(key)).await?.map(|info| info.sequence),
-                None => None,
-            };
+        let infos = match &view {
+            Some(view) => view.info_many(&Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)))).await?,
+            None => vec![None; keys.len()],
+        };
+        for (key, info) in keys.iter().zip(infos) {
+            let version = info.map(|info| info.sequence);
             let (namespace, key) = (Arc::clone(&self.namespace), Bytes::copy_from_slice(key));
             let entry = self.watched.entry((Arc::clone(&namespace), key.clone()));
             entry.or_insert(Watched { namespace, key, version, after: main.sequence() });

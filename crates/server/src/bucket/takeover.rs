@@ -199,7 +199,11 @@ impl Candidate {
             }
         }
         self.missed = self.missed.saturating_add(1);
-        if self.has_newer_claim().await? || (self.missed < MISSED_MAX && !is_vacant) {
+        // A writer that has failed would probably fail again, so its standbys go first.
+        let is_standby = |member: &wire::Member| member.role() == Role::Follower && member.id != me.node_id;
+        let makes_way = self.claim.writer == me && self.server.members.load().iter().any(is_standby);
+        let missed_max = if makes_way { 5 * MISSED_MAX } else { MISSED_MAX };
+        if self.has_newer_claim().await? || (self.missed < missed_max && !is_vacant) {
             return Ok(());
         }
         self.roster.forget_leader();

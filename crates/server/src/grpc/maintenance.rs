@@ -12,12 +12,13 @@ use pentad_client::wire;
 use pentad_client::wire::maintenance_response::Event;
 use pentad_client::wire::maintenance_server::Maintenance;
 use pentad_client::wire::{MaintenanceProgress as Progress, MaintenanceResponse};
-use pentad_keyspace::files::{Compacted, Damage, Files, Observer, Verified};
+use pentad_keyspace::files::{Compacted, Damage, Observer, Verified};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::access::Service;
+use crate::backend::Source;
 use crate::error::{FailureKind, Result, failure, failure_of, stopped};
 use crate::host::{blocking, spawn};
 
@@ -105,7 +106,7 @@ impl Job {
         if request.catch_up {
             service.backend.refresh(CATCH_UP_MAX).await?;
         }
-        let report = self.run(|store, observer| store.compact(observer)).await?;
+        let report = self.run(|source, observer| source.keyspace.compact_online(observer)).await?;
         let (before, after) = (report.bytes_before, report.bytes_after);
         service
             .host
@@ -119,7 +120,7 @@ impl Job {
     async fn verify(self) -> Result<Vec<Event>> {
         let service = Arc::clone(&self.service);
         let Verified { segments, frames, entries, bytes, damage } =
-            self.run(|store, observer| store.verify(observer)).await?;
+            self.run(|source, observer| source.files()?.verify(observer)).await?;
         if let Some(first) = damage.first() {
             let (count, file) = (damage.len(), &first.file);
             let text =
@@ -133,13 +134,13 @@ impl Job {
     /// Waits for its turn, and runs `work` on a thread that may block.
     async fn run<T: Send + 'static>(
         self,
-        work: impl FnOnce(&dyn Files, Observer<'_>) -> pentad_keyspace::Result<T> + Send + 'static,
+        work: impl FnOnce(&Source, Observer<'_>) -> pentad_keyspace::Result<T> + Send + 'static,
     ) -> Result<T> {
         let turn = self.turn.lock_owned().await;
         let worked = blocking(move || {
             let (_turn, source) = (turn, self.service.backend.current()?);
             let is_replaced = || self.service.backend.is_replaced(&source.generation);
-            let result = work(source.files()?, &mut |done_bytes, total_bytes| {
+            let result = work(&source, &mut |done_bytes, total_bytes| {
                 let is_wanted = self.progress.send(Progress { done_bytes, total_bytes }).is_ok();
                 if is_wanted && is_replaced() == Ok(false) {
                     ControlFlow::Continue(())

@@ -1,9 +1,9 @@
 //! `Cursor`: answers a read on a view page by page, and long values piece by piece.
 //!
 //! Invariants:
-//! - A page ends after 1 MiB, or with the first piece of a long value. Each further piece is a page.
+//! - A page ends after 1 MiB, by its timer, or with the first piece of a long value. Each further piece is a page.
 //! - A scan without a limit begins with short pages, because its caller may need only a few rows.
-//! - A cursor only saves work: a new one answers the same request with the same page. It holds no copy of a value.
+//! - A cursor only saves work: a new one answers the same request with the same entries. It holds no copy of a value.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use prost::Message as _;
 use tokio::sync::Semaphore;
 
 use super::view::GuestView;
-use crate::reads::{LANES, range_of};
+use crate::reads::{LANES, PageTimer, range_of};
 
 /// The rows and the bytes after which the first pages of a scan without a limit end.
 const FIRST_PAGES: [(usize, usize); 3] = [(16, 16 << 10), (256, 64 << 10), (4_096, 256 << 10)];
@@ -38,6 +38,7 @@ pub(super) struct Cursor {
     long: Option<Found>,
     /// The rest of a listing by age, whose order is expensive.
     listing: Option<Items<Found>>,
+    timer: PageTimer,
 }
 
 /// An entry. A long value is in `pieces`, and its length in `missing_bytes`.
@@ -96,6 +97,7 @@ impl Cursor {
             return Ok(page);
         }
         let skip = request.skip_bytes;
+        self.timer = PageTimer::start(&view.keyspace());
         match &request.kind {
             Some(Kind::Open(_)) => {}
             Some(Kind::Lookups(wanted)) => {
@@ -159,7 +161,7 @@ impl Cursor {
                     return Ok(false);
                 }
             }
-            page.has_more |= bytes >= bytes_max;
+            page.has_more |= bytes >= bytes_max || self.timer.is_over();
         }
         Ok(true)
     }
@@ -193,10 +195,15 @@ fn lookups<'r>(view: &GuestView, wanted: &'r ViewLookups) -> Result<BoxStream<'r
         let (view, lookup) = (Arc::clone(&view), lookups[at]);
         async move { (view.info(lookup).await, view, lookup) }
     });
-    let entries = infos
-        .buffered(LANES)
-        .then(move |(info, view, lookup)| async move { look_up(&view, lookup, info?, wanted).await });
-    Ok(entries.boxed())
+    let mut bytes = 0_u64;
+    let infos = infos.buffered(LANES).take_while(move |(info, ..)| {
+        let fits = !wanted.values || bytes < PAGE_BYTES_MAX as u64;
+        bytes = bytes.saturating_add(info.iter().flatten().map(|info| info.length).sum());
+        std::future::ready(fits)
+    });
+    let entries =
+        infos.map(move |(info, view, lookup)| async move { look_up(&view, lookup, info?, wanted).await });
+    Ok(entries.buffered(LANES).boxed())
 }
 
 async fn look_up(
@@ -287,5 +294,22 @@ fn values_of(values: ViewValues) -> Values {
         ViewValues::Unspecified => Values::All,
         ViewValues::Short => Values::Short,
         ViewValues::None => Values::None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn f33_a_page_of_slow_rows_ends_before_the_deadline_of_its_call() {
+        let rows = stream::iter(0..100).then(|_| tokio::time::sleep(Duration::from_millis(300)));
+        let mut rows = rows.map(|()| Ok(Found::new(ViewEntry::default(), Values::None))).boxed();
+        let mut cursor = Cursor { timer: PageTimer(Some(tokio::time::Instant::now())), ..Cursor::default() };
+        let mut page = ViewResponse::default();
+        cursor.fill(&mut page, &mut rows, 0, PAGE_BYTES_MAX).await.unwrap();
+        assert_eq!((page.entries.len(), page.has_more), (7, true));
     }
 }

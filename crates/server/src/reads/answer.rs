@@ -1,6 +1,5 @@
 //! Answers the reads by key, and those of the batch log and of the extent.
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_client::wire::complete::{self as wire, reply::Kind as Reply, within_request::Kind as Read};
 use pentad_keyspace::{Bytes, Consistency, KeyRange, Keyspace, Lookup, Result, View};
 
@@ -98,8 +97,7 @@ async fn values_of(view: &dyn View, keys: &[Bytes], is_local: bool) -> Result<Ve
             continue;
         }
         let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
-        let infos = Vec::from_iter(lookups.iter().map(|lookup| view.info(*lookup)));
-        let infos: Vec<_> = stream::iter(infos).buffer_unordered(LANES).try_collect().await?;
+        let infos = view.info_many(&lookups).await?;
         let length: u64 = infos.iter().flatten().map(|info| info.length).sum();
         check_answer("an answer", usize::try_from(length).unwrap_or(usize::MAX))?;
         view.get_many(&lookups).await?.into_iter().try_for_each(&mut add)?;

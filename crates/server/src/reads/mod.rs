@@ -26,7 +26,7 @@ pub(crate) use answer::{LANES, answer, consistency_of};
 pub use bounds::range_of;
 pub(crate) use feeds::Feeds;
 pub(crate) use newest_first::newest_first;
-pub(crate) use pages::{retained, sampled_estimate};
+pub(crate) use pages::{PageTimer, retained, sampled_estimate};
 pub use sizes::ANSWER_BYTES_MAX;
 pub(crate) use sizes::check_answer;
 pub(crate) use watch::watch;

@@ -21,6 +21,21 @@ use super::{page_token, range_of};
 /// The number of rows whose average size stands for a range.
 const SAMPLE_ROWS: usize = 100;
 
+/// Ends a page after two seconds, so that a slow download does not reach the deadline of its call.
+#[derive(Default)]
+pub(crate) struct PageTimer(pub(crate) Option<tokio::time::Instant>);
+
+impl PageTimer {
+    /// A keyspace with estimates has its index at hand, and needs no timer.
+    pub(crate) fn start(keyspace: &dyn Keyspace) -> Self {
+        Self((!keyspace.capabilities().estimates).then(tokio::time::Instant::now))
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.0.is_some_and(|start| start.elapsed().as_secs() >= 2)
+    }
+}
+
 pub(super) async fn view(keyspace: &dyn Keyspace, at: Option<u64>) -> Result<Arc<dyn View>> {
     keyspace.view(at.map_or(At::Now(Consistency::Eventual), At::Commit)).await
 }
@@ -89,11 +104,15 @@ pub(super) async fn page(
         }),
         0,
     );
+    // A caller with a limit may read one page only. The next page of one view fails after any commit.
+    let (timer, may_end) = (PageTimer::start(keyspace), request.limit == 0 && !request.one_view);
     while let Some(Row { key, value, deadline }) = rows.try_next().await? {
         let row = wire::Row { key, value: value.unwrap_or_default(), deadline_ns: deadline };
         bytes += bytes_of(&row);
         if let Some(last) = page.rows.last()
-            && (bytes > PAGE_BYTES_MAX || page.rows.len() == request.limit as usize)
+            && (bytes > PAGE_BYTES_MAX
+                || page.rows.len() == request.limit as usize
+                || (may_end && timer.is_over()))
         {
             let view = request.one_view.then(|| (view.sequence(), view.time()));
             page.token = page_token::encode(&PageToken { key: last.key.clone(), view }, request);

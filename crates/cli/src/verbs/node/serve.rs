@@ -215,7 +215,8 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
     let path = global.store()?;
     let read_only = [("--read-only", arguments.read_only)];
     if !arguments.standalone && !is_plain_store(path)? {
-        return refuse(&read_only, "is for the server of a bucket; a node takes --learner").map(|()| Data::Node);
+        return refuse(&read_only, "is for the server of a bucket; a node takes --learner")
+            .map(|()| Data::Node);
     }
     refuse(&read_only, "is for the server of a bucket; give the clients tokens with the scope `read`")?;
     refuse(&[("--namespace", global.namespace().is_some())], WHOLE_STORE)?;

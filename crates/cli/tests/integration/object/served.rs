@@ -177,6 +177,8 @@ fn a_standby_forwards_writes_and_a_read_only_server_refuses_them() {
     shell.ends("serve --store URL/served --insecure --etcd 127.0.0.1:0", 2, "--etcd needs a node");
     let writer = Server::start(&shell, "--insecure");
     until("it writes", || writer.is_writer());
+    shell.done(&format!("--endpoints {} put kept 1", writer.address));
+    assert!(shell.done(&format!("--endpoints {} compact", writer.address)).text().contains("1 entry kept"));
     let [standby, reader] = ["--insecure", "--insecure --read-only"].map(|it| Server::start(&shell, it));
     let ask = |server: &Server, line| reply(send(&server.redis, line)).unwrap();
     assert_eq!([ask(&standby, "INCR n"), ask(&reader, "GET n")], [":1", "1"]);
@@ -184,6 +186,7 @@ fn a_standby_forwards_writes_and_a_read_only_server_refuses_them() {
     until("the page lists all", || {
         ["leader", "follower", "learner"].iter().all(|role| reader.page("/").contains(role))
     });
+    shell.ends(&format!("--endpoints {} compact", reader.address), 3, "only the writer");
     // A verb takes the store from the writer, and a server takes it back.
     shell.done("--store URL/served put n 5");
     until("a server writes", || ask(&standby, "SET other 1") == "+OK");
