@@ -4,10 +4,12 @@
 //! programs use the store that yours has open.
 //!
 //! ```
-//! let store = pentad_any::Store::in_memory()?;
-//! let server = pentad_server::Server::builder().listen("127.0.0.1:0").start(store.keyspace().clone())?;
+//! # fn serve(keyspace: std::sync::Arc<dyn pentad_keyspace::Keyspace>) -> pentad_keyspace::Result<()> {
+//! // With `pentad-any`, the keyspace is `store.keyspace().clone()`.
+//! let server = pentad_server::Server::builder().listen("127.0.0.1:0").start(keyspace)?;
 //! println!("clients open pentad://{}", server.address().expect("it listens"));
-//! # Ok::<(), pentad_any::Error>(())
+//! # Ok(())
+//! # }
 //! ```
 //!
 //! [`Server::serve_protocol`] adds a port for the clients of another [`Protocol`], such as `pentad-redis`.
