@@ -434,9 +434,10 @@ impl Committer {
         let mut names = large_vec(count);
         steps.iter().for_each(|step| names.extend(step.items().iter().map(Item::name)));
         entries.positions = large_vec(count);
+        // Before the lookups, because a sweep may remove a found version and then its tombstone.
+        let tombstones = self.state.index.range_tombstones();
         entries.before = self.state.index.resolve(&names);
         let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
-        let tombstones = self.state.index.range_tombstones();
         if tombstones.is_empty() && ranges().next().is_none() {
             return;
         }
