@@ -83,7 +83,7 @@ impl Store {
     pub fn forget_history(&self) {
         let state = self.state();
         state.end_history();
-        if self.handle.forwards() {
+        if self.handle.is_shared() {
             state
                 .background_errors
                 .record("forgetting the history", self.handle.command(&Command::ForgetHistory));

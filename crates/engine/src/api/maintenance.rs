@@ -12,6 +12,7 @@ use crate::maintenance::compaction::CompactReport;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::open::follow::PinnedStore;
 use crate::options::Options;
+use crate::processes::handle::Route;
 use crate::processes::request::Command;
 use crate::progress::{Answer, Progress};
 
@@ -37,10 +38,9 @@ impl Store {
     /// As [`Store::compact`]; [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` returned
     /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then nothing has changed.
     pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
-        if self.handle.forwards() {
+        let Route::Local(store, _permit) = self.handle.route(&[])? else {
             return self.handle.command(&Command::Compact);
-        }
-        let store = self.handle.current();
+        };
         let mut report = |done| progress(done).flow();
         let limiter = RateLimiter::with_progress(&store.state, &mut report);
         store.state.lifecycle.poison_on_panic("compacting", || store.maintenance.compact(&limiter))
@@ -87,7 +87,8 @@ impl Store {
     #[cfg(feature = "sim")]
     #[doc(hidden)]
     pub fn maintain_while_busy(&self) -> Result<()> {
-        self.handle.current().maintenance.maintain(crate::maintenance::compaction::GarbageLimit::Busy)
+        let Route::Local(store, _permit) = self.handle.route(&[])? else { return self.maintain() };
+        store.maintenance.maintain(crate::maintenance::compaction::GarbageLimit::Busy)
     }
 }
 

@@ -131,9 +131,9 @@ pub(crate) fn inspect_damaged(
 
 /// The locks on the directory of a store and on its lock file.
 #[derive(Debug)]
-struct StoreLock {
+pub(super) struct StoreLock {
     _file: Option<Box<dyn Lock>>,
-    _dir: Option<Box<dyn Lock>>,
+    pub(super) directory: Option<Box<dyn Lock>>,
 }
 
 impl Lock for StoreLock {}
@@ -144,6 +144,10 @@ impl Lock for StoreLock {}
 /// directory itself is locked too. The lock file excludes older versions of Pentad, which refuse a store
 /// without it; a writer creates it again.
 pub(crate) fn take_lock(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<Box<dyn Lock>> {
+    Ok(Box::new(take_both_locks(disk, dir, mode)?))
+}
+
+pub(super) fn take_both_locks(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<StoreLock> {
     let take = |path: &Path, taken: io::Result<Option<Box<dyn Lock>>>, tolerated| match taken {
         Ok(Some(lock)) => Ok(Some(lock)),
         Ok(None) => {
@@ -161,7 +165,7 @@ pub(crate) fn take_lock(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<B
         make_lock(disk, &path)?;
         of_file = take(&path, disk.lock(&path, mode), None)?;
     }
-    Ok(Box::new(StoreLock { _file: of_file, _dir: of_dir }))
+    Ok(StoreLock { _file: of_file, directory: of_dir })
 }
 
 /// Opens the directory at `path`. Returns its canonical path, and an environment in which that path always

@@ -54,7 +54,7 @@ impl Head {
     }
 }
 
-/// A fact about a living process.
+/// A fact about a living process. A deposed leader keeps its flags while it is paused.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Flag {
     /// It holds the lock of the store, and admits no other writer.
@@ -73,6 +73,10 @@ pub(crate) enum Flag {
     Scanning,
     /// It has found no head, and relies on that for one [`LEASE`].
     Polling,
+    /// It has raised `Changing`, and has not published yet. Older versions lack this flag and the next one.
+    Recovering,
+    /// It has published this epoch.
+    Epoch(u64),
     /// It may open this segment by its name.
     Pin(SegmentId),
     /// It is a member whose receipts have this number.
@@ -90,6 +94,8 @@ impl From<Flag> for u64 {
             Flag::Reader => 5,
             Flag::Scanning => 6,
             Flag::Polling => 7,
+            Flag::Recovering => 8,
+            Flag::Epoch(epoch) => (3 << 60) + epoch % (1 << 32),
             Flag::Pin(segment) => 64 + segment.0 % (1 << 61),
             Flag::Slot(number) => (1 << 62) + number,
         }
@@ -110,7 +116,7 @@ impl Flags {
         Ok(directory.map(|directory| Self { directory, path: dir.to_owned() }))
     }
 
-    fn checked<T>(&self, result: io::Result<T>) -> Result<T> {
+    pub(super) fn checked<T>(&self, result: io::Result<T>) -> Result<T> {
         result.map_err(|e| Error::io("lock", &self.path, &e))
     }
 
@@ -120,6 +126,15 @@ impl Flags {
 
     pub(crate) fn lower(&self, flag: Flag) -> Result<()> {
         self.checked(self.directory.lower(flag))
+    }
+
+    pub(super) fn pin_below(&self, end: SegmentId) -> Result<()> {
+        self.checked(self.directory.raise_all(Flag::Pin(SegmentId(0)).into()..Flag::Pin(end).into()))
+    }
+
+    /// Whether the writer of this epoch leads the store. If not, only the lock shows whether another one does.
+    pub(crate) fn has_leader(&self, epoch: u64) -> Result<bool> {
+        Ok(self.is_raised(Flag::Leader)? && self.is_raised(Flag::Epoch(epoch))?)
     }
 
     /// Whether another holder has raised the flag.

@@ -10,6 +10,7 @@
 //! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
 //! | append | [`writer`], [`frame_writer`], [`aligned_writer`] |
 //! | let other processes read | [`head`], [`publisher`] |
+//! | replace a paused leader | [`leadership`] |
 //! | work on a full disk | [`reserve`] |
 //! | keep the segments of an open store | [`segment`], [`segment_table`] |
 //! | read frames, commits and values | [`frame_reader`], [`frame_lookup`], [`commit_search`], [`payload`] |
@@ -30,6 +31,7 @@ pub(crate) mod frame_lookup;
 pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;
 pub(crate) mod head;
+pub(crate) mod leadership;
 pub(crate) mod payload;
 pub(crate) mod publisher;
 pub(crate) mod recovery;

@@ -9,8 +9,9 @@ use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use super::create::discard;
-use super::directory::take_lock;
+use super::directory::{StoreLock, take_both_locks};
 use super::head::{Flag, Flags, Head, LEASE, Word};
+use super::leadership::Leadership;
 use super::writer::LogWriter;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Access, Disk, Lock, LockMode, SharedWords};
@@ -27,24 +28,24 @@ const LOCK_ATTEMPTS_MAX: u32 = 200;
 pub(crate) struct WriterLock {
     /// `None` if processes cannot share a store on this disk.
     pub(crate) publisher: Option<Arc<Publisher>>,
-    _lock: Box<dyn Lock>,
+    /// The lock of a writer without a publisher.
+    _lock: Option<StoreLock>,
 }
 
 impl Lock for WriterLock {}
 
 impl Drop for WriterLock {
     fn drop(&mut self) {
-        // The flags end before the lock, so that nobody takes them for those of the next writer.
-        self.publisher.iter().for_each(|publisher| publisher.flags.directory.lower_all());
+        self.publisher.iter().for_each(|publisher| publisher.leadership.end());
     }
 }
 
 impl WriterLock {
     /// Takes the lock, as the only writer or as the leader of a shared store.
     pub(crate) fn take(disk: &Arc<dyn Disk>, dir: &Path, is_shared: bool) -> Result<Self> {
-        let take = || take_lock(&**disk, dir, LockMode::Exclusive);
+        let take = || take_both_locks(&**disk, dir, LockMode::Exclusive);
         let Some(flags) = Flags::open(&**disk, dir)? else {
-            return Ok(Self { publisher: None, _lock: take()? });
+            return Ok(Self { publisher: None, _lock: Some(take()?) });
         };
         let mut attempts = 0;
         let lock = loop {
@@ -65,7 +66,12 @@ impl WriterLock {
         };
         flags.raise(if is_shared { Flag::Leader } else { Flag::Exclusive })?;
         let (disk, head, pinned) = (Arc::clone(disk), OnceLock::new(), Mutex::default());
-        Ok(Self { publisher: Some(Arc::new(Publisher { flags, disk, head, pinned })), _lock: lock })
+        let flags = Arc::new(flags);
+        let leadership = Arc::new(Leadership::new(Arc::clone(&flags), lock));
+        Ok(Self {
+            publisher: Some(Arc::new(Publisher { flags, leadership, disk, head, pinned })),
+            _lock: None,
+        })
     }
 }
 
@@ -81,7 +87,8 @@ fn refusal(dir: &Path) -> Error {
 /// The writer's side of the head and the flags.
 #[derive(Debug)]
 pub(crate) struct Publisher {
-    pub(crate) flags: Flags,
+    pub(crate) flags: Arc<Flags>,
+    pub(crate) leadership: Arc<Leadership>,
     disk: Arc<dyn Disk>,
     /// The log writer owns the map, so a closed store has none.
     head: OnceLock<Weak<Head>>,
@@ -106,6 +113,8 @@ impl Publisher {
             writer.head = Some(head);
             writer.publish();
             self.flags.raise(Flag::Publishing)?;
+            self.flags.raise(Flag::Epoch(writer.epoch.into()))?;
+            self.flags.lower(Flag::Recovering)?;
             if self.flags.is_raised(Flag::Polling)? {
                 std::thread::sleep(2 * LEASE);
             }

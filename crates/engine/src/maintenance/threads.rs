@@ -91,26 +91,36 @@ impl Threads {
         self.tasks().push(commit);
 
         let mut merger = Merger::new(state);
-        let task = self.add(maintenance, Lane::Index, "merging the index", move |of, _| merger.run(of));
+        let task = self.add(maintenance, Lane::Index, "merging the index", move |of, _| {
+            // A merge changes no file, but a deposed leader must not report the expiries of outdated keys.
+            with_permit(of, || Some(Duration::ZERO))?;
+            merger.run(of)
+        });
         state.index.merge_requested.connect(&task);
         state.index.merge_may_be_due.connect(&task);
 
         let mut compactor = Compactor::new(state);
-        let task = self.add(maintenance, Lane::Bulk, "compacting", move |of, stop| compactor.run(of, stop));
+        let task = self.add(maintenance, Lane::Bulk, "compacting", move |of, stop| {
+            with_permit(of, || compactor.run(of, stop))
+        });
         maintenance.compaction_may_be_due.connect(&task);
         state.pins.oldest_released.connect(&task);
         self.compactor.get_or_init(|| task);
 
         let mut marker = Marker::new(state);
-        let task = self.add(maintenance, Lane::Urgent, "writing a sync marker", move |of, _| marker.run(of));
+        let task = self.add(maintenance, Lane::Urgent, "writing a sync marker", move |of, _| {
+            with_permit(of, || marker.run(of))
+        });
         Marker::triggers(state).into_iter().for_each(|trigger| trigger.connect(&task));
         // The last process may have left work.
         state.changed.fire();
 
         let task = self.add(maintenance, Lane::Bulk, "removing old receipts", |of, _| {
-            of.sweep_receipts();
-            of.state.receipts.sweep_is_due.take();
-            Some(if of.state.receipts.sweep_is_due.arm() { 60 * delay::SECOND } else { Duration::ZERO })
+            with_permit(of, || {
+                of.sweep_receipts();
+                of.state.receipts.sweep_is_due.take();
+                Some(if of.state.receipts.sweep_is_due.arm() { 60 * delay::SECOND } else { Duration::ZERO })
+            })
         });
         state.receipts.sweep_is_due.connect(&task);
         if maintenance.has_receipts() {
@@ -214,6 +224,13 @@ impl Threads {
         let tasks = std::mem::take(&mut *self.tasks());
         tasks.iter().for_each(Task::stop);
     }
+}
+
+/// Runs a task that changes files. The tasks of a deposed leader sleep.
+fn with_permit(of: &Maintenance, work: impl FnOnce() -> Option<Duration>) -> Option<Duration> {
+    let permit = of.state.permit();
+    of.state.background_errors.record("locking the store", permit.as_ref().map_err(Error::clone));
+    permit.map_or(Some(delay::SECOND), |permit| permit.and_then(|_permit| work()))
 }
 
 /// The state of the watch task. After its drop, commits wake the watches directly.

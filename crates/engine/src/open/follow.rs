@@ -86,6 +86,16 @@ impl PinnedStore {
 }
 
 impl OpenStore {
+    /// Lets a deposed leader follow its successor, so that its watches miss nothing. `None` if it cannot.
+    pub(crate) fn demote(&self, head: &Head) -> Option<Replayer> {
+        let state = &self.state;
+        let writer = self.committer.writer().take().filter(|_| state.lifecycle.poisoned.get().is_none())?;
+        writer.active.segment.set_end(writer.active.tail);
+        let flags = Arc::clone(&state.log.catalog.publisher.get()?.flags);
+        // The open of the next generation reports any lasting error.
+        Replayer::new(Arc::clone(state), flags, writer.state, map_bytes(Some(head), &state.options)).ok()
+    }
+
     /// Retires this reader, and returns a writer with the same indexes. The cost does not depend on their
     /// size. `recovered` comes from [`Replayer::finish`].
     pub(crate) fn promote(&self, recovered: Recovered, lock: WriterLock) -> Result<Self> {

@@ -61,7 +61,7 @@ impl OpenStore {
         self.threads.serve_watches(&self.maintenance)
     }
 
-    /// Ends the background work of a reader, and leaves its state open for snapshots or for a promotion.
+    /// Ends the background work, and leaves the state open for snapshots or for a promotion.
     pub(crate) fn retire(&self) {
         self.is_retired.store(true, Ordering::Release);
         self.threads.join();
@@ -77,14 +77,18 @@ impl OpenStore {
     }
 
     pub(crate) fn compact_before_close(&self) {
-        self.maintenance.compact_before_close(&self.threads);
+        // The close reports an error.
+        if let Ok(Some(_permit)) = self.state.permit() {
+            self.maintenance.compact_before_close(&self.threads);
+        }
     }
 
     fn close_log(&self) -> Result<()> {
         let state = &self.state;
-        if self.committer.context.is_none() {
+        let permit = state.permit();
+        if self.committer.context.is_none() || !matches!(permit, Ok(Some(_))) {
             state.close_reader();
-            return Ok(());
+            return permit.map(drop);
         }
         state.background_errors.record(RECORDING, self.committer.record_settings());
         self.compact_before_close();

@@ -159,8 +159,12 @@ impl Replayer {
     pub(crate) fn read_catalog(&mut self) -> Result<()> {
         let state = Arc::clone(&self.state);
         let (disk, segments) = (&state.environment.disk, &state.log.segments);
+        // The successor of a deposed leader undoes its pending compactions.
+        let obsolete = state.log.catalog.obsolete();
         let is_new = |record: &SegmentRecord| {
-            record.kind != SegmentKind::Compacted && segments.get(record.id).is_none()
+            record.kind != SegmentKind::Compacted
+                && segments.get(record.id).is_none()
+                && obsolete.iter().all(|old| old.id != record.id)
         };
         let catalog = pinned_catalog(&**disk, &self.flags, is_new)?;
         // A newer writer may have enabled a feature that this version cannot read.

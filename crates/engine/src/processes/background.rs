@@ -36,8 +36,14 @@ impl Tasks {
             return;
         }
         let (polled, maintained) = (Arc::downgrade(follower), Arc::downgrade(follower));
-        let mut poller =
-            Poller { member, version: 0, expiries: 0, pause: Duration::ZERO, subscription: None };
+        let mut poller = Poller {
+            member,
+            may_take_over: true,
+            version: 0,
+            expiries: 0,
+            pause: Duration::ZERO,
+            subscription: None,
+        };
         let mut reload_at_ns = 0;
         let poll = Task::new(Lane::Urgent, move || poller.run(&*polled.upgrade()?));
         let maintain = Task::new(Lane::Bulk, move || maintain(&*maintained.upgrade()?, &mut reload_at_ns));
@@ -56,6 +62,7 @@ impl Tasks {
 
 struct Poller {
     member: Weak<Member>,
+    may_take_over: bool,
     /// The version of the head and the number of expiries at the last poll.
     version: u64,
     expiries: u64,
@@ -65,6 +72,18 @@ struct Poller {
 
 impl Poller {
     fn run(&mut self, follower: &Follower) -> Option<Duration> {
+        if let Some(member) = self.member.upgrade() {
+            let resigned = member.resign_if_deposed();
+            if !follower
+                .generation()
+                .store
+                .state
+                .background_errors
+                .succeeded("following a new leader", resigned)
+            {
+                return Some(Duration::from_nanos(RETRY_NS));
+            }
+        }
         let (tasks, generation) = (follower.tasks.get()?, follower.generation());
         let state = &generation.store.state;
         let was_subscribed = self.subscription.take().is_some();
@@ -121,9 +140,11 @@ impl Poller {
             return Ok(true);
         }
         follower.check_catalog(generation)?;
-        if let Some(member) = self.member.upgrade() {
+        if let Some(member) = self.member.upgrade().filter(|_| self.may_take_over)
+            && !follower.flags.has_leader(generation.word(Word::Epoch))?
+        {
             // A failed takeover changes files, and would wake this task again and again. So only writes repeat it.
-            member.take_over().inspect_err(|_| self.member = Weak::new())?;
+            member.take_over().inspect_err(|_| self.may_take_over = false)?;
         }
         Ok(false)
     }

@@ -19,6 +19,7 @@ use crate::env::{Clock, SystemClock};
 use crate::error::Result;
 use crate::log::catalog_file;
 use crate::log::head::{Flag, Flags, Head, LEASE, Word};
+use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
 use crate::open::follow::PinnedStore;
 use crate::open::open_store::OpenStore;
@@ -55,8 +56,8 @@ pub(crate) struct Generation {
 /// How a generation learns of commits.
 #[derive(Debug)]
 enum Source {
-    /// It is the writer.
-    Own,
+    /// It is the writer, until the head has another epoch.
+    Own(Arc<Head>),
     /// From the head. It has applied this version.
     Head(Head, AtomicU64),
     /// The store has no head. No writer acknowledges a commit before this monotonic time.
@@ -65,7 +66,14 @@ enum Source {
 
 impl Generation {
     pub(super) fn of_writer(store: OpenStore) -> Self {
-        Self { store, source: Source::Own, epoch: AtomicU64::new(0), replayer: Mutex::new(None) }
+        let head = store.committer.writer().as_ref().and_then(|writer| writer.head.clone());
+        let head = head.expect("the open of a shared store fails without a head");
+        Self {
+            store,
+            epoch: head.load(Word::Epoch).into(),
+            source: Source::Own(head),
+            replayer: Mutex::new(None),
+        }
     }
 
     pub(super) fn of_reader(pinned: PinnedStore) -> Result<Self> {
@@ -79,7 +87,17 @@ impl Generation {
     }
 
     pub(super) fn is_writer(&self) -> bool {
-        matches!(self.source, Source::Own)
+        matches!(self.source, Source::Own(_))
+    }
+
+    /// `None` unless this generation leads the store.
+    pub(super) fn permit(&self) -> Result<Option<Permit>> {
+        if self.is_writer() { self.store.state.permit() } else { Ok(None) }
+    }
+
+    /// After an error, the leader has either its lock file or a directory that it cannot read.
+    pub(super) fn is_leader(&self) -> bool {
+        !matches!(self.permit(), Ok(None))
     }
 
     /// A word of the head; 0 without one.
@@ -103,7 +121,7 @@ impl Generation {
     fn stop(&self, replayer: &mut Option<Replayer>) {
         *replayer = None;
         match &self.source {
-            Source::Own => {}
+            Source::Own(_) => {}
             Source::Head(_, applied) => drop(applied.fetch_sub(1, Ordering::Release)),
             Source::Lease(until_ns) => until_ns.store(0, Ordering::Release),
         }
@@ -154,7 +172,7 @@ impl Follower {
     fn is_current(&self, generation: &Generation) -> bool {
         match &generation.source {
             Source::Head(head, applied) => head.load(Word::Version) == applied.load(Ordering::Acquire),
-            Source::Own => true,
+            Source::Own(head) => head.load(Word::Epoch) == generation.epoch.load(Ordering::Relaxed),
             Source::Lease(until_ns) => self.clock.monotonic_ns() < until_ns.load(Ordering::Acquire),
         }
     }
@@ -170,7 +188,7 @@ impl Follower {
                     return generation;
                 }
                 Err(forked)
-            } else if generation.is_writer() || self.catch_up(&generation, &mut generation.replayer()) {
+            } else if generation.is_leader() || self.catch_up(&generation, &mut generation.replayer()) {
                 break;
             } else {
                 self.reload(&generation)
@@ -198,7 +216,12 @@ impl Follower {
     fn catch_up(&self, generation: &Generation, replayer: &mut Option<Replayer>) -> bool {
         let Some(following) = replayer else { return false };
         match &generation.source {
-            Source::Own => return true,
+            // A deposed leader catches up only for its watches, while the next generation takes its place.
+            Source::Own(head) => {
+                if following.catch_up(head).is_ok() {
+                    return false;
+                }
+            }
             Source::Head(head, applied) => {
                 let (epoch, version) = (head.load(Word::Epoch), head.load(Word::Version));
                 if version == applied.load(Ordering::Acquire) {
@@ -243,7 +266,8 @@ impl Follower {
     }
 
     pub(super) fn is_writer_starting(&self) -> Result<bool> {
-        Ok(self.flags.is_raised(Flag::Changing)? && !self.flags.is_raised(Flag::Publishing)?)
+        Ok(self.flags.is_raised(Flag::Recovering)?
+            || (self.flags.is_raised(Flag::Changing)? && !self.flags.is_raised(Flag::Publishing)?))
     }
 
     fn earlier(&self) -> MutexGuard<'_, Option<Vec<Weak<StoreState>>>> {
@@ -260,10 +284,18 @@ impl Follower {
     }
 
     /// Replaces the generation `old`, unless another thread has done that.
-    fn reload(&self, old: &Arc<Generation>) -> Result<()> {
+    pub(super) fn reload(&self, old: &Arc<Generation>) -> Result<()> {
+        if old.is_leader() {
+            return Ok(());
+        }
+        if old.is_writer() {
+            // Before the lock, because the watch task runs wakers that may read.
+            old.store.state.index.stop_merger();
+            old.store.retire();
+        }
         let mut guard = self.earlier();
         let earlier = guard.as_mut().ok_or_else(|| old.store.state.lifecycle.closed_error())?;
-        if Arc::ptr_eq(old, &self.generation()) && !old.is_writer() {
+        if Arc::ptr_eq(old, &self.generation()) {
             self.replace(earlier, old, Generation::of_reader(PinnedStore::open(&self.dir, &self.options)?)?);
         }
         drop(guard);
@@ -281,6 +313,9 @@ impl Follower {
         }
         self.catch_up(&new, &mut new.replayer());
         let mut replayer = old.replayer();
+        if let Source::Own(head) = &old.source {
+            *replayer = old.store.demote(head).filter(|_| is_watched);
+        }
         self.catch_up(old, &mut replayer);
         self.catch_up(&new, &mut new.replayer());
         let now = before.time.now();

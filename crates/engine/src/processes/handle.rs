@@ -16,6 +16,7 @@ use super::request::{Command, Purpose};
 use super::turns::Turn;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::head::{Flag, Flags, Word};
+use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
 use crate::maintenance::compaction::CompactReport;
 use crate::open::follow::{PinnedStore, required_flags};
@@ -66,6 +67,13 @@ impl Deref for CurrentState<'_> {
     fn deref(&self) -> &Arc<StoreState> {
         &self.0.state
     }
+}
+
+/// The way of a write.
+pub(crate) enum Route<'a> {
+    Local(Current<'a>, Permit),
+    /// Through the leader's server.
+    Forwarded(&'a Arc<Member>),
 }
 
 impl Handle {
@@ -139,14 +147,12 @@ impl Handle {
     /// Runs `work`, which opens the files of the store by their names. The caller must exclude the
     /// compactions of this process.
     pub(crate) fn with_files<T>(&self, work: impl FnOnce(&OpenStore) -> Result<T>) -> Result<T> {
-        let current = self.current();
-        current.state.lifecycle.check_open()?;
-        match (self, &current) {
-            (Self::Following(follower, _), Current::Following(generation)) if !generation.is_writer() => {
-                drop(current);
+        self.current().state.lifecycle.check_open()?;
+        match (self, self.route(&[])?) {
+            (Self::Following(follower, None), _) | (Self::Following(follower, _), Route::Forwarded(_)) => {
                 work(&PinnedStore::open(&follower.dir, &follower.options)?.store)
             }
-            _ => work(&current),
+            (_, _permitted) => work(&self.any()),
         }
     }
 
@@ -165,23 +171,18 @@ impl Handle {
         !self.is_shared() && self.any().state.lifecycle.is_read_only()
     }
 
-    /// The member, if another process may be the leader.
-    fn forwarding(&self) -> Option<&Arc<Member>> {
-        match self {
-            Self::Following(_, Some(member)) if !member.is_leader() => Some(member),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn forwards(&self) -> bool {
-        self.forwarding().is_some()
-    }
-
-    /// The member, if these jobs must go through the leader's server.
-    fn route(&self, jobs: &[Job]) -> Option<&Arc<Member>> {
-        let Self::Following(_, Some(member)) = self else { return None };
+    /// The route of these jobs, or of other work that changes files.
+    #[inline]
+    pub(crate) fn route(&self, jobs: &[Job]) -> Result<Route<'_>> {
+        let Self::Following(follower, Some(member)) = self else {
+            return Ok(Route::Local(self.any(), Permit::default()));
+        };
+        let generation = follower.generation();
         let needs_server = |job: &Job| job.batch().is_some_and(Batch::has_spool);
-        (!member.is_leader() || jobs.iter().any(needs_server)).then_some(member)
+        Ok(match generation.permit()?.filter(|_| !jobs.iter().any(needs_server)) {
+            Some(permit) => Route::Local(Current::Following(Guard::from_inner(generation)), permit),
+            None => Route::Forwarded(member),
+        })
     }
 
     /// Refuses a job that exceeds the limits of this handle.
@@ -199,10 +200,11 @@ impl Handle {
 
     pub(crate) fn run(&self, mut job: Job) -> JobResult {
         self.check(&job)?;
-        if let Some(member) = self.route(std::slice::from_ref(&job)) {
-            return member.commit(job);
-        }
-        let committer = &self.any().committer;
+        let (store, _permit) = match self.route(std::slice::from_ref(&job))? {
+            Route::Local(store, permit) => (store, permit),
+            Route::Forwarded(member) => return member.commit(job),
+        };
+        let committer = &store.committer;
         // A forked child must not touch the turns of its parent.
         committer.check_writable()?;
         committer.ticket(&mut job).into_iter().for_each(Ticket::wait);
@@ -211,10 +213,11 @@ impl Handle {
 
     /// Runs jobs that have passed [`Self::check`], in order. They pass the turns together.
     pub(crate) fn run_all(&self, jobs: Vec<Job>) -> Result<Vec<JobResult>> {
-        if let Some(member) = self.route(&jobs) {
-            return member.commit_all(jobs);
-        }
-        let committer = &self.any().committer;
+        let (store, _permit) = match self.route(&jobs)? {
+            Route::Local(store, permit) => (store, permit),
+            Route::Forwarded(member) => return member.commit_all(jobs),
+        };
+        let committer = &store.committer;
         committer.check_writable()?;
         let keys = || written_keys(&committer.state, jobs.iter().filter_map(Job::batch));
         let ticket = committer.turns.write(turn_of_thread(), false, keys);
@@ -223,50 +226,62 @@ impl Handle {
     }
 
     pub(crate) fn submit(&self, job: Job) -> Result<CommitFuture> {
-        if let Some(member) = self.route(std::slice::from_ref(&job)) {
-            member.check_writable().and_then(|()| self.check(&job))?;
-            return Ok(CommitFuture::forwarded(Arc::clone(member).submit(job)));
+        match self.route(std::slice::from_ref(&job))? {
+            Route::Forwarded(member) => {
+                member.check_writable().and_then(|()| self.check(&job))?;
+                Ok(CommitFuture::forwarded(Arc::clone(member).submit(job)))
+            }
+            Route::Local(store, permit) => {
+                store.committer.check_writable().and_then(|()| self.check(&job))?;
+                Ok(CommitFuture::after_turns(Arc::clone(&store.committer), job, permit))
+            }
         }
-        let committer = Arc::clone(&self.any().committer);
-        committer.check_writable().and_then(|()| self.check(&job))?;
-        Ok(CommitFuture::after_turns(committer, job))
     }
 
     /// Waits for a turn. `None` if the queue is full, or the leader is too old.
     pub(crate) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
-        match self.forwarding() {
-            Some(member) => member.ask_blocking(claim, Purpose::Turn),
-            None => Ok(self.queue_turn(claim)?.inspect(Ticket::wait).map(Turn::of)),
+        match self.queue_turn(claim)? {
+            Ok(ticket) => Ok(ticket.inspect(Ticket::wait).map(Turn::of)),
+            Err(member) => member.ask_blocking(claim, Purpose::Turn),
         }
     }
 
     /// The same without blocking.
     pub(crate) async fn turn(&self, claim: &Claim) -> Result<Option<Turn>> {
-        if let Some(member) = self.forwarding() {
-            return member.ask(claim.clone(), Purpose::Turn).await;
+        match self.queue_turn(claim)? {
+            Ok(Some(ticket)) => {
+                ticket.ready().await;
+                Ok(Some(Turn::of(ticket)))
+            }
+            Ok(None) => Ok(None),
+            Err(member) => member.ask(claim.clone(), Purpose::Turn).await,
         }
-        let Some(ticket) = self.queue_turn(claim)? else { return Ok(None) };
-        ticket.ready().await;
-        Ok(Some(Turn::of(ticket)))
     }
 
-    fn queue_turn(&self, claim: &Claim) -> Result<Option<Ticket>> {
-        let committer = &self.any().committer;
-        committer.check_writable().map(|()| committer.turns.turn(claim))
+    /// Returns the member if another process has the queue.
+    fn queue_turn(&self, claim: &Claim) -> Result<Result<Option<Ticket>, &Arc<Member>>> {
+        match self.route(&[])? {
+            Route::Local(store, _) => {
+                store.committer.check_writable().map(|()| Ok(store.committer.turns.turn(claim)))
+            }
+            Route::Forwarded(member) => Ok(Err(member)),
+        }
     }
 
     /// Runs a command in the process that writes.
     pub(crate) fn command(&self, command: &Command) -> Result<CompactReport> {
-        match self.forwarding() {
-            Some(member) => member.command(command),
-            None => command.run(&self.any()),
+        match self.route(&[])? {
+            Route::Forwarded(member) => member.command(command),
+            Route::Local(store, _permit) => command.run(&store),
         }
     }
 
     pub(crate) fn stream(&self) -> Result<StreamWriter> {
-        match self.forwarding() {
-            Some(member) => member.check_writable().and_then(|()| StreamWriter::spool(&self.any().state)),
-            None => self.any().committer.stream(),
+        match self.route(&[])? {
+            Route::Forwarded(member) => {
+                member.check_writable().and_then(|()| StreamWriter::spool(&self.any().state))
+            }
+            Route::Local(store, permit) => Ok(store.committer.stream()?.with_permit(permit)),
         }
     }
 

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use super::background::Tasks;
 use super::follower::{Follower, Generation};
 use super::request::{self, Command, Connection, JOBS_MAX};
 use super::server::Server;
@@ -20,7 +21,8 @@ use crate::env::{Process, Task};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::log::create::new_nonce;
-use crate::log::head::{Flag, Flags};
+use crate::log::head::{Flag, Flags, Word};
+use crate::log::leadership::Hooks;
 use crate::log::publisher::WriterLock;
 use crate::maintenance::compaction::CompactReport;
 use crate::open::follow::PinnedStore;
@@ -49,7 +51,8 @@ pub(crate) struct Member {
     server: Mutex<Option<Server>>,
     /// Each connection for a turn holds a clone.
     pub(super) waits: Arc<()>,
-    is_leader: AtomicBool,
+    /// Whether this member has led the store, so that its close must sync.
+    has_led: AtomicBool,
     is_closed: AtomicBool,
     process: Process,
 }
@@ -77,11 +80,17 @@ impl Member {
         let request = u128::from_le_bytes(new_nonce(&options.environment, &dir)?);
         flags.raise(Flag::Member)?;
         let mut pauses = 0;
+        let follow = || {
+            // Fails here, and not at the first write, if this user may only read.
+            flags.map_head(true)?;
+            Generation::of_reader(PinnedStore::open(&dir, &options)?)
+        };
         let (first, server) = loop {
-            if flags.is_raised(Flag::Leader)? {
-                // Fails here, and not at the first write, if this user may only read.
-                flags.map_head(true)?;
-                break (Generation::of_reader(PinnedStore::open(&dir, &options)?)?, None);
+            if flags.is_raised(Flag::Leader)?
+                && let Some(head) = flags.map_head(false)?
+                && flags.has_leader(head.load(Word::Epoch))?
+            {
+                break (follow()?, None);
             }
             match WriterLock::take(&options.environment.disk, &dir, true) {
                 Ok(lock) => {
@@ -93,6 +102,7 @@ impl Member {
                     break (Generation::of_writer(store), Some(server));
                 }
                 Err(error) if error.kind() != ErrorKind::Locked => return Err(error),
+                Err(_) if flags.is_raised(Flag::Leader)? => break (follow()?, None),
                 Err(error) if pauses == OPEN_PAUSES_MAX || flags.is_raised(Flag::Exclusive)? => {
                     return Err(error);
                 }
@@ -101,14 +111,14 @@ impl Member {
             std::thread::sleep(PAUSE);
         };
         let follower = Follower::new(dir, options, flags, first)?;
-        server.iter().for_each(|server| server.serve(follower.generation()));
+        server.iter().for_each(|server| Self::serve(server, &follower));
         let member = Arc::new(Self {
             queue: Queue::new(follower.options.queue_bytes_max),
             follower,
             task: OnceLock::new(),
             session: Mutex::new(Session { slot: None, connection: None, request, needs_sync: false }),
             waits: Arc::default(),
-            is_leader: server.is_some().into(),
+            has_led: server.is_some().into(),
             server: Mutex::new(server),
             is_closed: AtomicBool::new(false),
             process,
@@ -121,16 +131,49 @@ impl Member {
         Ok(member)
     }
 
-    pub(super) fn is_leader(&self) -> bool {
-        self.is_leader.load(Ordering::Acquire)
+    /// Begins to answer the other members. Only a leader with background tasks lets them depose it.
+    fn serve(server: &Server, follower: &Arc<Follower>) {
+        let generation = follower.generation();
+        let OpenStore { state, committer, .. } = &generation.store;
+        if let Some((publisher, context)) = state.log.catalog.publisher.get().zip(committer.context.as_ref())
+            && state.environment.background
+        {
+            let (committer, follower) = (Arc::downgrade(committer), Arc::downgrade(follower));
+            let hooks = Hooks {
+                has_jobs: Box::new(move || committer.upgrade().is_some_and(|it| it.queue.has_jobs())),
+                on_deposed: Box::new(move || {
+                    follower.upgrade().iter().filter_map(|it| it.tasks.get()).for_each(Tasks::wake)
+                }),
+                next_segment: Arc::clone(&context.next_segment),
+                process: state.lifecycle.process,
+            };
+            state
+                .background_errors
+                .record("unlocking an idle store", publisher.leadership.make_revocable(hooks));
+        }
+        server.serve(generation);
+    }
+
+    /// Makes a deposed leader an ordinary member.
+    pub(super) fn resign_if_deposed(&self) -> Result<()> {
+        let mut running = lock(&self.server);
+        let generation = self.follower.generation();
+        if running.is_some() && !generation.is_leader() {
+            if generation.is_writer() {
+                self.follower.reload(&generation)?;
+            }
+            *running = None;
+        }
+        Ok(())
     }
 
     /// Becomes the leader, unless another process holds the lock.
     pub(super) fn take_over(&self) -> Result<()> {
         let Follower { dir, options, flags, .. } = &*self.follower;
+        self.resign_if_deposed()?;
         let mut running = lock(&self.server);
         self.check_writable()?;
-        if running.is_some() || flags.is_raised(Flag::Leader)? {
+        if running.is_some() {
             return Ok(());
         }
         let lock = match WriterLock::take(&options.environment.disk, dir, true) {
@@ -139,8 +182,8 @@ impl Member {
         };
         let server = Server::start(flags)?;
         self.follower.promote(lock)?;
-        running.insert(server).serve(self.follower.generation());
-        self.is_leader.store(true, Ordering::Release);
+        Self::serve(running.insert(server), &self.follower);
+        self.has_led.store(true, Ordering::Release);
         Ok(())
     }
 
@@ -219,6 +262,8 @@ impl Member {
         let path = dir.join(names::SOCKET);
         let mut cause = "a program without the option `shared` has the store open, or the socket was removed";
         while *pauses < WRITE_PAUSES_MAX {
+            let inode =
+                flags.directory.inode(names::SOCKET).map_err(|e| Error::io("connect to", &path, &e))?;
             let stream = match flags.directory.connect(names::SOCKET, SOCKET_TIMEOUT) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     cause = "the leader accepts no more connections, and may be paused";
@@ -227,7 +272,7 @@ impl Member {
                 stream => stream.map_err(|e| Error::io("connect to", &path, &e))?,
             };
             // The leader accepts connections while it opens the store, and answers afterwards.
-            match stream.map(|stream| Connection::greet(stream, slot, &self.follower)) {
+            match stream.map(|stream| Connection::greet((stream, inode), slot, &self.follower)) {
                 Some(Ok(greeted)) => return greeted,
                 Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => {
                     return Err(Error::new(ErrorKind::Locked, e.to_string()));
@@ -244,7 +289,9 @@ impl Member {
     pub(super) fn close(&self) -> Result<()> {
         self.queue.close(self);
         // A close makes the commits of its handle durable.
-        let needs_sync = lock(&self.session).needs_sync && !self.is_leader();
+        let permit = self.follower.generation().permit();
+        let has_written = self.has_led.load(Ordering::Acquire) || lock(&self.session).needs_sync;
+        let needs_sync = has_written && matches!(permit, Ok(None)) && !self.is_closed.load(Ordering::Acquire);
         let synced = if needs_sync { self.lead(&[Job::Sync]).pop() } else { None };
         // `Locked` would invite the caller to repeat commits that the leader has, or may still apply.
         let synced = synced.map(|synced| {

@@ -4,7 +4,7 @@
 //!
 //! Invariant: the leader executes a request only after it has received all of it.
 
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use pentad_turns::{Claim, Cut, KeySet};
 
 use super::follower::Follower;
 use super::watchdog::Watchdog;
-use crate::env::Uninherited;
+use crate::env::{Uninherited, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::compaction::{CompactReport, GarbageLimit};
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -250,21 +250,21 @@ pub(super) fn send_greeting(output: &mut impl Write, slot: Option<u64>) -> io::R
 #[derive(Clone, Debug)]
 struct Socket {
     stream: Arc<Uninherited<UnixStream>>,
-    /// `None` at the leader's end, which waits without a limit.
-    follower: Option<Arc<Follower>>,
+    /// `None` at the leader's end, which waits without a limit. A member also has the inode of the socket.
+    follower: Option<(Arc<Follower>, Option<u64>)>,
 }
 
 impl Socket {
     /// Repeats a read or a write until it makes progress, or the watchdog ends the wait.
     fn transfer(&self, mut call: impl FnMut(&UnixStream) -> io::Result<usize>) -> io::Result<usize> {
         let (stream, mut watchdog) = (self.stream.get()?, None);
-        let Some(follower) = &self.follower else { return call(stream) };
+        let Some((follower, inode)) = &self.follower else { return call(stream) };
         loop {
             match call(stream) {
                 Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
                 done => return done,
             }
-            if let Err(e) = watchdog.get_or_insert_with(|| Watchdog::new(follower)).check(stream) {
+            if let Err(e) = watchdog.get_or_insert_with(|| Watchdog::new(follower, *inode)).check(stream) {
                 // Otherwise the drop of the buffered writer would wait again.
                 return stream.shutdown(Shutdown::Both).and(Err(e));
             }
@@ -300,7 +300,10 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(stream: Arc<Uninherited<UnixStream>>, follower: Option<Arc<Follower>>) -> Self {
+    pub(super) fn new(
+        stream: Arc<Uninherited<UnixStream>>,
+        follower: Option<(Arc<Follower>, Option<u64>)>,
+    ) -> Self {
         let socket = Socket { stream, follower };
         Self {
             input: BufReader::new(socket.clone()),
@@ -312,11 +315,11 @@ impl Connection {
 
     /// Names the member's slot, and waits until the leader is ready. The inner error is a refusal.
     pub(super) fn greet(
-        stream: Uninherited<UnixStream>,
+        (stream, inode): (Uninherited<UnixStream>, Option<u64>),
         slot: Option<u64>,
         follower: &Arc<Follower>,
     ) -> io::Result<Result<Self>> {
-        let mut connection = Self::new(Arc::new(stream), Some(Arc::clone(follower)));
+        let mut connection = Self::new(Arc::new(stream), Some((Arc::clone(follower), inode)));
         send_greeting(&mut connection.output, slot)?;
         Ok(match connection.input.number()? {
             version @ 1..=VERSION => Ok(Self { has_turns: version > 1, has_ids: version > 2, ..connection }),
@@ -334,6 +337,11 @@ impl Connection {
         let version = self.input.number()?;
         (self.has_turns, self.has_ids) = (version > 1, version > 2);
         self.input.option(Decode::number)
+    }
+
+    /// Waits for the first byte of a request, or for the end of the connection.
+    pub(super) fn wait_for_request(&mut self) -> io::Result<()> {
+        uninterrupted(|| self.input.fill_buf().map(drop))
     }
 
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {

@@ -144,12 +144,17 @@ impl Shared {
     }
 
     fn serve(&self, mut connection: Connection, store: &OpenStore) -> io::Result<()> {
+        // A deposed leader ends the connection, so the member turns to its successor.
+        let permit = || store.state.permit()?.ok_or(io::Error::from(io::ErrorKind::ConnectionAborted));
+        permit()?;
         let slot = connection.receive_greeting()?;
         let slot_lock = slot.map(|slot| Arc::clone(self.state().slots.entry(slot).or_default()));
         let _alone = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
         connection.answer_greeting()?;
         let (turns, mut older) = (&store.committer.turns, OlderMember::default());
         loop {
+            connection.wait_for_request()?;
+            let permit = permit()?;
             match Request::receive(&mut connection, &store.committer)? {
                 Request::Command(command) => connection.answer_command(&command.run(store))?,
                 Request::Jobs { id, is_repeated, jobs } => {
@@ -161,9 +166,11 @@ impl Shared {
                     if let Some(keys) = keys {
                         older.count_conflict(turns, keys, &results);
                     }
+                    drop(permit);
                     connection.answer_jobs(&results)?;
                 }
                 Request::Claim(keys, length) => {
+                    drop(permit);
                     let ticket = match length {
                         Some(length) => turns.turn(&Claim::new(keys, length, false)),
                         None => Some(turns.write(None, false, || keys)),

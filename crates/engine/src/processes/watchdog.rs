@@ -1,4 +1,5 @@
-//! Ends a member's wait for a paused leader, and lets it wait for a slow one.
+//! Ends a member's wait for a paused leader, and lets it wait for a slow one. It deposes a paused
+//! leader that is idle.
 //!
 //! While a request waits, the member sends a *probe*: a greeting on a second connection. A running leader of any
 //! version answers it without the commit queue or the disk, except while it opens or closes the store.
@@ -14,6 +15,7 @@ use super::request::send_greeting;
 use crate::env::{Clock, Peer, Uninherited};
 use crate::format::names;
 use crate::log::head::Flag;
+use crate::log::leadership::{depose, has_successor};
 
 /// The time limit of a member's system calls on its socket.
 pub(super) const SOCKET_TIMEOUT: Duration = Duration::from_millis(250);
@@ -22,10 +24,13 @@ const CHECK_PERIOD_NS: u64 = 1_000_000_000;
 const STOPPED_CHECKS_MAX: u64 = 5;
 /// The same for a probe without an answer. The system does not report a frozen container as stopped.
 const SILENT_CHECKS_MAX: u64 = 60;
+/// An idle leader is deposed after this many checks without an answer, or as soon as it is found stopped.
+const IDLE_SILENT_CHECKS_MAX: u64 = 3;
 
 /// The state of one wait.
 pub(super) struct Watchdog<'a> {
     follower: &'a Follower,
+    socket_inode: Option<u64>,
     probe: Option<Uninherited<UnixStream>>,
     checked_ns: u64,
     stopped_checks: u64,
@@ -33,22 +38,32 @@ pub(super) struct Watchdog<'a> {
 }
 
 impl<'a> Watchdog<'a> {
-    pub(super) fn new(follower: &'a Follower) -> Self {
+    pub(super) fn new(follower: &'a Follower, socket_inode: Option<u64>) -> Self {
         let checked_ns = follower.clock.monotonic_ns();
-        Self { follower, probe: None, checked_ns, stopped_checks: 0, silent_checks: 0 }
+        Self { follower, socket_inode, probe: None, checked_ns, stopped_checks: 0, silent_checks: 0 }
     }
 
-    /// Fails with [`io::ErrorKind::TimedOut`] if the wait on `stream` should end.
+    /// Fails with [`io::ErrorKind::TimedOut`] if the wait on `stream` should end, and with another error if the
+    /// member should repeat its request.
     pub(super) fn check(&mut self, stream: &UnixStream) -> io::Result<()> {
         let Follower { clock, dir, flags, options, .. } = self.follower;
+        let leader = Peer::of(stream);
+        let is_paused = leader.is_stopped() || self.silent_checks >= IDLE_SILENT_CHECKS_MAX;
+        if has_successor(flags, self.socket_inode)?
+            || (is_paused && depose(&*options.environment.disk, flags, self.socket_inode)?)
+        {
+            return Err(io::Error::other(format!("{leader} was deposed")));
+        }
         if clock.monotonic_ns() - self.checked_ns < CHECK_PERIOD_NS {
             return Ok(());
         }
         self.checked_ns = clock.monotonic_ns();
         // Without a probe, for example for lack of descriptors, only the state of the process counts.
-        let (leader, has_answered) = (Peer::of(stream), self.poll_probe().ok());
+        let has_answered = self.poll_probe().ok();
         let is_stopped = has_answered != Some(true) && leader.is_stopped();
-        let is_silent = has_answered == Some(false) && flags.directory.is_raised(Flag::Publishing)?;
+        let is_silent = has_answered == Some(false)
+            && flags.directory.is_raised(Flag::Publishing)?
+            && !self.follower.is_writer_starting()?;
         self.stopped_checks = if is_stopped { self.stopped_checks + 1 } else { 0 };
         self.silent_checks = if is_silent { self.silent_checks + 1 } else { 0 };
         let checks_min = options.lock_timeout.as_secs();

@@ -20,10 +20,12 @@ use super::time::StoreTime;
 use super::wakeups::Wakeups;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Environment, Scratch, Trigger};
+use crate::error::Result;
 use crate::format::identity::Identity;
 use crate::index::{Extent, Index, View};
 use crate::log::catalog_file::CatalogFile;
 use crate::log::feature_flags::FeatureFlags;
+use crate::log::leadership::Permit;
 use crate::log::recovery::policy::Skipped;
 use crate::log::reserve::Reserve;
 use crate::log::segment_table::SegmentTable;
@@ -99,6 +101,14 @@ pub(crate) struct LogFiles {
 }
 
 impl StoreState {
+    /// The right to change files; `None` if this state has ceased to lead a shared store.
+    pub(crate) fn permit(&self) -> Result<Option<Permit>> {
+        match self.log.catalog.publisher.get().filter(|_| self.options.shared) {
+            Some(publisher) => self.lifecycle.check_process().and_then(|()| publisher.leadership.permit()),
+            None => Ok(Some(Permit::default())),
+        }
+    }
+
     /// Waits for a running compaction or checkpoint. No other one starts while the guard lives.
     pub(crate) fn exclude_compaction(&self) -> MutexGuard<'_, ()> {
         self.compaction_lock.lock().unwrap_or_else(PoisonError::into_inner)

@@ -16,6 +16,7 @@ use super::job::{Job, JobResult};
 use super::queue::{Closed, Offered, Ticket, WaiterId};
 use crate::env::sync;
 use crate::error::{Error, Result};
+use crate::log::leadership::Permit;
 
 /// A future yields once after its thread has committed this many bytes of jobs in first polls. That is about a
 /// hundred short puts.
@@ -35,6 +36,8 @@ thread_local! {
 #[must_use = "a commit starts when its future is polled"]
 pub struct CommitFuture {
     state: State,
+    /// Held until the future is ready.
+    permit: Permit,
 }
 
 enum State {
@@ -54,19 +57,19 @@ enum State {
 
 impl CommitFuture {
     pub(crate) fn new(executor: Arc<dyn Executor>, job: Job) -> Self {
-        Self { state: State::New(executor, job) }
+        Self { state: State::New(executor, job), permit: Permit::default() }
     }
 
-    pub(crate) fn after_turns(committer: Arc<Committer>, job: Job) -> Self {
-        Self { state: State::Entering(committer, job) }
+    pub(crate) fn after_turns(committer: Arc<Committer>, job: Job, permit: Permit) -> Self {
+        Self { state: State::Entering(committer, job), permit }
     }
 
     pub(crate) fn forwarded(commit: impl Future<Output = JobResult> + Send + Sync + 'static) -> Self {
-        Self { state: State::Forwarded(Box::pin(commit)) }
+        Self { state: State::Forwarded(Box::pin(commit)), permit: Permit::default() }
     }
 
     pub(crate) fn refused(error: Error) -> Self {
-        Self { state: State::Ready(Err(error)) }
+        Self { state: State::Ready(Err(error)), permit: Permit::default() }
     }
 }
 
@@ -77,6 +80,14 @@ impl Future for CommitFuture {
     ///
     /// When polled again after it was ready.
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = std::task::ready!(self.advance(context));
+        self.permit = Permit::default();
+        Poll::Ready(result)
+    }
+}
+
+impl CommitFuture {
+    fn advance(&mut self, context: &mut Context<'_>) -> Poll<JobResult> {
         loop {
             match std::mem::replace(&mut self.state, State::Done) {
                 State::Ready(result) => return Poll::Ready(result),

@@ -158,6 +158,12 @@ impl<J, R> Queue<J, R> {
         Self { state: Mutex::new(state), changed: CountedCondvar::new(), bytes_max }
     }
 
+    /// Whether a job waits or runs.
+    pub(crate) fn has_jobs(&self) -> bool {
+        let state = lock(&self.state);
+        state.leading || !state.waiting.is_empty()
+    }
+
     /// Runs a quick job on the calling thread if the queue is idle, and returns any other job. Never waits, so
     /// a future may call it.
     pub(crate) fn try_run(&self, job: J, leader: &dyn Leader<J, R>) -> Result<R, J> {

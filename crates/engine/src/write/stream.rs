@@ -20,6 +20,7 @@ use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{discard, new_nonce};
+use crate::log::leadership::Permit;
 use crate::log::writer::LogContext;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, planted};
@@ -64,6 +65,8 @@ struct Unlisted {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     listed: AtomicBool,
+    /// The next leader would take the file for an orphan.
+    permit: Permit,
 }
 
 impl Drop for Unlisted {
@@ -114,7 +117,12 @@ impl StreamWriter {
     ) -> Result<Self> {
         Ok(Self {
             file: disk.open(&path, Access::CreateNew).map_err(|e| Error::io("create", &path, &e))?,
-            guard: Unlisted { disk: Arc::clone(disk), path, listed: AtomicBool::new(false) },
+            guard: Unlisted {
+                disk: Arc::clone(disk),
+                path,
+                listed: AtomicBool::new(false),
+                permit: Permit::default(),
+            },
             id,
             nonce,
             disk: Arc::clone(disk),
@@ -127,6 +135,11 @@ impl StreamWriter {
             whole: crc32fast::Hasher::new(),
             failed: false,
         })
+    }
+
+    pub(crate) fn with_permit(mut self, permit: Permit) -> Self {
+        self.guard.permit = permit;
+        self
     }
 
     /// Bytes written so far.

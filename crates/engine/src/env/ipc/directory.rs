@@ -11,7 +11,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
+use rustix::fs::{AtFlags, FlockOperation, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
 use crate::env::{Disk, Uninherited, uninterrupted};
@@ -68,7 +68,11 @@ impl SharedDirectory {
 
     pub(crate) fn raise(&self, flag: impl Into<u64>) -> io::Result<()> {
         let flag = flag.into();
-        range_lock(self.0.get()?.as_fd(), libc::F_OFD_SETLK, libc::F_RDLCK, flag..flag + 1).map(drop)
+        self.raise_all(flag..flag + 1)
+    }
+
+    pub(crate) fn raise_all(&self, flags: Range<u64>) -> io::Result<()> {
+        range_lock(self.0.get()?.as_fd(), libc::F_OFD_SETLK, libc::F_RDLCK, flags).map(drop)
     }
 
     pub(crate) fn lower(&self, flag: impl Into<u64>) -> io::Result<()> {
@@ -86,6 +90,26 @@ impl SharedDirectory {
         let flag = flag.into();
         let kind = range_lock(self.0.get()?.as_fd(), libc::F_OFD_GETLK, libc::F_WRLCK, flag..flag + 1)?;
         Ok(i64::from(kind) != i64::from(libc::F_UNLCK))
+    }
+
+    /// Takes the exclusive lock of [`Disk::lock_dir`], unless another descriptor has a lock.
+    pub(crate) fn try_lock(&self) -> io::Result<bool> {
+        match rustix::fs::flock(self.0.get()?, FlockOperation::NonBlockingLockExclusive) {
+            Err(Errno::WOULDBLOCK | Errno::INTR) => Ok(false),
+            locked => Ok(locked.map(|()| true)?),
+        }
+    }
+
+    pub(crate) fn unlock(&self) -> io::Result<()> {
+        Ok(rustix::fs::flock(self.0.get()?, FlockOperation::Unlock)?)
+    }
+
+    /// The inode number of a file; `None` if it does not exist.
+    pub(crate) fn inode(&self, name: &str) -> io::Result<Option<u64>> {
+        match rustix::fs::statat(self.0.get()?, name, AtFlags::empty()) {
+            Err(Errno::NOENT) => Ok(None),
+            status => Ok(Some(status?.st_ino)),
+        }
     }
 
     pub(super) fn open_file(&self, name: &str, flags: OFlags) -> io::Result<OwnedFd> {

@@ -50,6 +50,7 @@ impl Readers {
     fn of(context: &LogContext) -> Result<Self> {
         let Some(publisher) = context.catalog.publisher.get() else { return Ok(Self::Excluded) };
         publisher.flags.raise(Flag::Changing)?;
+        publisher.flags.raise(Flag::Recovering)?;
         Ok(if publisher.flags.is_raised(Flag::Scanning)? {
             Self::Scanning
         } else if publisher.flags.is_raised(Flag::Reader)? {
