@@ -50,6 +50,8 @@ pub(crate) struct Segment {
     /// In a compacted segment: bytes of tombstones that no reader needs, but that hide older entries in other
     /// segments.
     hiding_bytes: AtomicU64,
+    /// Bytes of its streams that no reader needs.
+    pub(crate) dead_stream_bytes: AtomicU64,
     /// The highest commit sequence in the segment.
     last_sequence: AtomicU64,
     /// The stream and linked segments to which entries in this segment refer.
@@ -120,6 +122,7 @@ impl Segment {
             end: AtomicU64::new(end),
             live_bytes: AtomicI64::new(0),
             hiding_bytes: AtomicU64::new(0),
+            dead_stream_bytes: AtomicU64::new(0),
             last_sequence: AtomicU64::new(record.sealed.map_or(0, |sealed| sealed.last_sequence.0)),
             streams: Mutex::default(),
             linked_end: AtomicU64::new(0),
@@ -177,6 +180,7 @@ impl Segment {
             end: AtomicU64::new(self.end()),
             live_bytes: AtomicI64::new(self.live_bytes.load(Ordering::Relaxed)),
             hiding_bytes: AtomicU64::new(self.hiding_bytes()),
+            dead_stream_bytes: AtomicU64::new(0),
             last_sequence: AtomicU64::new(self.last_sequence()),
             streams: Mutex::new(self.streams()),
             linked_end: AtomicU64::new(self.linked_end()),
@@ -384,6 +388,11 @@ impl Segment {
     /// The bytes that a compaction of this segment removes.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.end() + self.linked().map_or(0, |linked| linked.end())
+    }
+
+    /// The bytes that a compaction of this segment either copies or frees.
+    pub(crate) fn input_bytes(&self) -> u64 {
+        self.disk_bytes() - segment_header::LENGTH + self.dead_stream_bytes.load(Ordering::Relaxed)
     }
 
     /// The stream and linked segments to which entries in this segment refer.

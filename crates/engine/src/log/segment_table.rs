@@ -16,6 +16,9 @@ use crate::format::address::SLOTS;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
 
+/// Fewer bytes of streams in a segment justify neither a new segment nor a compaction.
+pub(crate) const STREAM_BYTES_MIN: u64 = 4 << 20;
+
 /// The segments at one moment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
@@ -48,6 +51,12 @@ impl Table {
     pub(crate) fn fits_in_memory(&self) -> bool {
         let mut mapped = self.all().filter(|segment| segment.kind != SegmentKind::Stream);
         mapped.try_fold(memory_limit() / 2, |left, segment| left.checked_sub(segment.end())).is_some()
+    }
+
+    /// The length of the streams to which a segment refers.
+    pub(crate) fn stream_bytes(&self, segment: &Segment) -> u64 {
+        let referred = segment.streams().into_iter().filter_map(|id| self.by_id.get(&id));
+        referred.filter(|file| file.kind == SegmentKind::Stream).map(|stream| stream.end()).sum()
     }
 
     /// The linked segment to which a segment refers.

@@ -24,7 +24,7 @@ use super::head::Head;
 use super::recovery::LogState;
 use super::reserve::{Reserve, SpaceBudget};
 use super::segment::Segment;
-use super::segment_table::SegmentTable;
+use super::segment_table::{STREAM_BYTES_MIN, SegmentTable};
 use crate::env::{Environment, File};
 use crate::error::{Error, ErrorKind, is_full};
 use crate::format::address::OFFSET_END;
@@ -53,6 +53,13 @@ pub(crate) struct LogContext {
 }
 
 impl LogContext {
+    /// Whether the streams of a segment count as a whole segment. It must then end, because a later commit in it
+    /// would keep them on the disk for its own retention.
+    pub(crate) fn streams_fill(&self, segment: &Segment) -> bool {
+        self.segments.now().stream_bytes(segment)
+            >= self.reserve.ordinary().segment_bytes.max(STREAM_BYTES_MIN)
+    }
+
     /// A segment id that no file has ever had.
     pub(crate) fn take_segment_id(&self) -> SegmentId {
         SegmentId(self.next_segment.fetch_add(1, Ordering::Relaxed))
@@ -72,6 +79,8 @@ pub(crate) struct ActiveSegment {
     pub(crate) tail: u64,
     /// The segment comes from the reserve, so only work that frees space may fill it.
     pub(crate) reserved: bool,
+    /// See [`LogContext::streams_fill`].
+    pub(crate) is_full: bool,
 }
 
 impl ActiveSegment {
@@ -161,7 +170,8 @@ impl LogWriter {
     }
 
     fn may_fill(&self, purpose: WritePurpose) -> bool {
-        !self.active.reserved || purpose > WritePurpose::Ordinary
+        (!self.active.reserved || purpose > WritePurpose::Ordinary)
+            && (!self.active.is_full || purpose == WritePurpose::Maintenance)
     }
 
     /// Extends the file of the active segment. Returns `false` if it has its greatest length or the disk is
@@ -405,5 +415,13 @@ pub(crate) fn activate(context: &LogContext, new: NewSegment, budget: SpaceBudge
     segment.advise_random();
     context.segments.change([Arc::clone(&segment)], &[]);
     let tail = segment_header::LENGTH;
-    ActiveSegment { segment, file: new.file, capacity, longest, tail, reserved: budget.reserved }
+    ActiveSegment {
+        segment,
+        file: new.file,
+        capacity,
+        longest,
+        tail,
+        reserved: budget.reserved,
+        is_full: false,
+    }
 }

@@ -3,7 +3,7 @@
 //! The log is divided into steps of equal length. A run owes one partial compaction for each step that it has
 //! completed. Log offsets survive a close, so the writes of many small runs add up without a counter on disk.
 //!
-//! Invariant: a run that completes no step does no work here.
+//! Invariant: a run that completes no step does no work here, unless it may have replaced a long stream.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -19,6 +19,8 @@ use crate::error::{ErrorKind, Result};
 const SHORT_RUN_NS: u64 = 60_000_000_000;
 /// A partial compaction frees a quarter of a segment or more, so the runs also reduce a backlog.
 const STEPS_PER_SEGMENT: u64 = 16;
+/// The log segments before the entry of a stream must be compacted first.
+const PARTS_FOR_STREAMS: u64 = 4;
 
 impl Maintenance {
     /// Runs the compactions that this run owes. Commits go on meanwhile. The statistics report a failure.
@@ -41,7 +43,14 @@ impl Maintenance {
             && state.environment.clock.monotonic_ns().saturating_sub(self.started_ns) < SHORT_RUN_NS;
         let (tail, step_bytes) = (state.published.tail(), state.options.segment_bytes / STEPS_PER_SEGMENT);
         let start = tail.0 - state.counters.appended(tail);
-        if is_liable { tail.0 / step_bytes - start / step_bytes } else { 0 }
+        let has_streams = is_liable
+            && state.counters.may_have_old_streams.load(Ordering::Relaxed)
+            && !self.split_by_streams().0.is_empty();
+        if is_liable {
+            tail.0 / step_bytes - start / step_bytes + u64::from(has_streams) * PARTS_FOR_STREAMS
+        } else {
+            0
+        }
     }
 
     fn compact_owed(&self, parts: u64, threads: &Threads) -> Result<()> {
@@ -50,7 +59,11 @@ impl Maintenance {
         self.sweep_namespaces();
         self.try_sweep_ranges();
         // The first test fails while the task holds the compaction lock.
-        if !self.compaction_is_due(limit) && !self.garbage().exceeds(limit) && !self.has_pending() {
+        if !self.compaction_is_due(limit)
+            && !self.garbage().exceeds(limit)
+            && !self.has_pending()
+            && self.split_by_streams().0.is_empty()
+        {
             return Ok(());
         }
         threads.stop_compactor();

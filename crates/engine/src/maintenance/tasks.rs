@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use super::checkpoint::Checkpoints;
-use super::compaction::{CompactionState, GarbageLimit};
+use super::compaction::{CompactionState, GarbageLimit, StreamEntries};
 use crate::check::scrub::Scrub;
 use crate::env::Trigger;
 use crate::env::lock::{Mutex, MutexGuard};
@@ -37,6 +37,7 @@ pub(crate) struct Maintenance {
     pub(super) started_ns: u64,
     /// Taken only under the compaction lock.
     compaction_state: Mutex<CompactionState>,
+    pub(super) stream_entries: Mutex<StreamEntries>,
 }
 
 impl Maintenance {
@@ -52,6 +53,7 @@ impl Maintenance {
             compaction_may_be_due: Trigger::default(),
             last_eviction: Mutex::default(),
             compaction_state: Mutex::default(),
+            stream_entries: Mutex::default(),
         }
     }
 

@@ -32,7 +32,7 @@ impl StoreState {
     }
 
     /// The view right before a retained commit, at the time of that commit.
-    fn view_before(&self, sequence: Sequence) -> Result<Option<View>> {
+    pub(crate) fn view_before(&self, sequence: Sequence) -> Result<Option<View>> {
         let place = self.find_commit(sequence, None)?;
         Ok(place.map(|place| View {
             sequence: Sequence(sequence.0 - 1),
@@ -92,11 +92,12 @@ impl StoreState {
         self.pins.end_history(self.batches.oldest_or_next(), now);
     }
 
-    /// Moves the beginning of the history as far as retention and the limit on its size require.
-    pub(crate) fn trim_history(&self) -> Result<()> {
+    /// Moves the beginning of the history as far as retention and the limit on its size require, and at least to
+    /// `first`.
+    pub(crate) fn trim_history(&self, first: Sequence) -> Result<()> {
         let newest = self.published.sequence();
         let before = self.pins.history_begin();
-        let mut begin = self.batches.oldest_or_next().max(before);
+        let mut begin = self.batches.oldest_or_next().max(before).max(first);
         if begin > newest || self.history_limit() == Some(0) {
             self.end_history_at(newest);
             return Ok(());
@@ -109,6 +110,7 @@ impl StoreState {
         }
         if (begin.0 - before.0) <= (newest.0 - before.0) / LAG_DIVISOR
             && surplus == 0
+            && first <= before
             && self.pins.history().is_some()
         {
             return Ok(());
@@ -148,14 +150,21 @@ impl StoreState {
     /// By how many bytes the versions kept for older views exceed the limit.
     fn history_surplus(&self) -> u64 {
         let held = self.index.held_bytes();
-        let limit = match self.history_limit() {
-            Some(limit) => limit,
-            None if self.options.whole_history => return 0,
-            // The cheap test first: summing up the live bytes takes longer.
-            None if held <= HISTORY_BYTES_MIN => return 0,
-            None => HISTORY_BYTES_MIN.max(self.live_bytes().saturating_sub(held) / 4),
-        };
-        held.saturating_sub(limit)
+        // The cheap test first: summing up the live bytes takes longer.
+        if self.history_bytes.is_none() && (self.options.whole_history || held <= HISTORY_BYTES_MIN) {
+            return 0;
+        }
+        held.saturating_sub(self.history_bytes_max())
+    }
+
+    /// The limit on the size of the history. In a whole history, the default limits only old streams.
+    pub(crate) fn history_bytes_max(&self) -> u64 {
+        self.history_limit().unwrap_or_else(|| {
+            if self.options.whole_history {
+                return self.retention_bytes().unwrap_or(u64::MAX);
+            }
+            HISTORY_BYTES_MIN.max(self.live_bytes().saturating_sub(self.index.held_bytes()) / 4)
+        })
     }
 
     /// Bytes of replaced and deleted entries that pinned views need and the history does not.

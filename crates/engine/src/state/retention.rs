@@ -43,7 +43,7 @@ impl StoreState {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
         let moved = self.drop_outside_window(retention, tail);
         self.background_errors.record("applying the retention of the batch log", moved);
-        self.background_errors.record("moving the beginning of the history", self.trim_history());
+        self.background_errors.record("moving the beginning of the history", self.trim_history(Sequence(0)));
     }
 
     /// When the oldest commit leaves [`Retention::Age`]; `None` if time alone drops no commit.
@@ -56,6 +56,21 @@ impl StoreState {
             && oldest.log_offset >= self.window_start(self.published.tail(), WATCHED_BYTES);
         let deadline = oldest.header.time.0.checked_add(u64::try_from(age.as_nanos()).ok()?)?;
         (!is_watched).then_some(Timestamp(deadline))
+    }
+
+    /// The length of the window, if the retention counts bytes.
+    pub(crate) fn retention_bytes(&self) -> Option<u64> {
+        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        match retention {
+            Retention::Bytes(bytes) if self.wakeups.has_watches() => Some(bytes.max(WATCHED_BYTES)),
+            Retention::Bytes(bytes) => Some(bytes),
+            Retention::Automatic => Some(self.automatic_bytes()),
+            Retention::All | Retention::Commits(_) | Retention::Age(_) => None,
+        }
+    }
+
+    fn automatic_bytes(&self) -> u64 {
+        AUTOMATIC_BYTES_MIN.max(self.live_bytes().saturating_sub(self.index.held_bytes()) / 4)
     }
 
     fn drop_outside_window(&self, retention: Retention, tail: LogOffset) -> Result<()> {
@@ -75,12 +90,7 @@ impl StoreState {
             Retention::Bytes(bytes) => self.drop_outside_bytes(tail, |_| bytes.max(watched_bytes)),
             Retention::Automatic => self.drop_outside_bytes(tail, |kept| {
                 // The cheap test first: summing up the live bytes takes longer.
-                if kept <= AUTOMATIC_BYTES_MIN {
-                    u64::MAX
-                } else {
-                    let live = self.live_bytes().saturating_sub(self.index.held_bytes());
-                    AUTOMATIC_BYTES_MIN.max(live / 4)
-                }
+                if kept <= AUTOMATIC_BYTES_MIN { u64::MAX } else { self.automatic_bytes() }
             }),
             Retention::Age(age) => {
                 let ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);

@@ -165,7 +165,8 @@ fn continue_segment(context: &LogContext, tail: ActiveTail) -> Result<ActiveSegm
     let map = file.map_ahead_for_store(longest).map_err(|e| Error::io("map", path, &e))?;
     let segment = Arc::new(segment.remapped(map));
     context.segments.change([Arc::clone(&segment)], &[]);
-    Ok(ActiveSegment { segment, file, capacity: tail.end, longest, tail: tail.end, reserved: false })
+    let is_full = context.streams_fill(&segment);
+    Ok(ActiveSegment { segment, is_full, file, capacity: tail.end, longest, tail: tail.end, reserved: false })
 }
 
 /// Seals a segment that was not closed cleanly at its last durable frame, and writes the following frames

@@ -2,7 +2,8 @@
 //!
 //! Begin with [`rewrite`], which runs these steps:
 //!
-//! 1. [`picker`] decides whether a compaction is due, and picks its input segments.
+//! 1. [`picker`] decides whether a compaction is due, and picks its input segments. [`streams`] finds dead streams
+//!    for it.
 //! 2. [`source`] reads the inputs. A full compaction then walks the index for the entries to keep. A partial
 //!    compaction finds them with a [`scan`] of its inputs.
 //! 3. [`copy`] verifies and copies each entry, and [`output`] writes the copies into new segments.
@@ -24,7 +25,9 @@ mod scan;
 mod sort;
 mod sorted_run;
 mod source;
+mod streams;
 mod swap;
 
 pub(crate) use picker::{CompactionState, GarbageLimit};
 pub use rewrite::CompactReport;
+pub(crate) use streams::StreamEntries;

@@ -140,6 +140,7 @@ impl Maintenance {
     pub(super) fn release_old_versions(&self) {
         let state = &self.state;
         state.apply_retention(state.published.tail());
+        state.background_errors.record("releasing old streams", self.release_old_streams());
         state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
     }
 
@@ -225,7 +226,7 @@ impl Maintenance {
 
     /// The total bytes and the live bytes of `segments`.
     pub(super) fn sizes(&self, segments: &[Arc<Segment>]) -> (u64, u64) {
-        let total = segments.iter().map(|segment| segment.disk_bytes() - segment_header::LENGTH).sum();
+        let total = segments.iter().map(|segment| segment.input_bytes()).sum();
         (total, segments.iter().map(|segment| segment.live_bytes()).sum())
     }
 
@@ -329,7 +330,7 @@ impl Maintenance {
 }
 
 fn candidate(segments: Vec<Arc<Segment>>) -> Candidate {
-    let bytes: u64 = segments.iter().map(|segment| segment.disk_bytes() - segment_header::LENGTH).sum();
+    let bytes: u64 = segments.iter().map(|segment| segment.input_bytes()).sum();
     let wanted: u64 = segments.iter().map(|segment| segment.live_bytes() + segment.hiding_bytes()).sum();
     Candidate { segments, bytes, dead: bytes.saturating_sub(wanted) }
 }

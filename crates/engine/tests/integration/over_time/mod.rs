@@ -10,3 +10,4 @@ mod runner;
 mod sessions;
 mod shipped_log;
 mod short_runs;
+mod streams;

@@ -1,0 +1,203 @@
+//! Counts replaced, deleted and expired streams against the retention and the history, and then as garbage.
+//!
+//! The index knows only the short entry of a stream. So this module lists those entries, in the segments that are
+//! shorter than their streams. Ordinary compactions free the streams of other segments. A live stream counts
+//! against no limit, because it stays anyway.
+//!
+//! Invariant: the counts only move limits and start compactions. A compaction decides by itself which files to keep.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use crate::error::{Error, Result};
+use crate::format::entry::Place;
+use crate::format::segment_header;
+use crate::index::{CommitPosition, IndexKey, KeyBuffer, View};
+use crate::log::frame_reader::FrameReader;
+use crate::log::segment::Segment;
+use crate::log::segment_table::STREAM_BYTES_MIN;
+use crate::maintenance::tasks::Maintenance;
+use crate::numbers::{SegmentId, Sequence};
+use crate::state::log_entries::any_head;
+use crate::state::store_state::StoreState;
+
+/// While there is a watch, a replaced stream stays for this long. One stream can exceed every limit, and the watch
+/// needs time to report it.
+const WATCHED_NS: u64 = 10_000_000_000;
+
+/// The entries of streams, by segment.
+#[derive(Debug, Default)]
+pub(crate) struct StreamEntries(BTreeMap<SegmentId, Listing>);
+
+#[derive(Debug, Default)]
+struct Listing {
+    /// The end of the frames that have been read.
+    end: u64,
+    entries: Vec<StreamEntry>,
+}
+
+#[derive(Debug)]
+struct StreamEntry {
+    offset: u64,
+    stream: SegmentId,
+    /// Zero in a compacted segment.
+    commit: Sequence,
+    /// The monotonic time at which the entry was first found replaced.
+    replaced_ns: Option<u64>,
+}
+
+/// A stream that the present state does not need. A rename gives it several entries.
+struct OldStream<'a> {
+    bytes: u64,
+    entries: Vec<(&'a Segment, &'a StreamEntry)>,
+}
+
+impl OldStream<'_> {
+    fn last_commit(&self) -> Sequence {
+        self.entries.iter().map(|(_, entry)| entry.commit).max().unwrap_or_default()
+    }
+
+    fn is_needed_from(&self, state: &StoreState, view: View) -> bool {
+        self.entries.iter().any(|(segment, entry)| is_needed_from(state, segment, entry, view))
+    }
+}
+
+/// Whether this view or a later one may see the entry.
+fn is_needed_from(state: &StoreState, segment: &Segment, entry: &StreamEntry, view: View) -> bool {
+    let (address, mut buffer) = (segment.address(entry.offset), KeyBuffer::default());
+    let Some((head, _)) = any_head(segment, address, state.log.identity.alignment.bytes()) else {
+        return true;
+    };
+    let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut buffer);
+    if !space.is_versioned() {
+        return state.index.is_newest(space, key, hash, address);
+    }
+    !view.includes(CommitPosition::Sequence(head.moved.map_or(entry.commit, |moved| moved.sequence)))
+        || (state.namespaces.is_visible(space.keyspace(key), view)
+            && state.index.find(space, key, hash, view).is_some_and(|found| found.address == address))
+}
+
+impl Listing {
+    /// Reads the new frames of the segment.
+    fn extend(&mut self, state: &StoreState, segment: &Segment) -> Result<()> {
+        let (map, end, io) = (segment.map()?, segment.end(), |e| Error::io("read", &segment.path, &e));
+        let mut frames = FrameReader::up_to(segment, &map, state.log.identity.alignment.bytes(), end);
+        self.end = self.end.max(segment_header::LENGTH);
+        while self.end < end && !state.lifecycle.closing.load(Ordering::Acquire) {
+            let damaged = || Error::damaged(&segment.path, self.end, "the header of a frame is unreadable");
+            let ((header, _), mut found) =
+                (frames.header(self.end).map_err(io)?.ok_or_else(damaged)?, Vec::new());
+            if header.kind.has_entries() {
+                frames
+                    .entries(self.end, &header, &mut |head, layout| {
+                        if let Place::External { segment: stream, .. } = head.place {
+                            found.push(StreamEntry {
+                                offset: layout.start,
+                                stream,
+                                commit: header.sequence,
+                                replaced_ns: None,
+                            });
+                        }
+                    })
+                    .map_err(io)?;
+            }
+            self.entries.append(&mut found);
+            self.end += header.frame_length();
+        }
+        Ok(())
+    }
+}
+
+impl Maintenance {
+    /// The segments that are shorter than their streams, and the others.
+    pub(crate) fn split_by_streams(&self) -> (Vec<Arc<Segment>>, Vec<Arc<Segment>>) {
+        let table = self.state.log.segments.held();
+        let framed = table.all().filter(|segment| segment.kind.has_frames()).cloned();
+        framed.partition(|segment| table.stream_bytes(segment) >= segment.end().max(STREAM_BYTES_MIN))
+    }
+
+    /// Applies the limits to old streams, and records the dead ones in their segments. The caller must hold the
+    /// compaction lock.
+    pub(super) fn release_old_streams(&self) -> Result<()> {
+        let (state, (listed, others)) = (&*self.state, self.split_by_streams());
+        let StreamEntries(listings) =
+            &mut *self.stream_entries.lock().unwrap_or_else(PoisonError::into_inner);
+        listings.retain(|id, _| listed.binary_search_by_key(id, |segment| segment.id).is_ok());
+        if listed.is_empty() {
+            return Ok(());
+        }
+        let now_ns = state.environment.clock.monotonic_ns();
+        for segment in &listed {
+            let listing = listings.entry(segment.id).or_default();
+            listing.extend(state, segment)?;
+            for entry in &mut listing.entries {
+                let is_live = is_needed_from(state, segment, entry, state.view());
+                entry.replaced_ns = entry.replaced_ns.or(Some(now_ns)).filter(|_| !is_live);
+            }
+        }
+        let mut streams = BTreeMap::<_, Vec<_>>::new();
+        for (segment, listing) in listed.iter().zip(listings.values()) {
+            listing
+                .entries
+                .iter()
+                .for_each(|entry| streams.entry(entry.stream).or_default().push((&**segment, entry)));
+        }
+        others.iter().flat_map(|segment| segment.streams()).for_each(|id| drop(streams.remove(&id)));
+        let delay_ns = if state.wakeups.has_watches() { WATCHED_NS } else { 0 };
+        let mut old = Vec::from_iter(streams.into_iter().filter_map(|(id, entries)| {
+            let is_old =
+                entries.iter().all(|(_, entry)| entry.replaced_ns.is_some_and(|at| at + delay_ns <= now_ns));
+            let stream = state.log.segments.get(id).filter(|stream| is_old && !stream.is_leased())?;
+            Some(OldStream { bytes: stream.end(), entries })
+        }));
+        old.sort_by_key(OldStream::last_commit);
+        limit_batch_log(state, &old);
+        old.retain(|stream| stream.last_commit() < state.batches.oldest_or_next());
+        limit_history(state, &old)?;
+
+        let (oldest, mut dead) = (state.oldest_snapshot(), BTreeMap::new());
+        for stream in old.iter().filter(|stream| !stream.is_needed_from(state, oldest)) {
+            for (segment, _) in &stream.entries {
+                *dead.entry(segment.id).or_default() += stream.bytes / stream.entries.len() as u64;
+            }
+        }
+        for segment in &listed {
+            segment.dead_stream_bytes.store(dead.remove(&segment.id).unwrap_or(0), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// Drops the commits whose old streams exceed a retention in bytes.
+fn limit_batch_log(state: &StoreState, old: &[OldStream<'_>]) {
+    let Some(window) = state.retention_bytes() else { return };
+    let mut bytes = 0;
+    for stream in old.iter().rev() {
+        bytes += stream.bytes;
+        if bytes > window {
+            state.batches.prune(stream.last_commit().next());
+            return;
+        }
+    }
+}
+
+/// Begins the history with the first commit from which its old streams fit into its limit.
+fn limit_history(state: &StoreState, old: &[OldStream<'_>]) -> Result<()> {
+    let limit = state.history_bytes_max();
+    let fits = |view| {
+        old.iter().filter(|stream| stream.is_needed_from(state, view)).map(|stream| stream.bytes).sum::<u64>()
+            <= limit
+    };
+    let mut first = state.batches.oldest_or_next().max(state.pins.history_begin()).0;
+    let mut last = if fits(state.oldest_snapshot()) { first } else { state.published.sequence().next().0 };
+    while first < last {
+        let middle = first.midpoint(last);
+        if state.view_before(Sequence(middle))?.is_some_and(fits) {
+            last = middle
+        } else {
+            first = middle + 1
+        }
+    }
+    state.trim_history(Sequence(first))
+}
