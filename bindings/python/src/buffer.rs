@@ -4,7 +4,7 @@
 
 use std::ffi::c_int;
 
-use pentad_keyspace::Bytes;
+use pentad_engine::env::InheritedBytes;
 use pyo3::exceptions::PyBufferError;
 use pyo3::ffi;
 use pyo3::prelude::*;
@@ -14,7 +14,7 @@ use crate::errors::InputError;
 /// Lends the bytes of a value.
 #[pyclass(frozen, module = "pentad._pentad", name = "_Buffer")]
 #[derive(Debug)]
-pub(crate) struct Buffer(pub(crate) Bytes);
+pub(crate) struct Buffer(pub(crate) InheritedBytes);
 
 #[pymethods]
 impl Buffer {

@@ -6,6 +6,8 @@ use pentad_client::{ErrorCode, Failure, FailureKind};
 use pentad_keyspace::ErrorKind;
 use pyo3::{PyErr, import_exception};
 
+use crate::process::interrupt::{check_signals, is_interrupted};
+
 import_exception!(pentad._errors, AccessError);
 import_exception!(pentad._errors, CancelledError);
 import_exception!(pentad._errors, ClosedError);
@@ -37,6 +39,13 @@ import_exception!(pentad._errors, WrongTypeError);
 pub(crate) fn of_keyspace(error: pentad_keyspace::Error) -> PyErr {
     let text = error.to_string();
     let engine = error.cause::<pentad_engine::Error>().map(pentad_engine::Error::kind);
+    // Ctrl-C ends the wait for a paused leader with one of these errors.
+    if matches!(engine, Some(pentad_engine::ErrorKind::Locked | pentad_engine::ErrorKind::Poisoned))
+        && is_interrupted()
+        && let Err(raised) = check_signals()
+    {
+        return raised;
+    }
     let (cluster, code) = error.cause::<Failure>().map(|failure| (failure.kind(), failure.code)).unzip();
     match error.kind() {
         // Python has a class for some causes that have no kind of their own in a keyspace.

@@ -33,7 +33,7 @@ mod _pentad {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         // Registers the handlers for forks.
-        pentad_engine::env::Process::current()?;
+        crate::process::fork::register_handlers()?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

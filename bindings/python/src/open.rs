@@ -20,7 +20,7 @@ use crate::errors::{InputError, of_engine, of_keyspace};
 use crate::handle::{Handle, Open, Place};
 use crate::origin::Origin;
 use crate::process::exit;
-use crate::process::interrupt::{check_signals, wait_on_thread};
+use crate::process::interrupt::{check_signals, is_interrupted, wait_on_thread};
 use crate::store::Store;
 
 /// The time between two attempts to open a store that another process has open.
@@ -204,7 +204,7 @@ fn directory_options(settings: &Settings) -> Options {
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }
-    Options::new().directory(LocalOptions::new().engine(options))
+    Options::new().directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)))
 }
 
 /// Repeats `open` while another process has the store open.

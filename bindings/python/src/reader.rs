@@ -92,7 +92,7 @@ impl Reader {
     #[pyo3(signature = (key, /))]
     fn view<'py>(&self, py: Python<'py>, key: Key) -> PyResult<Option<Bound<'py, PyMemoryView>>> {
         let Some(value) = py.detach(|| self.source.get(key.as_ref()))? else { return Ok(None) };
-        PyMemoryView::from(Bound::new(py, Buffer(value))?.as_any()).map(Some)
+        PyMemoryView::from(Bound::new(py, Buffer(value.into()))?.as_any()).map(Some)
     }
 
     /// The values of many keys in the given order, with None for absent keys. All come from one snapshot.

@@ -9,9 +9,10 @@ use futures_util::StreamExt as _;
 use pentad_keyspace::{Bytes, Commit, Error, ErrorKind, Event, Watch as Events, WatchRequest, wait_for};
 use pyo3::exceptions::PyStopAsyncIteration;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyTuple, PyType};
+use pyo3::types::{PyBytes, PyMemoryView, PyTuple, PyType};
 
 use crate::arguments::seconds_of;
+use crate::buffer::Buffer;
 use crate::errors::{NotRetainedError, of_keyspace};
 use crate::handle::{Handle, Place};
 use crate::info::time_of;
@@ -182,15 +183,17 @@ pub(crate) struct WatchEvent {
 impl WatchEvent {
     /// `absence` is the kind of a change without a value.
     fn of(py: Python<'_>, commit: Commit, absence: &'static str) -> PyResult<Self> {
-        let bytes = |bytes: Bytes| PyBytes::new(py, &bytes).unbind();
-        let changes = commit.changes.into_iter().map(|change| Change {
-            kind: if change.value.is_some() { "put" } else { absence },
-            key: bytes(change.key),
-            value: change.value.map(bytes),
-            previous: change.previous.map(bytes),
-            deadline: change.deadline.map(time_of),
+        let hold = |value: Option<Bytes>| value.map(|value| ChangedValue::new(py, value)).transpose();
+        let changes = commit.changes.into_iter().map(|change| {
+            Ok(Change {
+                kind: if change.value.is_some() { "put" } else { absence },
+                key: PyBytes::new(py, &change.key).unbind(),
+                value: hold(change.value)?,
+                previous: hold(change.previous)?,
+                deadline: change.deadline.map(time_of),
+            })
         });
-        let changes = PyTuple::new(py, changes)?.unbind();
+        let changes = PyTuple::new(py, changes.collect::<PyResult<Vec<_>>>()?)?.unbind();
         Ok(Self { sequence: commit.sequence, time: time_of(commit.time), changes })
     }
 }
@@ -202,23 +205,74 @@ impl WatchEvent {
     }
 }
 
+/// A short value is copied at once, so that a kept event keeps no file. A long one may exceed the memory.
+enum ChangedValue {
+    Copied(Py<PyBytes>),
+    InPlace(Py<Buffer>),
+}
+
+impl ChangedValue {
+    const COPIED_BYTES_MAX: usize = 1 << 20;
+
+    fn new(py: Python<'_>, value: Bytes) -> PyResult<Self> {
+        if value.len() <= Self::COPIED_BYTES_MAX {
+            return Ok(Self::Copied(PyBytes::new(py, &value).unbind()));
+        }
+        Py::new(py, Buffer(value.into())).map(Self::InPlace)
+    }
+
+    fn bytes(&self, py: Python<'_>) -> Py<PyBytes> {
+        match self {
+            Self::Copied(bytes) => bytes.clone_ref(py),
+            Self::InPlace(buffer) => PyBytes::new(py, &buffer.get().0).unbind(),
+        }
+    }
+
+    fn view<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyMemoryView>> {
+        match self {
+            Self::Copied(bytes) => PyMemoryView::from(bytes.bind(py).as_any()),
+            Self::InPlace(buffer) => PyMemoryView::from(buffer.bind(py).as_any()),
+        }
+    }
+}
+
 /// A change of one key.
-#[pyclass(frozen, get_all, module = "pentad", name = "Change")]
+#[pyclass(frozen, module = "pentad", name = "Change")]
 pub(crate) struct Change {
     /// "put", "delete" or "expire".
+    #[pyo3(get)]
     kind: &'static str,
     /// The key.
+    #[pyo3(get)]
     key: Py<PyBytes>,
-    /// The new value; None for a delete and an expiry.
-    value: Option<Py<PyBytes>>,
-    /// The previous value, if the watch was opened with `previous=True` and the key existed.
-    previous: Option<Py<PyBytes>>,
+    value: Option<ChangedValue>,
+    previous: Option<ChangedValue>,
     /// When the value expires; None if it does not.
+    #[pyo3(get)]
     deadline: Option<SystemTime>,
 }
 
 #[pymethods]
 impl Change {
+    /// The new value; None for a delete and an expiry. Each use copies a value of more than 1 MiB.
+    #[getter]
+    fn value(&self, py: Python<'_>) -> Option<Py<PyBytes>> {
+        self.value.as_ref().map(|value| value.bytes(py))
+    }
+
+    /// The previous value, if the watch was opened with `previous=True` and the key existed.
+    #[getter]
+    fn previous(&self, py: Python<'_>) -> Option<Py<PyBytes>> {
+        self.previous.as_ref().map(|value| value.bytes(py))
+    }
+
+    /// The new or the previous value as a read-only memoryview, without a copy.
+    #[pyo3(signature = (*, previous=false))]
+    fn view<'py>(&self, py: Python<'py>, previous: bool) -> PyResult<Option<Bound<'py, PyMemoryView>>> {
+        let value = if previous { &self.previous } else { &self.value };
+        value.as_ref().map(|value| value.view(py)).transpose()
+    }
+
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
         Ok(format!("Change({:?}, {})", self.kind, self.key.bind(py).repr()?))
     }

@@ -1,6 +1,7 @@
 """Snapshots, older commits, watches and namespaces."""
 
 import threading
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -168,3 +169,19 @@ def test_a_batch_cannot_span_two_stores(db: pentad.Store) -> None:
         db.batch() as batch,
     ):
         batch.within(other)["a"] = b""
+
+
+def test_a_watch_copies_a_long_value_only_on_request(local: pentad.Store) -> None:
+    """An event once held a copy of each value, also of a stream that exceeded the memory."""
+    value = bytes(4 << 20)
+    local["key"] = b"short"
+    with local.watch(previous=True) as watch:
+        local["key"] = value
+        tracemalloc.start()
+        [change] = next(watch).changes
+        view = change.view()
+        _, peak = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+    assert peak < len(value)
+    assert view == change.value == value
+    assert change.view(previous=True) == change.previous == b"short"

@@ -166,3 +166,23 @@ def test_ctrl_c_ends_a_long_call(tmp_path: Path, call: str) -> None:
         # The calls themselves wait for a minute or more.
         output, errors = running.communicate(timeout=30)
     assert (output, errors, running.returncode) == ("interrupted\n", "", 0)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_a_forked_child_keeps_only_the_files_of_its_views(tmp_path: Path) -> None:
+    """An idle worker once kept every segment that its parent had at the fork."""
+    program = """
+        import ctypes, os, pathlib, sys, pentad
+        plain, viewed = (pentad.open(f"{sys.argv[1]}/{name}") for name in ["plain", "viewed"])
+        plain["key"] = viewed["key"] = b"value"
+        plain.view("key")
+        view = viewed.view("key")
+        if ctypes.PyDLL(None).fork() == 0:
+            files = pathlib.Path("/proc/self/maps").read_text().split()
+            files += map(os.path.realpath, pathlib.Path("/proc/self/fd").iterdir())
+            kept = [file for file in files if "/plain/" in file and not file.endswith("head")]
+            print(kept, bytes(view), plain["key"], flush=True)
+            os._exit(0)
+        os.wait()
+    """
+    assert python(program, str(tmp_path)).communicate() == ("[] b'value' b'value'\n", "")

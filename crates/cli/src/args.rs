@@ -343,8 +343,11 @@ impl Global {
 
     /// The options for opening a store.
     pub(crate) fn options(&self) -> Options {
-        let options =
-            Options::new().join_shared(true).lock_timeout(self.lock_timeout).compression(self.compression());
+        let options = Options::new()
+            .join_shared(true)
+            .interrupted_by(crate::interrupt::requested)
+            .lock_timeout(self.lock_timeout)
+            .compression(self.compression());
         self.index_memory_bytes.into_iter().fold(options, Options::index_memory_bytes)
     }
 

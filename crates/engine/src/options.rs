@@ -35,7 +35,7 @@ pub enum Retention {
     Commits(u64),
     /// The commits of this last span of store time.
     Age(Duration),
-    /// The commits in this many bytes at the end of the log.
+    /// The commits in this many bytes at the end of the log. Their replaced and deleted streams have the same limit.
     Bytes(u64),
     /// The commits in the last 64 MiB of the log, or in a quarter of the size of the live data if that is
     /// more.
@@ -77,6 +77,9 @@ pub struct Options {
     pub(crate) create: bool,
     pub(crate) shared: bool,
     pub(crate) join_shared: bool,
+    /// In an open store: whether it is shared only for this reason.
+    pub(crate) admit_shared: bool,
+    pub(crate) is_interrupted: fn() -> bool,
     pub(crate) follow: bool,
     pub(crate) auto_compact: bool,
     pub(crate) auto_sort: bool,
@@ -115,6 +118,8 @@ impl Options {
             create: true,
             shared: false,
             join_shared: false,
+            admit_shared: false,
+            is_interrupted: || false,
             follow: false,
             auto_compact: true,
             auto_sort: true,
@@ -234,6 +239,21 @@ impl Options {
     /// otherwise. This suits tools that run beside any program. Default no.
     pub fn join_shared(mut self, join: bool) -> Self {
         self.join_shared = join;
+        self
+    }
+
+    /// For a long run of a tool: like [`Options::join_shared`], but shares any store that can be shared. Later tools
+    /// do not count this run as a writer with `shared`.
+    #[doc(hidden)]
+    pub fn admit_shared(mut self) -> Self {
+        (self.join_shared, self.admit_shared) = (true, true);
+        self
+    }
+
+    /// A thread that waits for a paused leader calls this function, and gives up if it returns `true`.
+    #[doc(hidden)]
+    pub fn interrupted_by(mut self, is_interrupted: fn() -> bool) -> Self {
+        self.is_interrupted = is_interrupted;
         self
     }
 

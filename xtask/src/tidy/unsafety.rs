@@ -9,6 +9,7 @@ use crate::tidy::tree::Tree;
 pub(crate) const ALLOWED: &[&str] = &[
     // Every block is behind the safe interface of its file.
     "crates/engine/src/env/fs/file_lock.rs",
+    "crates/engine/src/env/fs/parent_only.rs",
     "crates/engine/src/env/fs/preallocate.rs",
     "crates/engine/src/env/fs/store_file.rs",
     "crates/engine/src/env/ipc/directory.rs",
@@ -27,6 +28,8 @@ pub(crate) const ALLOWED: &[&str] = &[
     "bench/src/mapped.rs",
     "bench/transactions/src/stores.rs",
     "bindings/python/src/buffer.rs",
+    "bindings/python/src/process/fork.rs",
+    "bindings/python/src/process/interrupt.rs",
     "crates/engine/tests/fork.rs",
 ];
 

@@ -21,6 +21,23 @@ pub(crate) fn check_signals() -> PyResult<()> {
     Python::attach(|py| py.check_signals())
 }
 
+/// Whether Ctrl-C waits for this thread. This runs no handler, because a handler could use the waiting store.
+#[expect(unsafe_code, reason = "PyO3 can only run the handlers")]
+pub(crate) fn is_interrupted() -> bool {
+    let is_pending = |_: Python<'_>| {
+        // SAFETY: the call requires an attached thread. It clears the signal.
+        let is_pending = unsafe { pyo3::ffi::PyOS_InterruptOccurred() } != 0;
+        if is_pending {
+            // SAFETY: the call has no requirements. It sets the signal again.
+            unsafe { pyo3::ffi::PyErr_SetInterrupt() };
+        }
+        is_pending
+    };
+    // SAFETY: the call has no requirements. It returns null on the threads of the engine.
+    let is_python_thread = !unsafe { pyo3::ffi::PyGILState_GetThisThreadState() }.is_null();
+    is_python_thread && Python::try_attach(is_pending) == Some(true)
+}
+
 /// Runs a future to its end on a thread that is not attached. Drops the future if a signal handler raises.
 #[inline]
 pub(crate) fn interruptible<F: Future>(future: F) -> PyResult<F::Output> {

@@ -4,6 +4,7 @@
 //! one line and a value cannot control the terminal.
 
 use std::fmt::Write as _;
+use std::io;
 
 /// Appends `bytes` to `text` in escaped form.
 ///
@@ -23,6 +24,19 @@ pub(crate) fn escape_into(bytes: &[u8], text: &mut String) {
         }
         escape_bytes(chunk.invalid(), text);
     }
+}
+
+/// Writes `bytes` in escaped form, piece by piece, because a value may exceed the memory.
+pub(crate) fn write_escaped(out: &mut dyn io::Write, mut bytes: &[u8]) -> io::Result<()> {
+    const PIECE_BYTES: usize = 16 << 10;
+    while !bytes.is_empty() {
+        // A piece must not end within a character, which has up to three continuation bytes.
+        let continuation = bytes.iter().skip(PIECE_BYTES).take(3).take_while(|byte| *byte & 0xc0 == 0x80);
+        let (piece, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES + continuation.count()));
+        out.write_all(escape(piece).as_bytes())?;
+        bytes = rest;
+    }
+    Ok(())
 }
 
 /// `bytes` in escaped form.

@@ -48,7 +48,8 @@ pub(crate) fn write_fields(
     Ok(())
 }
 
-fn write_field(out: &mut dyn Write, name: &str, bytes: &[u8]) -> io::Result<()> {
+/// Writes `bytes` as the field `name`, or in base64 as `name_base64`.
+pub(crate) fn write_field(out: &mut dyn Write, name: &str, bytes: &[u8]) -> io::Result<()> {
     match std::str::from_utf8(bytes) {
         Ok(text) => {
             write!(out, "\"{name}\":")?;

@@ -23,6 +23,8 @@ pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
 pub use fs::file_lock::Process;
 pub(crate) use fs::file_lock::Uninherited;
 pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
+#[doc(hidden)]
+pub use fs::parent_only::{InheritedBytes, release_files_at_fork};
 pub(crate) use fs::poisoning_disk::PoisoningDisk;
 pub use fs::real_disk::RealDisk;
 pub(crate) use ipc::changes::Subscription;

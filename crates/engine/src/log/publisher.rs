@@ -18,6 +18,7 @@ use crate::env::{Access, Disk, Lock, LockMode, SharedWords};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::numbers::SegmentId;
+use crate::options::Options;
 
 /// A reader that opens a store may test the lock for a moment. A writer then tries this often, once in a
 /// millisecond.
@@ -98,14 +99,14 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// Publishes a recovered log. After a failure, readers treat the writer like one of an older version.
-    pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64, is_shared: bool) -> Result<()> {
+    pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64, options: &Options) -> Result<()> {
         let mut start = || {
             let head = Arc::new(self.create_head()?);
-            if !is_shared && head.load(Word::Shared) == 1 {
+            if !options.shared && matches!(self.flags.directory.inode(names::SOCKET), Ok(Some(_))) {
                 // A killed leader leaves its socket.
                 discard(&self.disk, &self.flags.path.join(names::SOCKET));
             }
-            head.store(Word::Shared, is_shared.into());
+            head.store(Word::Shared, (options.shared && !options.admit_shared).into());
             head.store(Word::SegmentBytes, segment_bytes);
             head.store(Word::Catalog, writer.context.catalog.current().generation);
             head.store(Word::Epoch, writer.epoch.into());

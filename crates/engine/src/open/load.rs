@@ -264,6 +264,7 @@ pub(super) fn load(
         expiry_seen: AtomicBool::new(false),
         changed: Default::default(),
         wakeups: Wakeups::default(),
+        idle_watches: Default::default(),
         counters,
         background_errors,
         followed: OnceLock::new(),
@@ -304,7 +305,7 @@ pub(super) fn resume_and_publish(
     let publisher = publisher.map(|publisher| context.catalog.publisher.get_or_init(|| publisher));
     let mut writer = resume(context.clone(), recovered, replay)?;
     if let Some(publisher) = publisher {
-        match publisher.start(&mut writer, align_up(options.segment_bytes, PAGE_BYTES), options.shared) {
+        match publisher.start(&mut writer, align_up(options.segment_bytes, PAGE_BYTES), options) {
             Err(error) if options.shared => return Err(error),
             // A full disk or a file system without shared maps must not prevent an open.
             started => errors.record("admitting readers", started),

@@ -84,9 +84,9 @@ impl Handle {
         {
             options.shared |= flags.is_raised(Flag::Member)?;
             // The open below reports a head that cannot be mapped.
-            if !options.shared
-                && matches!(flags.map_head(false), Ok(Some(head)) if head.load(Word::Shared) == 1)
-            {
+            let was_shared = matches!(flags.map_head(false), Ok(Some(head)) if head.load(Word::Shared) == 1);
+            options.admit_shared &= !was_shared;
+            if !options.shared && (was_shared || options.admit_shared) {
                 match Self::open_shared(flags, options.clone().shared(true)) {
                     // A tool must also work on a disk that has no space or no support for the socket.
                     Err(error) if matches!(error.kind(), ErrorKind::DiskFull | ErrorKind::Io) => {}

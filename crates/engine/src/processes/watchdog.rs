@@ -54,6 +54,13 @@ impl<'a> Watchdog<'a> {
         {
             return Err(io::Error::other(format!("{leader} was deposed")));
         }
+        if is_paused && (options.is_interrupted)() {
+            let text = format!(
+                "a signal ended the wait for {leader}, which leads the shared store {}",
+                dir.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::TimedOut, text));
+        }
         if clock.monotonic_ns() - self.checked_ns < CHECK_PERIOD_NS {
             return Ok(());
         }

@@ -9,6 +9,7 @@
 //!   [`history`] decides how far back a read at an older sequence can go.
 //! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
 //! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
+//!   [`idle_watches`] lets the watches of other keys sleep.
 //! - [`counters`] and [`background_errors`] collect numbers and errors for the statistics.
 //! - [`receipt_counter`] wakes the task that removes old receipts.
 
@@ -16,6 +17,7 @@ pub(crate) mod background_errors;
 pub(crate) mod batch_log;
 pub(crate) mod counters;
 pub(crate) mod history;
+pub(crate) mod idle_watches;
 pub(crate) mod lifecycle;
 pub(crate) mod log_entries;
 pub(crate) mod namespaces;

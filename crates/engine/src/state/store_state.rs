@@ -9,6 +9,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use super::background_errors::BackgroundErrors;
 use super::batch_log::BatchLog;
 use super::counters::Counters;
+use super::idle_watches::IdleWatches;
 use super::lifecycle::Lifecycle;
 use super::log_entries::LogEntries;
 use super::namespaces::Namespaces;
@@ -59,6 +60,7 @@ pub(crate) struct StoreState {
     pub(crate) changed: Trigger,
     /// The watches that wait for the next commit.
     pub(crate) wakeups: Wakeups,
+    pub(crate) idle_watches: IdleWatches,
     pub(crate) counters: Counters,
     pub(crate) receipts: ReceiptCounter,
     pub(crate) background_errors: BackgroundErrors,

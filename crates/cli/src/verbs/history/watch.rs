@@ -3,17 +3,18 @@
 //! Invariant: a commit is printed once, and only with changes to watched keys. The stream continues until the
 //! limit, or forever. Only in a directory without a writer does it end with the last commit.
 
+use std::io::{self, Write};
+
 use futures_util::{FutureExt, StreamExt};
 use pentad_engine::Timestamp;
 use pentad_keyspace::{Blocking, Change, Commit, Event, WatchFilter, WatchRequest, wait};
-use serde_json::{Map, Value, json};
 
 use crate::args::{Global, WatchArgs};
 use crate::error::Result;
 use crate::output::Output;
 use crate::session::{self, Access};
-use crate::text::escape::escape_into;
-use crate::text::json::insert_bytes;
+use crate::text::escape::write_escaped;
+use crate::text::json::write_field;
 use crate::text::time::rfc3339;
 
 /// Prints the commits.
@@ -41,10 +42,10 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
                 Event::Expired { .. } | Event::Lost(_) | Event::Progress(_) => continue,
             };
             if global.json {
-                output.json(&object(&commit, previous))?;
+                output.with(|out| write_object(out, &commit, previous))?;
             } else {
                 for change in &commit.changes {
-                    output.line(&line(commit.sequence, change, previous))?;
+                    output.with(|out| write_line(out, commit.sequence, change, previous))?;
                 }
             }
             left -= 1;
@@ -55,46 +56,42 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
 
 /// `sequence, put, key, value` or `sequence, delete, key`, and `was` with the previous value, separated by
 /// tabs.
-fn line(sequence: u64, change: &Change, with_previous: bool) -> String {
-    let mut line = format!("{sequence}\t{}\t", if change.value.is_some() { "put" } else { "delete" });
-    escape_into(&change.key, &mut line);
-    if let Some(value) = &change.value {
-        line.push('\t');
-        escape_into(value, &mut line);
+fn write_line(out: &mut dyn Write, sequence: u64, change: &Change, with_previous: bool) -> io::Result<()> {
+    write!(out, "{sequence}\t{}", operation(change))?;
+    let previous = change.previous.as_ref().filter(|_| with_previous);
+    for (label, bytes) in [("\t", Some(&change.key)), ("\t", change.value.as_ref()), ("\twas\t", previous)] {
+        if let Some(bytes) = bytes {
+            out.write_all(label.as_bytes())?;
+            write_escaped(out, bytes)?;
+        }
     }
-    if let Some(previous) = change.previous.as_ref().filter(|_| with_previous) {
-        line.push_str("\twas\t");
-        escape_into(previous, &mut line);
-    }
-    line
+    writeln!(out)
 }
 
-fn object(commit: &Commit, with_previous: bool) -> Value {
-    let changes: Vec<Value> = commit
-        .changes
-        .iter()
-        .map(|change| {
-            let mut object = Map::new();
-            object.insert("op".to_owned(), if change.value.is_some() { "put" } else { "delete" }.into());
-            insert_bytes(&mut object, "key", &change.key);
-            if let Some(value) = &change.value {
-                insert_bytes(&mut object, "value", value);
-            }
-            if let Some(deadline) = change.deadline {
-                object.insert("expires_ns".to_owned(), deadline.into());
-            }
-            match &change.previous {
-                _ if !with_previous => {}
-                Some(previous) => insert_bytes(&mut object, "previous", previous),
-                None => drop(object.insert("previous".to_owned(), Value::Null)),
-            }
-            object.into()
-        })
-        .collect();
-    json!({
-        "sequence": commit.sequence,
-        "time": rfc3339(Timestamp(commit.time)),
-        "time_ns": commit.time,
-        "changes": changes,
-    })
+fn operation(change: &Change) -> &'static str {
+    if change.value.is_some() { "put" } else { "delete" }
+}
+
+/// Writes the fields one by one, so that no value is copied.
+fn write_object(out: &mut dyn Write, commit: &Commit, with_previous: bool) -> io::Result<()> {
+    let Commit { sequence, time, changes } = commit;
+    out.write_all(br#"{"changes":["#)?;
+    for (at, change) in changes.iter().enumerate() {
+        out.write_all(if at == 0 { b"{" } else { b",{" })?;
+        if let Some(deadline) = change.deadline {
+            write!(out, r#""expires_ns":{deadline},"#)?;
+        }
+        write_field(out, "key", &change.key)?;
+        write!(out, r#","op":"{}""#, operation(change))?;
+        match &change.previous {
+            _ if !with_previous => {}
+            Some(previous) => out.write_all(b",").and_then(|()| write_field(out, "previous", previous))?,
+            None => out.write_all(br#","previous":null"#)?,
+        }
+        if let Some(value) = &change.value {
+            out.write_all(b",").and_then(|()| write_field(out, "value", value))?;
+        }
+        out.write_all(b"}")?;
+    }
+    writeln!(out, r#"],"sequence":{sequence},"time":"{}","time_ns":{time}}}"#, rfc3339(Timestamp(*time)))
 }

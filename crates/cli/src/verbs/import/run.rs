@@ -18,7 +18,7 @@ use crate::output::Output;
 use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
-use crate::session::{self, Access, Session};
+use crate::session::{Access, Session};
 use crate::text::human;
 use crate::verbs::copy::copy_entries;
 use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree};
@@ -52,7 +52,7 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
         _ => None,
     };
     let mut examples = Examples::default();
-    let (loaded, skipped, named) = session::open(global, Access::Create, |place| {
+    let (loaded, skipped, named) = target(global)?.open(Access::Create, |place| {
         if let Some(directory) = place.directory() {
             source.check_outside(&real_path(directory)?)?;
         }
@@ -89,7 +89,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
     let source = Session { namespace: None, ..Session::new(global, address) };
     let ((loaded, _), named) = source.open(Access::Read, |from| {
         from.held()?;
-        session::open(global, Access::Create, |into| {
+        target(global)?.open(Access::Create, |into| {
             let mut loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
             let progress = Progress::new("copying", None);
             let fed = copy_entries(from, &mut loader, &progress, &mut |key| examples.offer(key));
@@ -98,6 +98,11 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
         })
     })?;
     conclude(global, (loaded, Skipped::default()), begun.elapsed(), &named, &examples)
+}
+
+/// An import can take hours, so programs with `shared` must be able to start beside it.
+fn target(global: &Global) -> Result<Session<'_>> {
+    Ok(Session { options: global.options().admit_shared(), ..Session::of(global)? })
 }
 
 fn name_of(global: &Global, place: &Place) -> report::Named {

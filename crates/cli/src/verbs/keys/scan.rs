@@ -11,7 +11,7 @@ use crate::args::{Global, ScanArgs};
 use crate::error::Result;
 use crate::output::Output;
 use crate::session;
-use crate::text::escape::escape_into;
+use crate::text::escape::write_escaped;
 use crate::text::json::write_row;
 
 /// Lists the entries within the bounds.
@@ -21,8 +21,7 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     let range = range(prefix, from, global.key("--to", arguments.to.as_deref())?);
     let values = if arguments.keys { Values::None } else { Values::All };
     let limit = arguments.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let mut printer =
-        Printer { output: Output::new(), raw: global.raw, json: global.json, line: String::new() };
+    let mut printer = Printer { output: Output::new(), raw: global.raw, json: global.json };
     session::read(global, arguments.reading, arguments.as_of, |place| {
         let view = place.held()?;
         if arguments.estimate {
@@ -66,7 +65,6 @@ struct Printer {
     output: Output,
     raw: bool,
     json: bool,
-    line: String,
 }
 
 impl Printer {
@@ -74,23 +72,17 @@ impl Printer {
         if self.json {
             return self.output.with(|out| write_row(out, key, value, None));
         }
-        if self.raw {
-            return self.output.with(|out| {
-                out.write_all(key)?;
-                if let Some(value) = value {
-                    out.write_all(b"\t")?;
-                    out.write_all(value)?;
-                }
-                out.write_all(b"\n")
-            });
-        }
-        self.line.clear();
-        escape_into(key, &mut self.line);
-        if let Some(value) = value {
-            self.line.push('\t');
-            escape_into(value, &mut self.line);
-        }
-        self.output.line(&self.line)
+        let write = |out: &mut dyn std::io::Write, bytes| {
+            if self.raw { out.write_all(bytes) } else { write_escaped(out, bytes) }
+        };
+        self.output.with(|out| {
+            write(out, key)?;
+            if let Some(value) = value {
+                out.write_all(b"\t")?;
+                write(out, value)?;
+            }
+            out.write_all(b"\n")
+        })
     }
 }
 

@@ -5,6 +5,7 @@ pub(super) mod disk;
 pub(super) mod file_lock;
 pub(super) mod memory_disk;
 mod owner;
+pub(super) mod parent_only;
 pub(super) mod poisoning_disk;
 mod preallocate;
 pub(super) mod real_disk;

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use super::parent_only::ParentOnly;
 use super::preallocate::preallocate;
 use super::store_file;
 use super::writeback::Writeback;
@@ -12,13 +13,14 @@ use crate::env::{File, Map, PrivateMap};
 
 #[derive(Debug)]
 pub(super) struct RealFile {
+    _registration: Option<ParentOnly>,
     file: Arc<fs::File>,
     writeback: Writeback,
 }
 
 impl RealFile {
     pub(super) fn new(file: fs::File) -> Self {
-        Self { file: Arc::new(file), writeback: Writeback::default() }
+        Self { _registration: ParentOnly::file(&file), file: Arc::new(file), writeback: Writeback::default() }
     }
 }
 

@@ -29,6 +29,7 @@ use super::page_cache::{self, Pages};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch_at};
 use super::read_ahead;
 use crate::env::Region;
+use crate::env::fs::parent_only::ParentOnly;
 
 /// A read-only map of the beginning of a file. Clones share it, and the memory is released with the last one.
 #[derive(Clone, Debug)]
@@ -51,6 +52,7 @@ unsafe impl Sync for Map {}
 
 #[derive(Debug)]
 struct Mapped {
+    _registration: Option<ParentOnly>,
     source: Source,
     /// The copies that readers have requested.
     copies: Copies,
@@ -92,7 +94,8 @@ impl Map {
     }
 
     fn new(source: Source) -> Self {
-        Self::of_mapped(Arc::new(Mapped { source, copies: Copies::default() }))
+        let _registration = if let Source::StoreFile(map) = &source { ParentOnly::map(map) } else { None };
+        Self::of_mapped(Arc::new(Mapped { source, _registration, copies: Copies::default() }))
     }
 
     fn of_mapped(mapped: Arc<Mapped>) -> Self {

@@ -21,6 +21,7 @@ use std::sync::{Arc, PoisonError};
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 
 use super::scratch::Charge;
+use crate::env::fs::parent_only::ParentOnly;
 use crate::env::lock::Mutex;
 
 /// A private, writable map of the beginning of a file that is no longer written. Clones share it.
@@ -32,6 +33,7 @@ pub struct PrivateMap {
 /// Memory to which nobody else has a pointer.
 #[derive(Debug)]
 struct Memory {
+    _registration: Option<ParentOnly>,
     map: MmapRaw,
     /// The lent ranges, with their kind of access.
     lent: Mutex<Vec<(Range<usize>, Access)>>,
@@ -82,7 +84,10 @@ impl PrivateMap {
         // SAFETY: `map_copy` requires a file that does not change while it is mapped, which the caller has
         // promised.
         let map = unsafe { MmapOptions::new().len(length).no_reserve_swap().map_copy(file)? };
-        Ok(map.into())
+        let map = MmapRaw::from(map);
+        Ok(Self {
+            memory: Arc::new(Memory { _registration: ParentOnly::map(&map), map, lent: Mutex::default() }),
+        })
     }
 
     /// Reads the first `length` bytes of `file` into memory, because the file might change.
@@ -145,7 +150,13 @@ impl PrivateMap {
 
 impl From<MmapMut> for PrivateMap {
     fn from(memory: MmapMut) -> Self {
-        Self { memory: Arc::new(Memory { map: MmapRaw::from(memory), lent: Mutex::default() }) }
+        Self {
+            memory: Arc::new(Memory {
+                _registration: None,
+                map: MmapRaw::from(memory),
+                lent: Mutex::default(),
+            }),
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
+use crate::state::idle_watches::Position;
 use crate::state::store_state::StoreState;
 
 /// A stream of changes; see [`Store::watch`](crate::Store::watch).
@@ -44,6 +45,8 @@ pub struct Watch {
     /// The error that ended the watch.
     failure: Option<Error>,
     number: u64,
+    /// Whether the watch has waited among the idle watches, so that it may skip commits.
+    was_idle: bool,
 }
 
 impl Watch {
@@ -89,6 +92,7 @@ impl Watch {
             is_over: false,
             failure: None,
             number,
+            was_idle: false,
         }
     }
 
@@ -112,7 +116,16 @@ impl Watch {
     /// The commit at which another watch can resume, in this process or a later one: every earlier commit was
     /// reported.
     pub fn resume_at(&self) -> Sequence {
-        self.next
+        self.skipped_to().0
+    }
+
+    fn skipped_to(&self) -> Position {
+        let (next, expiries) = if self.was_idle {
+            self.state.idle_watches.position_of(self.number)
+        } else {
+            Position::default()
+        };
+        (self.next.max(next), self.expiries.max(expiries))
     }
 
     /// Continues after [`ErrorKind::NotRetained`] at the oldest commit that can still be reported, and
@@ -179,7 +192,17 @@ impl Watch {
             if self.is_over {
                 return Poll::Ready(None);
             }
-            self.state.wakeups.register(self.number, context.waker());
+            if let Some(interest) = self.filter.interest(self.keyspace) {
+                self.was_idle = true;
+                self.state.register_idle(
+                    self.number,
+                    interest,
+                    (self.next, self.expiries),
+                    context.waker().clone(),
+                );
+            } else {
+                self.state.wakeups.register(self.number, context.waker());
+            }
             if !self.is_due() {
                 return Poll::Pending;
             }
@@ -195,6 +218,11 @@ impl Watch {
     }
 
     fn take(&mut self) -> Result<Option<WatchEvent>> {
+        let position = self.skipped_to();
+        if position.0 > self.next {
+            self.hint = None;
+        }
+        (self.next, self.expiries) = position;
         loop {
             self.state.lifecycle.check_open()?;
             if let Some(expired) = self.take_expired()? {
@@ -309,6 +337,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
+        self.state.idle_watches.remove(self.number);
         self.state.wakeups.remove_watch(self.number, || self.state.index.log_expiries(false));
     }
 }

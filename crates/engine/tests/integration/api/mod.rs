@@ -9,6 +9,7 @@ mod concurrency;
 mod former_paths;
 mod futures;
 mod history;
+mod idle_watches;
 mod in_memory;
 mod key_revisions;
 mod listing;

@@ -76,6 +76,18 @@ fn f29_a_tool_shares_the_store_if_the_last_writer_did() {
     }
 }
 
+/// The first import into a store once kept all workers from starting.
+#[test]
+fn f29_an_import_admits_workers_and_leaves_an_unshared_store_unshared() {
+    let dir = tempfile::tempdir().unwrap();
+    let work = || Options::new().shared(true).open(dir.path()).and_then(|worker| worker.put("a", "1"));
+    let import = Options::new().admit_shared().open(dir.path()).unwrap();
+    work().unwrap();
+    import.close().unwrap();
+    let _tool = Options::new().join_shared(true).open(dir.path()).unwrap();
+    assert_eq!(work().unwrap_err().kind(), ErrorKind::Locked);
+}
+
 /// The socket once stayed if the last member had never led, and some programs cannot copy a socket.
 #[test]
 fn the_last_member_removes_the_socket() {
