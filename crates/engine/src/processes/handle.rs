@@ -15,6 +15,7 @@ use super::member::Member;
 use super::request::{Command, Purpose};
 use super::turns::Turn;
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::names;
 use crate::log::head::{Flag, Flags, Word};
 use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
@@ -87,9 +88,11 @@ impl Handle {
             let was_shared = matches!(flags.map_head(false), Ok(Some(head)) if head.load(Word::Shared) == 1);
             options.admit_shared &= !was_shared;
             if !options.shared && (was_shared || options.admit_shared) {
+                let is_about =
+                    |error: &Error, name| error.to_string().contains(&*dir.join(name).to_string_lossy());
                 match Self::open_shared(flags, options.clone().shared(true)) {
-                    // A tool must also work on a disk that has no space or no support for the socket.
-                    Err(error) if matches!(error.kind(), ErrorKind::DiskFull | ErrorKind::Io) => {}
+                    // A tool must also work on a disk that has no space or no support for these two files.
+                    Err(error) if is_about(&error, names::SOCKET) || is_about(&error, names::HEAD) => {}
                     opened => return opened,
                 }
             }

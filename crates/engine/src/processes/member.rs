@@ -97,7 +97,8 @@ impl Member {
                     let server = Server::start(&flags)?;
                     let store = OpenStore::open_writer(&dir, &options, lock).inspect_err(|_| {
                         flags.directory.lower_all();
-                        Server::remove_socket(&flags, &options.environment.disk);
+                        // The error of the open matters more.
+                        drop(Server::remove_socket(&flags, &options.environment.disk));
                     })?;
                     break (Generation::of_writer(store), Some(server));
                 }
@@ -131,12 +132,14 @@ impl Member {
         Ok(member)
     }
 
-    /// Begins to answer the other members. Only a leader with background tasks lets them depose it.
+    /// Begins to answer the other members. Only a leader with background tasks lets them depose it, and not
+    /// a tool that merely admits them.
     fn serve(server: &Server, follower: &Arc<Follower>) {
         let generation = follower.generation();
         let OpenStore { state, committer, .. } = &generation.store;
         if let Some((publisher, context)) = state.log.catalog.publisher.get().zip(committer.context.as_ref())
             && state.environment.background
+            && !state.options.admit_shared
         {
             let (committer, follower) = (Arc::downgrade(committer), Arc::downgrade(follower));
             let hooks = Hooks {
@@ -320,10 +323,10 @@ impl Member {
         // Until `server` is dropped, the other members wait in its backlog.
         let closed = self.follower.close();
         drop(server);
-        if !was_closed {
-            Server::remove_socket(&self.follower.flags, &self.follower.options.environment.disk);
-        }
-        closed.and(synced.transpose().map(drop))
+        let Follower { flags, options, .. } = &*self.follower;
+        let removed =
+            if was_closed { Ok(()) } else { Server::remove_socket(flags, &options.environment.disk) };
+        closed.and(synced.transpose().map(drop)).and(removed)
     }
 }
 

@@ -21,7 +21,6 @@ use crate::env::lock::{Condvar, Mutex, MutexGuard};
 use crate::env::{Disk, Listener, Uninherited};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
-use crate::log::create::discard;
 use crate::log::head::{Flag, Flags};
 use crate::log::publisher::WriterLock;
 use crate::open::open_store::OpenStore;
@@ -91,12 +90,18 @@ impl Server {
 
     /// Removes the socket if no other member needs it, because some programs cannot copy a directory with one.
     /// The caller must have lowered its flags and released the lock, so one of two closing members is the last.
-    pub(super) fn remove_socket(flags: &Flags, disk: &Arc<dyn Disk>) {
-        // After a failure, the next writer removes the socket.
-        if matches!(flags.is_raised(Flag::Member), Ok(false))
-            && let Ok(_lock) = WriterLock::take(disk, &flags.path, true)
-        {
-            discard(disk, &flags.path.join(names::SOCKET));
+    pub(super) fn remove_socket(flags: &Flags, disk: &Arc<dyn Disk>) -> Result<()> {
+        if flags.is_raised(Flag::Member)? || matches!(flags.directory.inode(names::SOCKET), Ok(None)) {
+            return Ok(());
+        }
+        let _lock = match WriterLock::take(disk, &flags.path, true) {
+            Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
+            lock => lock?,
+        };
+        let path = flags.path.join(names::SOCKET);
+        match disk.remove_file(&path) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", &path, &e)),
+            _ => Ok(()),
         }
     }
 }

@@ -146,7 +146,8 @@ fn hit(scenario: &Scenario, sandbox: &Sandbox, fault: Fault, nth: u64, seed: u64
 /// Checks that every failure without a consequence hit an optional call. Otherwise an error was swallowed.
 fn only_these_may_be_passed_over(hits: &[Hit], optional: &[&str]) {
     // Without its head, a writer admits no readers. Its statistics say so, and its own results stay right.
-    let optional = [optional, &["EINTR", "/head>", "\"head\""]].concat();
+    // Without its socket, an import admits no other writers.
+    let optional = [optional, &["EINTR", "/head>", "\"head\"", "\"socket\""]].concat();
     let swallowed = hits
         .iter()
         .filter(|hit| hit.end == End::Done && !optional.iter().any(|part| hit.call.contains(part)));

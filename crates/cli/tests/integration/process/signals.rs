@@ -41,16 +41,17 @@ fn a_fifo_is_read_to_its_end() {
 }
 
 #[test]
-fn f06_an_import_that_waits_for_input_holds_the_lock() {
+fn f06_an_import_that_waits_for_input_admits_only_writers_that_share() {
     let sandbox = Sandbox::new();
     make_fifo(&sandbox, "pipe.tsv");
     let child = sandbox.pentad(&["import", "pipe.tsv"]).spawn().unwrap();
     // Opening this end returns once the import has opened its own, which it does while it holds the lock.
     let pipe = File::options().write(true).open(sandbox.path("pipe.tsv")).unwrap();
-    for arguments in [&["put", "k", "v"][..], &["compact"]] {
-        let ran = sandbox.run(arguments);
-        assert_eq!(ran.code, 3, "{arguments:?}: {ran:?}");
-        assert!(ran.errors.contains("one process can write"), "{}", ran.errors);
+    let refused = pentad_engine::Store::open(sandbox.path("store")).unwrap_err();
+    assert_eq!(refused.kind(), pentad_engine::ErrorKind::Locked);
+    if cfg!(target_os = "linux") {
+        sandbox.done(&["put", "k", "v"]);
+        sandbox.done(&["compact"]);
     }
     drop(pipe);
     assert_eq!(Ran::from(child.wait_with_output().unwrap()).code, 0);

@@ -20,7 +20,7 @@ impl Wake for Wakeups {
 
 /// Each commit once woke every watch, and each watch then read that commit.
 #[test]
-fn f26_a_commit_wakes_only_the_watches_of_its_keys() {
+fn f33_a_commit_wakes_only_the_local_watches_of_its_keys() {
     let clock = Arc::new(SimClock::new(1));
     let environment = Environment { clock: clock.clone(), background: false, ..Environment::real() };
     let store = Options::new().environment(environment).range_tombstone_keys(2).open_in_memory().unwrap();

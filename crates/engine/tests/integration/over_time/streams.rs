@@ -31,7 +31,7 @@ fn streams_after_maintenance(store: &Store) -> u64 {
 
 /// All limits once counted only the entry of a stream, so its file stayed until other writes had filled them.
 #[test]
-fn f26_old_streams_leave_the_disk() {
+fn f33_old_streams_leave_the_disk() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(SimClock::new(1)));
     let store = options(&clock, false).open(dir.path()).unwrap();
     for key in ["renamed", "expired", "deleted"] {
@@ -57,7 +57,7 @@ fn f26_old_streams_leave_the_disk() {
 }
 
 #[test]
-fn f26_old_streams_stay_for_a_watch_and_for_the_retention() {
+fn f33_old_streams_stay_for_a_watch_and_for_the_retention() {
     for (retention, left) in [(Retention::All, 6), (Retention::Bytes(0), 5)] {
         let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(SimClock::new(1)));
         let store = options(&clock, false).retention(retention).open(dir.path()).unwrap();
@@ -71,7 +71,7 @@ fn f26_old_streams_stay_for_a_watch_and_for_the_retention() {
 }
 
 #[test]
-fn f26_a_short_run_frees_the_stream_that_it_deletes() {
+fn f33_a_short_run_frees_the_stream_that_it_deletes() {
     let (dir, options) = (tempfile::tempdir().unwrap(), options(&Arc::new(SimClock::new(1)), true));
     put_stream(&options.open(dir.path()).unwrap(), "key");
     options.open(dir.path()).unwrap().delete("key").unwrap();

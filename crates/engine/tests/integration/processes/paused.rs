@@ -80,7 +80,7 @@ fn idle_leader() {
 
 /// Ctrl-Z in a process that merely had the store open once stopped all other writers.
 #[test]
-fn f29_members_depose_a_leader_that_was_idle_when_it_was_paused() {
+fn f33_members_depose_a_leader_that_was_idle_when_it_was_paused() {
     let dir = tempfile::tempdir().unwrap();
     let (mut leader, path) = (start("idle_leader", dir.path()), dir.path().join("store"));
     let open = || small().shared(true).open(&path).unwrap();
@@ -111,7 +111,7 @@ fn f29_members_depose_a_leader_that_was_idle_when_it_was_paused() {
 
 /// The removal of the lock file deposes a leader too, so one process can repeat that often.
 #[test]
-fn f29_deposed_leaders_lose_no_commit_and_keep_their_snapshots() {
+fn f33_deposed_leaders_lose_no_commit_and_keep_their_snapshots() {
     let dir = tempfile::tempdir().unwrap();
     let members = [(); 3].map(|()| small().shared(true).open(dir.path()).unwrap());
     members[0].put("stream", stream(&members[0], b"streamed")).unwrap();

@@ -78,7 +78,7 @@ fn f29_a_tool_shares_the_store_if_the_last_writer_did() {
 
 /// The first import into a store once kept all workers from starting.
 #[test]
-fn f29_an_import_admits_workers_and_leaves_an_unshared_store_unshared() {
+fn f33_an_import_admits_workers_and_leaves_an_unshared_store_unshared() {
     let dir = tempfile::tempdir().unwrap();
     let work = || Options::new().shared(true).open(dir.path()).and_then(|worker| worker.put("a", "1"));
     let import = Options::new().admit_shared().open(dir.path()).unwrap();
