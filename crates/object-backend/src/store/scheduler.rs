@@ -12,10 +12,13 @@ use tokio::sync::Notify;
 
 use super::table_clock::TableClock;
 
+/// Fewer sorted runs are not worth a merge.
+const RUNS_MIN: usize = 4;
+
 /// The tables that a run merges.
 #[derive(Clone, Copy)]
 pub(super) enum Merge {
-    /// Tables of similar sizes, as SlateDB selects them.
+    /// Tables of similar sizes, as SlateDB selects them, and then the runs that it leaves behind.
     Tiered,
     All,
 }
@@ -51,7 +54,10 @@ impl CompactionScheduler for Scheduler {
             is_busy |= job.active();
         }
         let proposed = match self.merge {
-            Merge::Tiered => self.tiered.propose(state),
+            Merge::Tiered => match self.tiered.propose(state) {
+                none if none.is_empty() && !is_busy => Vec::from_iter(merge_uneven_runs(state)),
+                proposed => proposed,
+            },
             Merge::All if is_busy || self.has_proposed_all.swap(true, Ordering::Relaxed) => Vec::new(),
             Merge::All => {
                 let runs = state.manifest().compacted().iter().map(|run| run.id);
@@ -69,4 +75,19 @@ impl CompactionScheduler for Scheduler {
     fn validate(&self, state: &CompactorStateView, spec: &CompactionSpec) -> Result<(), slatedb::Error> {
         self.tiered.validate(state, spec)
     }
+}
+
+/// Merges a sorted run with all newer ones once they have reached its size. SlateDB merges only neighbours of similar
+/// sizes, so alternating short and long runs would pile up with their garbage.
+fn merge_uneven_runs(state: &CompactorStateView) -> Option<CompactionSpec> {
+    let (runs, mut newer_bytes, mut count) = (state.manifest().compacted(), 0, 0);
+    for (at, run) in runs.iter().enumerate() {
+        if newer_bytes >= run.estimate_size() {
+            count = at + 1;
+        }
+        newer_bytes += run.estimate_size();
+    }
+    let ids = runs.iter().take(count).map(|run| run.id);
+    let oldest = ids.clone().min().filter(|_| count >= RUNS_MIN)?;
+    Some(CompactionSpec::new(ids.map(SourceId::SortedRun).collect(), oldest))
 }
