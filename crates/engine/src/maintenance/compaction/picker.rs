@@ -19,6 +19,8 @@ use crate::planted::{Bug, planted};
 
 /// On a full disk, a copy pays if it frees this fraction of its input.
 const FULL_DISK_GAIN_DIVISOR: u64 = 64;
+/// A compaction merges short compacted segments once there are this many.
+const SHORT_SEGMENTS_MIN: usize = 4;
 
 /// How much garbage a store tolerates before it compacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,7 +186,7 @@ impl Maintenance {
             inputs.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         let sealed = logs.len();
         let mut candidates: Vec<Candidate> =
-            compacted.into_iter().map(|segment| candidate(vec![segment])).collect();
+            compacted.iter().map(|segment| candidate(vec![Arc::clone(segment)])).collect();
         candidates.extend(best_prefix(logs.into_iter().chain(active).collect()));
         candidates.retain(|candidate| {
             candidate.dead > 0 && candidate.dead >= limit.dead_bytes_min(candidate.bytes)
@@ -207,7 +209,25 @@ impl Maintenance {
         } else if logs > sealed {
             Choice::Roll
         } else {
+            self.add_short_segments(&mut inputs, compacted);
             Choice::Part(inputs)
+        }
+    }
+
+    /// Adds the shortest of `compacted` to `inputs`. A compaction of hot data leaves a short file without dead
+    /// bytes, and those would pile up. The extra copy takes at most half of the bytes that `inputs` free.
+    fn add_short_segments(&self, inputs: &mut Vec<Arc<Segment>>, mut compacted: Vec<Arc<Segment>>) {
+        let Candidate { bytes, dead, .. } = candidate(inputs.clone());
+        let budget = (dead / 2).min(self.state.options.segment_bytes.saturating_sub(bytes - dead));
+        compacted.retain(|segment| inputs.iter().all(|input| input.id != segment.id));
+        compacted.sort_by_key(|segment| segment.disk_bytes());
+        let mut copied = 0;
+        compacted.retain(|segment| {
+            copied += segment.disk_bytes();
+            copied <= budget
+        });
+        if compacted.len() >= SHORT_SEGMENTS_MIN {
+            inputs.extend(compacted);
         }
     }
 
