@@ -81,7 +81,7 @@ impl<'g> Evaluation<'g> {
         let result = plan.answer.as_deref().cloned().unwrap_or_else(|| Ok(self.outcome_of(&plan)));
         let (key, value) = (receipt.key(), receipt.value(self.time, &result));
         if let Receipt::Request(_) = receipt {
-            self.state.receipts.add((key.len() + value.len()) as u64);
+            self.state.receipts.add((key.len() + value.len()) as u64, self.time);
         }
         let value = ItemValue::Owned(PayloadBytes::Owned(value.into()));
         let item =
