@@ -25,7 +25,7 @@ use clap::{Parser, Subcommand};
 
 use crate::commands::{
     bench, chaos, ci, crash, doc, etcd, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
-    packages, planted, python, redis, sanitize, sim, test, upgrade,
+    packages, planted, python, redis, sanitize, sim, soak, test, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -81,6 +81,8 @@ enum Task {
     /// Use stores as a queue, a cache, a session table and a shipped log for an hour, and check that they
     /// stay small and fast
     OverTime(over_time::Arguments),
+    /// Age a store in each place, and fail if its size or the cost of its calls grows
+    Soak(soak::Arguments),
     /// Kill the real program, make its system calls fail, and fill its disk
     Crash(crash::Arguments),
     /// Break the processes, links, disks and clocks of a cluster under load, and check the answers to its clients
@@ -124,6 +126,7 @@ impl Task {
             Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) | Self::Object(_) => "test-all",
             Self::Test(arguments) if arguments.all => "test-all",
             Self::Test(_) => "test",
+            Self::Soak(_) => "soak",
             Self::Crash(_) => "crash",
             Self::Chaos(_) => "chaos",
             Self::Interop(_) => "interop",
@@ -189,6 +192,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Macos(arguments) => commands::print_passed(macos::perform(workspace, arguments)),
         Task::Sim(arguments) => commands::print_passed(sim::perform(workspace, arguments)),
         Task::OverTime(arguments) => commands::print_passed(over_time::perform(workspace, arguments)),
+        Task::Soak(arguments) => commands::print_passed(soak::perform(workspace, arguments)),
         Task::Crash(arguments) => commands::print_passed(crash::perform(workspace, arguments)),
         Task::Chaos(arguments) => commands::print_passed(chaos::perform(workspace, arguments)),
         Task::Fuzz(arguments) => commands::print_passed(fuzz::perform(workspace, arguments)),

@@ -41,7 +41,7 @@ const WORKSPACE: &[&str] = &[
 ];
 const BUCKETS: &str = "--features=pentad-any/s3,pentad/s3,pentad/gcs,pentad/azure";
 /// Test programs with tasks of their own. Neither `cargo test` nor `--all-targets` includes them.
-pub(super) const APART: [&str; 3] = ["chaos", "crash", "upgrade"];
+pub(super) const APART: [&str; 4] = ["chaos", "crash", "soak", "upgrade"];
 
 impl Scope {
     /// A cargo command on these crates.

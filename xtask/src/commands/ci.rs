@@ -11,7 +11,7 @@ use clap::builder::PossibleValuesParser;
 use crate::commands::build::{BUILT, Scope};
 use crate::commands::{
     bench, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, macos, packages, print_passed,
-    python, redis, test,
+    python, redis, soak, test,
 };
 use crate::error::{Error, Result};
 use crate::passed::Passed;
@@ -128,6 +128,11 @@ const AFTER_BUILD: &[Step] = &[
     Step { name: "bench", remedy: INSTALL, check: bench::check },
     Step { name: "etcd", remedy: "see above; `cargo xtask etcd PART` repeats a part", check: etcd::check },
     LOOM,
+    Step {
+        name: "soak",
+        remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
+        check: soak::check,
+    },
     Step {
         name: "compat",
         remedy: "keep the released item, and add a new one beside it; `cargo xtask compat` repeats this check",

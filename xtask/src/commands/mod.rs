@@ -27,6 +27,7 @@ pub(crate) mod python;
 pub(crate) mod redis;
 pub(crate) mod sanitize;
 pub(crate) mod sim;
+pub(crate) mod soak;
 pub(crate) mod test;
 pub(crate) mod upgrade;
 

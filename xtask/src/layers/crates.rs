@@ -117,6 +117,7 @@ const LAYERS: &[Layer] = &[
         tests_use: &[
             "pentad-any",
             "pentad-cluster-backend",
+            "pentad-etcd",
             "pentad-server",
             "pentad-testkit",
             "pentad-testkit-nodes",

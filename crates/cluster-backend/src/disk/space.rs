@@ -35,6 +35,7 @@ const AGAIN: Duration = Duration::from_millis(20);
 pub(crate) struct DiskSpace {
     path: DiskPath,
     total_bytes: u64,
+    segment_bytes: Option<u64>,
     free_bytes: AtomicU64,
     /// Bytes of admitted writes without a result.
     admitted_bytes: AtomicU64,
@@ -61,6 +62,7 @@ impl DiskSpace {
         let space = Self {
             path: path.clone(),
             total_bytes,
+            segment_bytes: None,
             free_bytes: AtomicU64::new(free_bytes),
             admitted_bytes: AtomicU64::new(0),
             unmeasured_bytes: AtomicU64::new(0),
@@ -73,6 +75,11 @@ impl DiskSpace {
         space
     }
 
+    /// Overrides the length of a segment.
+    pub(crate) fn with_segment_bytes(self, segment_bytes: Option<u64>) -> Self {
+        Self { segment_bytes, ..self }
+    }
+
     /// The length of a segment. It is chosen so that two logs do not allocate most of a small disk in
     /// advance.
     pub(crate) fn segment_bytes(&self) -> u64 {
@@ -81,10 +88,10 @@ impl DiskSpace {
             return process.storage.segment_bytes;
         }
         // Some file systems do not report their size.
-        match self.total_bytes {
+        self.segment_bytes.unwrap_or(match self.total_bytes {
             0 => SEGMENT_BYTES_MAX,
             total => (total / SEGMENTS).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX) >> 20 << 20,
-        }
+        })
     }
 
     /// The default retention of the batch log. It is less on a small disk.

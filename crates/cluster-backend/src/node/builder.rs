@@ -29,6 +29,7 @@ pub struct NodeBuilder {
     pub(super) compression: Compression,
     pub(super) index_memory_bytes: Option<u64>,
     pub(super) whole_history: bool,
+    pub(super) segment_bytes: Option<u64>,
     pub(super) bucket: Option<(std::sync::Arc<dyn pentad_keyspace::SharedBucket>, BucketRole)>,
 }
 
@@ -52,6 +53,7 @@ impl NodeBuilder {
             compression: Compression::None,
             index_memory_bytes: None,
             whole_history: false,
+            segment_bytes: None,
             bucket: None,
         }
     }
@@ -230,6 +232,13 @@ impl NodeBuilder {
     /// watch the revisions from before a restart.
     pub fn whole_history(mut self, whole: bool) -> Self {
         self.whole_history = whole;
+        self
+    }
+
+    /// The size of segments, of the history and of the log between checkpoints, so that a test fills them soon.
+    #[doc(hidden)]
+    pub fn segment_bytes(mut self, bytes: u64) -> Self {
+        self.segment_bytes = Some(bytes);
         self
     }
 

@@ -56,7 +56,8 @@ impl NodeBuilder {
         let (lock, mut started) = (|| Ok(DataDirectory::open(&self.dir)?), None);
         let server = self.server.start_backend(lock, |host, address, directory| {
             // This comes first, because it frees the disk space that is reserved for the start.
-            let group = GroupDirectory::open_with(directory.group(), self.retention, options)?;
+            let group =
+                GroupDirectory::open_with(directory.group(), self.retention, self.segment_bytes, options)?;
             let raft = self.backend(host, group, self.identity(&directory.identity(), &address)?)?;
             let entering = self.clone().enter(Arc::clone(&raft), has_own_port).err_into().boxed();
             Ok((Arc::clone(started.insert(raft)) as _, Some(entering)))

@@ -58,13 +58,14 @@ pub(super) struct App {
     pub(super) engine: Option<pentad_engine::Store>,
     pub(super) counters: Arc<Counters>,
     pub(super) runs: AtomicU64,
+    pub(super) runs_max: u64,
 }
 
 impl App {
     pub(super) fn new(store: Database, engine: Option<pentad_engine::Store>) -> Self {
         let counters = Arc::default();
         let probed = Database::new(Arc::new(Probe(Arc::clone(store.keyspace()), Arc::clone(&counters))));
-        Self { store, probed, engine, counters, runs: AtomicU64::new(0) }
+        Self { store, probed, engine, counters, runs: AtomicU64::new(0), runs_max: RUNS_MAX }
     }
 
     /// Calls `transact` until it meets no injected error. `work` also gets the number of its run.
@@ -73,7 +74,7 @@ impl App {
             let mut run = 0;
             let mut counted = |calls: &mut dyn Calls| {
                 run += 1;
-                assert!(run <= RUNS_MAX, "a transaction starves");
+                assert!(run <= self.runs_max, "a transaction starves");
                 self.runs.fetch_add(1, Relaxed);
                 work(calls, run)
             };

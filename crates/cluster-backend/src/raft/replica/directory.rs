@@ -42,13 +42,14 @@ impl GroupDirectory {
     /// Opens the directory at `path`, or creates it durably, together with its two parent directories.
     /// Without `retention`, a store keeps its recorded one, or as much as the size of the disk permits.
     pub(crate) fn open(path: DiskPath, retention: impl Into<Option<Retention>>) -> Result<Arc<Self>> {
-        Self::open_with(path, retention.into(), Options::new())
+        Self::open_with(path, retention.into(), None, Options::new())
     }
 
     /// The same with further options for the stores.
     pub(crate) fn open_with(
         path: DiskPath,
         retention: Option<Retention>,
+        segment_bytes: Option<u64>,
         options: Options,
     ) -> Result<Arc<Self>> {
         let ballast = Ballast::at(path.join("ballast"));
@@ -63,7 +64,10 @@ impl GroupDirectory {
         for name in path.names()? {
             last = last.max(store_number(&name).unwrap_or(0));
         }
-        let space = DiskSpace::of(&path)?;
+        let space = DiskSpace::of(&path)?.with_segment_bytes(segment_bytes);
+        let options = segment_bytes
+            .into_iter()
+            .fold(options, |it, bytes| it.checkpoint_bytes(bytes).history_bytes(bytes));
         let options = retention.into_iter().fold(options, Options::retention);
         let options = options
             .default_retention(Retention::Bytes(space.retained_bytes()))

@@ -1,0 +1,49 @@
+//! Ages a store in each place. Each place gets a process of its own, whose wall clock follows a file.
+
+use std::fs;
+
+use clap::Args;
+
+use crate::commands::{build, test};
+use crate::error::{Error, Result};
+use crate::programs::Kind;
+use crate::run::Task;
+use crate::workspace::Workspace;
+
+const PLACES: [&str; 4] = ["directory", "server", "cluster", "bucket"];
+
+/// The length and the places of a run.
+#[derive(Debug, Default, Args)]
+pub(crate) struct Arguments {
+    /// Spread more rounds over this time; without it, run the short form of `ci --all`
+    #[arg(long, value_name = "N")]
+    minutes: Option<u16>,
+    /// Only this place
+    #[arg(long, value_name = "P", value_parser = PLACES)]
+    place: Option<String>,
+}
+
+/// The short form.
+pub(crate) fn check(workspace: &Workspace) -> Result<String> {
+    perform(workspace, &Arguments::default())
+}
+
+/// Runs the places side by side.
+pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
+    let library = Task::program("faketime", &["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).answer()?;
+    let tests = build::program(workspace, Kind::Test, "soak")?;
+    let task = |place| {
+        let path = workspace.target().join(format!("soak-clock-{place}"));
+        let task = tests
+            .test(&["--nocapture", &format!("f33_a_{place}_")])
+            .variable("PENTAD_SOAK_MINUTES", &arguments.minutes.unwrap_or(0).to_string())
+            .variable("LD_PRELOAD", library.trim())
+            .variable("FAKETIME_TIMESTAMP_FILE", &path.to_string_lossy())
+            .variable("FAKETIME_NO_CACHE", "1")
+            .variable("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+            .variable("NO_FAKE_STAT", "1");
+        fs::write(&path, "+0").map(|()| task).map_err(|source| Error::File { path, source })
+    };
+    let places = PLACES.into_iter().filter(|place| arguments.place.as_ref().is_none_or(|it| it == place));
+    test::run(places.map(task).collect::<Result<_>>()?)
+}
