@@ -6,7 +6,7 @@
 use super::entries::Entries;
 use super::hash::{Bucket, Set};
 use super::key::Change;
-use super::ordered::{distribution, record_kind};
+use super::ordered::record_kind;
 use super::state::Index;
 use super::version::{Extent, Version, View};
 use crate::env::large_vec;
@@ -213,7 +213,7 @@ pub(crate) fn sort_positions<'k>(
     let mut order = large_vec(positions.size_hint().1.unwrap_or(0));
     order.extend(positions.map(|at| (key_word(rest(at)), at)));
     // Sorting numbers is fast. The whole keys are compared only where the numbers tie, which is rare.
-    distribution::sort(&mut order);
+    order.sort_unstable_by_key(|(key_word, _)| *key_word);
     for ties in order.chunk_by_mut(|(key_word, _), (next, _)| key_word == next).filter(|ties| ties.len() > 1)
     {
         ties.sort_unstable_by(|(_, at), (_, other)| rest(*at).cmp(rest(*other)).then(other.cmp(at)));

@@ -81,6 +81,6 @@ pub(crate) use list::List;
 pub(crate) use merge::Direction;
 pub(crate) use ordered_index::{DeadShare, OrderedIndex, record_kind};
 pub(crate) use run::{Keys, RecordKind, Run, RunBuilder, RunLayout, SpaceKeys};
-pub(crate) use sort::{Item, KeyWord, Sorter, distribution, sort};
+pub(crate) use sort::{Item, KeyWord, Sorter, sort};
 pub(crate) use visibility_filter::VisibilityFilter;
 pub(crate) use walk::{Visited, Visitor};

@@ -265,7 +265,10 @@ impl Contents {
                 let ahead = rows.iter().skip(at + ROWS_AHEAD).take(BURST);
                 ahead.for_each(|(_, value)| prefetch_bytes::<LINES_AHEAD>(value.as_ref()));
             }
-            self.put(key.as_ref(), value.as_ref().into(), Expiry::Never);
+            match copied(value) {
+                Some(_) => self.put_plain(key.as_ref(), value.as_ref()),
+                None => self.put_any(key.as_ref(), value.as_ref().into(), Expiry::Never),
+            }
         }
     }
 

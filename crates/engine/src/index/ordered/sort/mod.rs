@@ -1,8 +1,7 @@
-//! Sorts by key: [`distribution`] for a commit group, [`by_key`] for entries whose keys are cached, and
+//! Sorts by key: [`by_key`] for entries whose keys are cached, and
 //! [`external`] for more keys than fit into memory.
 
 mod by_key;
-pub(crate) mod distribution;
 mod external;
 #[cfg(all(test, not(loom)))]
 mod tests;
