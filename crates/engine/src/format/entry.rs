@@ -187,7 +187,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// The layout of an entry whose head ends at `head_end`.
-    fn new(start: u64, head_end: u64, inline: u64, chunked: bool, alignment: u64) -> Self {
+    pub(crate) fn new(start: u64, head_end: u64, inline: u64, chunked: bool, alignment: u64) -> Self {
         let payload = align_up(head_end, if inline == 0 { UNIT } else { alignment });
         let payload_end = align_up(payload + inline, UNIT);
         let (table, end) = if chunked {
@@ -333,6 +333,7 @@ impl<'a> EntryHead<'a> {
     }
 
     /// The length of the head in bytes: fixed part, optional fields and key.
+    #[cfg(any(test, feature = "fuzz"))]
     pub(crate) fn head_length(&self) -> u64 {
         let key = match self.subject {
             Subject::Key(key) => key.len() as u64,
@@ -359,6 +360,7 @@ impl<'a> EntryHead<'a> {
     }
 
     /// The layout of the entry if it starts at `start` of its segment.
+    #[cfg(any(test, feature = "fuzz"))]
     pub(crate) fn layout(&self, start: u64, alignment: u64) -> Layout {
         let inline = match self.place {
             Place::Inline { length, .. } | Place::Compressed { length, .. } => length,

@@ -22,9 +22,6 @@ use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
 use crate::planted::{Bug, planted};
 
-/// A key with all its versions, newest first.
-pub(crate) type Versions = (Arc<[u8]>, Vec<Version>);
-
 impl<E: Entries> Index<E> {
     /// The most recently written live entry of a keyspace with this key hash, with or without a key. In a
     /// collision bucket, the cost depends only on the keys that were written after the view.
@@ -119,53 +116,6 @@ impl<E: Entries> Index<E> {
             let is_end = rows >= limit && !entry.is_damaged;
             if is_end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-    }
-
-    /// Returns the versions that compaction must keep, for at most `limit` keys after `after`, in key order.
-    /// Each key has every version that a view at or after `oldest_snapshot` can distinguish from absence, newest
-    /// first, including unpublished versions. A wholly unreadable key appears as `""`, only at the end of the
-    /// last page.
-    pub(crate) fn versions_page(
-        &self,
-        space: Space,
-        after: Option<&[u8]>,
-        limit: usize,
-        oldest_snapshot: View,
-    ) -> Vec<Versions> {
-        let lower = after.map_or(Bound::Unbounded, Bound::Excluded);
-        // The runs may still hold versions of a swept range.
-        let gone = self.range_tombstones().swept();
-        let mut page = Vec::new();
-        self.each(space, None, (lower, Bound::Unbounded), Direction::Forward, &mut |key, addresses| {
-            let versions = self.with_versions(space, key, addresses, |shown| {
-                let mut versions = Vec::new();
-                for version in shown {
-                    if gone.hides_version(space, key, &version, oldest_snapshot) {
-                        break;
-                    }
-                    // An unreadable version may belong to another key, so it hides nothing.
-                    let is_seen = !space.is_versioned() || oldest_snapshot.includes(version.commit_position);
-                    let decides = version.is_readable() && is_seen;
-                    if !decides || version.is_live_at(oldest_snapshot.time) {
-                        versions.push(version);
-                    }
-                    if decides {
-                        break;
-                    }
-                }
-                versions
-            });
-            let is_readable = versions.iter().any(Version::is_readable);
-            if !versions.is_empty() {
-                page.push((Arc::from(key), versions));
-            }
-            if page.len() >= limit && is_readable {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        });
-        page
     }
 
     /// The most recently written live entry of a keyspace. Scans all keys.
@@ -358,7 +308,7 @@ impl<E: Entries> Index<E> {
         space: Space,
         key: &[u8],
         addresses: &[Address],
-        select: impl Fn(&mut dyn Iterator<Item = Version>) -> R,
+        mut select: impl FnMut(&mut dyn Iterator<Item = Version>) -> R,
     ) -> R {
         let mut held = Cow::Borrowed(addresses);
         loop {

@@ -57,6 +57,7 @@ mod system;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod version;
+mod versions_page;
 mod visibility;
 
 pub(crate) use apply::sort_positions;
@@ -69,8 +70,10 @@ pub(crate) use key::{Change, IndexKey, KeyBuffer};
 pub(crate) use lookup_fast_path::{Newest, PendingLookup};
 pub(crate) use ordered::{Direction, Item, KeyWord, Run, RunLayout, Sorter};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
+pub(crate) use relocate::Move;
 pub(crate) use resolve::PreviousVersion;
 pub(crate) use scan_fast_path::NewestVersions;
 pub(crate) use state::Index;
 pub(crate) use version::{CommitPosition, Extent, Version, VersionKind, View};
+pub(crate) use versions_page::VersionsPage;
 pub(crate) use visibility::Visibility;

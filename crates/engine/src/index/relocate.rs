@@ -3,12 +3,37 @@
 //! Invariant: an entry reported as unneeded stays unneeded, because a replaced and dropped version never
 //! returns.
 
+use std::ops::Range;
+
 use super::entries::{Entries, Entry, LogReader};
 use super::ordered::{KeyWord, sort};
 use super::state::Index;
 use super::version::{Extent, VersionKind};
 use crate::format::address::Address;
 use crate::format::space::Space;
+
+/// An entry that compaction has copied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Move {
+    pub(crate) from: Address,
+    pub(crate) to: Address,
+    /// The copy is a tombstone that the index has dropped already. The runs may still hold an older version of its
+    /// key, which would reappear without the tombstone.
+    pub(crate) only_hides: bool,
+}
+
+/// The facts about a copy that its relocation needs.
+struct Copied {
+    /// The position of its [`Move`].
+    number: usize,
+    space: Space,
+    key: Range<usize>,
+    hash: u64,
+    bytes: u64,
+    is_tombstone: bool,
+    is_readable: bool,
+    is_newest: bool,
+}
 
 impl<E: Entries> Index<E> {
     /// Whether the entry at `address` is the newest version of its key. `false` is reliable only while no
@@ -64,37 +89,6 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Prefetches these copies and their slots, so that the cache misses of their relocations overlap.
-    pub(crate) fn fetch_copies(&self, copies: impl Iterator<Item = Address>) {
-        let mut reader = self.entries.reader();
-        let hash = |address| {
-            reader.fetch(address);
-            reader.plain(address).map(|entry| entry.hash())
-        };
-        let hashes: Vec<u64> = copies.filter_map(hash).collect();
-        hashes.into_iter().for_each(|hash| self.slots.fetch(hash));
-    }
-
-    /// Records that compaction copied the entry at `from` to `to`. Returns the size of the copy, or `None` if
-    /// no view needs the entry any more. See [`Index::relocate`].
-    pub(crate) fn relocate_entry(&self, from: Address, to: Address) -> Option<u64> {
-        self.entries
-            .show(to, |entry| {
-                let moved = self.relocate(entry.space, entry.key, entry.hash(), from, (to, entry.bytes));
-                moved.then_some(entry.bytes)
-            })
-            .flatten()
-    }
-
-    /// Records that compaction copied an already dropped tombstone from `from` to `to`. The runs may still
-    /// hold an older version of its key, which would reappear without the tombstone.
-    pub(crate) fn relocate_hiding(&self, from: Address, to: Address) {
-        self.entries.show(to, |entry| {
-            let _writer = self.writer();
-            self.ordered(entry.space).relocate(entry.key, from, to)
-        });
-    }
-
     /// Calls `show` with the addresses in about `count` evenly spread ranges of `length` keys. Returns the
     /// number of versions that each range represents. Does not read the log.
     pub(crate) fn sample_ranges(
@@ -131,38 +125,69 @@ impl<E: Entries> Index<E> {
         sort(entries, &self.keys_of(space), address, key_word);
     }
 
-    /// Records that compaction copied the entry at `from` to `to`, where it takes `bytes`.
+    /// Records a few moves under one hold of the lock. It is fastest if they are in key order.
     ///
-    /// Returns `false` and changes nothing if the index has no version at `from`. The index will then never
-    /// report the copy as dropped.
-    pub(crate) fn relocate(
-        &self,
-        space: Space,
-        key: &[u8],
-        hash: u64,
-        from: Address,
-        (to, bytes): (Address, u64),
-    ) -> bool {
+    /// Calls `count_live` with the position and the new size of each move whose version the index holds. The index
+    /// will never report the other copies as dropped.
+    pub(crate) fn relocate(&self, moves: &[Move], mut count_live: impl FnMut(usize, u64)) {
+        let mut keys = Vec::new();
+        let mut copies = self.read_copies(moves, &mut keys);
+        copies.iter().for_each(|copy| self.slots.fetch(copy.hash));
+        let key = |copy: &Copied| &keys[copy.key.clone()];
         let mut garbage = self.writer();
-        let is_newest = self.is_newest(space, key, hash, from);
-        let is_newest = is_newest && self.entries.show(to, |entry| entry.is(space, key)).unwrap_or(false);
-        let is_tombstone = || self.entries.show(to, |entry| entry.kind == VersionKind::Tombstone);
-        if !is_newest {
+        copies.retain_mut(|copy| {
+            let Move { from, to, only_hides } = moves[copy.number];
+            if only_hides {
+                return true;
+            }
+            copy.is_newest = copy.is_readable && self.is_newest(copy.space, key(copy), copy.hash, from);
             // A dropped version may stay in the ordered index until a merge removes it.
-            if !garbage.holds(from) {
+            if !copy.is_newest && !garbage.holds(from) {
                 return false;
             }
-            garbage.relocate(from, Extent { address: to, bytes });
-        } else if is_tombstone().unwrap_or(false) {
-            garbage.relocate(from, Extent { address: to, bytes });
+            if !copy.is_newest || copy.is_tombstone {
+                garbage.relocate(from, Extent { address: to, bytes: copy.bytes });
+            }
+            count_live(copy.number, copy.bytes);
+            true
+        });
+        for copies in copies.chunk_by(|copy, next| copy.space == next.space) {
+            let records =
+                copies.iter().map(|copy| (key(copy), moves[copy.number].from, moves[copy.number].to));
+            self.ordered(copies[0].space).relocate(records);
         }
-        // A merge may have removed the record already. Then there is nothing to update.
-        self.ordered(space).relocate(key, from, to);
-        if is_newest {
-            let in_bucket = self.buckets.change(hash, |bucket| bucket.replace(space, key, to));
-            in_bucket.unwrap_or_else(|| self.slots.replace(hash, from, to));
+        for copy in copies.iter().filter(|copy| copy.is_newest) {
+            let Move { from, to, .. } = moves[copy.number];
+            let in_bucket =
+                self.buckets.change(copy.hash, |bucket| bucket.replace(copy.space, key(copy), to));
+            in_bucket.unwrap_or_else(|| self.slots.replace(copy.hash, from, to));
         }
-        true
+    }
+
+    /// Reads the copies, and appends their keys to `keys`.
+    fn read_copies(&self, moves: &[Move], keys: &mut Vec<u8>) -> Vec<Copied> {
+        let (mut reader, mut copies) = (self.entries.reader(), Vec::with_capacity(moves.len()));
+        moves.iter().for_each(|moved| reader.fetch(moved.to));
+        for (number, moved) in moves.iter().enumerate() {
+            let mut add = |entry: &Entry<'_>| {
+                keys.extend_from_slice(entry.key);
+                copies.push(Copied {
+                    number,
+                    space: entry.space,
+                    key: keys.len() - entry.key.len()..keys.len(),
+                    hash: entry.hash(),
+                    bytes: entry.bytes,
+                    is_tombstone: entry.kind == VersionKind::Tombstone,
+                    is_readable: !entry.is_damaged,
+                    is_newest: false,
+                });
+            };
+            match reader.plain(moved.to) {
+                Some(entry) => add(&entry),
+                None => _ = self.entries.show(moved.to, add),
+            }
+        }
+        copies
     }
 
     /// Ends the relocations of a compaction, and frees the memory that they needed.

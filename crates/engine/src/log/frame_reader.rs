@@ -33,6 +33,7 @@ pub(crate) struct MapSource<'a> {
 }
 
 impl Source for MapSource<'_> {
+    #[inline]
     fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
         let length = length.min(self.end.saturating_sub(offset));
         Ok(self.map.slice(offset, length).unwrap_or_default())
@@ -151,9 +152,19 @@ impl<S: Source> FrameReader<S> {
     /// Verifies the frame at `offset`.
     pub(crate) fn verify(&mut self, offset: u64, depth: VerifyDepth) -> io::Result<FrameStatus> {
         match self.header(offset)? {
-            Some((header, body_checksum)) => self.verify_body(offset, header, body_checksum, depth),
+            Some((header, body_checksum)) => self.verify_body(offset, header, body_checksum, depth, drop),
             None => Ok(FrameStatus::NoFrame),
         }
+    }
+
+    /// Verifies the keys of the frame at `offset`, and meanwhile passes the offset of each entry to `note_start`.
+    pub(crate) fn verify_keys(
+        &mut self,
+        offset: u64,
+        note_start: impl FnMut(u64),
+    ) -> io::Result<FrameStatus> {
+        let Some((header, body_checksum)) = self.header(offset)? else { return Ok(FrameStatus::NoFrame) };
+        self.verify_body(offset, header, body_checksum, VerifyDepth::Keys, note_start)
     }
 
     /// Verifies the frame at `offset`, whose header is damaged. The frames around it, the last valid one
@@ -202,7 +213,7 @@ impl<S: Source> FrameReader<S> {
             ..*next
         };
         let records_revisions = next.records_revisions && kind == FrameKind::Commit;
-        match self.verify_body(offset, FrameHeader { records_revisions, ..header }, checksum, depth)? {
+        match self.verify_body(offset, FrameHeader { records_revisions, ..header }, checksum, depth, drop)? {
             FrameStatus::BadBody(_) => Ok(FrameStatus::NoFrame),
             _ if !follows => Ok(FrameStatus::NoFrame),
             status => Ok(status),
@@ -216,6 +227,7 @@ impl<S: Source> FrameReader<S> {
         header: FrameHeader,
         body_checksum: u32,
         depth: VerifyDepth,
+        mut note_start: impl FnMut(u64),
     ) -> io::Result<FrameStatus> {
         let body = offset + frame::LENGTH;
         if header.body_length > self.end - body {
@@ -238,6 +250,7 @@ impl<S: Source> FrameReader<S> {
                     if depth == VerifyDepth::Payloads && layout.payload_length > 0 {
                         payloads.push((layout, checksum));
                     }
+                    note_start(at);
                     count += 1;
                     at = layout.end;
                 }
@@ -262,6 +275,7 @@ impl<S: Source> FrameReader<S> {
 
     /// The layout and value checksum of the entry at `at`; `None` if it does not end by `limit`. Feeds the
     /// bytes that the body checksum covers to `hasher`.
+    #[inline(always)]
     fn entry(
         &mut self,
         at: u64,

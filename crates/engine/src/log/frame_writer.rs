@@ -14,7 +14,7 @@ use crate::format::checksum::{self, Nonce, finish_salted};
 use crate::format::entry::{EntryHead, KeyRevision, Layout, LinkedPlace, Moved, Place, Plain, Subject};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::keyspace::Keyspace;
-use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
+use crate::format::{CHUNK_BYTES, CHUNK_SIZE, CHUNKED_ABOVE, UNIT, align_up};
 use crate::numbers::{SegmentId, Timestamp};
 use crate::value::Value;
 
@@ -117,16 +117,6 @@ impl OwnedEntry {
         let Self { deadline, moved, revision, .. } = *self;
         FrameEntry { subject: self.subject.as_subject(), value, deadline, moved, revision }
     }
-
-    /// Whether the entry was written by a commit with a sequence, which is unknown for system entries.
-    pub(crate) fn is_of_a_commit(&self) -> bool {
-        !matches!(self.subject, OwnedSubject::System(_))
-    }
-
-    /// The most bytes that the entry can take, at any position.
-    pub(crate) fn bytes_max(&self, alignment: u64) -> u64 {
-        self.entry().bytes_max(alignment)
-    }
 }
 
 /// A borrowed entry to be written.
@@ -160,7 +150,8 @@ impl<'a> FrameEntry<'a> {
         Self { subject, value, deadline: None, moved: None, revision: None }
     }
 
-    fn head(&self) -> EntryHead<'a> {
+    /// The head, with the checksum of the value.
+    pub(crate) fn head(&self) -> EntryHead<'a> {
         let place = match self.value {
             FrameValue::Tombstone => Place::None,
             FrameValue::Compressed(bytes) => {
@@ -188,22 +179,23 @@ impl<'a> FrameEntry<'a> {
             Subject::NamedHash(..) => 12,
             Subject::System(key) => 4 + key.len() as u64,
         };
-        key + self.inline_bytes()
+        key + self.inline_value().len() as u64
     }
 
-    fn inline_bytes(&self) -> u64 {
+    /// The stored value, if it is in the frame.
+    #[inline]
+    pub(crate) fn inline_value(&self) -> &'a [u8] {
         match self.value {
-            FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) => bytes.len() as u64,
-            FrameValue::External { .. } | FrameValue::Linked(_) | FrameValue::Tombstone => 0,
+            FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) => bytes,
+            FrameValue::External { .. } | FrameValue::Linked(_) | FrameValue::Tombstone => &[],
         }
     }
 
     /// The most bytes that the entry can take, at any position.
     #[inline]
     pub(crate) fn bytes_max(&self, alignment: u64) -> u64 {
-        let payload = self.inline_bytes();
-        let table =
-            if payload > crate::format::CHUNKED_ABOVE { 4 * payload.div_ceil(CHUNK_BYTES) + UNIT } else { 0 };
+        let payload = self.inline_value().len() as u64;
+        let table = if payload > CHUNKED_ABOVE { 4 * payload.div_ceil(CHUNK_BYTES) + UNIT } else { 0 };
         // An entry has either the fields of a moved entry or a key revision, and the former are longer.
         12 + 8 + 32 + 16 + self.content_bytes() + alignment + UNIT + table
     }
@@ -319,11 +311,35 @@ impl<'a> FrameWriter<'a> {
         entries: impl Iterator<Item = FrameEntry<'a>>,
         mut placed: impl FnMut(EntryPosition),
     ) {
+        self.frame_with(header, entries, |this, entry, hasher| placed(this.entry(&entry, hasher)));
+    }
+
+    /// The same for entries that consist of an encoded head and a stored value.
+    pub(crate) fn frame_of_encoded(
+        &mut self,
+        header: FrameHeader,
+        entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+        mut placed: impl FnMut(EntryPosition),
+    ) {
+        self.frame_with(header, entries, |this, (head, value), hasher| {
+            let start = this.position();
+            this.buffer.extend_from_slice(head);
+            placed(this.value_after_head(start, value, hasher));
+        });
+    }
+
+    #[inline(always)]
+    fn frame_with<T>(
+        &mut self,
+        header: FrameHeader,
+        entries: impl Iterator<Item = T>,
+        mut append: impl FnMut(&mut Self, T, &mut crc32fast::Hasher),
+    ) {
         let (offset, at) = self.begin();
         let mut hasher = header.salt(self.nonce, offset).hasher();
         let mut count = 0;
         for entry in entries {
-            placed(self.entry(&entry, &mut hasher));
+            append(self, entry, &mut hasher);
             count += 1;
         }
         self.finish(FrameHeader { entries: count, ..header }, offset, at, hasher);
@@ -380,12 +396,25 @@ impl<'a> FrameWriter<'a> {
     }
 
     fn any_entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> EntryPosition {
-        let head = entry.head();
-        let Layout { start, payload, payload_length, table, end } =
-            head.layout(self.position(), self.alignment);
-        head.encode(&mut self.buffer);
+        let start = self.position();
+        entry.head().encode(&mut self.buffer);
+        let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
+        EntryPosition { linked_bytes, ..self.value_after_head(start, entry.inline_value(), hasher) }
+    }
+
+    /// Ends the entry whose head was just appended at `start`.
+    #[inline]
+    fn value_after_head(
+        &mut self,
+        start: u64,
+        bytes: &'a [u8],
+        hasher: &mut crc32fast::Hasher,
+    ) -> EntryPosition {
+        let length = bytes.len() as u64;
+        let Layout { payload, payload_length, table, end, .. } =
+            Layout::new(start, self.position(), length, length > CHUNKED_ABOVE, self.alignment);
         self.pad_to(payload);
-        if let FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) = entry.value {
+        if !bytes.is_empty() {
             self.queue_for_checksum(hasher);
             self.payload(bytes);
             self.pad_to(align_up(payload + payload_length, UNIT));
@@ -395,8 +424,7 @@ impl<'a> FrameWriter<'a> {
             }
             self.pad_to(end);
         }
-        let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
-        EntryPosition { start, end, linked_bytes }
+        EntryPosition { start, end, linked_bytes: 0 }
     }
 
     /// The same for a plain entry: a value in one piece under a key, without a deadline. Nearly all entries

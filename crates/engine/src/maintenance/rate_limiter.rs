@@ -54,6 +54,11 @@ impl<'a> RateLimiter<'a> {
         Self { progress: Some(RefCell::new(progress)), ..Self::new(state, None) }
     }
 
+    /// Whether a caller waits for the work.
+    pub(super) fn never_pauses(&self) -> bool {
+        self.wait.is_none()
+    }
+
     /// Skips the pauses, or stops skipping them.
     pub(super) fn set_skips_pauses(&self, skips_pauses: bool) {
         self.skips_pauses.set(skips_pauses);

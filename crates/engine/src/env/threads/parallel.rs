@@ -6,6 +6,8 @@ use std::num::NonZero;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
+use crate::env::lock::Mutex;
+
 /// More threads would only wait for the memory or the disk.
 const THREADS_MAX: usize = 8;
 /// The fewest items per thread. They take much longer than the start of a thread.
@@ -45,6 +47,12 @@ impl Helpers {
             work(item);
             true
         });
+    }
+
+    /// Calls `work` once for each item, which it may change.
+    pub(crate) fn each_mut<T: Send>(self, items: &mut [T], work: impl Fn(&mut T) + Sync) {
+        let items = Vec::from_iter(items.iter_mut().map(Mutex::new));
+        self.each(&items, |item| work(&mut item.lock().expect("each item is locked once")));
     }
 
     fn threads(self, items: usize) -> usize {

@@ -199,9 +199,12 @@ impl RunList {
         self.list.store(Arc::new(list));
     }
 
-    /// Changes the address of a version of `key` from `from` to `to`, where it must already be readable.
-    /// Returns `false` if no record has the address `from`. Does not read the log.
-    pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> bool {
+    /// Changes the addresses of a few versions. Each move has a key, the old address, and the new address, which
+    /// must already be readable. Returns the number of records that it found. Does not read the log.
+    pub(crate) fn relocate<'k>(
+        &self,
+        moves: impl IntoIterator<Item = (&'k [u8], Address, Address)>,
+    ) -> usize {
         let mut writer = self.writer();
         // This guard is held to the end, so that no new merge can begin and fill its log.
         let mut _pause = None;
@@ -211,17 +214,23 @@ impl RunList {
             writer = self.writer();
         }
         let list = self.list.load();
-        // Most moved entries are old, so search the oldest run first.
-        let Some(run) = list.iter().rev().find(|run| run.relocate(key, from, to)) else {
-            return false;
-        };
-        if writer.is_merging(run)
-            && let Some(merging) = &mut writer.merging
-        {
-            merging.logged += 1;
-            merging.moved.push_back(Relocation { key: key.into(), from, to });
+        // Moves in key order find their record right after the last one of its run, without a seek.
+        let (mut next, mut found) = (vec![0; list.len()], 0);
+        for (key, from, to) in moves {
+            // Most moved entries are old, so search the oldest run first.
+            let runs = || list.iter().enumerate().rev();
+            let near = runs().find_map(|(at, run)| Some((at, run.relocate_near(next[at], from, to)?)));
+            let sought = || runs().find_map(|(at, run)| Some((at, run.relocate(key, from, to)?)));
+            let Some((at, record)) = near.or_else(sought) else { continue };
+            (next[at], found) = (record + 1, found + 1);
+            if writer.is_merging(&list[at])
+                && let Some(merging) = &mut writer.merging
+            {
+                merging.logged += 1;
+                merging.moved.push_back(Relocation { key: key.into(), from, to });
+            }
         }
-        true
+        found
     }
 
     /// Runs one merge in the calling thread, concurrently with pushes, relocations and reads. Returns `true`
@@ -435,6 +444,6 @@ pub(super) fn contains(list: &List, run: &Arc<Run>) -> bool {
 /// already.
 fn replay(merged: &Merged, moved: VecDeque<Relocation>) {
     for Relocation { key, from, to } in moved {
-        let _ = merged.current.relocate(&key, from, to) || merged.history.relocate(&key, from, to);
+        merged.current.relocate(&key, from, to).or_else(|| merged.history.relocate(&key, from, to));
     }
 }

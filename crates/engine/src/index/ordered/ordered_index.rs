@@ -132,9 +132,11 @@ impl OrderedIndex {
         self.gaps.cut(records.iter().map(|(key, ..)| *key));
     }
 
-    /// Changes the address of a version of `key`. Returns `false` if no record has the address `from`.
-    pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> bool {
-        planted(Bug::RelocationLost) || self.runs.relocate(key, from, to)
+    /// See [`RunList::relocate`]. A merge may have removed a record already. Then there is nothing to update.
+    pub(crate) fn relocate<'k>(&self, moves: impl Iterator<Item = (&'k [u8], Address, Address)>) {
+        if !planted(Bug::RelocationLost) {
+            self.runs.relocate(moves);
+        }
     }
 
     /// Runs at most one merge. It merges all current runs if many records are dead, or if the store is idle,

@@ -1,6 +1,6 @@
 //! Keys with equal hashes: a few, and a crafted flood.
 
-use super::store::{DELETE, NOTHING, PLAIN, Store, flooded_hash, flooded_keys, hash_of, keyed, until};
+use super::store::{DELETE, NOTHING, PLAIN, Store, flooded_hash, flooded_keys, keyed, until};
 use crate::format::space::Space;
 use crate::index::Direction;
 use crate::numbers::Timestamp;
@@ -75,11 +75,10 @@ fn f11_f15_a_collision_bucket_follows_a_compaction() {
     let keys = flooded_keys(40);
     let versions = store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
     let output = store.log.compacted_segment();
-    for (key, version) in keys.iter().zip(&versions) {
+    for version in &versions {
         let to = store.log.copy(version.address, output);
-        let hash = hash_of(Space::Keys, key);
-        assert!(store.index.relocate(Space::Keys, key, hash, version.address, (to.address, to.bytes)));
-        assert!(!store.index.relocate(Space::Keys, key, hash, version.address, (to.address, to.bytes)));
+        assert!(store.index.relocate_one(version.address, to.address));
+        assert!(!store.index.relocate_one(version.address, to.address));
     }
     store.log.oldest(4, 1).into_iter().filter(|slot| *slot != output).for_each(|slot| store.log.remove(slot));
     for (key, name) in keys.iter().zip(1..) {

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::fake_log::FakeLog;
-use super::store::hash_of;
 use crate::format::space::Space;
-use crate::index::{Extent, Index, Version};
+use crate::index::{Extent, Index, Move, Version};
 
 /// A version that was copied.
 #[derive(Debug)]
@@ -23,18 +22,12 @@ pub(super) fn copy_held(log: &FakeLog, index: &Index<FakeLog>, inputs: &BTreeSet
     let output = log.compacted_segment();
     let mut moved = Vec::new();
     for space in [Space::Keys, Space::Hashes] {
-        let mut after: Option<Arc<[u8]>> = None;
-        loop {
-            let page = index.versions_page(space, after.as_deref(), 7, index.oldest_snapshot());
-            let Some((last, _)) = page.last() else { break };
-            after = Some(Arc::clone(last));
-            for (key, versions) in page {
-                for from in
-                    versions.into_iter().filter(|version| inputs.contains(&version.address.segment_slot()))
-                {
-                    let to = log.copy(from.address, output);
-                    moved.push(Moved { space, key: Arc::clone(&key), from, to });
-                }
+        for (key, versions) in index.kept_versions(space) {
+            for from in
+                versions.into_iter().filter(|version| inputs.contains(&version.address.segment_slot()))
+            {
+                let to = log.copy(from.address, output);
+                moved.push(Moved { space, key: Arc::from(&key[..]), from, to });
             }
         }
     }
@@ -43,11 +36,20 @@ pub(super) fn copy_held(log: &FakeLog, index: &Index<FakeLog>, inputs: &BTreeSet
 
 /// Relocates the copies, and returns those that the index still needed.
 pub(super) fn relocate(index: &Index<FakeLog>, moved: Vec<Moved>) -> Vec<Moved> {
-    let is_wanted = |entry: &Moved| {
-        let (hash, to) = (hash_of(entry.space, &entry.key), (entry.to.address, entry.to.bytes));
-        index.relocate(entry.space, &entry.key, hash, entry.from.address, to)
-    };
-    moved.into_iter().filter(is_wanted).collect()
+    let moves = Vec::from_iter(moved.iter().map(|it| Move {
+        from: it.from.address,
+        to: it.to.address,
+        only_hides: false,
+    }));
+    let mut sizes = vec![None; moves.len()];
+    for (moves, sizes) in moves.chunks(5).zip(sizes.chunks_mut(5)) {
+        index.relocate(moves, |at, bytes| sizes[at] = Some(bytes));
+    }
+    moved
+        .into_iter()
+        .zip(sizes)
+        .filter_map(|(it, bytes)| (bytes == Some(it.to.bytes)).then_some(it))
+        .collect()
 }
 
 /// Runs all steps, and calls `dropped` for the entries that were not copied.

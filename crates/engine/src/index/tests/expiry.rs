@@ -1,6 +1,6 @@
 //! Expiry: when entries become invisible, leave the count, and are dropped.
 
-use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
+use super::store::{DELETE, NOTHING, PLAIN, Store, key, keyed, until};
 use crate::format::space::Space;
 use crate::index::Direction;
 use crate::numbers::Timestamp;
@@ -80,8 +80,7 @@ fn f12_f17_an_expired_entry_that_was_moved_is_kept_for_the_snapshot_below_it() {
     store.write(&[keyed(b"k", PLAIN)]);
     let [second] = store.write(&[keyed(b"k", until(100))])[..] else { panic!("one entry, one version") };
     let to = store.log.copy(second.address, store.log.compacted_segment());
-    let hash = hash_of(Space::Keys, b"k");
-    assert!(store.index.relocate(Space::Keys, b"k", hash, second.address, (to.address, to.bytes)));
+    assert!(store.index.relocate_one(second.address, to.address));
     assert_eq!(store.collect(1, 100), NOTHING);
     assert_eq!(store.get(b"k", 1, 100), Some(1));
     assert_eq!(store.collect(2, 100), [1, 2]);

@@ -8,10 +8,9 @@ use crate::format::space::Space;
 use crate::index::{IndexKey, Version};
 use crate::numbers::Sequence;
 
-fn move_it(store: &Store, space: Space, key: &[u8], version: Version) -> Option<Version> {
+fn move_it(store: &Store, version: Version) -> Option<Version> {
     let to = store.log.copy(version.address, store.log.compacted_segment());
-    let moved =
-        store.index.relocate(space, key, hash_of(space, key), version.address, (to.address, to.bytes));
+    let moved = store.index.relocate_one(version.address, to.address);
     moved.then_some(to)
 }
 
@@ -45,11 +44,11 @@ fn f11_a_relocation_moves_only_the_version_at_its_address() {
     let hash = hash_of(Space::Keys, b"k");
     let [first] = store.write(&[keyed(b"k", PLAIN)])[..] else { panic!("one entry, one version") };
     let [second] = store.write(&[keyed(b"k", PLAIN)])[..] else { panic!("one entry, one version") };
-    let [old, new] = [first, second].map(|version| move_it(&store, Space::Keys, b"k", version));
+    let [old, new] = [first, second].map(|version| move_it(&store, version));
     let at = |sequence| store.index.get(b"k", hash, store.view(sequence, 0));
     assert_eq!([at(1), at(2)], [old, new]);
     assert!(old.is_some() && new.is_some());
-    let refused = |from: Address| !store.index.relocate(Space::Keys, b"k", hash, from, (first.address, 1));
+    let refused = |from: Address| !store.index.relocate_one(from, first.address);
     assert!(refused(second.address), "it has moved already");
     assert_eq!([at(1), at(2)], [old, new]);
     assert_eq!(store.collect(2, 0), [1]);
@@ -91,9 +90,9 @@ fn f11_a_queued_version_is_dropped_at_its_new_address() {
     let mut versions = store.write(&[keyed(b"k", PLAIN), keyed(b"gone", PLAIN)]);
     versions.extend(store.write(&[keyed(b"k", PLAIN), keyed(b"gone", DELETE)]));
     let mut moved: Vec<Version> = Vec::new();
-    for (key, version) in [&b"k"[..], b"gone", b"k", b"gone"].iter().zip(versions) {
-        let once = move_it(&store, Space::Keys, key, version).expect("a snapshot holds it");
-        moved.push(move_it(&store, Space::Keys, key, once).expect("a snapshot holds it"));
+    for version in versions {
+        let once = move_it(&store, version).expect("a snapshot holds it");
+        moved.push(move_it(&store, once).expect("a snapshot holds it"));
     }
     let mut dropped = Vec::new();
     store.index.collect(store.view(2, 0), &mut |version| dropped.push((version.bytes, version.address)));

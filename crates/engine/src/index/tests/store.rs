@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use super::colliding_keys::{colliding_hash, colliding_key};
 use super::fake_log::FakeLog;
+use crate::format::address::Address;
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::space::Space;
-use crate::index::{Change, Direction, Entries, Extent, Index, IndexKey, Version, VersionKind, View};
+use crate::index::{
+    Change, Direction, Entries, Extent, Index, IndexKey, Move, Version, VersionKind, VersionsPage, View,
+};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 pub(super) const PLAIN: VersionKind = VersionKind::Value { deadline: None };
@@ -148,12 +151,26 @@ impl Store {
     /// The names of the versions that compaction would keep of each key, newest first.
     pub(super) fn held(&self, space: Space) -> Vec<(Vec<u8>, Vec<u64>)> {
         let name = |versions: Vec<Version>| versions.iter().map(|version| version.bytes).collect();
-        let page = self.index.versions_page(space, None, usize::MAX, self.index.oldest_snapshot());
-        page.into_iter().map(|(key, versions)| (key.to_vec(), name(versions))).collect()
+        self.index.kept_versions(space).into_iter().map(|(key, versions)| (key, name(versions))).collect()
     }
 }
 
 impl<E: Entries> Index<E> {
+    /// The versions that compaction would keep of each key, read in short pages.
+    pub(super) fn kept_versions(&self, space: Space) -> Vec<(Vec<u8>, Vec<Version>)> {
+        let mut page = VersionsPage::default();
+        page.seek((Bound::Unbounded, Bound::Unbounded));
+        while self.next_versions(space, &mut page, 7, self.oldest_snapshot()) {}
+        page.keys().map(|(key, versions)| (key.to_vec(), versions.to_vec())).collect()
+    }
+
+    /// Returns whether the index held the version at `from`.
+    pub(super) fn relocate_one(&self, from: Address, to: Address) -> bool {
+        let mut is_held = false;
+        self.relocate(&[Move { from, to, only_hides: false }], |_, _| is_held = true);
+        is_held
+    }
+
     pub(super) fn get(&self, key: &[u8], hash: u64, view: View) -> Option<Version> {
         self.find(Space::Keys, key, hash, view)
     }

@@ -174,9 +174,7 @@ impl World {
         let all: Vec<(Name, Rank, Version)> = all.filter_map(|entry| there(&entry)).collect();
         let Some((name, rank, old)) = all.get(pick % all.len().max(1)) else { return };
         let to = self.log.copy(old.address, self.log.compacted_segment());
-        let hash = hash_of(name.0, &name.1);
-        let relocate =
-            |from: Address| self.index.relocate(name.0, &name.1, hash, from, (to.address, to.bytes));
+        let relocate = |from: Address| self.index.relocate_one(from, to.address);
         assert!(!relocate(Address::new((1 << Address::BITS) - 1)), "it never stood there");
         assert_eq!(
             relocate(old.address),
@@ -321,13 +319,9 @@ impl World {
         let oldest_snapshot = self.index.oldest_snapshot();
         let mut held: BTreeMap<Name, Vec<Version>> = BTreeMap::new();
         for space in [Space::Keys, Space::Hashes] {
-            let mut after: Option<Vec<u8>> = None;
-            loop {
-                let page = self.index.versions_page(space, after.as_deref(), 7, self.index.oldest_snapshot());
-                let Some((last, _)) = page.last() else { break };
-                after = Some(last.to_vec());
-                held.extend(page.into_iter().map(|(key, versions)| ((space, key.to_vec()), versions)));
-            }
+            held.extend(
+                self.index.kept_versions(space).into_iter().map(|(key, versions)| ((space, key), versions)),
+            );
         }
         for name in self.model.keys.keys() {
             let needed = self.model.needed(name, oldest_snapshot);

@@ -1,60 +1,79 @@
 //! Copies one entry for a compaction.
 //!
 //! Invariant: the value is verified during the copy, even if an earlier read has verified it, because the
-//! copy gets a new checksum.
+//! copy may get a new checksum.
 
-use super::source::{Provenance, Source, Sources};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::source::{Provenance, Source, Sources, note_damage};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::checksum;
-use crate::format::entry::{EntryHead, Layout, Place, Subject};
+use crate::format::entry::{EntryHead, Place, Subject};
 use crate::format::segment_header::SegmentKind;
 use crate::log::frame_writer::{OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
 use crate::log::payload::{Encoding, LONG_BYTES};
-use crate::log::recovery::resume::owned_entry_of;
 use crate::maintenance::tasks::Maintenance;
+use crate::numbers::SegmentId;
 use crate::options::VerifyReads;
 
-/// Prefetches the memory in which [`Maintenance::copy_entry`] finds the commit of an entry.
-pub(super) fn prefetch_provenance(address: Address, inputs: &Sources) {
-    if let Some(source) = inputs.get(&address.segment_slot()) {
-        source.prefetch(address.offset());
+/// A verified entry for the output.
+#[derive(Debug)]
+pub(super) enum EntryCopy<'s> {
+    /// A head with its commit, and a short value as it is stored.
+    Short(EntryHead<'s>, &'s [u8]),
+    Owned(OwnedEntry),
+}
+
+impl From<OwnedEntry> for EntryCopy<'_> {
+    fn from(owned: OwnedEntry) -> Self {
+        Self::Owned(owned)
     }
 }
 
 impl Maintenance {
     /// Copies the entry at `address`, or with `as_tombstone` only its key. An entry whose subject is not the
-    /// `expected` one counts as damaged.
-    pub(super) fn copy_entry(
+    /// `expected` one counts as damaged. Adds the segment of a damaged entry to `damaged`.
+    #[inline]
+    pub(super) fn copy_entry<'s>(
         &self,
         address: Address,
         as_tombstone: bool,
         expected: Option<Subject<'_>>,
-        inputs: &Sources,
+        inputs: &'s Sources,
+        damaged: &mut BTreeSet<SegmentId>,
+    ) -> Result<EntryCopy<'s>> {
+        let source = inputs.of(address).ok_or_else(|| unreadable(&self.state.dir, address))?;
+        if !as_tombstone
+            && let Some((head, value)) = short_copy(source, address)
+            && expected.is_none_or(|subject| subject == head.subject)
+        {
+            return Ok(EntryCopy::Short(head, value));
+        }
+        self.owned_copy(source, address, as_tombstone, expected)
+            .map(EntryCopy::Owned)
+            .inspect_err(|error| note_damage(error, source.segment.id, damaged))
+    }
+
+    fn owned_copy(
+        &self,
+        source: &Source,
+        address: Address,
+        as_tombstone: bool,
+        expected: Option<Subject<'_>>,
     ) -> Result<OwnedEntry> {
-        let source = inputs.get(&address.segment_slot());
-        let found = source.and_then(|source| {
-            let (head, layout) = source.head_at(address)?;
-            let provenance = source.provenance_of(address.offset(), &head)?;
-            expected
-                .is_none_or(|subject| subject == head.subject)
-                .then_some((source, head, layout, provenance))
-        });
-        let Some((source, head, layout, Provenance { moved, revision })) = found else {
-            let path = source.map_or(&self.state.dir, |source| &source.segment.path);
-            return Err(Error::damaged(
-                path,
-                address.offset(),
-                "the frame of an entry cannot be read any more",
-            ));
-        };
+        let unreadable = || unreadable(&source.segment.path, address);
+        let (head, _) = source.head_at(address).ok_or_else(unreadable)?;
+        if expected.is_some_and(|subject| subject != head.subject) {
+            return Err(unreadable());
+        }
+        let Provenance { moved, revision } =
+            source.provenance_of(address.offset(), &head).ok_or_else(unreadable)?;
         if as_tombstone || head.is_tombstone() {
             return Ok(OwnedEntry::moved_tombstone(head.subject.into(), moved));
         }
         let (moved, revision) = (Some(moved), Some(revision));
-        if let Some(owned) = copy_short_entry(source, &head, &layout) {
-            return Ok(OwnedEntry { moved, revision, ..owned });
-        }
         let subject = OwnedSubject::from(head.subject);
         let mut payload = self.state.stored_in(&source.segment, address.offset(), &subject)?;
         let value = if payload.segment.kind == SegmentKind::Stream {
@@ -73,12 +92,20 @@ impl Maintenance {
     }
 }
 
-/// The fast path, for a short value that matches its checksum.
-fn copy_short_entry(source: &Source, head: &EntryHead<'_>, layout: &Layout) -> Option<OwnedEntry> {
+fn unreadable(path: &Path, address: Address) -> Error {
+    Error::damaged(path, address.offset(), "the frame of an entry cannot be read any more")
+}
+
+/// The fast path: the head with its commit and the stored value, if that is short and matches its checksum.
+#[inline]
+pub(super) fn short_copy(source: &Source, address: Address) -> Option<(EntryHead<'_>, &[u8])> {
+    let (mut head, layout) = source.head_at(address)?;
     let (Place::Inline { length, checksum } | Place::Compressed { length, checksum }) = head.place else {
         return None;
     };
     let map = source.segment.kept_map().filter(|_| length < LONG_BYTES as u64)?;
-    (checksum::plain(map.slice(layout.payload, length)?) == checksum)
-        .then(|| owned_entry_of(head, layout, map))
+    let value = map.slice(layout.payload, length).filter(|value| checksum::plain(value) == checksum)?;
+    let Provenance { moved, revision } = source.provenance_of(address.offset(), &head)?;
+    (head.moved, head.revision) = (Some(moved), Some(revision));
+    Some((head, value))
 }

@@ -4,8 +4,8 @@
 //!
 //! 1. [`picker`] decides whether a compaction is due, and picks its input segments. [`streams`] finds dead streams
 //!    for it.
-//! 2. [`source`] reads the inputs. A full compaction then walks the index for the entries to keep. A partial
-//!    compaction finds them with a [`scan`] of its inputs.
+//! 2. [`source`] reads the inputs. A [`full`] compaction then walks the index for the entries to keep, one
+//!    [`key_range`] at a time. A partial compaction finds them with a [`scan`] of its inputs.
 //! 3. [`copy`] verifies and copies each entry, and [`output`] writes the copies into new segments.
 //! 4. [`swap`] replaces the inputs by the output, in the catalog and in the index.
 //!
@@ -17,6 +17,8 @@
 //! input from the log.
 
 mod copy;
+mod full;
+mod key_range;
 mod locality;
 mod output;
 mod picker;

@@ -6,18 +6,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::copy::EntryCopy;
 use crate::compression::Compression;
 use crate::env::SpillVec;
 use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::address::Address;
 use crate::format::catalog::{Sealed, SegmentRecord};
+use crate::format::entry::{EntryHead, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
-use crate::format::{UNIT, frame, names, segment_header};
+use crate::format::{UNIT, checksum, frame, names, segment_header};
 use crate::log::checkpoint::page_sums::PageSums;
 use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::feature_flags::Feature;
-use crate::log::frame_writer::{Buffers, FrameWriter, OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
+use crate::log::frame_writer::{Buffers, FrameEntry, FrameWriter};
 use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogContext, WriteFailure};
@@ -29,8 +31,6 @@ use crate::write::committer::Committer;
 
 /// A frame is written once its entries have this many bytes.
 const FRAME_BYTES: u64 = 48 << 10;
-/// The output is synced after this many bytes, so that the sync of a commit never waits for all of it.
-const SYNC_BYTES: u64 = 8 << 20;
 
 /// The old and the new address of a copied entry. It takes only 16 bytes, because a compaction can move very
 /// many.
@@ -104,9 +104,22 @@ pub(super) struct Output<'a> {
     pub(super) streams: BTreeSet<SegmentId>,
     current: Option<OpenSegment>,
     /// The entries of the next frame.
-    pending: Vec<(OwnedEntry, Origin)>,
+    pending: Vec<Pending>,
+    /// Their encoded heads, each with its value. The padding follows from the position of the frame.
+    encoded: Vec<u8>,
     pending_bytes: u64,
+    /// Their last commit, and the streams that they refer to.
+    pending_sequence: Sequence,
+    pending_streams: Vec<SegmentId>,
     buffers: Buffers,
+}
+
+/// An entry of the next frame.
+#[derive(Debug)]
+struct Pending {
+    head_bytes: usize,
+    value_bytes: usize,
+    origin: Origin,
 }
 
 /// The segment being written.
@@ -121,8 +134,6 @@ struct OpenSegment {
     streams: BTreeSet<SegmentId>,
     /// The bytes of tombstones that the index does not refer to.
     hiding_bytes: u64,
-    /// The end of the synced bytes.
-    synced: u64,
 }
 
 impl<'a> Output<'a> {
@@ -150,7 +161,10 @@ impl<'a> Output<'a> {
             streams: BTreeSet::new(),
             current: None,
             pending: Vec::new(),
+            encoded: Vec::new(),
             pending_bytes: 0,
+            pending_sequence: Sequence(0),
+            pending_streams: Vec::new(),
             buffers: Buffers::default(),
         })
     }
@@ -162,37 +176,66 @@ impl<'a> Output<'a> {
     }
 
     /// Adds a copy of an entry.
+    #[inline]
     pub(super) fn add(
         &mut self,
-        mut owned: OwnedEntry,
-        from: Origin,
+        copy: EntryCopy<'_>,
+        origin: Origin,
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
-        if let Some(moved) = &mut owned.moved {
+        let (mut head, mut value) = match &copy {
+            EntryCopy::Short(head, value) => (*head, *value),
+            EntryCopy::Owned(owned) => (owned.entry().head(), owned.entry().inline_value()),
+        };
+        let is_of_a_commit = !matches!(head.subject, Subject::System(_));
+        if let Some(moved) = &mut head.moved {
             moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
+            if is_of_a_commit {
+                self.pending_sequence = self.pending_sequence.max(moved.sequence);
+            }
         }
-        if let OwnedValue::Inline(value) = &owned.value
-            && owned.is_of_a_commit()
-            && let Some(stored) = self.compression.apply(value)
-        {
-            owned.value = OwnedValue::Compressed(PayloadBytes::Owned(stored.into()));
+        let may_compress = is_of_a_commit && matches!(head.place, Place::Inline { .. });
+        let compressed = if may_compress { self.compression.apply(value) } else { None };
+        if let Some(stored) = &compressed {
+            value = stored;
+            head.place = Place::Compressed { length: value.len() as u64, checksum: checksum::plain(value) };
         }
-        let bytes = owned.bytes_max(self.committer.state.log.identity.alignment.bytes());
+        limiter.step(self.push(&head, value, origin)?)
+    }
+
+    /// Adds an entry to the next frame, and writes that frame if it is full. Returns the most bytes of the entry.
+    #[inline]
+    fn push(&mut self, head: &EntryHead<'_>, value: &[u8], origin: Origin) -> Result<u64> {
+        if let Place::External { segment, .. } = head.place {
+            self.pending_streams.push(segment);
+        }
+        let is_unlisted = matches!(head.subject, Subject::System(key) if is_unlisted(key));
+        self.reported_entries += u64::from(origin != Origin::Untracked && !is_unlisted);
+        let start = self.encoded.len();
+        head.encode(&mut self.encoded);
+        self.pending.push(Pending {
+            head_bytes: self.encoded.len() - start,
+            value_bytes: value.len(),
+            origin,
+        });
+        let entry = FrameEntry { subject: head.subject, ..FrameEntry::plain(b"", value) };
+        let bytes = entry.bytes_max(self.committer.state.log.identity.alignment.bytes());
         self.pending_bytes += bytes;
-        self.pending.push((owned, from));
         if self.pending_bytes >= FRAME_BYTES {
-            self.write_frame()?;
+            self.write_frame(value)?;
+        } else {
+            self.encoded.extend_from_slice(value);
         }
-        limiter.step(bytes)
+        Ok(bytes)
     }
 
     /// Writes the pending entries, and seals the last segment.
     pub(super) fn finish(&mut self) -> Result<()> {
         if !self.pending.is_empty() {
-            self.write_frame()?;
+            self.write_frame(&[])?;
         }
         // A sort keeps many finished outputs.
-        (self.pending, self.buffers) = Default::default();
+        (self.pending, self.encoded, self.buffers) = Default::default();
         self.seal()
     }
 
@@ -211,7 +254,8 @@ impl<'a> Output<'a> {
         self.committer.state.dir.join(names::segment(record.id, record.kind))
     }
 
-    fn write_frame(&mut self) -> Result<()> {
+    /// `last_value` is the value of the last entry, if `encoded` lacks it. So a long value is never copied.
+    fn write_frame(&mut self, last_value: &[u8]) -> Result<()> {
         let needed = frame::LENGTH + self.pending_bytes;
         if !self.make_space(needed)? {
             self.seal()?;
@@ -239,18 +283,17 @@ impl<'a> Output<'a> {
         let number =
             u32::try_from(self.segments.len()).map_err(|_| self.committer.state.lifecycle.closed_error())?;
         self.pending_bytes = 0;
-        let mut places = Vec::with_capacity(self.pending.len());
-        let entries = self.pending.iter().map(|(owned, _)| owned.entry());
-        frames.frame(header, entries, |position| places.push(position));
+        current.streams.extend(self.pending_streams.drain(..));
+        current.last_sequence = current.last_sequence.max(std::mem::take(&mut self.pending_sequence));
+        let (mut places, mut rest) = (Vec::with_capacity(self.pending.len()), &self.encoded[..]);
+        let entries = self.pending.iter().map(|entry| {
+            let head = rest.split_off(..entry.head_bytes).expect("every head is encoded");
+            (head, rest.split_off(..entry.value_bytes).unwrap_or(last_value))
+        });
+        frames.frame_of_encoded(header, entries, |position| places.push(position));
         frames.sum_pages(&mut current.page_sums);
         let written = frames.write_to(&*current.new.file);
-        for ((owned, from), place) in self.pending.iter().zip(places) {
-            if let OwnedValue::External { segment, .. } = owned.value {
-                current.streams.insert(segment);
-            }
-            if let Some(entry) = owned.moved.filter(|_| owned.is_of_a_commit()) {
-                current.last_sequence = current.last_sequence.max(entry.sequence);
-            }
+        for (Pending { origin: from, .. }, place) in self.pending.iter().zip(places) {
             let flag = if matches!(from, Origin::Indexed(_)) { 0 } else { TOMBSTONE_BIT };
             if flag != 0 {
                 current.hiding_bytes += place.end - place.start;
@@ -258,23 +301,16 @@ impl<'a> Output<'a> {
             if let Origin::Indexed(from) | Origin::Tombstone(from) = *from {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
                 self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | flag });
-                let is_unlisted = matches!(&owned.subject, OwnedSubject::System(key) if is_unlisted(key));
-                self.reported_entries += u64::from(!is_unlisted);
             }
         }
         self.committer.state.counters.compaction_wrote(frames.position() - current.end);
         current.end = frames.position();
         self.buffers = frames.into_buffers();
         self.pending.clear();
-        let path = self.path(&current.new.record);
-        let synced = if current.end - current.synced >= SYNC_BYTES {
-            current.synced = current.end;
-            written.and_then(|()| current.new.file.sync_whole())
-        } else {
-            written
-        };
+        self.encoded.clear();
+        let written = written.map_err(|e| Error::io("write to", &self.path(&current.new.record), &e));
         self.current = Some(current);
-        synced.map_err(|e| Error::io("write to", &path, &e))
+        written
     }
 
     /// Extends the current segment by `bytes` if necessary. Returns `false` if they need a new segment.
@@ -322,7 +358,6 @@ impl<'a> Output<'a> {
             last_sequence: Sequence(0),
             streams: BTreeSet::new(),
             hiding_bytes: 0,
-            synced: segment_header::LENGTH,
         })
     }
 

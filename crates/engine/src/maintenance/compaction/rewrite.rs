@@ -9,31 +9,23 @@
 //! - Compaction skips a damaged segment, and the log segments after it. It then keeps the tombstones that
 //!   hide older entries in the skipped segments.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::copy::prefetch_provenance;
-use super::output::{Origin, Output};
+use super::output::Output;
 use super::picker::{Choice, GarbageLimit};
-use super::scan::{Kept, Scan};
-use super::source::{NoVisitor, Source, Sources, frames_of, header_at, note_damage};
-use crate::env::BURST;
+use super::scan::Scan;
+use super::source::note_damage;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::address::Address;
-use crate::format::entry::Moved;
-use crate::format::segment_header;
-use crate::format::space::Space;
-use crate::index::{IndexKey, KeyBuffer, LogReader, Version};
-use crate::log::frame_writer::OwnedEntry;
+use crate::index::LogReader;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
-use crate::planted::{Bug, planted};
 use crate::progress::Wait;
 
-/// The number of keys to fetch from the index at a time.
-const PAGE_KEYS: usize = 256;
+/// The number of scanned entries whose cache misses overlap.
+const PREFETCH_ENTRIES: usize = 16;
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,19 +53,6 @@ impl CompactReport {
         self.bytes_before += part.bytes_before;
         self.bytes_after += part.bytes_after;
         self.entries += part.entries;
-    }
-}
-
-/// The entries that hide older ones, by subject. Compaction keeps them only if it skips segments.
-type Tombstones = BTreeMap<(Space, Vec<u8>), (u64, Moved)>;
-
-/// The rate limiter's cost for a key that is not moved.
-const SKIP_COST_BYTES: u64 = 16;
-
-/// Adds the segment of an entry to `damaged`, if the error reports damage.
-fn note_damage_at(error: &Error, address: Address, inputs: &Sources, damaged: &mut BTreeSet<SegmentId>) {
-    if let Some(source) = inputs.get(&address.segment_slot()) {
-        note_damage(error, source.segment.id, damaged);
     }
 }
 
@@ -289,44 +268,17 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        let (mut ahead, reader) = (scan.kept().skip(2 * BURST), self.state.index.reader());
-        for (at, kept) in scan.kept().enumerate() {
-            if at.is_multiple_of(BURST) {
-                for Kept { address, .. } in ahead.by_ref().take(BURST) {
-                    reader.reach(address);
-                    prefetch_provenance(address, &scan.sources);
-                }
+        let (mut all, mut next, reader) = (scan.kept().peekable(), Vec::new(), self.state.index.reader());
+        while all.peek().is_some() {
+            next.extend(all.by_ref().take(PREFETCH_ENTRIES));
+            next.iter().for_each(|kept| reader.reach(kept.address));
+            scan.sources.load_provenance(next.iter().map(|kept| kept.address));
+            for kept in next.drain(..) {
+                let copy = self.copy_entry(kept.address, kept.as_tombstone, None, &scan.sources, damaged)?;
+                output.add(copy, kept.origin(), limiter)?;
             }
-            let owned = self
-                .copy_entry(kept.address, kept.as_tombstone, None, &scan.sources)
-                .inspect_err(|error| note_damage_at(error, kept.address, &scan.sources, damaged))?;
-            output.add(owned, kept.origin(), limiter)?;
         }
         Ok(())
-    }
-
-    /// Runs a full compaction: `inputs` must include every compacted segment that is not damaged.
-    fn compact_inputs(
-        &self,
-        inputs: &[Arc<Segment>],
-        damaged: &mut BTreeSet<SegmentId>,
-        limiter: &RateLimiter<'_>,
-    ) -> Result<CompactReport> {
-        if damaged.is_empty() && self.sort_is_faster(inputs) {
-            return self.sort(inputs, self.has_other_compacted(inputs), damaged, limiter);
-        }
-        self.report_start(inputs);
-        let mut sources = Sources::new();
-        for segment in inputs {
-            let source = Source::read(&self.state, segment, limiter, &mut NoVisitor)
-                .inspect_err(|error| note_damage(error, segment.id, damaged))?;
-            sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
-        }
-        let mut tombstones =
-            if damaged.is_empty() { Tombstones::new() } else { self.needed_tombstones(inputs, damaged)? };
-        self.write(inputs, damaged, limiter, |output, damaged| {
-            self.write_indexed(&sources, &mut tombstones, output, damaged, limiter)
-        })
     }
 
     /// Creates an output, lets `fill` write the entries, and swaps it for the inputs.
@@ -345,126 +297,6 @@ impl Maintenance {
             return Err(error);
         }
         self.swap(inputs, output, damaged, limiter)
-    }
-
-    /// Copies every version in the inputs that the index holds, in key order.
-    fn write_indexed(
-        &self,
-        inputs: &Sources,
-        tombstones: &mut Tombstones,
-        output: &mut Output<'_>,
-        damaged: &mut BTreeSet<SegmentId>,
-        limiter: &RateLimiter<'_>,
-    ) -> Result<()> {
-        let state = &self.state;
-        // All pages use the same view: the oldest snapshot at the last garbage collection.
-        let oldest_snapshot = state.index.oldest_snapshot();
-        for space in Space::ALL {
-            let mut after: Option<Arc<[u8]>> = None;
-            loop {
-                let page = state.index.versions_page(space, after.as_deref(), PAGE_KEYS, oldest_snapshot);
-                let Some((last, versions)) = page.last() else { break };
-                let is_last = !versions.iter().any(Version::is_readable);
-                after = Some(Arc::clone(last));
-                let versions = page.iter().flat_map(|(_, versions)| versions);
-                versions.for_each(|version| prefetch_provenance(version.address, inputs));
-                for (key, versions) in page {
-                    self.write_tombstones_before(Some((space, &key)), tombstones, output, limiter)?;
-                    if state.namespaces.is_unreachable(space.keyspace(&key), oldest_snapshot.sequence) {
-                        continue;
-                    }
-                    let kept = if planted(Bug::CompactionDropsPinned) { 1 } else { versions.len() };
-                    for version in &versions[..kept] {
-                        if !inputs.contains_key(&version.address.segment_slot()) {
-                            limiter.step(SKIP_COST_BYTES)?;
-                            continue;
-                        }
-                        let owned = self
-                            .copy_entry(version.address, false, Some(space.subject(&key)), inputs)
-                            .inspect_err(|error| note_damage_at(error, version.address, inputs, damaged))?;
-                        output.add(owned, Origin::Indexed(version.address), limiter)?;
-                    }
-                }
-                if is_last {
-                    break;
-                }
-            }
-        }
-        self.write_tombstones_before(None, tombstones, output, limiter)
-    }
-
-    fn write_tombstones_before(
-        &self,
-        limit: Option<(Space, &[u8])>,
-        tombstones: &mut Tombstones,
-        output: &mut Output<'_>,
-        limiter: &RateLimiter<'_>,
-    ) -> Result<()> {
-        while let Some(first) = tombstones.first_entry() {
-            let (space, key) = first.key();
-            if limit
-                .is_some_and(|(limit_space, limit_key)| (*space, key.as_slice()) > (limit_space, limit_key))
-            {
-                break;
-            }
-            let ((space, key), (_, moved)) = first.remove_entry();
-            let subject = space.owned_subject(&key);
-            let owned = OwnedEntry::moved_tombstone(subject, moved);
-            output.add(owned, Origin::Untracked, limiter)?;
-        }
-        Ok(())
-    }
-
-    /// The tombstones that must stay because they may hide older entries in skipped segments. For each
-    /// deleted or expired key, this is its newest entry in the inputs.
-    fn needed_tombstones(
-        &self,
-        inputs: &[Arc<Segment>],
-        damaged: &mut BTreeSet<SegmentId>,
-    ) -> Result<Tombstones> {
-        let state = &self.state;
-        let mut tombstones = Tombstones::new();
-        for segment in inputs {
-            self.note_newest(segment, &mut tombstones)
-                .inspect_err(|error| note_damage(error, segment.id, damaged))?;
-        }
-        // If the oldest snapshot sees a version of the key, compaction keeps that version. It hides the older
-        // entries from all views, so the key needs no tombstone.
-        let view = state.index.oldest_snapshot();
-        tombstones.retain(|(space, key), (hash, _)| match space {
-            Space::System => state.index.get_system(key, *hash).is_none(),
-            space if state.namespaces.is_unreachable(space.keyspace(key), view.sequence) => false,
-            space => state.index.find(*space, key, *hash, view).is_none(),
-        });
-        Ok(tombstones)
-    }
-
-    /// Adds the newest entry of each key in a segment to `tombstones`, unless they have a newer one.
-    fn note_newest(&self, segment: &Segment, tombstones: &mut Tombstones) -> Result<()> {
-        let map = segment.map()?;
-        let mut frames = frames_of(&self.state, segment, &map);
-        let io = |e| Error::io("read", &segment.path, &e);
-        let mut offset = segment_header::LENGTH;
-        while offset < segment.end() {
-            let header = header_at(&mut frames, segment, offset)?;
-            frames
-                .entries(offset, &header, &mut |head, _| {
-                    let mut key_buffer = KeyBuffer::default();
-                    let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
-                    let moved = head.moved.unwrap_or(Moved {
-                        sequence: header.rank_of(head.subject),
-                        time: Some(header.time),
-                        ordinal: 0,
-                    });
-                    let slot = tombstones.entry((space, key.to_vec())).or_insert((hash, moved));
-                    if slot.1.sequence < moved.sequence {
-                        *slot = (hash, moved);
-                    }
-                })
-                .map_err(io)?;
-            offset += header.frame_length();
-        }
-        Ok(())
     }
 }
 

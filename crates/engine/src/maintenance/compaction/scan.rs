@@ -143,12 +143,12 @@ impl Scan {
             pending_addresses: Vec::new(),
             kept: BTreeMap::new(),
         };
-        let mut sources = Sources::new();
+        let mut sources = Sources::default();
         for segment in inputs {
             scanner.segment = Arc::clone(segment);
-            let source = Source::read(state, segment, limiter, &mut scanner)
+            let source = Source::read(state, segment, limiter, Some(&mut scanner))
                 .inspect_err(|error| failed(error, segment))?;
-            sources.insert(usize::try_from(segment.slot()).expect("20 bits"), source);
+            sources.insert(source);
         }
         scanner.resolve_pending();
         let mut kept = scanner.kept;
@@ -175,7 +175,7 @@ impl Scan {
     }
 
     fn rank(&self, address: Address) -> Option<(Sequence, u32)> {
-        let source = self.sources.get(&address.segment_slot())?;
+        let source = self.sources.of(address)?;
         let provenance = source.provenance_of(address.offset(), &source.head_at(address)?.0)?;
         Some((provenance.moved.sequence, provenance.moved.ordinal))
     }

@@ -202,7 +202,7 @@ impl Maintenance {
             let Reverse((space, key, number)) = &mut *least;
             let (owned, origin) = runs[*number].take();
             if !(planted(NewerBug::SortLosesTombstones) && matches!(origin, Origin::Tombstone(_))) {
-                output.add(owned, origin, limiter)?;
+                output.add(owned.into(), origin, limiter)?;
             }
             match runs[*number].advance(key)? {
                 Some(next) => *space = next,

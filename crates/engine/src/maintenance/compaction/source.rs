@@ -2,16 +2,17 @@
 //!
 //! Invariant: the reader skips nothing. It reports unreadable bytes as damage of their segment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::hint::black_box;
 use std::sync::Arc;
 
-use crate::env::{StoreMap, prefetch};
+use crate::env::StoreMap;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, KeyRevision, Layout, Moved, Subject};
-use crate::format::frame::{FrameHeader, rank_in};
+use crate::format::frame::{FrameHeader, FrameKind, rank_in};
 use crate::format::{UNIT, segment_header};
-use crate::log::frame_reader::{FrameReader, FrameStatus, MapSource, VerifyDepth};
+use crate::log::frame_reader::{FrameReader, FrameStatus, MapSource};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
@@ -20,6 +21,8 @@ use crate::state::store_state::StoreState;
 
 /// The read-ahead in an input.
 const FETCH_BYTES: u64 = 1 << 20;
+/// The processor does not prefetch across pages by itself.
+const PREFETCH_BYTES: u64 = 2 << 10;
 /// About this many entries share a [`Bucket`]. Their starts fill a cache line.
 const BUCKET_ENTRIES: u64 = 16;
 
@@ -30,15 +33,17 @@ pub(super) fn note_damage(error: &Error, segment: SegmentId, damaged: &mut BTree
     }
 }
 
-/// Verifies the entry heads and keys of a frame, and returns its header.
+/// Verifies the entry heads and keys of a frame, and returns its header. `note_start` gets the offset of each
+/// entry, which is valid only after a success.
 pub(super) fn header_at(
     frames: &mut FrameReader<MapSource<'_>>,
     segment: &Segment,
     offset: u64,
+    note_start: impl FnMut(u64),
 ) -> Result<FrameHeader> {
     // Check the frame even if it was valid at open, because the copy gets a new checksum.
     let what =
-        match frames.verify(offset, VerifyDepth::Keys).map_err(|e| Error::io("read", &segment.path, &e))? {
+        match frames.verify_keys(offset, note_start).map_err(|e| Error::io("read", &segment.path, &e))? {
             FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _) => return Ok(header),
             FrameStatus::NoFrame => "the header of a frame cannot be read any more",
             FrameStatus::BadBody(_) => "the keys of a frame cannot be read any more",
@@ -59,15 +64,48 @@ pub(super) trait Visitor {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout);
 }
 
-/// Ignores all entries.
-pub(super) struct NoVisitor;
-
-impl Visitor for NoVisitor {
-    fn entry(&mut self, _head: &EntryHead<'_>, _layout: &Layout) {}
+/// The inputs of a compaction.
+#[derive(Debug, Default)]
+pub(super) struct Sources {
+    /// Their slots in the segment table, ascending. A search in a tree would mispredict a branch for each entry.
+    slots: Vec<usize>,
+    sources: Vec<Source>,
 }
 
-/// The inputs of a compaction, by their slots in the segment table.
-pub(super) type Sources = BTreeMap<usize, Source>;
+impl Sources {
+    pub(super) fn insert(&mut self, source: Source) {
+        let slot = usize::try_from(source.segment.slot()).expect("20 bits");
+        let at = self.slots.partition_point(|other| *other < slot);
+        self.slots.insert(at, slot);
+        self.sources.insert(at, source);
+    }
+
+    /// The input that holds an address.
+    #[inline]
+    pub(super) fn of(&self, address: Address) -> Option<&Source> {
+        self.sources.get(self.slots.binary_search(&address.segment_slot()).ok()?)
+    }
+
+    /// Loads the memory in which [`Source::provenance_of`] finds the commits of these entries. Each step is a short
+    /// loop, so that its cache misses overlap.
+    pub(super) fn load_provenance(&self, addresses: impl Iterator<Item = Address>) {
+        let mut buckets = Vec::with_capacity(addresses.size_hint().0);
+        buckets.extend(addresses.filter_map(|address| {
+            let source = self.of(address)?;
+            Some((source, source.bucket_at(address.offset())?))
+        }));
+        let searched = Vec::from_iter(buckets.iter().map(|(source, [from, to])| {
+            (&source.starts[from.starts..to.starts], source.commits.get(from.commits.wrapping_sub(1)))
+        }));
+        for (starts, commit) in searched {
+            black_box((
+                starts.first().copied(),
+                starts.last().copied(),
+                commit.map(|it| (it.first, it.number)),
+            ));
+        }
+    }
+}
 
 /// An input segment, with a table from each entry to its commit.
 ///
@@ -117,7 +155,7 @@ impl Source {
         state: &StoreState,
         segment: &Arc<Segment>,
         limiter: &RateLimiter<'_>,
-        visitor: &mut dyn Visitor,
+        mut visitor: Option<&mut dyn Visitor>,
     ) -> Result<Self> {
         let map = segment.map()?;
         let mut frames = frames_of(state, segment, &map);
@@ -130,18 +168,21 @@ impl Source {
                 map.fetch(offset, FETCH_BYTES);
                 fetched = offset + FETCH_BYTES;
             }
-            let header = header_at(&mut frames, segment, offset)?;
-            let first = u32::try_from(starts.len()).map_err(too_many)?;
-            frames
-                .entries(offset, &header, &mut |head, layout| {
-                    // The offset fits into 32 bits, because an address has 28 bits for it.
-                    if let (None, Ok(start)) = (head.moved, u32::try_from(layout.start / UNIT)) {
-                        starts.push(start);
-                    }
-                    visitor.entry(head, layout);
-                })
-                .map_err(io)?;
-            if starts.len() > usize::try_from(first).map_err(|_| state.lifecycle.closed_error())? {
+            let before = starts.len();
+            let first = u32::try_from(before).map_err(too_many)?;
+            let header = header_at(&mut frames, segment, offset, |start| {
+                map.prefetch::<3>(start + PREFETCH_BYTES);
+                // The offset fits into 32 bits, because an address has 28 bits for it.
+                starts.extend(u32::try_from(start / UNIT));
+            })?;
+            if let Some(visitor) = &mut visitor {
+                frames
+                    .entries(offset, &header, &mut |head, layout| visitor.entry(head, layout))
+                    .map_err(io)?;
+            }
+            if header.kind == FrameKind::Moved {
+                starts.truncate(before);
+            } else if starts.len() > before {
                 let FrameHeader { number, sequence, time, records_revisions, .. } = header;
                 commits.push(Commit { first, number, sequence, time, records_revisions });
             }
@@ -166,13 +207,6 @@ impl Source {
     /// The bucket that contains `offset`, and the next one.
     fn bucket_at(&self, offset: u64) -> Option<&[Bucket; 2]> {
         self.buckets.get(usize::try_from((offset / UNIT) >> self.bucket_log2).ok()?..)?.first_chunk()
-    }
-
-    /// Prefetches the memory that [`Self::provenance_of`] searches.
-    pub(super) fn prefetch(&self, offset: u64) {
-        let Some([from, to]) = self.bucket_at(offset) else { return };
-        let starts = &self.starts[from.starts..to.starts];
-        starts.first().into_iter().chain(starts.last()).for_each(prefetch);
     }
 
     /// The head of the entry at `address`; `None` if it is damaged.

@@ -15,6 +15,7 @@ use super::output::Output;
 use super::rewrite::CompactReport;
 use crate::error::Result;
 use crate::format::catalog::Catalog;
+use crate::index::Move;
 use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -27,8 +28,8 @@ use crate::write::job::Job;
 /// The rate limiter's cost for updating one address in the index. Reading this many bytes takes about as
 /// long.
 const RELOCATION_COST_BYTES: u64 = 128;
-/// The number of entries to prefetch at a time.
-const PREFETCH_ENTRIES: usize = 32;
+/// The number of entries that are relocated under one hold of the index lock.
+const RELOCATED_TOGETHER: usize = 64;
 
 impl Maintenance {
     /// Puts the output in place of the inputs.
@@ -86,19 +87,16 @@ impl Maintenance {
         // The relocations read all of the output, and readers follow them.
         output.segments.iter().for_each(|(_, segment)| self.map_output(segment));
         state.log.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
-        for (at, entry) in output.moved.iter().enumerate() {
-            if at.is_multiple_of(PREFETCH_ENTRIES) {
-                state.index.fetch_copies(
-                    output.moved[at..].iter().take(PREFETCH_ENTRIES).map(|next| next.to(&output).1),
-                );
-            }
-            let (segment, to) = entry.to(&output);
-            if entry.as_tombstone() {
-                state.index.relocate_hiding(entry.from(), to);
-            } else if let Some(bytes) = state.index.relocate_entry(entry.from(), to) {
-                segment.count_live(bytes.cast_signed());
-            }
-            limiter.step_uncancellable(RELOCATION_COST_BYTES);
+        for entries in output.moved.chunks(RELOCATED_TOGETHER) {
+            let moves = Vec::from_iter(entries.iter().map(|entry| Move {
+                from: entry.from(),
+                to: entry.to(&output).1,
+                only_hides: entry.as_tombstone(),
+            }));
+            state
+                .index
+                .relocate(&moves, |at, bytes| entries[at].place(&output).0.count_live(bytes.cast_signed()));
+            limiter.step_uncancellable(RELOCATION_COST_BYTES * entries.len() as u64);
         }
         report.entries += output.reported_entries;
         state.index.moves_are_done();

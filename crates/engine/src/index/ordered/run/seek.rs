@@ -325,20 +325,26 @@ pub(crate) fn partition(range: Range<usize>, mut is_below: impl FnMut(usize) -> 
 }
 
 impl Run {
-    /// Changes the address of the record of `key` from `from` to `to`. Returns `false` if there is no such
-    /// record.
+    /// Changes the address of the record of `key` from `from` to `to`. Returns that record, if there is one.
     ///
     /// It never reads the log: a merge may have copied an address whose segment is gone by now. The partial
     /// keys narrow the search, and the address identifies the record, because it occurs only once.
-    pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> bool {
-        let Some(rest) = key.strip_prefix(&*self.prefix) else { return false };
+    pub(crate) fn relocate(&self, key: &[u8], from: Address, to: Address) -> Option<usize> {
+        let rest = key.strip_prefix(&*self.prefix)?;
         // An inexact fence may lie below the keys of the previous block, so the key may be in either block.
         let below = self.fences_below(rest);
         let start = (0..below).rev().find(|block| !self.blocks[*block].is_inexact()).unwrap_or(0);
         let blocks = start..self.blocks.len();
         blocks
             .take_while(|block| *block < below || self.fence(*block) == rest || *block == 0)
-            .any(|block| self.exchange(self.candidates(block, rest), from, to))
+            .find_map(|block| self.exchange(self.candidates(block, rest), from, to))
+    }
+
+    /// Like [`Self::relocate`], but searches only a few records from `first` on.
+    #[inline]
+    pub(crate) fn relocate_near(&self, first: usize, from: Address, to: Address) -> Option<usize> {
+        const NEAR: usize = 8;
+        self.exchange(first..self.len().min(first + NEAR), from, to)
     }
 
     /// The records of a block whose key words match the key.
@@ -355,9 +361,9 @@ impl Run {
         first..first + ties
     }
 
-    fn exchange(&self, candidates: Range<usize>, from: Address, to: Address) -> bool {
-        debug_assert!(candidates.len() <= BLOCK, "within one block");
-        candidates.into_iter().any(|record| {
+    fn exchange(&self, candidates: Range<usize>, from: Address, to: Address) -> Option<usize> {
+        debug_assert!(candidates.len() <= BLOCK, "at most one block");
+        candidates.into_iter().find(|&record| {
             let pointer = self.pointer(record);
             // Relocations hold the lock of the list, so the pointer cannot change in between. The
             // compare-exchange would fail if it did.

@@ -183,7 +183,7 @@ fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {
         for key in &keys {
             for (from, _) in runs.find(key, &log) {
                 let to = log.append(key);
-                assert!(runs.relocate(key, from, to));
+                assert!(runs.relocate([(&key[..], from, to)]) == 1);
                 log.remove(from);
             }
         }
@@ -231,7 +231,7 @@ impl MergeFilter for Relocating<'_> {
         // Move some keys twice, in both the merged half and the unmerged half.
         for number in (0..moves).map(|step| step * 7 % (self.keys.len() / 2) * 2) {
             let to = self.log.append(&self.keys[number]);
-            assert!(self.runs.relocate(&self.keys[number], newest[number], to));
+            assert!(self.runs.relocate([(&self.keys[number][..], newest[number], to)]) == 1);
             self.log.remove(newest[number]);
             newest[number] = to;
         }

@@ -90,7 +90,7 @@ impl World {
             for number in number..self.keys.len().min(number + 300) {
                 let mut newest = self.newest.lock().unwrap();
                 let (from, to) = (newest[number], self.log.append(&self.keys[number]));
-                let is_there = self.runs.relocate(&self.keys[number], from, to);
+                let is_there = self.runs.relocate([(&self.keys[number][..], from, to)]) == 1;
                 assert!(is_there, "the newest version of {number} was not found");
                 newest[number] = to;
                 drop(newest);

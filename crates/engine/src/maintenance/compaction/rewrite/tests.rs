@@ -304,3 +304,25 @@ fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction()
         crate::planted::with(crate::planted::Bug::PartLosesTombstones, || comes_back(false));
     assert!(without_tombstone, "the snapshot did not end between the value and its tombstone");
 }
+
+#[test]
+fn f11_f12_a_full_compaction_with_helpers_moves_each_needed_version_once() {
+    let options = Options::new().segment_bytes(SEGMENT_BYTES).retention(Retention::Commits(0));
+    let store = options.auto_compact(false).open_in_memory().unwrap();
+    fill(&store, 0..600, 1);
+    delete(&store, 0..50);
+    let snapshot = store.snapshot().unwrap();
+    fill(&store, 100..300, 2);
+    delete(&store, 250..350);
+    // This value bypasses the buffers and ends its frame.
+    store.put(key(400), vec![3; 60_000]).unwrap();
+    assert_eq!(store.compact().unwrap().entries, 550 + 200 + 100 + 1);
+    let expected = |number| match number {
+        0..50 | 250..350 => None,
+        100..250 => Some(2),
+        400 => Some(3),
+        _ => Some(1),
+    };
+    check(&store, &expected, 600);
+    (50..600).for_each(|number| assert_eq!(snapshot.get(key(number)).unwrap().unwrap(), [1; 400]));
+}
