@@ -1,18 +1,13 @@
 //! The results of a run with its conditions: as JSON and Markdown on the disk, and in the documentation.
-//!
-//! Invariant: a page of the documentation changes only between its two marks.
 
 use std::fs;
 use std::path::Path;
 
-use pentad_bench_results::Results;
+use pentad_bench_results::{Results, replace_figures};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::machine::Machine;
-
-const BEGIN: &str = "<!-- figures: begin, written by `cargo xtask bench --publish` -->";
-const END: &str = "<!-- figures: end -->";
 
 /// The file names and the tables of one kind of run.
 pub(crate) struct Layout {
@@ -91,18 +86,11 @@ impl Report {
 /// Writes `figures` into a page of the documentation.
 pub(crate) fn publish(page: &Path, figures: &str) -> Result<()> {
     let old = fs::read_to_string(page).map_err(Error::file(page))?;
-    let new = replaced(&old, figures).ok_or_else(|| {
-        Error::Usage(format!("{} lacks the lines `{BEGIN}` and `{END}`, in this order", page.display()))
-    })?;
+    let new = replace_figures(&old, figures)
+        .map_err(|reason| Error::Usage(format!("{} {reason}", page.display())))?;
     fs::write(page, new).map_err(Error::file(page))?;
     println!("Published in {}.", page.display());
     Ok(())
-}
-
-fn replaced(page: &str, figures: &str) -> Option<String> {
-    let (before, rest) = page.split_once(BEGIN)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{BEGIN}\n\n{}\n\n{END}{after}", figures.trim()))
 }
 
 #[cfg(test)]
@@ -124,15 +112,5 @@ mod tests {
         report.resume(out.path(), &layout, 0).unwrap();
         assert_eq!(report.results.rows[0].ratios().unwrap().median, 2.0);
         assert_eq!(fs::read_to_string(out.path().join("a.md")).unwrap(), report.conditions(|_| true));
-    }
-
-    #[test]
-    fn only_the_text_between_the_marks_is_replaced() {
-        let page = format!("before\n{BEGIN}\nold\n{END}\nafter\n");
-        let once = replaced(&page, "new\n").unwrap();
-        assert_eq!(once, format!("before\n{BEGIN}\n\nnew\n\n{END}\nafter\n"));
-        assert_eq!(replaced(&once, "new").unwrap(), once);
-        assert_eq!(replaced("no marks", "new"), None);
-        assert_eq!(replaced(&format!("{END} {BEGIN}"), "new"), None);
     }
 }

@@ -1,0 +1,102 @@
+//! Measures a plain program with text keys: calls beside simd-r-drive, and a compaction beside LMDB.
+//!
+//! Invariant: each store has a process of its own, and gets no warm-up and no pause within a row. A ratio divides two
+//! times of the same pass.
+#![deny(unsafe_code)]
+
+mod calls;
+mod compaction;
+#[path = "../../src/engines/lmdb/environment.rs"]
+mod lmdb_environment;
+mod rows;
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nix::time::ClockId;
+use pentad_bench_results::{Goal, Heading, Results, Spread, Unit, replace_figures, show, table};
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks/plain.md");
+/// The stage of Pentad, the stage of its rival, and the number of passes.
+const GROUPS: [([&str; 2], usize); 2] = [(["calls", "simd-r-drive"], 5), (["compaction", "LMDB"], 3)];
+
+fn main() -> Result {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+        [] => measure().map(drop),
+        ["--publish"] => {
+            let figures = measure()?;
+            let page = replace_figures(&fs::read_to_string(PAGE)?, &figures);
+            Ok(fs::write(PAGE, page.map_err(|reason| format!("{PAGE} {reason}"))?)?)
+        }
+        ["calls", directory] => calls::pentad(tempfile::tempdir_in(directory)?.path()),
+        ["simd-r-drive", directory] => calls::simd_r_drive(tempfile::tempdir_in(directory)?.path()),
+        ["compaction", directory] => compaction::pentad(tempfile::tempdir_in(directory)?.path()),
+        ["LMDB", directory] => compaction::lmdb(directory.as_ref()),
+        _ => Err("the only option is --publish".into()),
+    }
+}
+
+/// Runs all passes. Prints their table, and returns it.
+fn measure() -> Result<String> {
+    // Beside the program, because the temporary directory may be in memory.
+    let directory = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
+    let load = fs::read_to_string("/proc/loadavg")?.split(' ').take(1).collect::<String>();
+    let mut results = [Results::default(), Results::default()];
+    for (stages @ [_, rival], passes) in GROUPS {
+        for pass in 0..passes {
+            let mut rows = [Vec::new(), Vec::new()];
+            for side in [pass % 2, 1 - pass % 2] {
+                rows[side] = run_stage(stages[side], directory.path())?;
+            }
+            for ((name, ours), (_, theirs)) in rows[0].iter().zip(&rows[1]) {
+                for (clock, goal) in [Goal::None, Goal::Cost].into_iter().enumerate() {
+                    let (ours, theirs) = (ours[clock], Some(theirs[clock]));
+                    let sample = Heading("", goal).sample(name, Unit::Milliseconds, ours, rival, theirs);
+                    results[clock].add(rival, sample);
+                }
+            }
+        }
+    }
+    let time = |times: Option<Spread>| times.map_or("-".into(), |it| show(it.median, Unit::Milliseconds));
+    let lines = results[0].rows.iter().zip(&results[1].rows).map(|(row, processor)| {
+        let [speed, cost] = [row, processor].map(|row| row.ratios().map_or("-".into(), |it| it.show(2)));
+        let (ours, theirs) = (time(Some(row.values())), time(row.theirs()));
+        format!("{} | {} | {ours} | {theirs} | {speed} | {cost}", row.first().name, row.group)
+    });
+    let head = "row | beside | Pentad | the other | ratio of speed | ratio of processor time";
+    let processors = std::thread::available_parallelism()?;
+    let figures =
+        table("", head, lines) + &format!("{processors} processors. Load average at the start: {load}.");
+    println!("{figures}");
+    Ok(figures)
+}
+
+/// Runs a stage in a new process, and returns the rows that [`timed`] has printed there.
+fn run_stage(stage: &str, directory: &Path) -> Result<Vec<(String, [f64; 2])>> {
+    nix::unistd::syncfs(File::open(directory)?)?;
+    let output =
+        Command::new(std::env::current_exe()?).arg(stage).arg(directory).stderr(Stdio::inherit()).output()?;
+    if !output.status.success() {
+        return Err(format!("the stage {stage} failed: {}", output.status).into());
+    }
+    let row = |line: &str| match Vec::from_iter(line.split('\t'))[..] {
+        [wall, processor, name] => Ok((name.to_owned(), [wall.parse()?, processor.parse()?])),
+        _ => Err(format!("the stage {stage} printed {line:?}").into()),
+    };
+    String::from_utf8(output.stdout)?.lines().map(row).collect()
+}
+
+/// Prints the milliseconds that `work` takes: on the clock, and on the processors in all threads.
+fn timed(name: &str, work: impl FnOnce() -> Result) -> Result {
+    let processor = || ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from);
+    let (start, before) = (Instant::now(), processor()?);
+    work()?;
+    let [wall, processor] = [start.elapsed(), processor()? - before].map(|time| time.as_secs_f64() * 1e3);
+    println!("{wall}\t{processor}\t{name}");
+    Ok(())
+}
