@@ -18,6 +18,10 @@ pub const VALUE_BYTES: usize = 256;
 pub enum Operation {
     /// One key is written.
     Put,
+    /// One counter is incremented.
+    Increment,
+    /// One key is written if it has the expected value, which it has.
+    Swap,
     /// One key is read, linearizable.
     Linearizable,
     /// One key is read, by the leader's lease.

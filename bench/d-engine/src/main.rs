@@ -84,6 +84,7 @@ async fn ask(
 ) -> Result {
     let found = match operation {
         Operation::Put => return Ok(api.put(key, value).await?),
+        Operation::Increment | Operation::Swap => return Err("only Pentad takes this load".into()),
         Operation::Linearizable => api.get_linearizable(key).await?,
         Operation::Lease => api.get_lease(key).await?,
         Operation::Eventual => api.get_eventual(key).await?,

@@ -119,6 +119,11 @@ impl Etcd {
         Ok(etcd)
     }
 
+    /// The same callers for another server of the protocol, which leads.
+    pub(super) async fn connect(address: &str) -> Result<Self> {
+        Ok(Self { nodes: Vec::new(), clients: Arc::new(clients(&[address.to_owned()]).await?) })
+    }
+
     fn asking(
         &self,
         operation: Operation,
@@ -143,7 +148,8 @@ impl Etcd {
 
 impl Clients {
     async fn ask(&self, operation: Operation, key: Bytes, value: Bytes) -> Result<()> {
-        if operation == Operation::Put {
+        // Pentad's increments and swaps compete with etcd's cheapest write.
+        if matches!(operation, Operation::Put | Operation::Increment | Operation::Swap) {
             let put = PutRequest { key, value };
             let _nothing: Nothing = unary(self.leader.clone(), "/etcdserverpb.KV/Put", put).await?;
             return Ok(());

@@ -20,23 +20,38 @@ use crate::engines::rocksdb_library;
 use crate::error::{Error, Result};
 use crate::headline::{Group, Pass};
 
-/// A line of the headline, the name of a row, its load, and whether the callers are in the leader's process.
-type Case = (Heading, &'static str, Row, bool);
+/// How the callers reach Pentad.
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    /// They run in the leader's process.
+    Embedded,
+    Client,
+    EtcdProtocol,
+}
 
-const ONE: Heading = Heading("put by 1 caller", Goal::None);
-const PUTS: Heading = Heading("puts by 100 callers", Goal::AtLeast(3.0));
-const UNSYNCED: Heading = Heading(PUTS.0, Goal::None);
+/// A line of the headline, the name of a row, its load, and the way of its callers.
+type Case = (Heading, &'static str, Row, Way);
+
+const ONE: Heading = Heading("put by 1 caller", Goal::AtLeast(1.5));
+const PUTS: Heading = Heading("puts by 100 callers", Goal::AtLeast(5.0));
+const UPDATES: Heading = Heading("updates by 100 callers, beside puts", Goal::AtLeast(4.0));
+const PROTOCOL: Heading = Heading("puts through etcd's protocol", Goal::AtLeast(2.0));
+const UNSYNCED: Heading = Heading(PUTS.0, Goal::AtLeast(1.5));
 const READS: Heading = Heading("reads by 100 callers", Goal::None);
+const P99: Heading = Heading("p99 on three nodes", Goal::AtMost(1.0));
 const ETCD: &[Case] = &[
-    (ONE, ONE.0, Row::PUT_ONE, false),
-    (PUTS, PUTS.0, Row::PUT, false),
-    (READS, "linearizable", Row::LINEARIZABLE, false),
+    (ONE, ONE.0, Row::PUT_ONE, Way::Client),
+    (PUTS, PUTS.0, Row::PUT, Way::Client),
+    (UPDATES, "increment", Row::INCREMENT, Way::Client),
+    (UPDATES, "compare-and-swap", Row::SWAP, Way::Client),
+    (PROTOCOL, PROTOCOL.0, Row::PUT, Way::EtcdProtocol),
+    (READS, "linearizable read", Row::LINEARIZABLE, Way::Client),
 ];
 const D_ENGINE: &[Case] = &[
-    (UNSYNCED, "embedded put", Row::PUT, true),
-    (UNSYNCED, "put over the network", Row::PUT, false),
-    (READS, "embedded linearizable read", Row::LINEARIZABLE, true),
-    (READS, "linearizable read over the network", Row::LINEARIZABLE, false),
+    (UNSYNCED, "embedded put", Row::PUT, Way::Embedded),
+    (UNSYNCED, "put over the network", Row::PUT, Way::Client),
+    (READS, "embedded linearizable read", Row::LINEARIZABLE, Way::Embedded),
+    (READS, "linearizable read over the network", Row::LINEARIZABLE, Way::Client),
 ];
 
 /// Measures one of the three groups.
@@ -60,8 +75,10 @@ pub(crate) fn perform(pass: &mut Pass<'_>, group: Group) -> Result<()> {
     })?;
     let rate = |loaded: &Loaded| loaded.operations as f64 / loaded.seconds;
     for (at, (heading, name, ..)) in cases.iter().enumerate() {
-        let (ours, theirs) = (rate(&ours[at]), theirs.get(at).map(rate));
-        pass.samples.push(heading.sample(name, Unit::PerSecond, ours, group.name(), theirs));
+        let (ours, theirs, rival) = (&ours[at], theirs.get(at), group.name());
+        pass.samples.push(heading.sample(name, Unit::PerSecond, rate(ours), rival, theirs.map(rate)));
+        let theirs = theirs.map(|theirs| theirs.p99_us);
+        pass.samples.push(P99.sample(name, Unit::Microseconds, ours.p99_us, rival, theirs));
     }
     Ok(())
 }
@@ -85,9 +102,13 @@ async fn pentad(pass: &mut Pass<'_>, group: Group, cases: &[Case], millis: u64) 
         ));
     }
     let mut all = Vec::new();
-    for &(_, _, row, is_embedded) in cases {
+    for &(_, _, row, way) in cases {
         let load = row.load(millis);
-        all.push(if is_embedded { trio.embedded(load)? } else { trio.over_the_wire(load).await? });
+        all.push(match way {
+            Way::Embedded => trio.embedded(load)?,
+            Way::Client => trio.over_the_wire(load).await?,
+            Way::EtcdProtocol => trio.as_etcd(load).await?,
+        });
     }
     trio.finish().await.map(|()| all)
 }
@@ -99,8 +120,8 @@ async fn rival(pass: &mut Pass<'_>, group: Group, cases: &[Case], millis: u64) -
         let mut cluster = DEngine::start(program, pass.directory)?;
         let library = rocksdb_library(&cluster.process_id().to_string());
         pass.notes.push(format!("0.2.4, on {}", library.as_deref().unwrap_or("its own RocksDB")));
-        for &(_, _, row, is_embedded) in cases {
-            all.push(cluster.run(row.load(millis), is_embedded)?);
+        for &(_, _, row, way) in cases {
+            all.push(cluster.run(row.load(millis), way == Way::Embedded)?);
         }
     } else if let Some((program, version)) = etcd::find() {
         let cluster = Etcd::start(&program, pass.directory).await?;

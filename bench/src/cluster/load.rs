@@ -4,13 +4,13 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 pub(super) use pentad_bench_callers::{Load, Loaded, Operation, VALUE_BYTES, drive, fill, value};
-use pentad_client::ClientApi;
+use pentad_client::{ClientApi, KvBackend};
 
 use crate::error::{Error, Result};
 
 /// One operation by way of the interface.
 pub(super) async fn ask(
-    api: &impl ClientApi,
+    api: &(impl ClientApi + KvBackend),
     operation: Operation,
     key: [u8; 8],
     value: &Bytes,
@@ -20,11 +20,19 @@ pub(super) async fn ask(
             let put = api.put(key, value).await;
             return put.map_err(|error| failed("put")(error));
         }
-        Operation::Linearizable => api.get_linearizable(key).await,
-        Operation::Lease => api.get_lease(key).await,
-        Operation::Eventual => api.get_eventual(key).await,
+        Operation::Increment => {
+            let counter = format!("n{}", u64::from_be_bytes(key));
+            return api.increment(&counter, 1).await.map(drop).map_err(failed("increment"));
+        }
+        Operation::Swap => {
+            let swapped = ClientApi::compare_and_swap(api, key, Some(value), value).await;
+            swapped.map_err(failed("compare and swap"))?.then(|| value.clone())
+        }
+        Operation::Linearizable => api.get_linearizable(key).await.map_err(failed("get"))?,
+        Operation::Lease => api.get_lease(key).await.map_err(failed("get"))?,
+        Operation::Eventual => api.get_eventual(key).await.map_err(failed("get"))?,
     };
-    check(got.map_err(|error| failed("get")(error))?.as_deref())
+    check(got.as_deref())
 }
 
 /// Fails when what was read is not a value of ours.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use pentad_client::ClientApi;
 use pentad_cluster_backend::Node;
+use pentad_etcd::Etcd;
 use pentad_redis::Redis;
 
 use super::load::{self, Load, Loaded, failed};
@@ -16,6 +17,8 @@ use crate::measure::context_switches;
 
 /// The line that makes the node serve the Redis protocol. The answer is the address.
 pub(super) const REDIS: &str = "redis";
+/// The same for the protocol of etcd.
+pub(super) const ETCD: &str = "etcd";
 /// The line that asks for the context switches of the process so far.
 pub(super) const SWITCHES: &str = "switches";
 
@@ -37,6 +40,10 @@ pub(crate) fn perform(arguments: &NodeArguments) -> Result<()> {
             REDIS => {
                 let serving = runtime.block_on(node.serve_protocol("127.0.0.1:0", Redis::default()));
                 serving.map_err(failed("serve Redis"))?.to_string()
+            }
+            ETCD => {
+                let serving = runtime.block_on(node.serve_protocol("127.0.0.1:0", Etcd::default()));
+                serving.map_err(failed("serve etcd"))?.to_string()
             }
             SWITCHES => context_switches()?.to_string(),
             _ => {

@@ -57,6 +57,8 @@ pub(super) struct Row {
 impl Row {
     pub(super) const PUT_ONE: Self = Self { operation: Operation::Put, callers: 1, value_bytes: VALUE_BYTES };
     pub(super) const PUT: Self = Self { callers: 100, ..Self::PUT_ONE };
+    pub(super) const INCREMENT: Self = Self { operation: Operation::Increment, ..Self::PUT };
+    pub(super) const SWAP: Self = Self { operation: Operation::Swap, ..Self::PUT };
     pub(super) const LINEARIZABLE: Self = Self { operation: Operation::Linearizable, ..Self::PUT };
     pub(super) const LEASE: Self = Self { operation: Operation::Lease, ..Self::PUT };
     pub(super) const EVENTUAL: Self = Self { operation: Operation::Eventual, ..Self::PUT };
@@ -73,6 +75,8 @@ impl Row {
         let what = match self.operation {
             Operation::Put if self == Self::PUT_LONG => "put of 16 KiB",
             Operation::Put => "put",
+            Operation::Increment => "increment",
+            Operation::Swap => "compare-and-swap",
             Operation::Linearizable => "linearizable read",
             Operation::Lease => "lease read",
             Operation::Eventual => "eventual read",

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use pentad_client::{Client, ClientApi, NodeRole};
 
+use super::etcd::Etcd;
 use super::load::{self, Load, Loaded, Operation, failed};
+use super::node::ETCD;
 use super::program::{Program, Usage};
 use crate::error::{Error, Result};
 
@@ -67,6 +69,12 @@ impl Trio {
     /// The load over the network, from this process.
     pub(super) async fn over_the_wire(&self, load: Load) -> Result<Loaded> {
         load::drive(load, self.asking(load.operation, load.value_bytes)).await
+    }
+
+    /// The load through the protocol of etcd.
+    pub(super) async fn as_etcd(&mut self, load: Load) -> Result<Loaded> {
+        self.nodes[0].tell(ETCD)?;
+        Etcd::connect(&self.nodes[0].hear()?).await?.over_the_wire(load).await
     }
 
     /// The load in the process of the leader.
