@@ -49,40 +49,71 @@ pub(crate) struct Watched {
     pub(crate) after: u64,
 }
 
-/// Commands of one connection, and their replies.
+/// The work for one reply.
+#[derive(Clone, Debug)]
+pub(crate) enum Step {
+    Command(Invocation),
+    /// The commands of a MULTI block, and the watched keys.
+    Block(Vec<Invocation>, Vec<Watched>),
+    /// A reply that only waits for the earlier ones.
+    Answered(Reply),
+}
+
+impl Step {
+    fn commands(&self) -> &[Invocation] {
+        match self {
+            Self::Command(command) => std::slice::from_ref(command),
+            Self::Block(commands, _) => commands,
+            Self::Answered(_) => &[],
+        }
+    }
+
+    fn commands_mut(&mut self) -> &mut [Invocation] {
+        match self {
+            Self::Command(command) => std::slice::from_mut(command),
+            Self::Block(commands, _) => commands,
+            Self::Answered(_) => &mut [],
+        }
+    }
+
+    fn watched(&self) -> &[Watched] {
+        if let Self::Block(_, watched) = self { watched } else { &[] }
+    }
+}
+
+/// Steps of one connection, and their replies.
 #[derive(Debug, Default)]
 pub(crate) struct Job {
-    pub(crate) commands: Vec<Invocation>,
-    /// The watched keys, if the commands are a MULTI block.
-    pub(crate) block: Option<Vec<Watched>>,
-    /// One reply for a block. Otherwise one for each of the first commands; the others were not executed.
+    pub(crate) steps: Vec<Step>,
+    /// One reply for each of the first steps; the others were not executed.
     pub(crate) replies: Vec<Reply>,
 }
 
 impl Job {
-    /// Commands outside of a block.
-    pub(crate) fn each(commands: Vec<Invocation>) -> Self {
-        Self { commands, ..Self::default() }
+    pub(crate) fn new(steps: Vec<Step>) -> Self {
+        Self { steps, replies: Vec::new() }
+    }
+
+    fn commands(&self) -> impl Iterator<Item = &Invocation> {
+        self.steps.iter().flat_map(Step::commands)
     }
 
     fn is_blind(&self) -> bool {
-        self.block.as_ref().is_none_or(Vec::is_empty) && self.commands.iter().all(Invocation::is_blind)
+        self.steps.iter().all(|step| step.watched().is_empty()) && self.commands().all(Invocation::is_blind)
     }
 
     fn is_read_only(&self) -> bool {
-        !self.commands.iter().any(|invocation| invocation.command.writes())
-    }
-
-    fn reply_count(&self) -> usize {
-        if self.block.is_some() { 1 } else { self.commands.len() }
+        !self.commands().any(|invocation| invocation.command.writes())
     }
 
     fn fail(&mut self, error: &Error) {
-        self.replies = vec![Reply::Error(text_of(error)); self.reply_count()];
+        let failure = Reply::Error(text_of(error));
+        let reply = |step: &Step| if let Step::Answered(reply) = step { reply } else { &failure }.clone();
+        self.replies = self.steps.iter().map(reply).collect();
     }
 
     fn bytes(&self) -> u64 {
-        self.commands.iter().map(Invocation::bytes).sum()
+        self.commands().map(Invocation::bytes).sum()
     }
 }
 
@@ -127,7 +158,7 @@ impl Batcher {
             }
             return job;
         }
-        let count = job.reply_count();
+        let count = job.steps.len();
         let (done, answer) = oneshot::channel();
         if self.waiting.send((job, done)).await.is_ok()
             && let Ok(job) = answer.await
@@ -221,11 +252,11 @@ async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
                 Box::pin(execute(context, std::slice::from_mut(job))).await;
             }
         }
-        [job] if may_concern_one(&error) && job.reply_count() > 1 => {
+        [job] if may_concern_one(&error) && job.steps.len() > 1 => {
             let mut bytes = 0;
             job.replies.clear();
-            for command in &job.commands {
-                let mut alone = Job::each(vec![command.clone()]);
+            for step in &job.steps {
+                let mut alone = Job::new(vec![step.clone()]);
                 Box::pin(execute(context, std::slice::from_mut(&mut alone))).await;
                 bytes += alone.replies.iter().map(Reply::bytes).sum::<u64>();
                 job.replies.append(&mut alone.replies);
@@ -241,7 +272,8 @@ async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
 /// Fails the commands that may need disk space, and returns whether there were any.
 fn refuse_growth(jobs: &mut [Job], error: &Error) -> bool {
     let mut has_refused = false;
-    for Invocation { command, failure, .. } in jobs.iter_mut().flat_map(|job| &mut job.commands) {
+    let steps = jobs.iter_mut().flat_map(|job| &mut job.steps);
+    for Invocation { command, failure, .. } in steps.flat_map(Step::commands_mut) {
         let deletes = matches!(command.name, "del" | "unlink" | "getdel" | "flushdb" | "flushall");
         if command.writes() && !deletes && failure.is_none() {
             (*failure, has_refused) = (Some(text_of(error)), true);
@@ -269,8 +301,8 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     'begin: loop {
         let mut attempt = Attempt::begin(context, consistency, is_read_only).await?;
         attempt.is_single = is_read_only
-            && matches!(jobs, [job] if job.commands.len() == 1 && job.commands[0].command.access != Access::Script
-                && job.block.as_ref().is_none_or(Vec::is_empty));
+            && matches!(jobs, [job] if matches!(&job.steps[..], [step] if step.watched().is_empty()
+                && matches!(step.commands(), [only] if only.command.access != Access::Script)));
         loop {
             for job in &mut *jobs {
                 if !run(&mut attempt, job).await? {
@@ -284,32 +316,40 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     }
 }
 
-/// Runs the commands of a job. Returns false if one has failed halfway, so that the attempt has to be dropped.
-async fn run(attempt: &mut Attempt, Job { commands, block, replies }: &mut Job) -> Result<bool> {
+/// Runs the steps of a job. Returns false if a command has failed halfway, so that the attempt has to be dropped.
+async fn run(attempt: &mut Attempt, Job { steps, replies }: &mut Job) -> Result<bool> {
     replies.clear();
-    if let Some(watched) = block {
-        if let Some(text) = commands.iter().find_map(|invocation| invocation.failure.clone()) {
-            replies.push(Reply::Error(text));
-            return Ok(true);
-        }
-        for Watched { namespace, key, version, .. } in watched {
-            if !attempt.database(namespace).await?.has_version(key, *version).await? {
-                replies.push(Reply::NullArray);
-                return Ok(true);
-            }
-        }
-    }
-    for invocation in commands {
-        if block.is_none() && attempt.bytes() > VALUE_BYTES_MAX {
+    for (at, step) in steps.iter_mut().enumerate() {
+        if attempt.bytes() > VALUE_BYTES_MAX && (at > 0 || !matches!(step, Step::Block(..))) {
             break;
         }
+        if !run_step(attempt, step, replies).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+async fn run_step(attempt: &mut Attempt, step: &mut Step, replies: &mut Vec<Reply>) -> Result<bool> {
+    let failure = step.commands().iter().find_map(|invocation| invocation.failure.clone());
+    let known =
+        if let Step::Answered(reply) = step { Some(reply.clone()) } else { failure.map(Reply::Error) };
+    if let Some(reply) = known {
+        replies.push(reply);
+        return Ok(true);
+    }
+    for Watched { namespace, key, version, .. } in step.watched() {
+        if !attempt.database(namespace).await?.has_version(key, *version).await? {
+            replies.push(Reply::NullArray);
+            return Ok(true);
+        }
+    }
+    let first = replies.len();
+    for invocation in step.commands_mut() {
         check_size(attempt)?;
-        let outcome = match &invocation.failure {
-            Some(text) => Ok(Reply::Error(text.clone())),
-            None if invocation.command.access == Access::Script => {
-                Box::pin(scripts::perform(invocation, attempt)).await
-            }
-            None => perform(invocation, attempt).await,
+        let outcome = match invocation.command.access {
+            Access::Script => Box::pin(scripts::perform(invocation, attempt)).await,
+            _ => perform(invocation, attempt).await,
         };
         let reply = match outcome {
             Err(Refusal::Store(error)) if may_concern_one(&error) => {
@@ -322,8 +362,9 @@ async fn run(attempt: &mut Attempt, Job { commands, block, replies }: &mut Job) 
         attempt.held_bytes += reply.bytes();
         replies.push(reply);
     }
-    if block.is_some() {
-        *replies = vec![Reply::Array(std::mem::take(replies))];
+    if let Step::Block(..) = step {
+        let all = replies.split_off(first);
+        replies.push(Reply::Array(all));
     }
     Ok(true)
 }

@@ -27,7 +27,7 @@ const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// A request. An envelope without one, or with an unknown one, gets an empty answer.
 #[derive(Clone, prost::Message)]
 struct Envelope {
-    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     request: Option<Request>,
 }
 
@@ -62,6 +62,15 @@ pub(crate) enum Request {
     /// Reports a new namespace before its first write.
     #[prost(message, tag = "10")]
     NewNamespace(()),
+    /// Delivers messages in order, and counts the receivers of each.
+    #[prost(message, tag = "11")]
+    PublishAll(Messages),
+}
+
+#[derive(Clone, prost::Message)]
+pub(crate) struct Messages {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) messages: Vec<Message>,
 }
 
 /// The answer of one node, or the sum of several.
@@ -76,6 +85,8 @@ pub(crate) struct Answer {
     /// Whether a node has evicted records that may be wanted, or has just failed.
     #[prost(bool, tag = "4")]
     pub(crate) is_partial: bool,
+    #[prost(uint64, repeated, tag = "5")]
+    pub(crate) counts: Vec<u64>,
 }
 
 impl Answer {
@@ -84,6 +95,8 @@ impl Answer {
         self.found.extend(other.found);
         self.records.extend(other.records);
         self.is_partial |= other.is_partial;
+        self.counts.resize(self.counts.len().max(other.counts.len()), 0);
+        self.counts.iter_mut().zip(other.counts).for_each(|(sum, count)| *sum += count);
     }
 }
 
@@ -100,7 +113,7 @@ impl Shared {
 
     /// Asks all other nodes that are reachable.
     pub(crate) async fn ask_others(self: &Arc<Self>, request: Request) -> Result<Answer> {
-        let is_message = matches!(request, Request::Publish(_));
+        let is_message = matches!(request, Request::Publish(_) | Request::PublishAll(_));
         let request = &request;
         let ask = |member| async move {
             if let Some(has_missed) = locked(&self.unreachable).get_mut(&member) {
@@ -120,11 +133,20 @@ impl Shared {
     }
 
     async fn send(&self, member: u32, request: Option<Request>) -> Result<Answer, Failure> {
-        let relayed =
-            Box::pin(self.gateway.relay(member, PROTOCOL, Envelope { request }.encode_to_vec().into()));
+        let envelope = Envelope { request };
+        let relayed = Box::pin(self.gateway.relay(member, PROTOCOL, envelope.encode_to_vec().into()));
         let late = |_| Failure::new(FailureKind::TimedOut, format!("node {member} does not answer in time"));
-        let answer = tokio::time::timeout(ANSWER_MAX, relayed).await.map_err(late)??;
-        Answer::decode(answer.unwrap_or_default()).map_err(|error| Failure::invalid(error.to_string()))
+        let Some(answer) = tokio::time::timeout(ANSWER_MAX, relayed).await.map_err(late)?? else {
+            return Ok(Answer::default());
+        };
+        let mut answer = Answer::decode(answer).map_err(|error| Failure::invalid(error.to_string()))?;
+        if let (Some(Request::PublishAll(all)), []) = (envelope.request, &answer.counts[..]) {
+            // An older node takes one message at a time.
+            for message in all.messages {
+                answer.counts.push(Box::pin(self.send(member, Some(Request::Publish(message)))).await?.count);
+            }
+        }
+        Ok(answer)
     }
 
     /// Skips a member until it answers a probe.
@@ -156,6 +178,9 @@ impl Shared {
         let mut answer = Answer::default();
         match request {
             Request::Publish(message) => answer.count = self.channels.publish(&message),
+            Request::PublishAll(all) => {
+                answer.counts.extend(all.messages.iter().map(|it| self.channels.publish(it)))
+            }
             Request::Missed(()) => self.channels.disconnect(None, "this node has missed a published message"),
             Request::Subscribers(channel) => answer.count = self.channels.subscribers(&channel),
             Request::Channels(pattern) => answer.found = self.channels.list(false, &pattern),

@@ -1,7 +1,8 @@
 //! A connection: reads its requests, and writes the replies in the same order.
 //!
 //! Invariants: for a client that does not read, the server buffers the replies to at most one group of
-//! requests. Key commands that arrive together go to the store together.
+//! requests. Key commands and MULTI blocks that arrive together go to the store together, and adjacent
+//! messages go to the other nodes together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,12 +13,12 @@ use bytes::Bytes;
 use pentad_server::{Connection, Gateway, Guest};
 
 use self::block::Block;
-use crate::batcher::{Batcher, Job, Watched};
+use crate::batcher::{Batcher, Job, Step, Watched};
 use crate::commands::Access;
 use crate::invocation::Invocation;
 use crate::link::Link;
 use crate::permission;
-use crate::pubsub::Mailbox;
+use crate::pubsub::{Mailbox, Message};
 use crate::refusal::{Refusal, wrong};
 use crate::reply::{Reply, Version};
 use crate::request::{HTTP_REFUSAL, Request, Requests};
@@ -30,6 +31,15 @@ mod subscriptions;
 
 /// The most requests that are answered as one group.
 const GROUP_MAX: usize = 1_000;
+/// The longest PUBLISH that joins a group.
+const MESSAGE_BYTES_MAX: u64 = 8 << 10;
+
+/// The requests that were not executed yet. The messages came first.
+#[derive(Default)]
+struct Group {
+    messages: Vec<Message>,
+    steps: Vec<Step>,
+}
 
 /// The state of a connection.
 pub(crate) struct Session {
@@ -89,8 +99,7 @@ impl Session {
     }
 
     async fn serve(&mut self, mut link: Link) -> io::Result<()> {
-        // The group holds the commands on keys that were not executed yet.
-        let (mut requests, mut group) = (Requests::default(), Vec::new());
+        let (mut requests, mut group) = (Requests::default(), Group::default());
         loop {
             let mut count = 0;
             while count < GROUP_MAX && !self.has_ended {
@@ -120,27 +129,49 @@ impl Session {
     }
 
     /// Answers a request, or adds it to the group.
-    async fn answer(
-        &mut self,
-        request: Request,
-        group: &mut Vec<Invocation>,
-        link: &mut Link,
-    ) -> io::Result<()> {
+    async fn answer(&mut self, request: Request, group: &mut Group, link: &mut Link) -> io::Result<()> {
         let is_grouped = |access| !matches!(access, Access::Connection | Access::Namespace);
         match self.admit(request) {
             Ok(invocation) if self.block.is_none() && is_grouped(invocation.command.access) => {
-                group.push(invocation);
+                group.steps.push(Step::Command(invocation));
                 Ok(())
             }
             // Boxed, because the future of each request is as large as its largest path.
+            Ok(invocation) if self.subscriptions.is_empty() => {
+                Box::pin(self.defer(invocation, group, link)).await
+            }
             other => Box::pin(self.answer_alone(other, group, link)).await,
         }
+    }
+
+    /// Adds a message or a part of a block to the group. Answers any other request.
+    async fn defer(&mut self, invocation: Invocation, group: &mut Group, link: &mut Link) -> io::Result<()> {
+        let step = match invocation.command.name {
+            "multi" => Step::Answered(self.begin().unwrap_or_else(Reply::from)),
+            "exec" if let Some(block) = self.take_plain_block() => block,
+            name if name != "select" && self.is_queued(&invocation) => {
+                Step::Answered(self.queue(invocation).await.unwrap_or_else(|refusal| self.refuse(refusal)))
+            }
+            "publish" if invocation.bytes() <= MESSAGE_BYTES_MAX => match self.message(&invocation) {
+                Ok(message) => {
+                    if !group.steps.is_empty() {
+                        self.settle(group, link).await?;
+                    }
+                    group.messages.push(message);
+                    return Ok(());
+                }
+                Err(refusal) => Step::Answered(refusal.into()),
+            },
+            _ => return self.answer_alone(Ok(invocation), group, link).await,
+        };
+        group.steps.push(step);
+        Ok(())
     }
 
     async fn answer_alone(
         &mut self,
         admitted: Result<Invocation, Refusal>,
-        group: &mut Vec<Invocation>,
+        group: &mut Group,
         link: &mut Link,
     ) -> io::Result<()> {
         self.settle(group, link).await?;
@@ -152,7 +183,7 @@ impl Session {
                 vec![self.queue(invocation).await.unwrap_or_else(|refusal| self.refuse(refusal))]
             }
             Ok(invocation) if invocation.command.access == Access::Namespace => {
-                group.push(invocation);
+                group.steps.push(Step::Command(invocation));
                 return self.settle(group, link).await;
             }
             Ok(invocation) if invocation.command.name == "exec" => {
@@ -194,11 +225,21 @@ impl Session {
     }
 
     /// Executes the commands that wait, and sends their replies.
-    async fn settle(&mut self, group: &mut Vec<Invocation>, link: &mut Link) -> io::Result<()> {
-        while !group.is_empty() {
-            let Job { commands, replies, .. } = self.batcher().answer(Job::each(std::mem::take(group))).await;
-            *group = commands;
-            group.drain(..replies.len().min(group.len()));
+    async fn settle(&mut self, group: &mut Group, link: &mut Link) -> io::Result<()> {
+        let Group { messages, steps } = group;
+        if !messages.is_empty() {
+            link.send(&Box::pin(self.publish(std::mem::take(messages))).await, self.version).await?;
+        }
+        while !steps.is_empty() {
+            let known = steps.iter().map_while(|step| match step {
+                Step::Answered(reply) => Some(reply.clone()),
+                Step::Command(_) | Step::Block(..) => None,
+            });
+            let mut replies = Vec::from_iter(known);
+            if replies.is_empty() {
+                Job { steps: *steps, replies } = self.batcher().answer(Job::new(std::mem::take(steps))).await;
+            }
+            steps.drain(..replies.len().min(steps.len()));
             link.send(&replies, self.version).await?;
         }
         Ok(())

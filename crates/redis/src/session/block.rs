@@ -11,7 +11,7 @@ use futures_util::TryStreamExt as _;
 use pentad_keyspace::{Consistency, ErrorKind, Lookup, Result};
 
 use super::Session;
-use crate::batcher::{BLOCK_BYTES_MAX, Job, Watched};
+use crate::batcher::{BLOCK_BYTES_MAX, Job, Step, Watched};
 use crate::commands::Access;
 use crate::invocation::Invocation;
 use crate::refusal::{Outcome, Refusal, wrong};
@@ -36,6 +36,17 @@ impl Session {
         }
         self.block = Some(Block { namespace: Arc::clone(&self.namespace), ..Block::default() });
         Ok(Reply::OK)
+    }
+
+    /// Ends the open block, if it can run together with the requests around it.
+    pub(super) fn take_plain_block(&mut self) -> Option<Step> {
+        let is_plain = |block: &mut Block| {
+            !block.is_broken
+                && self.watched.is_empty()
+                && block.order.len() == block.on_keys.len()
+                && block.on_keys.iter().all(|invocation| invocation.command.access != Access::Namespace)
+        };
+        self.block.take_if(is_plain).map(|block| Step::Block(block.on_keys, Vec::new()))
     }
 
     pub(super) fn is_queued(&self, invocation: &Invocation) -> bool {
@@ -97,7 +108,7 @@ impl Session {
                 Err(error) => return Err(error.into()),
             }
         }
-        let job = Job { block: Some(watched), ..Job::each(block.on_keys) };
+        let job = Job::new(vec![Step::Block(block.on_keys, watched)]);
         let mut on_keys = match self.batcher().answer(job).await.replies.remove(0) {
             Reply::Array(replies) => replies.into_iter(),
             failure => return Ok(failure),

@@ -25,7 +25,10 @@ impl Session {
                 return replies.unwrap_or_else(|error| vec![Reply::Error(text_of(&error))]);
             }
             "unsubscribe" | "punsubscribe" => return self.unsubscribe(arguments, name == "punsubscribe"),
-            "publish" => self.publish(invocation).await,
+            "publish" => match self.message(invocation) {
+                Ok(message) => return self.publish(vec![message]).await,
+                Err(refusal) => Err(refusal),
+            },
             "pubsub" => self.describe_channels(&arguments[0], &arguments[1..]).await,
             "ping" if self.only_listens() && arguments.len() < 2 => {
                 Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(arguments.concat().into())]))

@@ -11,9 +11,9 @@ use pentad_keyspace::{Consistency, Result};
 use super::Session;
 use crate::arguments::{is, shown};
 use crate::invocation::Invocation;
-use crate::peers::Request;
+use crate::peers::{Messages, Request};
 use crate::pubsub::{Message, Subscription, is_about};
-use crate::refusal::{Outcome, wrong};
+use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
 
 impl Session {
@@ -62,10 +62,22 @@ impl Session {
         Reply::Push(vec![Reply::text(kind), Reply::value(name), Reply::count(self.subscriptions.len())])
     }
 
-    pub(super) async fn publish(&self, Invocation { namespace, arguments, .. }: &Invocation) -> Outcome {
+    /// The message of a PUBLISH.
+    pub(super) fn message(
+        &self,
+        Invocation { namespace, arguments, .. }: &Invocation,
+    ) -> Result<Message, Refusal> {
         self.caller().may_call()?;
-        let message = Message::new(namespace, &arguments[0], &arguments[1]);
-        Ok(Reply::count(self.shared.ask_all(Request::Publish(message)).await?.count))
+        Ok(Message::new(namespace, &arguments[0], &arguments[1]))
+    }
+
+    /// Delivers messages in order, and returns the reply to each.
+    pub(super) async fn publish(&self, messages: Vec<Message>) -> Vec<Reply> {
+        let count = messages.len();
+        match self.shared.ask_all(Request::PublishAll(Messages { messages })).await {
+            Ok(answer) => answer.counts.into_iter().map(Reply::count).collect(),
+            Err(error) => vec![Refusal::from(error).into(); count],
+        }
     }
 
     /// PUBSUB, for the whole cluster.

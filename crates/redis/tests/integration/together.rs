@@ -40,6 +40,29 @@ async fn a_pipeline_in_one_packet_is_one_commit() {
 }
 
 #[tokio::test]
+async fn blocks_in_one_packet_share_a_commit_and_fail_alone() {
+    let served = Served::start().await;
+    let mut client = served.client().await;
+    let block = |middle: &str| format!("MULTI\r\nINCR n\r\n{middle}\r\nEXEC\r\n");
+    client.send_bytes(block("EXPIRE n 600").repeat(50).as_bytes()).await;
+    for number in 1..=50 {
+        for reply in ["OK", "QUEUED", "QUEUED", &format!("[({number}) (1)]")] {
+            assert_eq!(client.reply().await, reply);
+        }
+    }
+    assert_eq!(served.node.store().unwrap().sequence().0, 1);
+    let blocks = ["GET n", "NOSUCH", "DISCARD", "PUBLISH c m", "GET n"].map(block);
+    client.send_bytes(blocks.join("PUBLISH c m\r\n").as_bytes()).await;
+    let expected = "OK,QUEUED,QUEUED,[(51),(0),OK,QUEUED,unknown,EXECABORT,(0),OK,QUEUED,OK,without MULTI,(0),\
+                    OK,QUEUED,QUEUED,[(52) (0)],(0),OK,QUEUED,QUEUED,[(53)";
+    for part in expected.split(',') {
+        let reply = client.reply().await;
+        assert!(reply.contains(part), "{reply} lacks {part}");
+    }
+    served.node.shutdown().await;
+}
+
+#[tokio::test]
 async fn commands_that_are_sent_together_keep_their_order() {
     let served = Served::start().await;
     let mut client = served.client().await;
