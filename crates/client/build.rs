@@ -39,7 +39,7 @@ const OF_COMPLETE: Additions = &[
     ("AppendResponse", &["applied_index", "version", "level"]),
     ("Call", &["view", "turn"]),
     ("Calls", &[]),
-    ("Command", &["extended_write", "known_level"]),
+    ("Command", &["extended_write", "commands", "known_level"]),
     ("CommandResult", &[]),
     ("Condition", &["range", "staged_value"]),
     ("ForwardRequest", &[]),

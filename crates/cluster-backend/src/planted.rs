@@ -33,6 +33,10 @@ pub(crate) enum Bug {
     RequestsNotLoaded,
     /// The commit of a write lacks its position in the log.
     PositionNotCommitted,
+    /// The replay of a partly stored bundle applies all of its writes.
+    BundleAppliedAgain,
+    /// The leader gives the results of a bundle to the wrong callers.
+    BundleResultsSwapped,
     /// A node reports a write that ran out of time as not applied.
     TimeoutCalledRefusal,
     /// A transaction checks only its first condition.

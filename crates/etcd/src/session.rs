@@ -110,10 +110,9 @@ pub(crate) fn is_undecided(kind: FailureKind) -> bool {
 
 /// The header of an answer as of a revision.
 pub(crate) fn header(caller: &Guest, revision: i64) -> Option<ResponseHeader> {
-    let status = caller.complete_status();
-    let node = status.node.unwrap_or_default();
+    let (node, raft_term) = caller.node_and_term();
     let cluster_id = node.cluster_id.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
-    Some(ResponseHeader { cluster_id, member_id: node.node_id.into(), revision, raft_term: status.term })
+    Some(ResponseHeader { cluster_id, member_id: node.node_id.into(), revision, raft_term })
 }
 
 /// The header of an answer about the newest revision that this node has.

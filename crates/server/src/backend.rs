@@ -84,6 +84,12 @@ pub trait Backend: Send + Sync + 'static {
 
     fn status(&self) -> wire::StatusResponse;
 
+    /// The node and the term of the status, which a backend may find more cheaply.
+    fn node_and_term(&self) -> (wire::NodeIdentity, u64) {
+        let status = self.status();
+        (status.node.unwrap_or_default(), status.term)
+    }
+
     async fn members(&self) -> Result<Members>;
 
     /// Whether views and watches reach older commits than the newest.

@@ -97,6 +97,10 @@ impl Backend for RaftBackend {
         self.health.status()
     }
 
+    fn node_and_term(&self) -> (wire::NodeIdentity, u64) {
+        (self.identity(), self.node.group.borrow().as_ref().map_or(0, |group| group.term()))
+    }
+
     async fn members(&self) -> Result<Members> {
         Ok(self.health.members_and_answers().await?)
     }

@@ -2,10 +2,12 @@
 //!
 //! Invariant: the batch depends on the command alone, so all replicas apply the same changes.
 
+mod bundle;
 pub(crate) mod leader;
 mod long_values;
 mod write;
 
+pub(crate) use bundle::{bundle, bundled_bytes, unbundle};
 pub(crate) use leader::fix_times;
 pub(crate) use leader::may_delete_many;
 pub(crate) use long_values::{long_put, long_puts};

@@ -1,6 +1,7 @@
 //! Starts the maintenance tasks, and runs the small ones:
 //!
 //! - propose a clock entry when a key expires, and record the level of the members;
+//! - allow bundles when all members know them;
 //! - discard abandoned uploads;
 //! - promote learners that have caught up, and finish a membership change that a former leader left half
 //!   done;
@@ -18,6 +19,7 @@ use pentad_client::wire::complete::{command, operation};
 
 use super::snapshots::{release_deleted_files, save, wants_snapshot};
 use super::{disk_space, health_monitor};
+use crate::command::bundle;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;
@@ -153,8 +155,27 @@ async fn rounds(membership: Arc<Membership>) {
         membership.settle_moves(&group, &state);
         if state.is_leader() {
             settle_members(&membership, &group);
+            if let Err(error) = settle_bundles(&membership, &group) {
+                tracing::warn!(%error, "cannot tell whether writes may share entries");
+            }
         }
     }
+}
+
+/// Proposes the first bundle of the cluster when it is due. No older node can join meanwhile.
+fn settle_bundles(membership: &Membership, group: &Group) -> Result<()> {
+    let changing = Arc::clone(&membership.changing).try_lock_owned();
+    if let (true, Ok(changing)) = (group.review_bundles()?, changing) {
+        let (group, limit) = (group.clone(), membership.node.timing.silent_max());
+        env::spawn(async move {
+            match env::timeout(limit, group.propose(bundle(Vec::new()))).await {
+                Ok(Ok(_)) => tracing::info!("writes share entries from now on; older versions cannot join"),
+                _ => tracing::debug!("the first bundle has no result"),
+            }
+            drop(changing);
+        });
+    }
+    Ok(())
 }
 
 /// Finishes a half-done change, or promotes one learner that is due and up to date.

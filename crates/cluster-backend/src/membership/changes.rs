@@ -132,8 +132,9 @@ impl Membership {
                 "the leader is still recording its own address; nothing was changed. Try again in a moment";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
-        group.admit_level(&node.address, level)?;
         let id = next_id(group, state, self.node.timing.silent_max()).await?;
+        // The store has applied the whole log now.
+        group.admit_level(&node.address, level)?;
         group.add_learner(as_member(id, node, becomes_voter)).await?;
         Ok(id)
     }

@@ -72,20 +72,20 @@ impl fmt::Display for Command {
             }
             Some(Kind::Clock(_)) => f.write_str("clock"),
             Some(Kind::PruneBatches(prune)) => write!(f, "prune of batches before {}", prune.before),
+            Some(Kind::Commands(bundle)) => write!(f, "bundle of {} bytes", bundle.len()),
             None => f.write_str("unknown command"),
         }
     }
 }
 
-/// The result of applying an entry; empty for entries that openraft creates.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct CommandResult(pub(crate) wire::CommandResult);
+/// The result of each command of an entry; none for entries that openraft creates.
+pub(crate) type CommandResults = Vec<wire::command_result::Result>;
 
 openraft::declare_raft_types!(
     /// The type configuration of openraft.
     pub(crate) Types:
         D = Command,
-        R = CommandResult,
+        R = CommandResults,
         NodeId = NodeId,
         Node = Member,
         Term = u64,

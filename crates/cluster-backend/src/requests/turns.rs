@@ -39,7 +39,7 @@ impl Writes {
         }
         let (wants_lock, clock) = (request.lock, command::Kind::Clock(Nothing {}));
         let barrier = |_| async { (None, wants_lock && propose(&group, clock.into()).await.is_ok()) };
-        Ok(reply::Kind::Turn(self.turns.answer(request, group.state().term, deadline, barrier).await?))
+        Ok(reply::Kind::Turn(self.turns.answer(request, group.term(), deadline, barrier).await?))
     }
 
     /// Proposes a change after the turns on its keys.
@@ -50,14 +50,14 @@ impl Writes {
         deadline: Instant,
     ) -> Result<reply::Kind> {
         let command::Kind::Write(write) = &mut change.kind else { return propose(group, change).await };
-        let (ticket, term) = self.turns.enter(write, change.turn, || group.state().term);
+        let (ticket, term) = self.turns.enter(write, change.turn, || group.term());
         if let Some(term) = term {
             return Box::pin(in_term(group, term, propose(group, change))).await;
         }
         if !ticket.is_ready() {
             Box::pin(in_term(
                 group,
-                group.state().term,
+                group.term(),
                 self.turns.wait(&ticket, change.can_wait, deadline).err_into(),
             ))
             .await?;

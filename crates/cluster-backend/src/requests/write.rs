@@ -64,12 +64,10 @@ impl Writes {
     /// Has a command applied, by this node or by the leader.
     async fn command(&self, mut change: Change, deadline: Instant) -> Result<reply::Kind> {
         let group = self.node.group()?;
-        let is_alone = group.is_alone();
-        let open = (change.request.is_none() && !is_alone).then(|| self.request_ids.begin());
+        let open = change.request.is_none().then(|| self.request_ids.begin());
         if let Some(open) = &open {
             change.request = Some(open.id.clone());
         }
-        let can_repeat = change.request.is_some();
         let mut is_unknown = false;
         loop {
             let attempt = env::timeout_at(deadline, self.attempt(&group, &change, deadline)).await;
@@ -82,7 +80,7 @@ impl Writes {
             let error = self.node.check_not_removed().err().unwrap_or(error);
             let is_retryable =
                 matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::TimedOut);
-            if !is_retryable || (error.is_outcome_unknown() && !can_repeat) || self.node.host.is_closing() {
+            if !is_retryable || self.node.host.is_closing() {
                 return Err(if is_unknown { error.with_unknown_outcome() } else { error });
             }
             if env::now() + AGAIN >= deadline {
@@ -167,7 +165,7 @@ impl Change {
             command::Kind::Write(write)
             | command::Kind::LargeWrite(write)
             | command::Kind::ExtendedWrite(write) => write,
-            command::Kind::Clock(_) => wire::Write::default(),
+            command::Kind::Clock(_) | command::Kind::Commands(_) => wire::Write::default(),
         };
         call::Kind::Write(wire::WriteRequest { write: Some(write), request, turn, can_wait })
     }
@@ -199,7 +197,7 @@ pub(crate) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
     }
     let result =
         group.propose(wire::Command { time_ns, request, kind: Some(kind), known_level: None }).await?;
-    match result.result {
+    match result {
         Some(command_result::Result::Write(write)) => Ok(reply::Kind::Write(write)),
         Some(command_result::Result::PruneBatches(pruned)) => Ok(reply::Kind::PruneBatches(pruned)),
         Some(command_result::Result::Clock(_)) => Ok(reply::Kind::Write(wire::WriteResult::default())),
@@ -231,7 +229,7 @@ fn needs_space(kind: &command::Kind) -> bool {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
         | command::Kind::ExtendedWrite(write) => !write.operations.iter().all(frees_space),
-        command::Kind::Clock(_) | command::Kind::PruneBatches(_) => false,
+        command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => false,
     }
 }
 
@@ -240,7 +238,7 @@ fn bytes_of(kind: &command::Kind) -> usize {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
         | command::Kind::ExtendedWrite(write) => write.encoded_len(),
-        command::Kind::Clock(_) | command::Kind::PruneBatches(_) => 0,
+        command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => 0,
     }
 }
 

@@ -56,6 +56,8 @@ bugs! {
     retry_applied_twice: RetryAppliedTwice, [Loss], ["linearizability", "serializability"];
     requests_not_loaded: RequestsNotLoaded, [Restart], ["equal digests", "state machine safety"];
     position_not_committed: PositionNotCommitted, [Restart], ["equal digests", "state machine safety"];
+    bundle_applied_again: BundleAppliedAgain, [SlowLog, Crash, Blackout], ["equal digests", "state machine safety"];
+    bundle_results_swapped: BundleResultsSwapped, [SlowLog], ["linearizability", "serializability"];
     timeout_called_refusal: TimeoutCalledRefusal, [SlowLog], ["linearizability", "serializability"];
     first_condition_only: FirstConditionOnly, [SlowStore], ["serializability"];
     installed_store_not_named: InstalledStoreNotNamed, [Snapshot, Snapshot, Join, Crash], ["nodes run"];

@@ -57,7 +57,14 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
     println!("seeds: {seeds} run, {} failed, {} ms, cluster", failed.len(), begun.elapsed().as_millis());
     assert!(failed.is_empty(), "replay these seeds with `cargo xtask sim --cluster --seed S`: {failed:?}");
     if seeds >= SEEDS {
-        for event in ["answered writes", "lease reads", "watched commits", "committed uploads", "faults"] {
+        for event in [
+            "answered writes",
+            "bundled writes",
+            "lease reads",
+            "watched commits",
+            "committed uploads",
+            "faults",
+        ] {
             assert!(counts.contains_key(event), "the runs had no {event}");
         }
     }

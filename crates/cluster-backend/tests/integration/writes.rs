@@ -1,4 +1,4 @@
-//! Writes of level 1 on several nodes: offsets, uploads and long writes.
+//! Writes above level 0 on several nodes: bundles, offsets, uploads and long writes.
 
 mod calls;
 
@@ -11,7 +11,7 @@ use pentad_testkit::eventually;
 use pentad_testkit_nodes::Cluster;
 use tokio::task::block_in_place;
 
-use self::calls::{commit, connect, pattern, send, tail};
+use self::calls::{burst, commit, connect, pattern, send, tail};
 use crate::support::three;
 
 fn has_uploads(node: &Node) -> bool {
@@ -20,6 +20,24 @@ fn has_uploads(node: &Node) -> bool {
 
 fn leader(trio: &Cluster) -> usize {
     trio.all().find_map(|node| node.status().leader_id).map_or(0, |id| id as usize - 1)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f19_concurrent_writes_share_entries_also_under_the_next_leader() {
+    let mut trio = three().await;
+    let keyspace = connect((0..3).map(|number| trio.address(number))).await;
+    for is_first in [true, false] {
+        let entries = || trio.all().filter_map(|node| node.status().committed_index).max().unwrap();
+        eventually("a hundred writes take few entries", async || {
+            let before = entries();
+            burst(&keyspace).await;
+            entries() - before < 30
+        })
+        .await;
+        if is_first {
+            trio.kill(leader(&trio));
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

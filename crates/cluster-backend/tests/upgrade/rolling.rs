@@ -11,6 +11,8 @@ use std::thread;
 
 use pentad_testkit::{Process, free_address, until};
 
+use crate::calls::{burst, connect};
+
 /// The command streams a value of this length.
 const LONG_BYTES: usize = 9 << 20;
 
@@ -162,6 +164,16 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
         Process::spawn(watch.stdout(File::create(directory.join(name)).unwrap())).unwrap()
     });
 
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let keyspace = runtime.block_on(connect(addresses.clone()));
+    let observer = runtime.block_on(pentad_client::Client::connect(addresses.clone())).unwrap();
+    let are_bundled = |leader: usize| {
+        let status = || runtime.block_on(observer.cluster().status_of(&addresses[leader])).unwrap();
+        let before = status().committed_index.unwrap();
+        runtime.block_on(burst(&keyspace));
+        status().committed_index.unwrap() - before < 30
+    };
+
     under_load(&mut loads, "all nodes are old", || lead(0));
     for (number, node) in nodes.iter_mut().enumerate().rev() {
         under_load(&mut loads, &format!("node {} is upgraded", number + 1), || {
@@ -172,8 +184,13 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
             assert!(until("the node stops", || node.try_wait().unwrap()).success());
             *node = serve(new.program, directory, &addresses, number);
         });
-        under_load(&mut loads, "it leads", || lead(number));
+        under_load(&mut loads, "it leads", || {
+            lead(number);
+            // An old node would stop at a bundle, and miss the later writes.
+            (0..10).for_each(|_| runtime.block_on(burst(&keyspace)));
+        });
     }
+    until("writes share entries", || are_bundled(0).then_some(()));
 
     new.retry("put last write");
     for (endpoints, program) in

@@ -7,11 +7,13 @@ use std::ops::RangeBounds;
 use bytes::Bytes;
 
 use super::store::Store;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
+use crate::processes::handle::Handle;
 use crate::write::batch::{Batch, Expiry, Outcome, Payload};
 use crate::write::future::CommitFuture;
 use crate::write::job::Job;
 use crate::write::receipt::Receipt;
+use crate::write::recorded::Recorder;
 use crate::write::stream::StreamWriter;
 
 /// # Writing
@@ -92,6 +94,17 @@ impl Store {
             None => done.next().unwrap_or_else(|| Err(self.state().lifecycle.closed_error())),
         };
         Ok(refused.into_iter().map(result).collect())
+    }
+
+    /// For `pentad-cluster-backend`: commits short batches of the main keyspace with one write and no sync. `record`
+    /// gets each result in order, and adds system entries that the store writes with that batch, or in place of a
+    /// refused one. It must not write to the store. If it fails or the disk is full, nothing is written.
+    #[doc(hidden)]
+    pub fn commit_recorded(&self, batches: &[Batch], record: &mut Recorder<'_>) -> Result<()> {
+        let Handle::Locked(store) = self.writable()? else {
+            return Err(Error::new(ErrorKind::InvalidInput, "a shared store cannot be a replica"));
+        };
+        store.committer.commit_recorded(batches, record)
     }
 
     /// Makes every commit so far durable at level `Disk`.

@@ -228,7 +228,7 @@ impl Committer {
     }
 
     /// Writes the steps and makes them visible. Returns the end of the log after each commit.
-    fn write_group(
+    pub(super) fn write_group(
         &self,
         writer: &mut LogWriter,
         steps: &[Step<'_>],

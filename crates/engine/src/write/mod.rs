@@ -12,7 +12,7 @@
 //!
 //! [`stream`] writes a long value to its own file before the commit, and [`linking`] refers to values that a
 //! record log has written. [`range_tombstones`] and [`settings`] track the store's own system entries.
-//! [`wire`] and [`receipt`] serve the commits of other processes.
+//! [`wire`] and [`receipt`] serve the commits of other processes, and [`recorded`] those of a replica.
 //! [`planted`] holds the bugs that the crash tests must catch.
 
 pub(crate) mod batch;
@@ -30,6 +30,7 @@ mod publish;
 pub(crate) mod queue;
 pub(crate) mod range_tombstones;
 pub(crate) mod receipt;
+pub(crate) mod recorded;
 mod revision;
 pub(crate) mod settings;
 mod step;

@@ -146,6 +146,12 @@ impl Guest {
         self.access.restrict_status(self.service.backend.status())
     }
 
+    /// The two fields of the status that every answer of etcd's protocol has.
+    #[doc(hidden)]
+    pub fn node_and_term(&self) -> (wire::NodeIdentity, u64) {
+        self.service.backend.node_and_term()
+    }
+
     #[doc(hidden)]
     pub async fn complete_members(&self) -> Result<wire::MembersResponse, Failure> {
         let backend = Arc::clone(&self.service.backend);

@@ -114,11 +114,3 @@ fn what_no_node_makes_is_refused() {
 fn a_displayed_command_names_no_key() {
     assert_eq!(Command::from(command()).to_string(), "write of 1 operations");
 }
-
-#[test]
-fn entries_that_openraft_makes_give_an_empty_result() {
-    use crate::raft::types::{CommandResult, Types};
-    fn type_config<T: openraft::RaftTypeConfig<R = CommandResult>>(_: T) {}
-    type_config(Types::default());
-    assert_eq!(CommandResult::default().0.result, None);
-}

@@ -15,6 +15,7 @@ use pentad_server::telemetry::Warnings;
 use tokio::time::Instant;
 
 use super::lag::Lag;
+use super::levels::Bundling;
 use super::lifecycle::LogSettings;
 use super::membership::is_too_early;
 use super::proposal_queue::Proposals;
@@ -30,7 +31,7 @@ use crate::raft::network::followers::Followers;
 use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
-use crate::raft::types::{Command, Types};
+use crate::raft::types::Types;
 
 /// The version of this program.
 pub(in crate::raft) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -56,7 +57,8 @@ impl Deref for Group {
 /// The parts of a group.
 pub(crate) struct Parts {
     pub(in crate::raft) raft: RaftHandle,
-    pub(super) proposals: Proposals<Command, Result<wire::CommandResult, Box<WriteError>>>,
+    pub(super) proposals: Proposals<Box<WriteError>>,
+    pub(super) bundling: Arc<Bundling>,
     pub(in crate::raft) tasks: Option<TaskSet>,
     pub(super) permits: Option<DiskPermits>,
     pub(in crate::raft) log: LogStore,
@@ -126,9 +128,12 @@ impl Group {
     ///
     /// [`ErrorKind::NotLeader`] if this node is not the leader, and nothing was proposed. With other errors
     /// the outcome may be unknown.
-    pub(crate) fn propose(&self, command: wire::Command) -> BoxFuture<'_, Result<wire::CommandResult>> {
+    pub(crate) fn propose(
+        &self,
+        command: wire::Command,
+    ) -> BoxFuture<'_, Result<Option<wire::command_result::Result>>> {
         Box::pin(async move {
-            match self.proposals.propose(Command::from(command)).await {
+            match self.proposals.propose(command).await {
                 Some(result) => result.map_err(|error| self.write_error(*error)),
                 None => Err(stopped(&"it is shutting down").with_unknown_outcome()),
             }

@@ -6,16 +6,37 @@
 //! Invariants: a report outweighs the record. The record covers no member that joined after it. Older nodes
 //! ignore the record, so a cluster can go back to them until it uses a higher level.
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
 use pentad_client::wire::complete::KnownLevel;
 use pentad_client::{Failure, FailureKind};
 
 use super::handle::Group;
 use super::state::{MemberState, State};
 use crate::error::{Error, ErrorKind, Result};
-use crate::raft::replica::{known_level, used_level};
+use crate::raft::replica::{has_bundles, known_level, used_level};
 
 /// The highest level of commands that this program knows.
-pub(crate) const LEVEL: u32 = 1;
+pub(crate) const LEVEL: u32 = 2;
+/// The level of bundles.
+const BUNDLES: u32 = 2;
+
+/// Whether the leader bundles writes.
+#[derive(Default)]
+pub(super) struct Bundling {
+    /// Whether two writes have ever waited together. Until then the cluster stays open to older nodes.
+    is_wanted: AtomicBool,
+    /// The term in which bundles are allowed, or 0. The leader of another term may have admitted an older node.
+    term: AtomicU64,
+}
+
+impl Bundling {
+    /// Asks whether writes may share an entry.
+    pub(super) fn ask(&self, term: u64) -> bool {
+        self.is_wanted.store(true, Relaxed);
+        self.term.load(Relaxed) == term
+    }
+}
 
 /// The level of a member; `None` if neither a report nor the record has it.
 fn level_of(member: &MemberState, known: KnownLevel) -> Option<u32> {
@@ -69,9 +90,20 @@ impl Group {
             .map(|level| KnownLevel { level, highest_id }))
     }
 
+    /// Allows bundles if all members know them and the log has its first one. Returns whether that one is due.
+    pub(crate) fn review_bundles(&self) -> Result<bool> {
+        let (store, state) = (self.view.store(), self.state());
+        let (known, has_begun) = (known_level(&store)?, has_bundles(&store)?);
+        let are_known = state.members.iter().all(|member| level_of(member, known) >= Some(BUNDLES));
+        let are_known = are_known && state.is_leader();
+        self.bundling.term.store(if are_known && has_begun { state.term } else { 0 }, Relaxed);
+        Ok(are_known && !has_begun && !state.is_changing && self.bundling.is_wanted.load(Relaxed))
+    }
+
     /// Refuses a new member that could not apply the commands which the cluster has used.
     pub(crate) fn admit_level(&self, address: &str, level: u32) -> Result<()> {
-        if u64::from(level) >= used_level(&self.view.store())? {
+        let store = self.view.store();
+        if u64::from(level) >= used_level(&store)? && (level >= BUNDLES || !has_bundles(&store)?) {
             return Ok(());
         }
         let text = format!(

@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
 use openraft::{AsyncRuntime as _, Raft};
 use pentad_client::wire::complete as wire;
 use pentad_server::telemetry::Durations;
 
 use super::handle::{Group, Parts, in_task_set, stopped};
+use super::levels::Bundling;
 use super::proposal_queue::Proposals;
 use crate::clock::{Reading, Sleep};
 use crate::env::{self, DiskPermits, TaskSet};
@@ -136,14 +138,18 @@ impl Group {
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let sleep = Sleep::new(Reading::now());
             let writer = raft.clone();
-            let write = move |command| {
+            let write = move |command: wire::Command| {
                 let raft = writer.clone();
-                async move { Ok(raft.client_write(command).await?.data.0) }.boxed()
+                async move { Ok(raft.client_write(command.into()).await?.data) }.boxed()
             };
-            let proposals = in_task_set(tasks.as_ref(), || Proposals::start(write));
+            let (bundling, metrics) = (Arc::<Bundling>::default(), raft.metrics());
+            let asked = Arc::clone(&bundling);
+            let may_bundle = move || asked.ask(metrics.borrow_watched().current_term);
+            let proposals = in_task_set(tasks.as_ref(), || Proposals::start(write, may_bundle));
             Ok(Self(Arc::new(Parts {
                 raft,
                 proposals,
+                bundling,
                 tasks,
                 permits,
                 log,

@@ -31,6 +31,10 @@ impl Group {
         self.raft.metrics().borrow_watched().state == ServerState::Leader
     }
 
+    pub(crate) fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
+    }
+
     /// Whether the newest set of voters lacks this node.
     pub(super) fn is_leaving(&self) -> bool {
         let (me, metrics) = (NodeId(self.me.now().node_id), self.raft.metrics());

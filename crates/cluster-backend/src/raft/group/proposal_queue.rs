@@ -1,32 +1,44 @@
 //! Hands proposals to openraft in batches.
 //!
 //! A round of replication costs as much as dozens of small writes, and openraft begins one for every proposal
-//! that arrives alone. So new proposals gather while earlier batches are undecided.
+//! that arrives alone. So new proposals gather while earlier batches are undecided. Adjacent short writes of a
+//! batch share one entry.
 //!
 //! Invariant: a proposal never waits for later ones, and at most [`WAIT_MAX`] for earlier ones.
 
+use std::cell::LazyCell;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use openraft::AsyncRuntime as _;
+use pentad_client::wire::complete::{Command, command_result};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::command::{bundle, bundled_bytes};
 use crate::env;
+use crate::planted::{Bug, planted};
+use crate::raft::types::CommandResults;
 
 /// Undecided batches. With two, the leader works on one while the followers work on the other.
 const IN_FLIGHT: usize = 2;
 /// Bounds the delay on slow disks and links, where more batches have to be in flight.
 const WAIT_MAX: Duration = Duration::from_millis(5);
+/// The most bytes of a bundle.
+const BUNDLE_BYTES_MAX: usize = 256 << 10;
+
+type Answer<E> = Result<Option<command_result::Result>, E>;
+type Caller<E> = oneshot::Sender<Answer<E>>;
 
 /// The queue of proposals. Dropping it ends its task.
-pub(super) struct Proposals<C, R>(mpsc::UnboundedSender<(C, oneshot::Sender<R>)>);
+pub(super) struct Proposals<E>(mpsc::UnboundedSender<(Command, Caller<E>)>);
 
-impl<C: Send + 'static, R: Send + 'static> Proposals<C, R> {
-    /// Starts the task, which calls `write` for each proposal.
-    pub(in crate::raft) fn start<F: Future<Output = R> + Send>(
-        write: impl Fn(C) -> F + Send + Sync + 'static,
+impl<E: Clone + Send + 'static> Proposals<E> {
+    /// Starts the task, which calls `write` for each entry.
+    pub(in crate::raft) fn start<F: Future<Output = Result<CommandResults, E>> + Send>(
+        write: impl Fn(Command) -> F + Send + Sync + 'static,
+        may_bundle: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let task = async move {
@@ -43,9 +55,8 @@ impl<C: Send + 'static, R: Send + 'static> Proposals<C, R> {
                         count = receiver.recv_many(&mut waiting, usize::MAX) => if count == 0 { return },
                     }
                 }
-                batches.push(join_all(
-                    waiting.drain(..).map(|(command, caller)| answer(write(command), caller)),
-                ));
+                let entries = entries(waiting.drain(..), &may_bundle).into_iter();
+                batches.push(join_all(entries.map(|(command, callers)| answer(write(command), callers))));
             }
         };
         // The task runs beside the tasks of openraft.
@@ -54,19 +65,49 @@ impl<C: Send + 'static, R: Send + 'static> Proposals<C, R> {
     }
 
     /// The result of a proposal; `None` if the runtime is shutting down.
-    pub(super) async fn propose(&self, command: C) -> Option<R> {
+    pub(super) async fn propose(&self, command: Command) -> Option<Answer<E>> {
         let (caller, result) = oneshot::channel();
         self.0.send((command, caller)).ok()?;
         result.await.ok()
     }
 }
 
-/// Sends the result of a write to its caller, unless that has given up.
-async fn answer<R>(write: impl Future<Output = R>, mut caller: oneshot::Sender<R>) {
-    tokio::select! {
+/// The entries for the proposals whose callers still wait, in order.
+fn entries<E>(
+    proposals: impl Iterator<Item = (Command, Caller<E>)>,
+    may_bundle: impl Fn() -> bool,
+) -> Vec<(Command, Vec<Caller<E>>)> {
+    let (mut entries, mut space, may_bundle) = (Vec::<(Vec<_>, Vec<_>)>::new(), 0, LazyCell::new(may_bundle));
+    for (command, caller) in proposals.filter(|(_, caller)| !caller.is_closed()) {
+        let bytes = bundled_bytes(&command).unwrap_or(usize::MAX);
+        match entries.last_mut() {
+            Some(entry) if bytes <= space && *may_bundle => entry.extend([(command, caller)]),
+            _ => {
+                entries.push((vec![command], vec![caller]));
+                space = BUNDLE_BYTES_MAX;
+            }
+        }
+        space = space.saturating_sub(bytes);
+    }
+    let join = |commands| <[Command; 1]>::try_from(commands).map_or_else(bundle, |[only]| only);
+    entries.into_iter().map(|(commands, callers)| (join(commands), callers)).collect()
+}
+
+/// Sends the results of an entry to its callers, unless all of them have given up.
+async fn answer<E: Clone>(
+    write: impl Future<Output = Result<CommandResults, E>>,
+    mut callers: Vec<Caller<E>>,
+) {
+    let mut results = tokio::select! {
         biased;
-        () = caller.closed() => {}
-        result = write => drop(caller.send(result)),
+        () = async { for caller in &mut callers { caller.closed().await } } => return,
+        results = write => results.map(Vec::into_iter),
+    };
+    if planted(Bug::BundleResultsSwapped) {
+        callers.reverse();
+    }
+    for caller in callers {
+        drop(caller.send(results.as_mut().map(Iterator::next).map_err(|error| error.clone())));
     }
 }
 
@@ -75,19 +116,43 @@ mod tests {
     use futures_util::future::join_all;
     use tokio::time::{Duration, Instant, sleep};
 
-    use super::Proposals;
+    use super::{Command, Proposals, entries, oneshot};
+
+    #[test]
+    fn only_adjacent_short_writes_share_an_entry_and_only_if_all_members_know_bundles() {
+        use pentad_client::wire::complete::{Put, RequestId, Write, command, operation};
+        let sizes = |lengths: &[usize], may_bundle| {
+            let mut waiting = Vec::new();
+            let proposals = lengths.iter().map(|length| {
+                let put = operation::Kind::Put(Put { value: vec![0; *length].into(), ..Put::default() });
+                let kind = command::Kind::Write(Write { operations: vec![put.into()], ..Write::default() });
+                let (caller, result) = oneshot::channel();
+                // The caller of an empty value has given up.
+                waiting.extend((*length > 0).then_some(result));
+                (
+                    Command { request: Some(RequestId::default()), kind: Some(kind), ..Command::default() },
+                    caller,
+                )
+            });
+            Vec::from_iter(entries::<()>(proposals, || may_bundle).iter().map(|(_, callers)| callers.len()))
+        };
+        assert_eq!(sizes(&[1, 0, 1, 9_000, 1, 1, 1], true), [2, 1, 3]);
+        assert_eq!(sizes(&[8_000; 40], true), [32, 8]);
+        assert_eq!(sizes(&[1, 1], false), [1, 1]);
+    }
 
     /// The milliseconds at which proposals are written, if they arrive at these and each takes `round`.
     async fn starts(round: u64, arrivals: [u64; 5]) -> Vec<u128> {
         let begun = Instant::now();
-        let proposals = Proposals::start(move |()| async move {
+        let write = move |_| async move {
             let start = begun.elapsed().as_millis();
             sleep(Duration::from_millis(round)).await;
-            start
-        });
+            Err(start)
+        };
+        let proposals = Proposals::start(write, || true);
         join_all(arrivals.map(async |arrival| {
             sleep(Duration::from_millis(arrival)).await;
-            proposals.propose(()).await.unwrap()
+            proposals.propose(Command::default()).await.unwrap().unwrap_err()
         }))
         .await
     }

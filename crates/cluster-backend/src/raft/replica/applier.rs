@@ -350,27 +350,20 @@ impl Worker {
     /// Applies entries. After an error, `entries` holds those that were not applied.
     fn apply(&mut self, entries: &mut Vec<EntryResponder<Types>>) -> io::Result<()> {
         let mut rest = std::mem::take(entries).into_iter();
-        while rest.len() > 0 {
+        while let Some((entry, _)) = rest.as_slice().first() {
             if self.has_failed {
                 return Err(stopped());
             }
-            let applied = self.machine.apply_some(rest.as_slice().iter().map(|(entry, _)| entry));
-            let results = applied.inspect_err(|_| entries.extend(rest.by_ref()))?;
-            let done = &rest.as_slice()[..results.len()];
+            let results = self.machine.apply(entry).inspect_err(|_| entries.extend(rest.by_ref()))?;
+            let (entry, responder) = rest.next().expect("it was the first");
             #[cfg(test)]
-            crate::simulation::observe_apply(
-                done.iter().map(|(entry, _)| entry).zip(&results),
-                self.machine.store(),
-            );
-            if done.iter().any(|(entry, _)| matches!(entry.payload, EntryPayload::Membership(_))) {
+            crate::simulation::observe_apply(&entry, &results, self.machine.store());
+            if matches!(entry.payload, EntryPayload::Membership(_)) {
                 self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());
             }
-            let bytes = done.iter().map(|(entry, _)| bytes_of(entry)).sum();
-            self.view.advance(self.machine.applied(), self.machine.store().sequence().0, bytes);
-            for (result, (_, responder)) in results.into_iter().zip(rest.by_ref()) {
-                if let Some(responder) = responder {
-                    responder.send(result);
-                }
+            self.view.advance(self.machine.applied(), self.machine.store().sequence().0, bytes_of(&entry));
+            if let Some(responder) = responder {
+                responder.send(results);
             }
         }
         Ok(())

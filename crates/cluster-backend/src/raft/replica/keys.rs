@@ -27,7 +27,9 @@ pub(super) const REQUESTS: &[u8] = b"raft/requests/";
 pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
 /// The level that the members know, as a `wire::KnownLevel`.
 pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
-/// The highest level of any applied command, u64 big-endian; absent for 0.
+/// Present and empty after the first bundle.
+pub(super) const BUNDLES: &[u8] = b"raft/bundles";
+/// The highest level of any applied write, u64 big-endian; absent for 0.
 pub(super) const USED_LEVEL: &[u8] = b"raft/used-level";
 /// The prefix for the offsets of recent commits, followed by the sequence modulo 1,024 (u64 big-endian). The value
 /// is an [`OffsetRecord`].
@@ -39,6 +41,9 @@ const PIECES: &[u8] = b"raft/pieces/";
 
 /// The length of a client id in bytes.
 pub(super) const CLIENT_BYTES: usize = 16;
+
+/// The name of an entry, and its new value or `None` for a delete.
+pub(super) type SystemEntry = (Vec<u8>, Option<Vec<u8>>);
 
 /// Identifies a request: the client and the number.
 pub(super) type RequestKey = ([u8; CLIENT_BYTES], u64);
@@ -79,11 +84,11 @@ pub(super) struct RequestRecord {
 }
 
 impl RequestRecord {
-    pub(super) fn encode(index: u64, settled_below: u64, result: &wire::CommandResult) -> Vec<u8> {
+    pub(super) fn encode(index: u64, settled_below: u64, result: &wire::command_result::Result) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(16 + result.encoded_len());
         bytes.extend_from_slice(&index.to_be_bytes());
         bytes.extend_from_slice(&settled_below.to_be_bytes());
-        result.encode(&mut bytes).expect("a vector grows as far as it has to");
+        result.encode(&mut bytes);
         bytes
     }
 

@@ -3,11 +3,12 @@
 //! Invariants:
 //! - The changes of an entry and the record that it was applied are one commit. After a crash, the replay
 //!   starts from the position in the store. Only the namespaces that an entry creates exist before its
-//!   commit; a replay finds them and creates no others.
+//!   commit; a replay finds them and creates no others. A [bundle](super::bundle) has several commits.
 //! - The result of an entry and the resulting store depend only on the log up to that entry, never on a clock
 //!   or the disk. An error of the disk is therefore never a result. A full disk has written nothing, so the
 //!   same entry is applied again when there is space. Every other disk error ends the node.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use openraft::EntryPayload;
@@ -24,7 +25,7 @@ use crate::command::write_result;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::convert::Wire;
-use crate::raft::types::{CommandResult, Entry, LogId, SnapshotMeta, StoredMembership};
+use crate::raft::types::{CommandResults, Entry, LogId, SnapshotMeta, StoredMembership};
 
 /// The state machine without its thread.
 pub(super) struct Machine {
@@ -34,6 +35,8 @@ pub(super) struct Machine {
     highest_id: u64,
     retention_watermark: u64,
     pub(super) requests: Requests,
+    /// The requests of the next entry whose commits a crash has kept.
+    pub(super) partly_stored: BTreeSet<RequestKey>,
     /// Whether a command of level 1 was applied.
     pub(super) is_extended: bool,
     pub(super) offsets: Offsets,
@@ -46,25 +49,23 @@ impl Machine {
         let SnapshotMeta { last_log_id: applied, last_membership: membership } = meta_of(&store)?;
         let (highest_id, retention_watermark) =
             (number(&store, keys::HIGHEST_ID)?, number(&store, keys::RETENTION_WATERMARK)?);
-        let rows = if planted(Bug::RequestsNotLoaded) {
-            Vec::new()
-        } else {
-            store.system_entries(keys::REQUESTS)?
-        };
-        let requests = Requests::load(rows, store.system_entries(keys::WATERMARKS)?);
         let (is_extended, offsets, uploads) =
             (used_level(&store)? > 0, Offsets::load(&store)?, Uploads::load(&store)?);
-        let machine = Self {
+        let mut machine = Self {
             store,
             applied,
             membership,
             highest_id,
             retention_watermark,
-            requests,
+            requests: Requests::default(),
+            partly_stored: BTreeSet::new(),
             is_extended,
             offsets,
             uploads,
         };
+        if !planted(Bug::RequestsNotLoaded) {
+            machine.load_requests()?;
+        }
         // The process may have stopped between the commit of the last prune and the prune itself.
         machine.prune()?;
         Ok(machine)
@@ -93,7 +94,7 @@ impl Machine {
     ///
     /// If the store cannot be written, or the entry does not follow the last one. The entry was not applied,
     /// and no later one may be.
-    pub(super) fn apply(&mut self, entry: &Entry) -> io::Result<CommandResult> {
+    pub(super) fn apply(&mut self, entry: &Entry) -> io::Result<CommandResults> {
         let next = self.applied.map_or(0, |applied| applied.index + 1);
         if entry.log_id.index != next {
             let text =
@@ -103,7 +104,7 @@ impl Machine {
         let result = match &entry.payload {
             EntryPayload::Blank => {
                 self.commit_system(entry, Batch::new())?;
-                CommandResult::default()
+                CommandResults::default()
             }
             EntryPayload::Membership(membership) => {
                 let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
@@ -116,14 +117,19 @@ impl Machine {
                 self.commit_system(entry, batch)?;
                 self.membership = meta.last_membership;
                 self.highest_id = highest;
-                CommandResult::default()
+                CommandResults::default()
             }
-            EntryPayload::Normal(command) => {
-                CommandResult(wire::CommandResult { result: Some(self.command(entry, &command.0)?) })
-            }
+            EntryPayload::Normal(command) => match &command.0.kind {
+                Some(Kind::Commands(bundle)) => self.bundle(entry.log_id, command.0.time_ns, bundle)?,
+                _ => vec![self.command(entry, &command.0)?],
+            },
         };
         self.applied = Some(entry.log_id);
         self.is_extended |= is_extended(entry);
+        if !self.partly_stored.is_empty() {
+            // After a restore or a recovery, another entry may have taken the place of the bundle.
+            self.load_requests().map_err(fatal)?;
+        }
         Ok(result)
     }
 
@@ -132,29 +138,16 @@ impl Machine {
             Ok(request) => request,
             Err(error) => return self.refuse(entry, command, None, error),
         };
-        let eviction = match &request {
-            None => Eviction::default(),
-            Some((key, settled_below)) => match self.requests.lookup(key) {
-                RequestStatus::New => self.requests.plan_eviction(key, *settled_below),
-                RequestStatus::Answered if planted(Bug::RetryAppliedTwice) => Eviction::default(),
-                RequestStatus::Answered => {
-                    let first = self.first_result(key)?;
-                    self.commit_system(entry, at(command))?;
-                    return Ok(first);
-                }
-                RequestStatus::Settled => {
-                    let text = "the request was answered before, and its client has declared that it will not \
-                         repeat it";
-                    return self.forgotten(entry, command, text);
-                }
-                RequestStatus::Forgotten => {
-                    let text = "the node has evicted this request from its table, and cannot determine whether it \
-                         was applied before";
-                    return self.forgotten(entry, command, text);
-                }
-            },
-        };
-        let request = request.map(|(key, settled_below)| Request { key, settled_below, eviction });
+        if let Some((key, _)) = &request
+            && let Some(result) = self.repeated(key, self.requests.lookup(key))?
+        {
+            return self.commit_system(entry, at(command)).map(|()| result);
+        }
+        let request = request.map(|(key, settled_below)| Request {
+            key,
+            settled_below,
+            eviction: self.requests.plan_eviction(&key, settled_below),
+        });
         match command.kind.as_ref() {
             Some(Kind::Write(write) | Kind::LargeWrite(write) | Kind::ExtendedWrite(write)) => {
                 self.write(entry, command, request, write)
@@ -187,7 +180,7 @@ impl Machine {
                 }
                 Ok(result)
             }
-            None => {
+            None | Some(Kind::Commands(_)) => {
                 let text = "the entry holds a command of no known kind: the leader is newer than this node";
                 // Nodes that know this command change the store by it. Continuing without it would make this
                 // replica differ.
@@ -207,16 +200,24 @@ impl Machine {
         self.answer(entry, at(command), request, command_result::Result::Failure(error.into()))
     }
 
-    /// Refuses a repeated request whose first result is no longer known.
-    fn forgotten(
-        &mut self,
-        entry: &Entry,
-        command: &wire::Command,
-        text: &str,
-    ) -> io::Result<command_result::Result> {
-        self.commit_system(entry, at(command))?;
-        let error = Error::new(ErrorKind::RequestForgotten, text);
-        Ok(command_result::Result::Failure(error.into()))
+    /// The result of a request that must not be applied: its first one, or a refusal if that is no longer known.
+    pub(super) fn repeated(
+        &self,
+        key: &RequestKey,
+        status: RequestStatus,
+    ) -> io::Result<Option<command_result::Result>> {
+        let text = match status {
+            RequestStatus::New => return Ok(None),
+            RequestStatus::Answered if planted(Bug::RetryAppliedTwice) => return Ok(None),
+            RequestStatus::Answered => return self.first_result(key).map(Some),
+            RequestStatus::Settled => {
+                "the request was answered before, and its client has declared that it will not repeat it"
+            }
+            RequestStatus::Forgotten => {
+                "the node has evicted this request from its table, and cannot determine whether it was applied before"
+            }
+        };
+        Ok(Some(command_result::Result::Failure(Error::new(ErrorKind::RequestForgotten, text).into())))
     }
 
     /// Commits a batch that has only system entries, with a result that is already known.
@@ -227,17 +228,16 @@ impl Machine {
         request: Option<Request>,
         result: command_result::Result,
     ) -> io::Result<command_result::Result> {
-        let message = wire::CommandResult { result: Some(result) };
         if let Some(request) = &request {
-            let record = RequestRecord::encode(entry.log_id.index, request.settled_below, &message);
+            let record = RequestRecord::encode(entry.log_id.index, request.settled_below, &result);
             batch.put_system(keys::request_entry(&request.key), record);
             request.eviction.add_to(&mut batch);
         }
         self.commit_system(entry, batch)?;
         if let Some(request) = request {
-            self.settle(request, entry.log_id.index, message.encoded_len());
+            self.settle(request, entry.log_id.index, result.encoded_len());
         }
-        Ok(message.result.expect("made just now"))
+        Ok(result)
     }
 
     /// Records the first command of level 1 in its commit, whatever its result is.
@@ -261,7 +261,7 @@ impl Machine {
     }
 
     /// The result that a request got when it was applied.
-    fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
+    pub(super) fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
         let lost = || {
             let text = format!("{}: the stored result of a request is damaged", self.store.path().display());
             io::Error::new(io::ErrorKind::InvalidData, text)
@@ -272,10 +272,13 @@ impl Machine {
         message.result.ok_or_else(lost)
     }
 
-    /// Reloads the table of requests from the store, after the commit that should have recorded some was
-    /// refused.
-    pub(super) fn reload_requests(&mut self) -> Result<()> {
-        let rows = self.store.system_entries(keys::REQUESTS)?;
+    /// Loads the table of requests as of the last applied entry.
+    pub(super) fn load_requests(&mut self) -> Result<()> {
+        let next = self.applied.map_or(0, |applied| applied.index + 1);
+        let mut rows = self.store.system_entries(keys::REQUESTS)?;
+        let later =
+            rows.extract_if(.., |(_, row)| RequestRecord::decode(row).is_some_and(|row| row.index == next));
+        self.partly_stored = later.filter_map(|(name, _)| keys::request_of(&name)).collect();
         self.requests.reload(rows, self.store.system_entries(keys::WATERMARKS)?);
         Ok(())
     }
@@ -364,12 +367,12 @@ pub(super) fn at(command: &wire::Command) -> Batch {
 }
 
 /// The result of a write. Only writes of level 1 have a `tail`.
-pub(super) fn written(outcome: &Outcome, tail: Option<Tail>) -> wire::CommandResult {
+pub(super) fn written(outcome: &Outcome, tail: Option<Tail>) -> command_result::Result {
     let mut result = write_result(outcome);
     if let Some(tail) = tail {
         tail.fill(&mut result);
     }
-    wire::CommandResult { result: Some(command_result::Result::Write(result)) }
+    command_result::Result::Write(result)
 }
 
 /// The last commit before a write, and the count of bytes after the write.
@@ -398,7 +401,12 @@ pub(in crate::raft) fn known_level(store: &Store) -> Result<wire::KnownLevel> {
     known.map_err(|_| damaged(store, "the level of the members cannot be read"))
 }
 
-/// The highest level of any applied command.
+/// Whether a bundle was applied.
+pub(in crate::raft) fn has_bundles(store: &Store) -> Result<bool> {
+    Ok(store.get_system(keys::BUNDLES)?.is_some())
+}
+
+/// The highest level of any applied write.
 pub(in crate::raft) fn used_level(store: &Store) -> Result<u64> {
     number(store, keys::USED_LEVEL)
 }

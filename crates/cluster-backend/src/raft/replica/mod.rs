@@ -6,7 +6,7 @@
 //! | `write` | applies a write |
 //! | `uploads` | long values and writes that arrive in pieces |
 //! | `offsets` | the count of logical bytes |
-//! | `apply_group` | applies many entries at once, if none of them can be refused |
+//! | `bundle` | applies the short writes that share an entry |
 //! | `applier` | the thread that applies entries and installs snapshots |
 //! | `requests` | the applied requests, so that none is applied twice |
 //! | `keys` | the system entries of the state machine in the store |
@@ -19,7 +19,7 @@
 //! | `stopped` | reads the store of a stopped node |
 
 mod applier;
-pub(crate) mod apply_group;
+mod bundle;
 mod directory;
 mod keys;
 mod machine;
@@ -36,7 +36,7 @@ mod write;
 
 pub(crate) use applier::Applier;
 pub(crate) use directory::GroupDirectory;
-pub(in crate::raft) use machine::{known_level, used_level};
+pub(in crate::raft) use machine::{has_bundles, known_level, used_level};
 pub(crate) use namespaces::keyspace;
 pub(crate) use offsets::offset_of;
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};

@@ -6,7 +6,7 @@
 //! Invariant: the count is part of the commit that raises it, so it survives whatever the commit survives.
 
 use pentad_client::wire::complete::{Write, operation::Kind};
-use pentad_engine::{Batch, Store};
+use pentad_engine::Store;
 use pentad_server::backend::offset_of_commits;
 
 use super::keys::{self, OffsetRecord};
@@ -23,12 +23,12 @@ impl Offsets {
     }
 
     /// Adds the record of `write` to its batch, which follows the commit `last`. Returns the count after it.
-    pub(super) fn record(self, batch: &mut Batch, last: u64, write: &Write) -> Self {
+    pub(super) fn record(self, last: u64, write: &Write, add: impl FnOnce(Vec<u8>, Vec<u8>)) -> Self {
         let Some(bytes) = write.kinds().filter_map(written_bytes).reduce(u64::saturating_add) else {
             return self;
         };
         let record = OffsetRecord { sequence: last + 1, before: self.0, after: self.0.saturating_add(bytes) };
-        batch.put_system(keys::offset_entry(record.sequence), record.encode());
+        add(keys::offset_entry(record.sequence), record.encode());
         Self(record.after)
     }
 

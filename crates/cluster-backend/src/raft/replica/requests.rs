@@ -10,7 +10,7 @@
 
 pub(crate) mod eviction;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -72,9 +72,9 @@ pub(super) struct Requests {
     limits: Limits,
     clients: BTreeMap<ClientId, Client>,
     /// The request of each row, by the index of its entry.
-    by_index: BTreeMap<u64, RequestKey>,
+    by_index: BTreeSet<(u64, RequestKey)>,
     /// The client of each watermark, by the index of the entry whose eviction set the watermark.
-    watermarks: BTreeMap<u64, ClientId>,
+    watermarks: BTreeSet<(u64, ClientId)>,
     bytes: u64,
 }
 
@@ -164,21 +164,6 @@ impl Requests {
         }
     }
 
-    /// Whether a row with this many bytes fits without an eviction.
-    pub(super) fn has_bytes_for(&self, bytes: u64) -> bool {
-        self.bytes + bytes <= self.limits.bytes
-    }
-
-    /// Sets the length of a result that was unknown when its row was added. The row may have been removed
-    /// since.
-    pub(super) fn set_bytes(&mut self, (client, number): &RequestKey, bytes: u64) {
-        let row = self.clients.get_mut(client).and_then(|client| client.rows.get_mut(number));
-        if let Some(row) = row {
-            self.bytes = self.bytes - row.bytes + bytes;
-            row.bytes = bytes;
-        }
-    }
-
     fn row(&self, (client, number): &RequestKey) -> Option<Row> {
         self.clients.get(client)?.rows.get(number).copied()
     }
@@ -187,10 +172,10 @@ impl Requests {
         self.clients.get(client)?.watermark
     }
 
-    fn remove(&mut self, (client, number): &RequestKey) {
+    fn remove(&mut self, key @ (client, number): &RequestKey) {
         let Some(client) = self.clients.get_mut(client) else { return };
         let Some(row) = client.rows.remove(number) else { return };
-        self.by_index.remove(&row.index);
+        self.by_index.remove(&(row.index, *key));
         self.bytes -= row.bytes;
     }
 
@@ -199,7 +184,7 @@ impl Requests {
         let client = self.clients.entry(key.0).or_default();
         client.settled_below = client.settled_below.max(row.settled_below);
         if client.rows.insert(key.1, row).is_none() {
-            self.by_index.insert(row.index, key);
+            self.by_index.insert((row.index, key));
             self.bytes += row.bytes;
         }
     }
@@ -207,14 +192,14 @@ impl Requests {
     fn set_watermark(&mut self, id: ClientId, watermark: WatermarkRecord) {
         let client = self.clients.entry(id).or_default();
         if let Some(lower) = client.watermark.replace(watermark) {
-            self.watermarks.remove(&lower.index);
+            self.watermarks.remove(&(lower.index, id));
         }
-        self.watermarks.insert(watermark.index, id);
+        self.watermarks.insert((watermark.index, id));
     }
 
     fn drop_watermark(&mut self, id: &ClientId) {
         if let Some(watermark) = self.clients.get_mut(id).and_then(|client| client.watermark.take()) {
-            self.watermarks.remove(&watermark.index);
+            self.watermarks.remove(&(watermark.index, *id));
         }
     }
 }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use pentad_client::wire::complete::{self as wire, command::Kind, command_result, operation};
 use pentad_engine::Batch;
-use prost::Message as _;
 
 use super::machine::{Machine, Request, Tail, add_entry, at, fatal, is_extended, written};
 use super::{namespaces, previous, uploads};
@@ -55,7 +54,7 @@ impl Machine {
         used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
         let (last, is_extended) = (self.store.sequence().0, is_extended(entry));
         let offsets = match self.is_extended || is_extended {
-            true => self.offsets.record(&mut batch, last, write),
+            true => self.offsets.record(last, write, |name, value| _ = batch.put_system(name, value)),
             false => self.offsets,
         };
         let tail = |offsets| is_extended.then_some(Tail { last, offsets });
@@ -69,11 +68,11 @@ impl Machine {
                 if let Some(request) = request {
                     self.settle(request, entry.log_id.index, result.encoded_len());
                 }
-                Ok(result.result.expect("made just now"))
+                Ok(result)
             }
             // The conditions failed, so the batch was not written, including its system entries.
             Ok(outcome) => {
-                let result = written(&outcome, tail(self.offsets)).result.expect("made just now");
+                let result = written(&outcome, tail(self.offsets));
                 self.answer(entry, at(command), request, result)
             }
             Err(error) if is_of_the_command(&error) => self.refuse(entry, command, request, error.into()),
@@ -111,7 +110,7 @@ impl Machine {
 
 /// Whether every node gets this error, because it follows from the command and the state and not from the
 /// disk.
-fn is_of_the_command(error: &pentad_engine::Error) -> bool {
+pub(super) fn is_of_the_command(error: &pentad_engine::Error) -> bool {
     use pentad_engine::ErrorKind as Engine;
     matches!(
         error.kind(),

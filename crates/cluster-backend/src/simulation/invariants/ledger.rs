@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::raft::types::{CommandResult, LeaderId, LogId, Membership, Payload};
+use crate::raft::types::{CommandResults, LeaderId, LogId, Membership, Payload};
 
 /// The keys of one commit, each with its new value or none.
 pub(in crate::simulation) type Changes = BTreeMap<Bytes, Option<Bytes>>;
@@ -16,7 +16,7 @@ pub(in crate::simulation) struct Ledger {
     pub(super) memberships: BTreeMap<LogId, Membership>,
     pub(super) leaders: BTreeSet<LeaderId>,
     /// The first entry that was applied at each index, with its result.
-    pub(super) applied: BTreeMap<u64, (LogId, CommandResult)>,
+    pub(super) applied: BTreeMap<u64, (LogId, CommandResults)>,
     /// The digest of the first store that was seen at each index.
     pub(super) digests: BTreeMap<u64, u32>,
     /// The bytes of each upload, according to the commands.

@@ -9,7 +9,7 @@ use super::{
     sequences, state_machine_safety,
 };
 use crate::backend::RaftBackend;
-use crate::raft::types::{CommandResult, Entry, LogId, Payload};
+use crate::raft::types::{CommandResults, Entry, LogId, Payload};
 use crate::simulation::cluster::cluster;
 use crate::simulation::executor::{chance, count, fail, is_running};
 
@@ -53,27 +53,21 @@ fn appended(previous: Option<LogId>, entry: &Entry) {
     }
 }
 
-/// A node has applied these entries to `store`.
-pub(crate) fn observe_apply<'e>(
-    applied: impl Iterator<Item = (&'e Entry, &'e CommandResult)>,
-    store: &Store,
-) {
+/// A node has applied this entry to `store`.
+pub(crate) fn observe_apply(entry: &Entry, result: &CommandResults, store: &Store) {
     if !is_running() {
         return;
     }
     let cluster = cluster();
     let ledger = &mut *cluster.ledger.borrow_mut();
-    let mut index = 0;
-    for (entry, result) in applied {
-        index = entry.log_id.index;
-        state_machine_safety::check(ledger, entry, result);
-        if ledger.applied.insert(index, (entry.log_id, result.clone())).is_none() {
-            count("committed entries");
-            sequences::check(ledger, entry, result);
-            // The check recovers a copy of each log, which takes too long for every entry.
-            if chance(100) {
-                durability::check(ledger, entry.log_id);
-            }
+    let index = entry.log_id.index;
+    state_machine_safety::check(ledger, entry, result);
+    if ledger.applied.insert(index, (entry.log_id, result.clone())).is_none() {
+        count("committed entries");
+        sequences::check(ledger, entry, result);
+        // The check recovers a copy of each log, which takes too long for every entry.
+        if chance(100) {
+            durability::check(ledger, entry.log_id);
         }
     }
     // A digest reads the whole store.

@@ -1,18 +1,29 @@
 //! Sequences have no holes: each commit gets the next number, and only its repetitions get that number too.
 
-use pentad_client::wire::complete::{Write, command, command_result, operation::Kind, stage::Step};
+use pentad_client::wire::complete::{Command, Write, command, command_result, operation::Kind, stage::Step};
 use prost::Message as _;
 
 use super::{Changes, Ledger};
-use crate::raft::types::{CommandResult, Entry, Payload};
+use crate::command::unbundle;
+use crate::raft::types::{CommandResults, Entry, Payload};
 use crate::simulation::executor::{count, fail};
 
-pub(super) fn check(ledger: &mut Ledger, entry: &Entry, result: &CommandResult) {
+pub(super) fn check(ledger: &mut Ledger, entry: &Entry, results: &CommandResults) {
     let Payload::Normal(command) = &entry.payload else { return };
-    let Some(command::Kind::Write(write) | command::Kind::ExtendedWrite(write)) = &command.0.kind else {
+    let Some(command::Kind::Commands(bundle)) = &command.0.kind else {
+        return check_one(ledger, entry, &command.0, &results[0]);
+    };
+    for (command, result) in unbundle(bundle).expect("a bundle").iter().zip(results) {
+        count("bundled writes");
+        check_one(ledger, entry, command, result);
+    }
+}
+
+fn check_one(ledger: &mut Ledger, entry: &Entry, command: &Command, result: &command_result::Result) {
+    let Some(command::Kind::Write(write) | command::Kind::ExtendedWrite(write)) = &command.kind else {
         return;
     };
-    let Some(command_result::Result::Write(result)) = &result.0.result else { return };
+    let command_result::Result::Write(result) = result else { return };
     if let Some(Kind::Stage(stage)) = write.kinds().next()
         && let Some(Step::Piece(bytes) | Step::Part(bytes)) = &stage.step
     {

@@ -37,3 +37,12 @@ pub(crate) fn pattern(length: usize) -> Bytes {
 pub(crate) fn send(upload: &mut Box<dyn Upload>, bytes: &[u8]) {
     block_in_place(|| upload.write(bytes)).unwrap();
 }
+
+/// Increments a counter with many calls at once. Each acknowledged call must get a number of its own.
+pub(crate) async fn burst(keyspace: &Arc<dyn Keyspace>) {
+    let calls = (0..100).map(|_| commit(keyspace, |batch| batch.increment("burst", 1)));
+    let outcomes = futures_util::future::join_all(calls).await;
+    let mut numbers = Vec::from_iter(outcomes.into_iter().map(|outcome| outcome.unwrap().counter.unwrap()));
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(numbers[0]..numbers[0] + 100));
+}

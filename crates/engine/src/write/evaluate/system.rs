@@ -55,10 +55,29 @@ impl<'g> Evaluation<'g> {
     }
 
     /// The outcome of a plan, with the end of the log before it.
-    fn outcome_of(&self, plan: &Plan<'g>) -> Outcome {
+    pub(crate) fn outcome_of(&self, plan: &Plan<'g>) -> Outcome {
         let Plan { applied, sequence, deleted, counter, renewed, .. } = *plan;
         let (tail, previous) = (self.state.published.tail(), plan.previous.clone());
         Outcome { applied, sequence, tail, deleted, counter, renewed, previous }
+    }
+
+    /// Adds system entries to the plan of a batch, whether it was applied or not.
+    pub(crate) fn add_records(
+        &mut self,
+        batch: &Batch,
+        plan: &mut Plan<'g>,
+        entries: impl ExactSizeIterator<Item = (Vec<u8>, Option<Vec<u8>>)>,
+    ) {
+        self.time = self.time.max(batch.at.unwrap_or_default());
+        plan.time = self.time;
+        plan.items.reserve_exact(entries.len());
+        for (key, value) in entries {
+            let value = value
+                .map_or(ItemValue::Tombstone, |value| ItemValue::Owned(PayloadBytes::Owned(value.into())));
+            let item =
+                Item { hash: Space::System.hash(&key), key: ItemKey::OwnSystem(key), value, deadline: None };
+            plan.take(item, self.state.log.identity.alignment.bytes());
+        }
     }
 
     /// The plan of a request that has a result already. It writes nothing, but waits for the sync of its group.

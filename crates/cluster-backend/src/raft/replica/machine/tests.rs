@@ -16,8 +16,8 @@ use super::*;
 use crate::env::DiskPath;
 use crate::raft::types::{LeaderId, Member, Membership, NodeId};
 
+mod bundles;
 mod extended;
-mod full_disk;
 
 const RETENTION: pentad_engine::Retention = pentad_engine::Retention::Automatic;
 
@@ -185,7 +185,7 @@ fn what_is_written_to_namespaces_is_there_and_what_names_none_is_refused() {
     .unwrap();
     let results: Vec<_> = (0..)
         .zip(about_namespaces())
-        .map(|(index, kind)| match machine.apply(&command(index, None, kind)).unwrap().0.result.unwrap() {
+        .map(|(index, kind)| match machine.apply(&command(index, None, kind)).unwrap().remove(0) {
             command_result::Result::Write(result) => Ok((result.applied, result.sequence, result.deleted)),
             command_result::Result::Failure(failure) => Err(failure.kind()),
             other => panic!("{other:?}"),
@@ -219,66 +219,6 @@ fn what_is_written_to_namespaces_is_there_and_what_names_none_is_refused() {
     assert_eq!(value(&b, "from").as_deref(), Some(&b"a"[..]));
 }
 
-/// Writes that can be applied together, mixed with expiries, repetitions and evicted requests.
-fn runs() -> Vec<Entry> {
-    let delete = |key: String| operation::Kind::Delete(wire::Delete { key: key.into() });
-    let mut log = log();
-    for index in u64::try_from(log.len()).unwrap()..170 {
-        let end = (index % 6 == 0).then_some(1_000 + index * 10 + 15);
-        let key = format!("k{}", index % 7);
-        let kind = match index % 23 {
-            0 => Kind::Clock(wire::Nothing {}),
-            1 => write(vec![operation::Kind::Increment(wire::Increment { key: "n".into(), delta: 2 })]),
-            3 | 9 => write(vec![delete(key)]),
-            4 => write(Vec::new()),
-            _ => write(vec![put(&key, &format!("{index}"), end), put("both", "v", None)]),
-        };
-        let client = u8::try_from(index % 4).unwrap();
-        // Some requests are repeated immediately.
-        let number = if index % 19 == 0 { index - 4 } else { index };
-        log.push(command(index, (index % 5 != 0).then_some((client, number)), kind));
-    }
-    log
-}
-
-/// A node that lags behind applies many entries at once, others apply them one by one. Both must reach the
-/// same state.
-#[test]
-fn f18_f20_entries_that_are_applied_together_come_to_what_they_come_to_alone() {
-    let dir = tempfile::tempdir().unwrap();
-    let log = runs();
-    for (name, limits) in [
-        ("roomy", Limits::default()),
-        ("narrow", Limits { rows: 2, bytes: 1 << 20, watermarks: 2 }),
-        ("short", Limits { rows: 100, bytes: 400, watermarks: 2 }),
-    ] {
-        let begin = |what: &str| {
-            let path = dir.path().join(format!("{name}-{what}"));
-            let mut machine =
-                Machine::load(open_store(&DiskPath::new(&path), true, Default::default()).unwrap()).unwrap();
-            machine.requests = machine.requests.limited(limits);
-            machine
-        };
-        let mut alone = begin("alone");
-        let expected: Vec<_> = log.iter().map(|entry| alone.apply(entry).unwrap()).collect();
-        for at_once in [2, 5, 1_000] {
-            let mut together = begin(&format!("{at_once}"));
-            let (mut results, mut longest) = (Vec::new(), 0);
-            while results.len() < log.len() {
-                let next = log[results.len()..].iter().take(at_once);
-                let some = together.apply_some(next).unwrap();
-                longest = longest.max(some.len());
-                results.extend(some);
-            }
-            assert_eq!(results, expected, "{name}, {at_once}");
-            assert_eq!(contents(together.store()), contents(alone.store()), "{name}, {at_once}");
-            assert_eq!(together.requests, alone.requests, "{name}, {at_once}");
-            assert!(longest > 1 || name == "short", "{name}: {longest} went together");
-            assert_eq!(commits(together.store()), commits(alone.store()), "{name}, {at_once}");
-        }
-    }
-}
-
 /// The complete batch log as text.
 fn commits(store: &Store) -> Vec<String> {
     let oldest = store.oldest_batch().expect("some are retained");
@@ -305,7 +245,7 @@ fn f14_f24_a_write_whose_answer_no_message_holds_is_refused_and_changes_nothing(
         index += 1;
         let Kind::Write(write) = write(operations) else { unreachable!() };
         let kind = Kind::Write(wire::Write { previous, ..write });
-        machine.apply(&command(index, Some((1, number)), kind)).unwrap().0.result.unwrap()
+        machine.apply(&command(index, Some((1, number)), kind)).unwrap().remove(0)
     };
     let refused = [vec![delete("a"), delete("b")], vec![put("c", &long, None), delete("c"), delete("a")]];
     for (number, operations) in (3..).zip(refused) {

@@ -8,10 +8,7 @@ use std::collections::BTreeMap;
 use pentad_engine::Batch;
 
 use super::{ClientId, Requests};
-use crate::raft::replica::keys::{RequestKey, WatermarkRecord, request_entry, watermark_entry};
-
-/// A commit with at most this many removed entries does not count as long.
-const ENTRIES_FEW: usize = 64;
+use crate::raft::replica::keys::{RequestKey, SystemEntry, WatermarkRecord, request_entry, watermark_entry};
 
 #[derive(Debug, Default)]
 pub(in crate::raft::replica) struct Eviction {
@@ -64,7 +61,7 @@ impl Eviction {
         let is_new = |client: &&ClientId| table.watermark(client).is_none();
         let mut count = table.watermarks.len() + self.raised.keys().filter(is_new).count();
         count -= usize::from(self.settled.is_some());
-        for client in table.watermarks.values() {
+        for (_, client) in &table.watermarks {
             if count <= table.limits.watermarks {
                 return;
             }
@@ -80,11 +77,6 @@ impl Eviction {
             self.raised.remove(&client);
             self.dropped.push(client);
         }
-    }
-
-    /// Whether this removes so many entries that the commit is long.
-    pub(in crate::raft::replica) fn is_long(&self) -> bool {
-        self.rows.len() + self.raised.len() + self.dropped.len() > ENTRIES_FEW
     }
 
     pub(super) fn rows(&self) -> &[RequestKey] {
@@ -108,8 +100,8 @@ impl Eviction {
         self.rows.iter().map(|(client, _)| client).chain(&self.dropped)
     }
 
-    /// The changed system entries: their names, and their new values or `None` if they are deleted.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_ {
+    /// The changed system entries.
+    pub(in crate::raft::replica) fn entries(&self) -> impl Iterator<Item = SystemEntry> + '_ {
         let rows = self.rows.iter().map(|key| (request_entry(key), None));
         let raised =
             self.raised.iter().map(|(client, watermark)| (watermark_entry(client), Some(watermark.encode())));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pentad_client::wire::complete::CommandResult;
+use pentad_client::wire::complete::{Nothing, command_result};
 use pentad_testkit::{Random, until};
 
 use super::*;
@@ -35,8 +35,9 @@ impl Stored {
                 None => drop(self.entries.remove(&name)),
             }
         }
-        let mut record = RequestRecord::encode(self.index, settled_below, &CommandResult::default());
-        record.resize(record.len() + bytes, 0);
+        let mut record =
+            RequestRecord::encode(self.index, settled_below, &command_result::Result::Clock(Nothing {}));
+        record.resize(16 + bytes, 0);
         self.entries.insert(super::super::keys::request_entry(&key), record);
         let bytes = bytes.try_into().unwrap();
         self.table.apply(&eviction, key, Row { index: self.index, settled_below, bytes });

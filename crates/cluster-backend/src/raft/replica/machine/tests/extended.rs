@@ -96,7 +96,7 @@ fn an_upload_is_committed_whole_or_refused_and_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = loaded(dir.path(), true);
     for (index, (kind, refusal)) in (0..).zip(script()) {
-        match (machine.apply(&command(index, None, kind)).unwrap().0.result.unwrap(), refusal) {
+        match (machine.apply(&command(index, None, kind)).unwrap().remove(0), refusal) {
             (command_result::Result::Write(_), None) => {}
             (command_result::Result::Failure(failure), Some(text)) if failure.message.contains(text) => {}
             other => panic!("entry {index}: {other:?}"),
@@ -124,12 +124,8 @@ fn offsets_count_the_bytes_of_puts_from_the_first_write_of_level_1_on() {
     let puts = |key| write(vec![put(key, "123456789", None)]);
     let kinds = [puts("a"), tail(), puts("b"), puts("c"), tail(), delete(), tail(), delete(), tail()];
     let log: Vec<_> = (0..).zip(kinds).map(|(index, kind)| command(index, None, kind)).collect();
-    let mut results = Vec::new();
-    while results.len() < log.len() {
-        results.extend(machine.apply_some(&log[results.len()..]).unwrap());
-    }
-    let tails = results.into_iter().filter_map(|result| match result.0.result {
-        Some(command_result::Result::Write(result)) => Some(result.tail).filter(|tail| *tail > 0),
+    let tails = log.iter().filter_map(|entry| match machine.apply(entry).unwrap().remove(0) {
+        command_result::Result::Write(result) => Some(result.tail).filter(|tail| *tail > 0),
         other => panic!("{other:?}"),
     });
     assert_eq!(tails.collect::<Vec<_>>(), [16, 68, 84, 84]);

@@ -1,0 +1,40 @@
+//! Commits a group for a replica, which stores the result of each batch in the frame of that batch.
+//!
+//! Invariant: a crash keeps a prefix of the group, and each batch of that prefix has its record, even a refused one.
+
+use super::batch::{Batch, Outcome};
+use super::committer::Committer;
+use super::evaluate::Evaluation;
+use super::job::check_limits;
+use super::step::Step;
+use crate::error::Result;
+use crate::log::writer::{WriteFailure, WritePurpose};
+
+/// Gets the result of a batch, and adds system entries to its frame. `None` deletes an entry.
+pub(crate) type Recorder<'r> =
+    dyn FnMut(Result<Outcome>, &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) -> Result<()> + 'r;
+
+impl Committer {
+    /// See [`Store::commit_recorded`](crate::Store::commit_recorded).
+    pub(crate) fn commit_recorded(&self, batches: &[Batch], record: &mut Recorder<'_>) -> Result<()> {
+        let state = &*self.state;
+        let only_deletes = batches.iter().all(|batch| batch.contents.summary.deletes == batch.len());
+        let purpose = if only_deletes { WritePurpose::Delete } else { WritePurpose::Ordinary };
+        self.with_log_writer(|writer| {
+            let time = state.time.now();
+            let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches.iter());
+            let (mut steps, mut entries) = (Vec::with_capacity(batches.len()), Vec::new());
+            for batch in batches {
+                let planned = check_limits(batch, &state.options).and_then(|()| evaluation.plan(batch));
+                let result = planned.as_ref().map(|plan| evaluation.outcome_of(plan)).map_err(Clone::clone);
+                record(result, &mut entries).map_err(WriteFailure::Refused)?;
+                let mut plan = planned.unwrap_or_default();
+                evaluation.add_records(batch, &mut plan, entries.drain(..));
+                steps.push(Step::Commit(plan));
+            }
+            self.write_group(writer, &steps, &evaluation.into_streams(), time, false, purpose)
+        })?;
+        state.wakeups.notify();
+        Ok(())
+    }
+}
