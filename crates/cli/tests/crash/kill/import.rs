@@ -7,7 +7,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pentad_testkit::Random;
 use rustix::process::{Pid, Signal, kill_process};
@@ -83,7 +83,10 @@ fn stop_imports(name: &str, signal: Signal, rounds: u64) {
     for round in 0..rounds {
         let context = &format!("seed {seed}, round {round}");
         let rows: Vec<String> = (0..ROWS).map(|number| row(round, number)).collect();
+        let begun = Instant::now();
         let (acknowledged, status) = import_and_stop(&sandbox, &rows, held_back(round), signal, &mut random);
+        // After a second without a sync, an import commits the rows that it has.
+        let may_have_stalled = begun.elapsed() >= Duration::from_secs(1);
         if !path.exists() {
             assert_eq!(acknowledged, 0, "{context}: acknowledged without a store");
             continue;
@@ -106,7 +109,7 @@ fn stop_imports(name: &str, signal: Signal, rounds: u64) {
         let count = kept.len() as u64;
         assert!(count >= acknowledged, "{context}: {acknowledged} rows acknowledged, {count} there");
         assert!(
-            closed || count.is_multiple_of(BATCH) || count == ROWS,
+            closed || may_have_stalled || count.is_multiple_of(BATCH) || count == ROWS,
             "{context}: {count} rows is half a batch"
         );
         assert!(status.code() != Some(0) || count == ROWS, "{context}: success with {count} rows");
