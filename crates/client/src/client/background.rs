@@ -44,15 +44,15 @@ impl Background {
 }
 
 /// Polls `future` in the context of `runtime`, if there is one.
-pub(super) async fn drive<F: Future>(runtime: Option<&Handle>, future: F) -> F::Output {
-    let mut future = pin!(future);
-    poll_fn(|context| {
+pub(super) fn drive<F: Future>(runtime: Option<&Handle>, future: F) -> impl Future<Output = F::Output> {
+    // Boxed, because each caller would copy a future of several KiB into its own.
+    let mut future = Box::pin(future);
+    poll_fn(move |context| {
         let Some(runtime) = runtime else { return future.as_mut().poll(context) };
         let _context = runtime.enter();
         // A task of Tokio gets a new budget only when it yields, and a caller that blocks does not yield.
         pin!(unconstrained(future.as_mut())).poll(context)
     })
-    .await
 }
 
 impl Client {

@@ -27,6 +27,8 @@ const IN_FLIGHT: usize = 2;
 const WAIT_MAX: Duration = Duration::from_millis(5);
 /// The most bytes of a bundle.
 const BUNDLE_BYTES_MAX: usize = 256 << 10;
+/// The most writes of a bundle. A repeated request reads all results of its bundle.
+const BUNDLE_WRITES_MAX: usize = 512;
 
 type Answer<E> = Result<Option<command_result::Result>, E>;
 type Caller<E> = oneshot::Sender<Answer<E>>;
@@ -81,7 +83,9 @@ fn entries<E>(
     for (command, caller) in proposals.filter(|(_, caller)| !caller.is_closed()) {
         let bytes = bundled_bytes(&command).unwrap_or(usize::MAX);
         match entries.last_mut() {
-            Some(entry) if bytes <= space && *may_bundle => entry.extend([(command, caller)]),
+            Some(entry) if bytes <= space && entry.0.len() < BUNDLE_WRITES_MAX && *may_bundle => {
+                entry.extend([(command, caller)])
+            }
             _ => {
                 entries.push((vec![command], vec![caller]));
                 space = BUNDLE_BYTES_MAX;
@@ -138,6 +142,7 @@ mod tests {
         };
         assert_eq!(sizes(&[1, 0, 1, 9_000, 1, 1, 1], true), [2, 1, 3]);
         assert_eq!(sizes(&[8_000; 40], true), [32, 8]);
+        assert_eq!(sizes(&[1; 600], true), [512, 88]);
         assert_eq!(sizes(&[1, 1], false), [1, 1]);
     }
 

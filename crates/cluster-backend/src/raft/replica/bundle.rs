@@ -1,8 +1,8 @@
 //! Applies a bundle: each write is a commit of its own, and all of them are one write of the store.
 //!
 //! Invariants:
-//! - The commit of a write holds its result, also if the write is refused. A crash may keep only the first commits.
-//!   The replay finds their results, and applies the rest.
+//! - A crash may keep only the first commits. The first one records its result, and so does each whose result is
+//!   more than the next sequence. So the replay finds all their results, and applies the rest.
 //! - Only the last frame changes the applied position and the table of requests. So a replay judges every request
 //!   by the same table as the first attempt.
 
@@ -12,8 +12,9 @@ use std::io;
 use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, command::Kind, command_result};
 use pentad_engine::{Batch, Outcome, Timestamp};
+use prost::Message as _;
 
-use super::keys::{self, RequestKey, RequestRecord, SystemEntry};
+use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestRecord, SystemEntry};
 use super::machine::{Machine, Tail, fatal, request_of, written};
 use super::namespaces;
 use super::requests::{RequestStatus, Row};
@@ -25,53 +26,69 @@ use crate::raft::types::{CommandResults, LogId};
 
 /// A request that the table does not have yet.
 struct New<'c> {
-    key: RequestKey,
-    settled_below: u64,
     write: &'c wire::Write,
     is_extended: bool,
-    /// Whether the store has its result from before a crash.
-    is_stored: bool,
-    result: Option<command_result::Result>,
+    /// The error of a write that never reaches the store.
+    refusal: Option<Box<Error>>,
+}
+
+/// The new requests of one client.
+#[derive(Default)]
+struct Client {
+    settled_below: u64,
+    /// Their positions among all new requests, by number.
+    positions: BTreeMap<u64, usize>,
 }
 
 /// The source of a command's result.
 enum Answer {
-    Known(command_result::Result),
+    Known(Box<command_result::Result>),
     /// The position among the new requests.
     New(usize),
+}
+
+#[derive(Default)]
+struct Plan<'c> {
+    answers: Vec<Answer>,
+    new: Vec<New<'c>>,
+    clients: BTreeMap<[u8; CLIENT_BYTES], Client>,
 }
 
 impl Machine {
     pub(super) fn bundle(&mut self, id: LogId, time_ns: u64, bundle: &Bytes) -> io::Result<CommandResults> {
         let commands = unbundle(bundle)?;
-        let (answers, mut new) = self.look_up(&commands)?;
+        let Plan { answers, mut new, clients } = self.plan(&commands)?;
+        let mut results = self.stored_results(id, new.len())?;
         let mut batches = Vec::with_capacity(new.len() + 1);
-        for request in new.iter_mut().filter(|request| !request.is_stored) {
+        for request in &mut new[results.len()..] {
             let find = |name: &str| namespaces::find(&self.store, name);
             batches.push(match batch_of(request.write, None, &StagedValues::default(), &find) {
                 Err(error) if namespaces::is_of_the_command(&error) => {
-                    request.result = Some(command_result::Result::Failure(error.into()));
+                    request.refusal = Some(Box::new(error));
                     Batch::new()
                 }
                 batch => batch.map_err(fatal)?,
             });
         }
-        let mut last = Batch::new();
-        last.put_system(keys::APPLIED, keys::applied_bytes(&id));
+        let closing = batches.push_mut(Batch::new()).put_system(keys::APPLIED, keys::applied_bytes(&id));
         if commands.is_empty() {
-            last.put_system(keys::BUNDLES, []);
+            closing.put_system(keys::BUNDLES, []);
         }
-        batches.push(last);
         batches[0].at(Timestamp(time_ns));
 
         let (store, before) = (self.store.clone(), (self.offsets, self.is_extended));
-        let (mut sequence, mut next) = (store.sequence().0, 0);
+        let mut last = store.sequence().0;
         let committed = store.commit_recorded(&batches, &mut |outcome, entries| {
-            next += new[next..].iter().take_while(|request| request.is_stored).count() + 1;
-            match new.get_mut(next - 1) {
-                Some(request) => self.record(id, request, outcome, &mut sequence, entries),
-                None => outcome.map(|_| self.settle_all(id, &new, entries)),
+            let Some(request) = new.get_mut(results.len()) else {
+                return outcome.map(|_| self.add_rows(id, &clients, &results, entries));
+            };
+            let result = self.result_of(request, outcome, &mut last, entries)?;
+            if results.is_empty() || result != usual(last) {
+                let record = RequestRecord::encode(id.index, last, &result);
+                entries.push((keys::progress_entry(results.len()), Some(record)));
             }
+            results.push(result);
+            Ok(())
         });
         if let Err(error) = committed {
             (self.offsets, self.is_extended) = before;
@@ -80,18 +97,39 @@ impl Machine {
             }
             return Err(fatal(error.into()));
         }
+        if answers.len() == results.len() {
+            return Ok(results);
+        }
         let result = |answer| match answer {
-            Answer::Known(result) => result,
-            Answer::New(at) => new[at].result.clone().expect("it was recorded"),
+            Answer::Known(result) => *result,
+            Answer::New(at) => results[at].clone(),
         };
         Ok(answers.into_iter().map(result).collect())
     }
 
+    /// The results of those of `count` new requests whose commits a crash has kept.
+    pub(super) fn stored_results(&self, id: LogId, count: usize) -> io::Result<CommandResults> {
+        let (mut results, mut last) = (Vec::with_capacity(count), u64::MAX);
+        while results.len() < count && !planted(Bug::BundleAppliedAgain) {
+            match self.stored_record(&keys::progress_entry(results.len()))? {
+                Some(RequestRecord { index, settled_below: sequence, result }) if index == id.index => {
+                    last = sequence;
+                    results
+                        .push(wire::CommandResult::decode(result)?.result.ok_or_else(|| self.lost_result())?);
+                }
+                _ if last < self.store.sequence().0 => {
+                    last += 1;
+                    results.push(usual(last));
+                }
+                _ => break,
+            }
+        }
+        Ok(results)
+    }
+
     /// Separates new requests from repeated ones.
-    fn look_up<'c>(&self, commands: &'c [wire::Command]) -> io::Result<(Vec<Answer>, Vec<New<'c>>)> {
-        let (mut answers, mut new) = (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()));
-        // For each client: the number below which it has settled in this bundle, and its new requests.
-        let mut clients = BTreeMap::<_, (u64, BTreeMap<u64, usize>)>::new();
+    fn plan<'c>(&self, commands: &'c [wire::Command]) -> io::Result<Plan<'c>> {
+        let Plan { mut answers, mut new, mut clients } = Plan::default();
         for command in commands {
             let (Some(Kind::Write(write) | Kind::ExtendedWrite(write)), Some(request)) =
                 (&command.kind, request_of(command).transpose())
@@ -101,43 +139,40 @@ impl Machine {
             let (key, settled_below) = match request {
                 Ok(request) => request,
                 Err(error) => {
-                    answers.push(Answer::Known(command_result::Result::Failure(error.into())));
+                    answers.push(Answer::Known(Box::new(failure(error))));
                     continue;
                 }
             };
-            let (settled, positions) = clients.entry(key.0).or_default();
+            let Client { settled_below: settled, positions } = clients.entry(key.0).or_default();
             let status = if key.1 < *settled { RequestStatus::Settled } else { self.requests.lookup(&key) };
             if let Some(result) = self.repeated(&key, status)? {
-                answers.push(Answer::Known(result));
+                answers.push(Answer::Known(Box::new(result)));
                 continue;
             }
             let at = *positions.entry(key.1).or_insert(new.len());
             answers.push(Answer::New(at));
             if at == new.len() {
                 *settled = settled_below.max(*settled);
-                let is_stored = self.partly_stored.contains(&key) && !planted(Bug::BundleAppliedAgain);
-                let result = is_stored.then(|| self.first_result(&key)).transpose()?;
                 let is_extended = matches!(command.kind, Some(Kind::ExtendedWrite(_)));
-                new.push(New { key, settled_below, write, is_extended, is_stored, result });
+                new.push(New { write, is_extended, refusal: None });
             }
         }
-        Ok((answers, new))
+        Ok(Plan { answers, new, clients })
     }
 
-    /// Adds the result and the offset to the commit of a request, which follows the commit `last`.
-    fn record(
+    /// The result of a request that follows the commit `last`. Adds its level and its offset to its commit.
+    fn result_of(
         &mut self,
-        id: LogId,
         request: &mut New<'_>,
         outcome: pentad_engine::Result<Outcome>,
         last: &mut u64,
         entries: &mut Vec<SystemEntry>,
-    ) -> pentad_engine::Result<()> {
+    ) -> pentad_engine::Result<command_result::Result> {
         if request.is_extended && !std::mem::replace(&mut self.is_extended, true) {
             entries.push((keys::USED_LEVEL.into(), Some(1_u64.to_be_bytes().into())));
         }
-        let result = match (request.result.take(), outcome) {
-            (Some(refusal), _) => refusal,
+        Ok(match (request.refusal.take(), outcome) {
+            (Some(refusal), _) => failure(*refusal),
             (None, Ok(outcome)) => {
                 if self.is_extended && outcome.applied {
                     let add = |name, value| entries.push((name, Some(value)));
@@ -146,27 +181,44 @@ impl Machine {
                 *last = outcome.sequence.map_or(*last, u64::from);
                 written(&outcome, request.is_extended.then_some(Tail { last: *last, offsets: self.offsets }))
             }
-            (None, Err(error)) if is_of_the_command(&error) => {
-                command_result::Result::Failure(Error::from(error).into())
-            }
+            (None, Err(error)) if is_of_the_command(&error) => failure(error.into()),
             (None, Err(error)) => return Err(error),
-        };
-        let record = RequestRecord::encode(id.index, request.settled_below, request.result.insert(result));
-        entries.push((keys::request_entry(&request.key), Some(record)));
-        Ok(())
+        })
     }
 
-    /// Adds the requests to the table, and deletes those that leave it.
-    fn settle_all(&mut self, id: LogId, new: &[New<'_>], entries: &mut Vec<SystemEntry>) {
-        for New { key, settled_below, result, .. } in new {
-            let eviction = self.requests.plan_eviction(key, *settled_below);
+    /// Adds one row for each client to the table of requests, and deletes the rows that leave it.
+    fn add_rows(
+        &mut self,
+        LogId { index, .. }: LogId,
+        clients: &BTreeMap<[u8; CLIENT_BYTES], Client>,
+        results: &CommandResults,
+        entries: &mut Vec<SystemEntry>,
+    ) {
+        for (id, &Client { settled_below, ref positions }) in clients {
+            let mut requests = positions.iter().map(|(number, at)| (*number, &results[*at]));
+            let Some((highest, result)) = requests.next_back() else { continue };
+            let (numbers, results) = requests
+                .map(|(number, it)| (number, wire::CommandResult { result: Some(it.clone()) }))
+                .unzip();
+            let (key, earlier) = ((*id, highest), EarlierResults { numbers, results });
+            let (record, more) =
+                (RequestRecord::encode(index, settled_below, result), earlier.encode_to_vec());
+            let row = Row { index, settled_below, bytes: (result.encoded_len() + more.len()) as u64 };
+            let eviction = self.requests.plan_eviction(&key, settled_below);
             entries.extend(eviction.entries());
-            let bytes = result.as_ref().map_or(0, |result| result.encoded_len() as u64);
-            self.requests.apply(
-                &eviction,
-                *key,
-                Row { index: id.index, settled_below: *settled_below, bytes },
-            );
+            entries.push((keys::request_entry(&key), Some([record, more].concat())));
+            self.requests.apply(&eviction, key, row);
+            self.requests.add_earlier(&key, earlier.numbers);
         }
     }
+}
+
+/// The result of a put.
+fn usual(sequence: u64) -> command_result::Result {
+    let result = wire::WriteResult { applied: true, sequence: Some(sequence), ..Default::default() };
+    command_result::Result::Write(result)
+}
+
+fn failure(error: Error) -> command_result::Result {
+    command_result::Result::Failure(error.into())
 }

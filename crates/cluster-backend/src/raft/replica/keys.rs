@@ -19,7 +19,7 @@ pub(super) const HIGHEST_ID: &[u8] = b"raft/highest-id";
 pub(super) const RETENTION_WATERMARK: &[u8] = b"raft/batch-floor";
 /// The prefix for requests, followed by the client (16 bytes) and the number (u64 big-endian). The value has
 /// the index of the entry, the number below which the client had settled its requests (both u64 big-endian),
-/// and the `wire::CommandResult`.
+/// the `wire::CommandResult`, and the [`EarlierResults`].
 pub(super) const REQUESTS: &[u8] = b"raft/requests/";
 /// The prefix for clients with forgotten requests, followed by the client (16 bytes). The value has the index
 /// of the entry of the last forgotten request, and the number below which no request is applied any more
@@ -27,6 +27,9 @@ pub(super) const REQUESTS: &[u8] = b"raft/requests/";
 pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
 /// The level that the members know, as a `wire::KnownLevel`.
 pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
+/// The prefix for results within a bundle, followed by the position (u64 big-endian). The value is that of a request,
+/// with the last sequence in place of the settled number.
+const PROGRESS: &[u8] = b"raft/progress/";
 /// Present and empty after the first bundle.
 pub(super) const BUNDLES: &[u8] = b"raft/bundles";
 /// The highest level of any applied write, u64 big-endian; absent for 0.
@@ -101,6 +104,20 @@ impl RequestRecord {
             result: bytes.slice(16..),
         })
     }
+}
+
+/// The other requests of a client in the same bundle, in ascending order.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct EarlierResults {
+    #[prost(uint64, repeated, tag = "14")]
+    pub(super) numbers: Vec<u64>,
+    #[prost(message, repeated, tag = "15")]
+    pub(super) results: Vec<wire::CommandResult>,
+}
+
+/// The name of the entry for a result within a bundle.
+pub(super) fn progress_entry(position: usize) -> Vec<u8> {
+    [PROGRESS, &(position as u64).to_be_bytes()].concat()
 }
 
 /// The value of a watermark entry.

@@ -8,7 +8,6 @@
 //!   or the disk. An error of the disk is therefore never a result. A full disk has written nothing, so the
 //!   same entry is applied again when there is space. Every other disk error ends the node.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use openraft::EntryPayload;
@@ -16,7 +15,7 @@ use pentad_client::wire::complete::{self as wire, command::Kind, command_result}
 use pentad_engine::{Batch, Durability, Outcome, Sequence, Store, Timestamp};
 use prost::Message;
 
-use super::keys::{self, CLIENT_BYTES, RequestKey, RequestRecord};
+use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord};
 use super::offsets::Offsets;
 use super::requests::{Eviction, RequestStatus, Requests, Row};
 use super::uploads::Uploads;
@@ -35,8 +34,6 @@ pub(super) struct Machine {
     highest_id: u64,
     retention_watermark: u64,
     pub(super) requests: Requests,
-    /// The requests of the next entry whose commits a crash has kept.
-    pub(super) partly_stored: BTreeSet<RequestKey>,
     /// Whether a command of level 1 was applied.
     pub(super) is_extended: bool,
     pub(super) offsets: Offsets,
@@ -58,7 +55,6 @@ impl Machine {
             highest_id,
             retention_watermark,
             requests: Requests::default(),
-            partly_stored: BTreeSet::new(),
             is_extended,
             offsets,
             uploads,
@@ -126,10 +122,6 @@ impl Machine {
         };
         self.applied = Some(entry.log_id);
         self.is_extended |= is_extended(entry);
-        if !self.partly_stored.is_empty() {
-            // After a restore or a recovery, another entry may have taken the place of the bundle.
-            self.load_requests().map_err(fatal)?;
-        }
         Ok(result)
     }
 
@@ -261,24 +253,31 @@ impl Machine {
     }
 
     /// The result that a request got when it was applied.
-    pub(super) fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
-        let lost = || {
-            let text = format!("{}: the stored result of a request is damaged", self.store.path().display());
-            io::Error::new(io::ErrorKind::InvalidData, text)
-        };
-        let value = self.store.get_system(keys::request_entry(key)).map_err(|error| fatal(error.into()))?;
-        let record = RequestRecord::decode(&value.ok_or_else(lost)?.into()).ok_or_else(lost)?;
-        let message = wire::CommandResult::decode(record.result).map_err(|_| lost())?;
-        message.result.ok_or_else(lost)
+    fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
+        let row = self.requests.row_of(key).unwrap_or(*key);
+        let result = self.stored_record(&keys::request_entry(&row))?.and_then(|record| {
+            if row == *key {
+                return wire::CommandResult::decode(record.result).ok()?.result;
+            }
+            let EarlierResults { numbers, results } = Message::decode(record.result).ok()?;
+            results.into_iter().nth(numbers.binary_search(&key.1).ok()?)?.result
+        });
+        result.ok_or_else(|| self.lost_result())
     }
 
-    /// Loads the table of requests as of the last applied entry.
+    pub(super) fn stored_record(&self, name: &[u8]) -> io::Result<Option<RequestRecord>> {
+        let value = self.store.get_system(name).map_err(|error| fatal(error.into()))?;
+        value.map(|value| RequestRecord::decode(&value.into()).ok_or_else(|| self.lost_result())).transpose()
+    }
+
+    pub(super) fn lost_result(&self) -> io::Error {
+        let text = format!("{}: the stored result of a request is damaged", self.store.path().display());
+        io::Error::new(io::ErrorKind::InvalidData, text)
+    }
+
+    /// Loads the table of requests from the store.
     pub(super) fn load_requests(&mut self) -> Result<()> {
-        let next = self.applied.map_or(0, |applied| applied.index + 1);
-        let mut rows = self.store.system_entries(keys::REQUESTS)?;
-        let later =
-            rows.extract_if(.., |(_, row)| RequestRecord::decode(row).is_some_and(|row| row.index == next));
-        self.partly_stored = later.filter_map(|(name, _)| keys::request_of(&name)).collect();
+        let rows = self.store.system_entries(keys::REQUESTS)?;
         self.requests.reload(rows, self.store.system_entries(keys::WATERMARKS)?);
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! - Its rows and bytes are limited. The oldest requests in the log are evicted first. An eviction leaves a
 //!   *watermark*: no request of that client up to the highest evicted number is applied any more, because it
 //!   may have been applied before. The number of watermarks is limited too.
+//! - The requests of a client in one bundle share the row of the highest number.
 //! - The store has the results. Memory has only the clients, numbers, positions and lengths.
 
 pub(crate) mod eviction;
@@ -13,9 +14,12 @@ pub(crate) mod eviction;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use prost::Message as _;
 
 pub(super) use self::eviction::Eviction;
-use super::keys::{CLIENT_BYTES, RequestKey, RequestRecord, WatermarkRecord, request_of, watermark_of};
+use super::keys::{
+    CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord, WatermarkRecord, request_of, watermark_of,
+};
 
 /// The limits of the table. They are part of the storage format: with other limits a node would give other
 /// results.
@@ -49,6 +53,8 @@ type ClientId = [u8; CLIENT_BYTES];
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Client {
     rows: BTreeMap<u64, Row>,
+    /// The lower numbers in each row that has several requests, in ascending order.
+    earlier: BTreeMap<u64, Vec<u64>>,
     /// The highest `settled_below` of the rows, including evicted ones that left a higher watermark.
     settled_below: u64,
     watermark: Option<WatermarkRecord>,
@@ -89,6 +95,9 @@ impl Requests {
             if let (Some(key), Some(record)) = (request_of(&name), RequestRecord::decode(&value)) {
                 let RequestRecord { index, settled_below, result } = record;
                 table.insert(key, Row { index, settled_below, bytes: length(&result) });
+                if let Ok(earlier) = EarlierResults::decode(result) {
+                    table.add_earlier(&key, earlier.numbers);
+                }
             }
         }
         for (name, value) in watermarks {
@@ -114,9 +123,9 @@ impl Requests {
         Self { limits, ..self }
     }
 
-    pub(super) fn lookup(&self, (client, number): &RequestKey) -> RequestStatus {
+    pub(super) fn lookup(&self, key @ (client, number): &RequestKey) -> RequestStatus {
         let Some(client) = self.clients.get(client) else { return RequestStatus::New };
-        if client.rows.contains_key(number) {
+        if self.row_of(key).is_some() {
             RequestStatus::Answered
         } else if client.watermark.is_some_and(|watermark| *number < watermark.below) {
             RequestStatus::Forgotten
@@ -124,6 +133,23 @@ impl Requests {
             RequestStatus::Settled
         } else {
             RequestStatus::New
+        }
+    }
+
+    /// The key of the row that has the result of a request.
+    pub(super) fn row_of(&self, key @ (id, number): &RequestKey) -> Option<RequestKey> {
+        let client = self.clients.get(id)?;
+        if client.rows.contains_key(number) {
+            return Some(*key);
+        }
+        let mut later = client.earlier.range(number..).take_while(|_| *number >= client.settled_below);
+        later.find(|(_, earlier)| earlier.binary_search(number).is_ok()).map(|(highest, _)| (*id, *highest))
+    }
+
+    /// Adds lower numbers to the row of a request.
+    pub(super) fn add_earlier(&mut self, (client, highest): &RequestKey, numbers: Vec<u64>) {
+        if !numbers.is_empty() {
+            self.clients.entry(*client).or_default().earlier.insert(*highest, numbers);
         }
     }
 
@@ -175,6 +201,7 @@ impl Requests {
     fn remove(&mut self, key @ (client, number): &RequestKey) {
         let Some(client) = self.clients.get_mut(client) else { return };
         let Some(row) = client.rows.remove(number) else { return };
+        client.earlier.remove(number);
         self.by_index.remove(&(row.index, *key));
         self.bytes -= row.bytes;
     }

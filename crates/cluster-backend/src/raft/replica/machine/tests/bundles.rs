@@ -81,7 +81,7 @@ fn f18_f19_bundled_writes_have_the_results_of_single_entries() {
     // The positions in the log differ.
     let data = |machine: &Machine| {
         let mut all = contents(machine.store());
-        all.retain(|(name, _)| name != keys::APPLIED && !name.starts_with(keys::REQUESTS));
+        all.retain(|(name, _)| !name.starts_with(b"raft/") || name.starts_with(keys::OFFSETS));
         all
     };
     for seed in 0..10 {
@@ -100,7 +100,7 @@ fn f18_f19_bundled_writes_have_the_results_of_single_entries() {
 #[test]
 fn f19_f20_a_replay_completes_a_partly_stored_bundle() {
     let mut parts = 0;
-    for limits in [Limits::default(), Limits { rows: 5, bytes: 200, watermarks: 1 }] {
+    for limits in [Limits::default(), Limits { rows: 1, bytes: 200, watermarks: 1 }] {
         let limited = |machine: Machine| Machine { requests: machine.requests.limited(limits), ..machine };
         let (mut rng, disk) = (Rng::new(1), SimDisk::new(1));
         let mut whole = limited(begin(&disk));
@@ -111,8 +111,9 @@ fn f19_f20_a_replay_completes_a_partly_stored_bundle() {
             for kept in 0..disk.pending(512).len().min(10) {
                 let mut sectors = 0..kept;
                 let mut cut = limited(on(&disk.crash_exact(512, &mut |_| sectors.next().is_some())));
-                parts += usize::from(!cut.partly_stored.is_empty());
                 if cut.applied() < whole.applied() {
+                    parts +=
+                        usize::from(!cut.stored_results(whole.applied().unwrap(), 1).unwrap().is_empty());
                     assert_eq!(next(&mut cut, &bundle).unwrap(), expected, "round {round}, {kept} sectors");
                 }
                 assert_eq!(contents(cut.store()), contents(whole.store()), "round {round}, {kept} sectors");
@@ -120,7 +121,7 @@ fn f19_f20_a_replay_completes_a_partly_stored_bundle() {
             }
         }
     }
-    assert!(parts > 50, "only {parts} power cuts kept a part of a bundle");
+    assert!(parts > 30, "only {parts} power cuts kept a part of a bundle");
 }
 
 /// A store still accepts deletes when it refuses puts, but no delete may overtake a put.
