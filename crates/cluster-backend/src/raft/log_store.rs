@@ -26,8 +26,8 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 
 use super::convert::Wire;
-use super::network::commit_notices::CommitNotices;
-use super::types::{Entry, LogId, Payload, Types, Vote};
+use super::network::pacing::Pacing;
+use super::types::{Entry, LogId, Payload, Types, Vote, is_bundle};
 use crate::env::{DiskPath, DiskPermits};
 use crate::planted::{Bug, planted};
 
@@ -69,7 +69,7 @@ pub(crate) struct LogStore {
     /// The time from the request of an append until it is on stable storage.
     appends: Arc<Durations>,
     permits: Option<DiskPermits>,
-    pub(super) commit_notices: CommitNotices,
+    pub(super) pacing: Pacing,
 }
 
 impl LogStore {
@@ -99,7 +99,7 @@ impl LogStore {
             unwritten: Arc::default(),
             appends: Arc::default(),
             permits: None,
-            commit_notices: CommitNotices::default(),
+            pacing: Pacing::default(),
         };
         // The id is written before the purge, so a power cut can separate the two.
         if let Ok(Some(purged)) = store.id(PURGED) {
@@ -257,7 +257,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.commit_notices.committed(committed.map(|id| id.index));
+        self.pacing.committed(committed.map(|id| id.index));
         // This record only saves time after a restart, so nothing waits for it.
         Ok(self.queue().put_small_later(COMMITTED, stored_entry::encode_id(committed))?)
     }
@@ -271,7 +271,7 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let (mut first, mut records, mut bytes) = (None, Vec::new(), 0);
+        let (mut first, mut records, mut bytes, mut has_bundle) = (None, Vec::new(), 0, false);
         #[cfg(test)]
         let entries = crate::simulation::observe_append(|| self.last_id(), entries);
         let mut is_premature = planted(Bug::AcknowledgedBeforeSync);
@@ -286,11 +286,12 @@ impl RaftLogStorage<Types> for LogStore {
             let record: Bytes = stored_entry::encode(&entry);
             bytes += record.len() as u64;
             records.push(record);
+            has_bundle |= is_bundle(&entry);
         }
         self.wait_for_capacity().await?;
         let unwritten = Arc::clone(&self.unwritten);
         let is_idle = unwritten.fetch_add(bytes, Ordering::Relaxed) == 0;
-        let is_lone = is_idle && records.len() == 1 && bytes <= SHORT_BYTES_MAX;
+        let is_lone = is_idle && records.len() == 1 && !has_bundle && bytes <= SHORT_BYTES_MAX;
         let permit = self.permits.as_ref().filter(|_| is_lone).and_then(DiskPermits::try_take);
         let (appends, begun) = (Arc::clone(&self.appends), Instant::now());
         let done = move |result: pentad_engine::Result<()>| {
@@ -308,7 +309,7 @@ impl RaftLogStorage<Types> for LogStore {
             Some(first) => self.queue().append(first, records, done),
             None => self.queue().flush(done),
         };
-        last.inspect(|&last| self.commit_notices.appended(last));
+        last.inspect(|&last| self.pacing.appended(last));
         asked.map_err(io::Error::from)
     }
 

@@ -104,3 +104,8 @@ pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, NodeId, 
 pub(crate) type Payload = openraft::EntryPayload<Command, NodeId, Member>;
 pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, NodeId, Member>;
+
+/// Whether several writes share this entry.
+pub(super) fn is_bundle(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Normal(it) if matches!(it.0.kind, Some(wire::command::Kind::Commands(_))))
+}

@@ -53,11 +53,11 @@ bugs! {
     follower_reads_alone: FollowerReadsAlone, [Isolation], ["linearizability", "serializability", "expiry"];
     read_before_apply: ReadBeforeApply, [SlowStore], ["linearizability", "serializability", "expiry"];
     clock_read_in_apply: ClockReadInApply, [ClockJump], ["equal digests"];
-    retry_applied_twice: RetryAppliedTwice, [Loss], ["linearizability", "serializability"];
+    retry_applied_twice: RetryAppliedTwice, [Loss], ["bursts", "linearizability", "serializability"];
     requests_not_loaded: RequestsNotLoaded, [Restart], ["equal digests", "state machine safety"];
     position_not_committed: PositionNotCommitted, [Restart], ["equal digests", "state machine safety"];
-    bundle_applied_again: BundleAppliedAgain, [SlowLog, Crash, Blackout], ["equal digests", "state machine safety"];
-    bundle_results_swapped: BundleResultsSwapped, [SlowLog], ["linearizability", "serializability"];
+    bundle_applied_again: BundleAppliedAgain, [Crash, Blackout], ["equal digests", "state machine safety"];
+    bundle_results_swapped: BundleResultsSwapped, [SlowLog], ["bursts"];
     timeout_called_refusal: TimeoutCalledRefusal, [SlowLog], ["linearizability", "serializability"];
     first_condition_only: FirstConditionOnly, [SlowStore], ["serializability"];
     installed_store_not_named: InstalledStoreNotNamed, [Snapshot, Snapshot, Join, Crash], ["nodes run"];

@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::process::Process;
 use super::tasks::spawn_here;
 use super::timers::{pass, timeout};
-use super::workloads::{expiry, lists::Lists, registers::Registers, watches::Watcher};
+use super::workloads::{bursts, expiry, lists::Lists, registers::Registers, watches::Watcher};
 
 /// Runs the random faults of a plan.
 pub(super) fn run(plan: Plan) -> Report {
@@ -44,7 +44,7 @@ async fn faults_under_load() {
     let cluster = cluster();
     let (registers, lists, watcher) =
         (Rc::<Registers>::default(), Rc::<Lists>::default(), Rc::<Watcher>::default());
-    let mut running = vec![spawn_here(expiry::client())];
+    let mut running = vec![spawn_here(expiry::client()), spawn_here(bursts::client())];
     running.extend((0..3).map(|_| spawn_here(Rc::clone(&registers).client())));
     running.extend((0..2).map(|_| spawn_here(Rc::clone(&lists).client())));
     spawn_here(Rc::clone(&watcher).follow());

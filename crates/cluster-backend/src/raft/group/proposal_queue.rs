@@ -4,14 +4,15 @@
 //! that arrives alone. So new proposals gather while earlier batches are undecided. Adjacent short writes of a
 //! batch share one entry.
 //!
-//! Invariant: a proposal never waits for later ones, and at most [`WAIT_MAX`] for earlier ones.
+//! Invariant: a proposal waits at most [`WAIT_MAX`] for earlier ones, and under load as long for later ones.
 
 use std::cell::LazyCell;
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use openraft::AsyncRuntime as _;
 use pentad_client::wire::complete::{Command, command_result};
 use tokio::sync::{mpsc, oneshot};
@@ -25,6 +26,11 @@ use crate::raft::types::CommandResults;
 const IN_FLIGHT: usize = 2;
 /// Bounds the delay on slow disks and links, where more batches have to be in flight.
 const WAIT_MAX: Duration = Duration::from_millis(5);
+/// With this many recent callers, a batch waits for two thirds of them. Answered callers return one after the other,
+/// and the first one would otherwise take a round for itself.
+const CALLERS_MIN: usize = 8;
+/// How long after the last answer they may return.
+const RETURN_MAX: Duration = Duration::from_millis(1);
 /// The most bytes of a bundle.
 const BUNDLE_BYTES_MAX: usize = 256 << 10;
 /// The most writes of a bundle. A repeated request reads all results of its bundle.
@@ -45,6 +51,7 @@ impl<E: Clone + Send + 'static> Proposals<E> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let task = async move {
             let (mut batches, mut waiting) = (FuturesUnordered::new(), Vec::new());
+            let (mut callers, mut last_batch) = (0, 0);
             loop {
                 if batches.len() >= IN_FLIGHT {
                     // The next batch follows in both cases.
@@ -57,6 +64,18 @@ impl<E: Clone + Send + 'static> Proposals<E> {
                         count = receiver.recv_many(&mut waiting, usize::MAX) => if count == 0 { return },
                     }
                 }
+                if callers >= CALLERS_MIN {
+                    let returned = async {
+                        while waiting.len() < callers * 2 / 3
+                            && receiver.recv_many(&mut waiting, usize::MAX).await > 0
+                        {
+                        }
+                    };
+                    let overdue = batches.by_ref().count().then(|_| env::sleep(RETURN_MAX));
+                    drop(env::timeout(WAIT_MAX, select(pin!(returned), pin!(overdue))).await);
+                }
+                let undecided = if batches.is_empty() { 0 } else { last_batch };
+                (callers, last_batch) = ((waiting.len() + undecided).max(callers * 7 / 8), waiting.len());
                 let entries = entries(waiting.drain(..), &may_bundle).into_iter();
                 batches.push(join_all(entries.map(|(command, callers)| answer(write(command), callers))));
             }
@@ -147,7 +166,7 @@ mod tests {
     }
 
     /// The milliseconds at which proposals are written, if they arrive at these and each takes `round`.
-    async fn starts(round: u64, arrivals: [u64; 5]) -> Vec<u128> {
+    async fn starts<const N: usize>(round: u64, arrivals: [u64; N]) -> Vec<u128> {
         let begun = Instant::now();
         let write = move |_| async move {
             let start = begun.elapsed().as_millis();
@@ -166,5 +185,12 @@ mod tests {
     async fn proposals_gather_behind_two_batches_for_a_limited_time() {
         assert_eq!(starts(4, [1, 2, 3, 4, 20]).await, [1, 2, 5, 5, 20]);
         assert_eq!(starts(1000, [1, 2, 3, 4, 20]).await, [1, 2, 7, 7, 20]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_many_callers_a_proposal_waits_a_moment_for_the_others() {
+        let arrivals = [1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 3, 20];
+        assert_eq!(starts(3, arrivals).await[8..], [1, 5, 5, 20]);
+        assert_eq!(starts(1000, arrivals).await[8..11], [1, 7, 7]);
     }
 }

@@ -82,6 +82,6 @@ impl Group {
 
     /// Notifies the other nodes at once that an entry is committed, because a reader waits for it there.
     pub(crate) fn notify_commit(&self, index: u64) {
-        self.log.commit_notices.expedite(index);
+        self.log.pacing.expedite(index);
     }
 }

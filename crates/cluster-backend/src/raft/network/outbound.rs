@@ -25,8 +25,8 @@ use pentad_server::telemetry::Warnings;
 use tonic::Code;
 
 use super::addresses::Addresses;
-use super::commit_notices::Coverage;
 use super::followers::Followers;
+use super::pacing::Coverage;
 use super::pipeline::Pipeline;
 use super::snapshot_sender;
 use super::snapshot_sender::Unsent;
@@ -223,7 +223,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
-            let input = Box::pin(self.network.log.commit_notices.throttle(input, coverage_of));
+            let (input, mut acknowledge) = self.network.log.pacing.throttle(input, coverage_of);
             let mut client = self.client()?;
             let mut opening = wire::AppendRequest {
                 header: Some(self.header()),
@@ -233,7 +233,7 @@ impl RaftNetworkV2<Types> for PeerLink {
             };
             let pipeline = Pipeline::default();
             let time = Arc::clone(&self.network.time);
-            let requests = pipeline.clone().send(input, |request| request.entries.is_empty());
+            let requests = pipeline.clone().send(Box::pin(input), |request| request.entries.is_empty());
             let messages = requests
                 .map(move |request| append_message(std::mem::take(&mut opening), &request, time.lead()));
             let answers = match env::timeout(answer_max, client.append(messages)).await {
@@ -270,6 +270,11 @@ impl RaftNetworkV2<Types> for PeerLink {
                     }
                 },
             );
+            let stream = stream.inspect(move |answer| {
+                if let Ok(Ok(Some(matched))) = answer {
+                    acknowledge(matched.index);
+                }
+            });
             Ok(Box::pin(stream) as BoxStream<'s, Answer>)
         })
     }

@@ -27,7 +27,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::cause::kind_of;
 use crate::raft::log_store::LogStore;
-use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types};
+use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types, is_bundle};
 
 /// Maximum number of entries in a job.
 const ENTRIES_MAX: usize = 256;
@@ -167,7 +167,7 @@ impl RaftStateMachine<Types> for Applier {
             }
             let (done, answer) = oneshot::channel();
             // Only the entries of a leader have a responder.
-            if answers.is_empty() && matches!(chunk[..], [(_, Some(_))]) {
+            if answers.is_empty() && matches!(&chunk[..], [(entry, Some(_))] if !is_bundle(entry)) {
                 self.run_or_send(Job::Apply(chunk, done)).await?;
                 answer.await.map_err(|_| stopped())??;
             } else {

@@ -27,7 +27,7 @@ fn writes(rng: &mut Rng, round: u64, value_bytes: usize) -> Vec<wire::Command> {
         let mut key = || Bytes::from(format!("k{}", rng.index(4)));
         let (keys, value) =
             ([key(), key(), key()], ["1", "2", &"x".repeat(value_bytes)][rng.index(3)].to_owned());
-        let since = rng.index(8 * round as usize + 1) as u64;
+        let since = rng.index(8 * usize::try_from(round).unwrap() + 1) as u64;
         let range =
             wire::RangeUnchanged { bounds: Some(wire::Bounds::prefix("k")), keys: 2, since: since * 9 };
         let condition = match rng.index(12) {
@@ -58,8 +58,11 @@ fn writes(rng: &mut Rng, round: u64, value_bytes: usize) -> Vec<wire::Command> {
         // Only a new request is of level 1, because no bundle records the level of a repeated one.
         let number =
             number - if write.level() == 0 && rng.index(5) == 0 { 2 * rng.index(9) as u64 } else { 0 };
-        let request =
-            wire::RequestId { client: vec![number as u8 % 2; 16].into(), number, settled_below: number - 9 };
+        let request = wire::RequestId {
+            client: vec![u8::from(number % 2 == 1); 16].into(),
+            number,
+            settled_below: number - 9,
+        };
         let kind = if write.level() > 0 { Kind::ExtendedWrite(write) } else { Kind::Write(write) };
         wire::Command { time_ns, request: Some(request), kind: Some(kind), known_level: None }
     };
