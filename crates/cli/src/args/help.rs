@@ -82,7 +82,7 @@ With --json, one object: {\"entries\", \"bytes\", \"streams\", \"seconds\", \"co
 is missing.";
 
 pub(super) const COMPACT: &str = "\
-Overwritten and deleted entries take space while `log` lists their commits, at least the newest 64 MiB. --prune discards
+Overwritten and deleted entries take space while `log` lists their commits, usually the newest 64 MiB. --prune discards
 these commits first; no entry changes. On a full disk, delete entries, then run `compact --prune`.
 
 With --endpoints, each named node compacts its own store while it runs, one node after the other; members that are not

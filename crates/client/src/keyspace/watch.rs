@@ -131,6 +131,10 @@ fn ends(extent: &ExtentResponse) -> (u64, u64) {
 }
 
 fn lost(next: u64, oldest: u64) -> Error {
+    if oldest <= next {
+        let text = format!("this watch was too slow for the keys that expire; resume at {next}");
+        return Error::new(ErrorKind::NotRetained, text);
+    }
     Error::new(ErrorKind::NotRetained, format!("commit {next} is no longer retained; the oldest is {oldest}"))
 }
 

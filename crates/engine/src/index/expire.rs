@@ -46,7 +46,12 @@ impl<E: Entries> Index<E> {
     /// Removes the keys that have expired at `now` from the count, and returns their number. The cost is
     /// proportional to that number.
     pub(crate) fn reap(&self, now: Timestamp) -> u64 {
-        if !self.live_keys().is_due(now) && !self.named_live_keys().is_due(now) {
+        let is_due = {
+            let mut own = self.live_keys();
+            own.expiry_log.advance(now);
+            own.is_due(now)
+        };
+        if !is_due && !self.named_live_keys().is_due(now) {
             return 0;
         }
         // The lock keeps the expiries in order, and before any later write to their keys.

@@ -3,7 +3,7 @@
 //! The log is divided into steps of equal length. A run owes one partial compaction for each step that it has
 //! completed. Log offsets survive a close, so the writes of many small runs add up without a counter on disk.
 //!
-//! Invariant: a run that completes no step does no work here, unless it may have replaced a long stream.
+//! Invariant: a run that completes no step does no work here, unless it writes to a store with long streams.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -43,9 +43,7 @@ impl Maintenance {
             && state.environment.clock.monotonic_ns().saturating_sub(self.started_ns) < SHORT_RUN_NS;
         let (tail, step_bytes) = (state.published.tail(), state.options.segment_bytes / STEPS_PER_SEGMENT);
         let start = tail.0 - state.counters.appended(tail);
-        let has_streams = is_liable
-            && state.counters.may_have_old_streams.load(Ordering::Relaxed)
-            && !self.split_by_streams().0.is_empty();
+        let has_streams = is_liable && start < tail.0 && !self.split_by_streams().0.is_empty();
         if is_liable {
             tail.0 / step_bytes - start / step_bytes + u64::from(has_streams) * PARTS_FOR_STREAMS
         } else {

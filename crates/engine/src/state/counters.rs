@@ -2,7 +2,7 @@
 //!
 //! The counters are independent, so a reader may see them at slightly different moments.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::numbers::LogOffset;
 use crate::progress::Progress;
@@ -10,8 +10,6 @@ use crate::progress::Progress;
 /// Counters since the store was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    /// Whether a commit has put a stream or deleted a key.
-    pub(crate) may_have_old_streams: AtomicBool,
     commits: AtomicU64,
     groups: AtomicU64,
     syncs: AtomicU64,

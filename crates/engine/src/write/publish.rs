@@ -3,7 +3,6 @@
 //! Invariant: the indexes and the batch log know a commit before its sequence is published.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::committer::Committer;
 use super::evaluate::RangeDelete;
@@ -60,14 +59,13 @@ impl Committer {
         let mut changes = large_vec(entries.positions.len());
         let mut placed = entries.positions.iter().zip(&entries.before);
         let (mut live, mut commits) = (0, 0);
-        let (mut has_streams, mut has_deletes) = (false, false);
+        let mut has_streams = false;
         for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
             for ((item, (position, before)), ordinal) in step.items().iter().zip(placed.by_ref()).zip(0..) {
                 if let ItemValue::External { segment: stream, .. } = item.value {
                     segment.refer(stream);
                     has_streams = true;
                 }
-                has_deletes |= matches!(item.value, ItemValue::Tombstone);
                 let bytes = position.end - position.start + u64::from(position.linked_bytes);
                 live += bytes;
                 let commit_position = CommitPosition::Offset(segment.log_offset(position.start));
@@ -106,7 +104,6 @@ impl Committer {
             state.index.apply(&changes, oldest_snapshot, &mut |version| dead.note(version));
         }
         for plan in steps.iter().filter_map(Step::plan) {
-            has_deletes |= !plan.ranges.is_empty() || !plan.dropped.is_empty();
             if let Some(by) = plan.sequence {
                 plan.dropped.iter().for_each(|(keyspace, _)| state.namespaces.mark_dropped(*keyspace, by));
             } else if let [Item { key: ItemKey::System(key), value: ItemValue::Borrowed(value), .. }] =
@@ -117,10 +114,7 @@ impl Committer {
                 state.namespaces.register(name, keyspace);
             }
         }
-        if has_streams || has_deletes {
-            state.counters.may_have_old_streams.store(true, Ordering::Relaxed);
-            writer.active.is_full |= has_streams && writer.context.streams_fill(&segment);
-        }
+        writer.active.is_full |= has_streams && writer.context.streams_fill(&segment);
         // Also on a stopped clock: a visible commit took place no later than now.
         let now = began.max(writer.state.time);
         if now > began {

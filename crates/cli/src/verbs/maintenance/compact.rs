@@ -108,8 +108,8 @@ fn print(global: &Global, node: Option<&str>, report: &CompactReport, pruned: u6
 fn summary(report: &CompactReport) -> String {
     if report.segments_before == 0 {
         // Without this text, zeros would look like a failure after a large delete.
-        let text = "nothing to compact: a segment is kept while `log` lists one of its commits, which covers at \
-             least the newest 64 MiB; --prune discards those commits";
+        let text = "nothing to compact: a segment is kept while `log` lists one of its commits, which usually \
+             covers the newest 64 MiB; --prune discards those commits";
         return text.to_owned();
     }
     format!(

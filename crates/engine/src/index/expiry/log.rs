@@ -14,6 +14,10 @@ use crate::numbers::{Sequence, Timestamp};
 /// The limits of the log: the number of expiries, and the total size of their keys.
 const COUNT_MAX: usize = 16_384;
 const BYTES_MAX: usize = 4 << 20;
+/// Keys that expire together arrive before any watch can read them. So higher limits apply to new items.
+const BURST_NS: u64 = 10_000_000_000;
+const BURST_COUNT_MAX: usize = 1 << 20;
+const BURST_BYTES_MAX: usize = 64 << 20;
 
 /// A key that has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +38,9 @@ pub(crate) struct Forgotten;
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryLog {
     is_on: bool,
-    kept: VecDeque<Expiry>,
+    /// The items, each with the time of its arrival.
+    kept: VecDeque<(Expiry, Timestamp)>,
+    now: Timestamp,
     /// The number of the first item in `kept`.
     first: u64,
     bytes: usize,
@@ -61,9 +67,25 @@ impl ExpiryLog {
             return;
         }
         self.bytes += key.len();
-        self.kept.push_back(Expiry { space, key, deadline, after });
-        while (self.kept.len() > COUNT_MAX || self.bytes > BYTES_MAX)
-            && let Some(oldest) = self.kept.pop_front()
+        self.kept.push_back((Expiry { space, key, deadline, after }, self.now));
+        self.trim(BURST_COUNT_MAX, BURST_BYTES_MAX, self.now);
+    }
+
+    /// Notes the time, and applies the usual limits to old items.
+    #[inline]
+    pub(crate) fn advance(&mut self, now: Timestamp) {
+        if self.is_on {
+            self.now = self.now.max(now);
+            self.trim(COUNT_MAX, BYTES_MAX, Timestamp(self.now.0.saturating_sub(BURST_NS)));
+            if self.kept.capacity() > 4 * self.kept.len().max(COUNT_MAX) {
+                self.kept.shrink_to_fit();
+            }
+        }
+    }
+
+    fn trim(&mut self, count_max: usize, bytes_max: usize, until: Timestamp) {
+        while (self.kept.len() > count_max || self.bytes > bytes_max)
+            && let Some((oldest, _)) = self.kept.pop_front_if(|(_, arrival)| *arrival <= until)
         {
             self.bytes -= oldest.key.len();
             self.first += 1;
@@ -78,13 +100,13 @@ impl ExpiryLog {
     /// The expiry with this number, or `None` if it has not happened yet.
     pub(crate) fn get(&self, number: u64) -> Result<Option<Expiry>, Forgotten> {
         let at = number.checked_sub(self.first).ok_or(Forgotten)?;
-        Ok(usize::try_from(at).ok().and_then(|at| self.kept.get(at)).cloned())
+        Ok(usize::try_from(at).ok().and_then(|at| self.kept.get(at)).map(|(expiry, _)| expiry.clone()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{COUNT_MAX, ExpiryLog, Forgotten, Space};
+    use super::{BURST_BYTES_MAX, BURST_NS, COUNT_MAX, ExpiryLog, Forgotten, Space};
     use crate::numbers::{Sequence, Timestamp};
 
     #[test]
@@ -95,15 +117,21 @@ mod tests {
         };
         log_expiry(&mut log, b"nobody listens");
         log.set_enabled(true);
+        log.advance(Timestamp(5));
         assert_eq!((log.end(), log.get(0)), (0, Ok(None)));
         log_expiry(&mut log, b"first");
         let first = log.get(0).unwrap().unwrap();
         assert_eq!((&first.key[..], first.deadline, first.after), (&b"first"[..], Timestamp(5), Sequence(7)));
         (0..COUNT_MAX).for_each(|_| log_expiry(&mut log, b"more"));
+        log.advance(Timestamp(BURST_NS));
+        assert_eq!(log.get(0), Ok(Some(first)), "a watch has time to read a burst");
+        log.advance(Timestamp(2 * BURST_NS));
         assert_eq!(log.get(0), Err(Forgotten));
         assert!(log.get(1).unwrap().is_some() && log.get(log.end()) == Ok(None));
         let long = vec![b'k'; 65_535];
-        (0..1000).for_each(|_| log_expiry(&mut log, &long));
+        (0..1_100).for_each(|_| log_expiry(&mut log, &long));
+        assert!(log.bytes <= BURST_BYTES_MAX);
+        log.advance(Timestamp(3 * BURST_NS));
         assert!(log.kept.len() < 70 && log.bytes <= crate::index::expiry::log::BYTES_MAX);
         let end = log.end();
         log.set_enabled(false);

@@ -76,4 +76,7 @@ fn f33_a_short_run_frees_the_stream_that_it_deletes() {
     put_stream(&options.open(dir.path()).unwrap(), "key");
     options.open(dir.path()).unwrap().delete("key").unwrap();
     assert_eq!(options.open_read_only(dir.path()).unwrap().stats().stream_bytes, 0);
+    put_stream(&options.open(dir.path()).unwrap(), "key");
+    options.open(dir.path()).unwrap().put("key", "short").unwrap();
+    assert_eq!(options.open_read_only(dir.path()).unwrap().stats().stream_bytes, 0);
 }
