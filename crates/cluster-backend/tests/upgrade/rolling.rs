@@ -219,4 +219,9 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
             load.increments
         );
     }
+
+    drop(nodes);
+    let mut command = Command::new(old.program);
+    let refused = command.arg("--store").arg(directory.join("1")).args(["get", "last"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("newer"), "{refused:?}");
 }

@@ -12,8 +12,8 @@ use crate::processes::handle::Handle;
 use crate::write::batch::{Batch, Expiry, Outcome, Payload};
 use crate::write::future::CommitFuture;
 use crate::write::job::Job;
+use crate::write::leader::recorded::Recorder;
 use crate::write::receipt::Receipt;
-use crate::write::recorded::Recorder;
 use crate::write::stream::StreamWriter;
 
 /// # Writing

@@ -98,12 +98,15 @@ impl Features {
     /// Incompatible: a store may have values in linked segments. The segments of a record log may be such
     /// segments, so their synced bytes must never be cut off.
     pub(crate) const LINKED_SEGMENTS: u64 = 1 << 4;
+    /// Incompatible: the system entries of a replica may describe bundles.
+    pub(crate) const BUNDLES: u64 = 1 << 5;
     /// The incompatible features that this version knows.
     const KNOWN: u64 = Self::NAMED_ENTRIES
         | Self::RECORD_LOG
         | Self::PACKED_ENTRIES
         | Self::COMPRESSED_VALUES
-        | Self::LINKED_SEGMENTS;
+        | Self::LINKED_SEGMENTS
+        | Self::BUNDLES;
 
     /// The features of a new directory.
     pub(crate) fn of(kind: LogKind) -> Self {
@@ -264,8 +267,8 @@ mod tests {
     #[test]
     fn unknown_incompatible_features_are_refused() {
         let mut identity = sample();
-        identity.features.incompatible = 32;
-        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(32)));
+        identity.features.incompatible = 64;
+        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(64)));
         identity.features = Features { compatible: 1, read_only_compatible: 2, incompatible: 0 };
         assert_eq!(Identity::decode(&identity.encode()), Ok(identity));
     }

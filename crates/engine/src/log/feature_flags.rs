@@ -30,16 +30,19 @@ pub(crate) enum Feature {
     CompressedValues,
     /// A store and a record log can have segments in common.
     LinkedSegments,
+    /// The store is a replica that has applied bundles. An older node would misread their results.
+    Bundles,
 }
 
 impl Feature {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::NamedEntries,
         Self::KeyRevisions,
         Self::RangeTombstones,
         Self::PackedEntries,
         Self::CompressedValues,
         Self::LinkedSegments,
+        Self::Bundles,
     ];
 
     fn is_in(self, identity: &Identity) -> bool {
@@ -48,6 +51,7 @@ impl Feature {
             Self::PackedEntries => identity.features.incompatible & Features::PACKED_ENTRIES != 0,
             Self::CompressedValues => identity.features.incompatible & Features::COMPRESSED_VALUES != 0,
             Self::LinkedSegments => identity.features.has_linked_segments(),
+            Self::Bundles => identity.features.incompatible & Features::BUNDLES != 0,
             Self::KeyRevisions => identity.version >= FormatVersion::KEY_REVISIONS,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
@@ -59,6 +63,7 @@ impl Feature {
             Self::PackedEntries => identity.features.incompatible |= Features::PACKED_ENTRIES,
             Self::CompressedValues => identity.features.incompatible |= Features::COMPRESSED_VALUES,
             Self::LinkedSegments => identity.features.incompatible |= Features::LINKED_SEGMENTS,
+            Self::Bundles => identity.features.incompatible |= Features::BUNDLES,
             Self::KeyRevisions => identity.version = identity.version.max(FormatVersion::KEY_REVISIONS),
             Self::RangeTombstones => identity.version = identity.version.max(FormatVersion::RANGE_TOMBSTONES),
         }

@@ -4,6 +4,8 @@
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
 //! later commit.
 
+pub(crate) mod recorded;
+
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -228,7 +230,7 @@ impl Committer {
     }
 
     /// Writes the steps and makes them visible. Returns the end of the log after each commit.
-    pub(super) fn write_group(
+    fn write_group(
         &self,
         writer: &mut LogWriter,
         steps: &[Step<'_>],

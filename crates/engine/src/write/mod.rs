@@ -12,7 +12,7 @@
 //!
 //! [`stream`] writes a long value to its own file before the commit, and [`linking`] refers to values that a
 //! record log has written. [`range_tombstones`] and [`settings`] track the store's own system entries.
-//! [`wire`] and [`receipt`] serve the commits of other processes, and [`recorded`] those of a replica.
+//! [`wire`] and [`receipt`] serve the commits of other processes, and [`leader::recorded`] those of a replica.
 //! [`planted`] holds the bugs that the crash tests must catch.
 
 pub(crate) mod batch;
@@ -22,7 +22,7 @@ pub(crate) mod executor;
 pub(crate) mod future;
 mod item;
 pub(crate) mod job;
-mod leader;
+pub(crate) mod leader;
 mod linking;
 mod overlay;
 mod planted;
@@ -30,7 +30,6 @@ mod publish;
 pub(crate) mod queue;
 pub(crate) mod range_tombstones;
 pub(crate) mod receipt;
-pub(crate) mod recorded;
 mod revision;
 pub(crate) mod settings;
 mod step;

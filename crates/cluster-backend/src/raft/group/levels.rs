@@ -97,7 +97,14 @@ impl Group {
         let are_known = state.members.iter().all(|member| level_of(member, known) >= Some(BUNDLES));
         let are_known = are_known && state.is_leader();
         self.bundling.term.store(if are_known && has_begun { state.term } else { 0 }, Relaxed);
-        Ok(are_known && !has_begun && !state.is_changing && self.bundling.is_wanted.load(Relaxed))
+        // An operator may have stopped a silent member to give it an older version.
+        let (me, silent_max) = (self.me.now().node_id, self.timing.election_min);
+        let all_answer = state.members.iter().all(|it| it.info.id == me || it.is_responsive(silent_max));
+        Ok(are_known
+            && all_answer
+            && !has_begun
+            && !state.is_changing
+            && self.bundling.is_wanted.load(Relaxed))
     }
 
     /// Refuses a new member that could not apply the commands which the cluster has used.

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use futures_util::Stream;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
+use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
@@ -340,6 +341,13 @@ fn unwritten(error: std::io::Error) -> Error {
 
 fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<Types>> {
     let entries = message.entries.into_iter().map(Entry::from_wire).collect::<Result<Vec<_>, _>>()?;
+    // Decoding has dropped such a command, so the log would keep an entry that no version can apply.
+    if entries.iter().any(|entry| matches!(&entry.payload, EntryPayload::Normal(it) if it.0.kind.is_none())) {
+        return Err(Error::new(
+            ErrorKind::Unsupported,
+            "an entry holds a command that this node does not know",
+        ));
+    }
     Ok(AppendEntriesRequest {
         vote: Vote::required(message.vote, "an append has no vote")?,
         prev_log_id: LogId::optional(message.previous)?,

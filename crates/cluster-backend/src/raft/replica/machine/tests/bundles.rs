@@ -156,3 +156,20 @@ fn f09_f18_a_replica_whose_disk_was_full_applies_every_entry_when_space_is_free(
     assert_eq!(machine.requests, large.requests);
     assert_eq!(contents(machine.store()), contents(large.store()));
 }
+
+/// Logs and stores hold these bytes, so they never change.
+#[test]
+fn the_stored_forms_of_a_bundle_stay() {
+    let request = |number| [&b"\x0a\x22\x12\x14\x0a\x100123456789abcdef\x10"[..], &[number]].concat();
+    let put = b"\x1a\x0a\x12\x08\x0a\x06\x0a\x01k\x12\x01v";
+    let bytes = [&b"\x4a\x48"[..], &request(1), put, &request(2), put].concat();
+    let mut machine = begin(&SimDisk::new(1));
+    next(&mut machine, &wire::Command::decode(&*bytes).unwrap()).unwrap();
+    let stored = |prefix| machine.store().system_entries(prefix).unwrap().remove(0).1;
+    assert_eq!(
+        stored("raft/progress/"),
+        &b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x0a\x04\x08\x01\x10\x01"[..]
+    );
+    let results = b"\x0a\x04\x08\x01\x10\x02\x72\x01\x01\x7a\x06\x0a\x04\x08\x01\x10\x01";
+    assert_eq!(stored("raft/requests/")[16..], results[..]);
+}

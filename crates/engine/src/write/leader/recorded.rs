@@ -2,13 +2,14 @@
 //!
 //! Invariant: a crash keeps a prefix of the group, and each batch of that prefix has its record, even a refused one.
 
-use super::batch::{Batch, Outcome};
-use super::committer::Committer;
-use super::evaluate::Evaluation;
-use super::job::check_limits;
-use super::step::Step;
 use crate::error::Result;
+use crate::log::feature_flags::Feature;
 use crate::log::writer::{WriteFailure, WritePurpose};
+use crate::write::batch::{Batch, Outcome};
+use crate::write::committer::Committer;
+use crate::write::evaluate::Evaluation;
+use crate::write::job::check_limits;
+use crate::write::step::Step;
 
 /// Gets the result of a batch, and adds system entries to its frame. `None` deletes an entry.
 pub(crate) type Recorder<'r> =
@@ -21,6 +22,8 @@ impl Committer {
         let only_deletes = batches.iter().all(|batch| batch.contents.summary.deletes == batch.len());
         let purpose = if only_deletes { WritePurpose::Delete } else { WritePurpose::Ordinary };
         self.with_log_writer(|writer| {
+            let (disk, log) = (&*state.environment.disk, &state.log);
+            log.feature_flags.enable(Feature::Bundles, disk, &state.dir, &log.catalog)?;
             let time = state.time.now();
             let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches.iter());
             let (mut steps, mut entries) = (Vec::with_capacity(batches.len()), Vec::new());
