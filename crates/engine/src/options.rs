@@ -289,7 +289,8 @@ impl Options {
     ///
     /// The inputs of a compaction stay on the disk until the next checkpoint. That one is due when they take
     /// twice as many bytes, when the writes pause, and after a requested compaction. A close writes one if the
-    /// log has grown by 1/256 of this size. A checkpoint takes about 25 bytes of disk per key, and twice that
+    /// log has grown by 1/256 of this size, and so does a store that stays idle.
+    /// A checkpoint takes about 25 bytes of disk per key, and twice that
     /// while the next one is written.
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
         self.checkpoint_bytes = bytes;
@@ -304,6 +305,9 @@ impl Options {
     /// The limit does not cover the hash index (12 to 23 bytes per key), which lets a `get` go straight to
     /// its entry. Nor does it cover arrays below 1 MiB, some megabytes for the newest deadlines and older
     /// versions, and one bit per 8 bytes of the segments that were read.
+    ///
+    /// A reader shares the hash index of the checkpoint with other processes. If this option is set and that
+    /// index is no larger, the reader makes a private copy, which is faster.
     ///
     /// The files need Linux and a file system that overwrites in place, such as ext4 or XFS. Elsewhere, and
     /// on a full disk, the index stays in memory, and

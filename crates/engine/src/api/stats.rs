@@ -38,7 +38,7 @@ pub struct Stats {
     pub checkpoint_bytes: u64,
     /// Bytes of the log that the next open must read, because they are newer than the checkpoint.
     pub checkpoint_age_bytes: u64,
-    /// Why the last checkpoint could not be written, or, before the first one is written, why the open could
+    /// Why the last checkpoint could not be written, or, before the first one is written, why the store could
     /// not read an existing one. `None` if neither failed. No data is missing: the log has everything.
     pub checkpoint_failure: Option<String>,
     /// The part of `disk_bytes` in segments that compaction has replaced. The checkpoint still refers to them,
@@ -126,9 +126,7 @@ impl Store {
         let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
         let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
         for segment in state.log.segments.all() {
-            touched_bytes += segment.verified_values().memory_bytes()
-                + segment.frame_starts().memory_bytes()
-                + segment.page_sums().memory_bytes();
+            touched_bytes += segment.memory_bytes();
             hiding_bytes += segment.hiding_bytes();
             let (count, bytes) = match segment.kind {
                 SegmentKind::Stream => (&mut streams, &mut stream_bytes),

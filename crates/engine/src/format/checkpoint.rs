@@ -5,6 +5,8 @@
 //! lies inside the file, and every chunk inside its section. The contents of the sections are defined
 //! elsewhere.
 
+use bytes::{Bytes, BytesMut};
+
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::checksum::{self, Nonce};
 use super::{CHUNK_BYTES, NUMBERS_END, VERSION, magic};
@@ -124,14 +126,45 @@ pub(crate) struct Section {
     pub(crate) length: u64,
     /// For a run, the lengths of its parts; otherwise zeros.
     pub(crate) shape: [u64; 3],
-    pub(crate) chunks: Vec<Chunk>,
+    pub(crate) chunks: Chunks,
 }
 
 /// A part of a section with its own checksum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
+#[repr(C)]
 pub(crate) struct Chunk {
-    pub(crate) length: u32,
-    pub(crate) sum: u32,
+    length: [u8; 4],
+    sum: [u8; 4],
+}
+
+impl Chunk {
+    pub(crate) fn length(&self) -> u64 {
+        u32::from_le_bytes(self.length).into()
+    }
+
+    pub(crate) fn sum(&self) -> u32 {
+        u32::from_le_bytes(self.sum)
+    }
+}
+
+/// The chunk records of a section. They stay in the bytes of the table, because their number grows with the keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Chunks(Bytes);
+
+impl Chunks {
+    pub(crate) fn push(&mut self, length: u32, sum: u32) {
+        let mut records = BytesMut::from(std::mem::take(&mut self.0));
+        records.extend_from_slice([length, sum].map(u32::to_le_bytes).as_flattened());
+        self.0 = records.freeze();
+    }
+}
+
+impl std::ops::Deref for Chunks {
+    type Target = [Chunk];
+
+    fn deref(&self) -> &[Chunk] {
+        bytemuck::cast_slice(&self.0)
+    }
 }
 
 impl SectionKind {
@@ -162,7 +195,7 @@ impl SectionKind {
 
 impl Head {
     /// Completes the head for a table at `table_at`, and returns it with the encoded table.
-    pub(crate) fn seal(self, table: &Table) -> (Self, Vec<u8>) {
+    pub(crate) fn seal(self, table: &Table) -> (Self, Bytes) {
         let bytes = table.encode();
         let count = |length: usize| u32::try_from(length).expect("fewer than 2^32");
         let head = Self {
@@ -172,7 +205,7 @@ impl Head {
             sections: count(table.sections.len()),
             ..self
         };
-        (head, bytes)
+        (head, bytes.into())
     }
 
     /// A head that covers nothing yet.
@@ -271,7 +304,7 @@ impl Head {
     }
 
     /// Decodes the table of this head; `None` if the bytes do not match.
-    pub(crate) fn table(&self, bytes: &[u8]) -> Option<Table> {
+    pub(crate) fn table(&self, bytes: &Bytes) -> Option<Table> {
         if checksum::plain(bytes) != self.table_sum {
             return None;
         }
@@ -303,17 +336,14 @@ impl Table {
             }
             bytes.extend_from_slice(&[0; 16]);
         }
-        for chunk in self.sections.iter().flat_map(|section| &section.chunks) {
-            bytes.extend_from_slice(&chunk.length.to_le_bytes());
-            bytes.extend_from_slice(&chunk.sum.to_le_bytes());
-        }
+        self.sections.iter().for_each(|section| bytes.extend_from_slice(&section.chunks.0));
         for stream in self.segments.iter().flat_map(|segment| &segment.streams) {
             bytes.extend_from_slice(&stream.0.to_le_bytes());
         }
         bytes
     }
 
-    fn decode(bytes: &[u8], segments: usize, sections: usize) -> Option<Self> {
+    fn decode(bytes: &Bytes, segments: usize, sections: usize) -> Option<Self> {
         let (records, rest) = bytes.split_at_checked(segments.checked_mul(SEGMENT)?)?;
         let (parts, mut rest) = rest.split_at_checked(sections.checked_mul(SECTION)?)?;
         let mut table = Self::default();
@@ -321,13 +351,12 @@ impl Table {
             let count = usize::try_from(u32_at(part, 4)).ok()?;
             let (chunks, behind) = rest.split_at_checked(count.checked_mul(CHUNK)?)?;
             rest = behind;
-            let chunk = |chunk: &[u8]| Chunk { length: u32_at(chunk, 0), sum: u32_at(chunk, 4) };
             table.sections.push(Section {
                 kind: SectionKind::from_code(u32_at(part, 0))?,
                 offset: u64_at(part, 8),
                 length: u64_at(part, 16),
                 shape: [u64_at(part, 24), u64_at(part, 32), u64_at(part, 40)],
-                chunks: chunks.chunks_exact(CHUNK).map(chunk).collect(),
+                chunks: Chunks(bytes.slice_ref(chunks)),
             });
             if !is_zero(&part[48..]) {
                 return None;
@@ -357,13 +386,13 @@ impl Table {
     fn fits(&self, head: &Head) -> bool {
         let mut at = length_u64(HEAD_BYTES);
         let sections = self.sections.iter().all(|section| {
-            let chunks: u64 = section.chunks.iter().map(|chunk| u64::from(chunk.length)).sum();
+            let chunks: u64 = section.chunks.iter().map(Chunk::length).sum();
             let is_in_order = section.offset >= at && section.offset.is_multiple_of(ALIGN);
             at = section.offset.saturating_add(section.length);
             is_in_order
                 && at <= head.table_at
                 && chunks == section.length
-                && section.chunks.iter().all(|chunk| u64::from(chunk.length) <= CHUNK_MAX)
+                && section.chunks.iter().all(|chunk| chunk.length() <= CHUNK_MAX)
         });
         let ascend = self.segments.is_sorted_by(|one, next| one.id < next.id);
         let numbers = |segment: &CoveredSegment| {

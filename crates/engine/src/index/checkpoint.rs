@@ -5,13 +5,12 @@
 //! loading.
 
 use std::collections::HashMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use super::entries::Entries;
 use super::expiry::{FrozenLiveKeys, LiveKeys};
 use super::hash::{Bucket, BucketEntry, Groups, SlotTable, TableHeader};
-use super::ordered::{List, OrderedIndex, Run};
+use super::ordered::{List, OrderedIndex, Run, Runs};
 use super::state::Index;
 use super::version::Extent;
 use crate::env::{Helpers, Slab, Trigger};
@@ -20,7 +19,7 @@ use crate::format::range::RangeId;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 
-/// A smaller hash index needs no preload task: lookups load it within milliseconds.
+/// A smaller hash index needs no preload task: lookups copy it within milliseconds, also in a reader.
 const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 
 /// The state of an index at one moment, without the pages of its hash index. The table preserves those pages
@@ -47,33 +46,14 @@ pub(crate) struct FrozenIndex {
     pub(crate) waiting_bytes: Vec<u64>,
 }
 
-/// The pages of a hash index in a checkpoint.
-pub(crate) trait SlotGroups: Debug + Send + Sync {
-    /// The verified bytes of a group of pages. Empty if there is no such group.
-    fn group(&self, number: u64) -> &[u8];
-}
-
-#[derive(Debug)]
-struct GroupsAdapter(Arc<dyn SlotGroups>);
-
-impl Groups for GroupsAdapter {
-    fn group(&self, number: u64) -> &[u8] {
-        self.0.group(number)
-    }
-}
-
 /// The parts of an index, as loaded from a checkpoint.
 #[derive(Debug)]
 pub(crate) struct IndexParts {
-    /// The state of the hash index, and how many entries it has.
-    pub(crate) slots: (u64, u64),
-    pub(crate) groups: Arc<dyn SlotGroups>,
-    /// The runs of each space, newest first.
-    pub(crate) keys: Vec<Run>,
-    pub(crate) hashes: Vec<Run>,
+    pub(crate) slots: TableHeader,
+    pub(crate) groups: Arc<dyn Groups>,
+    /// The runs of the system entries, newest first, and the source of all other runs.
     pub(crate) system: Vec<Run>,
-    pub(crate) named: Vec<Run>,
-    pub(crate) named_hashes: Vec<Run>,
+    pub(crate) runs: Arc<dyn Runs>,
     pub(crate) live: u64,
     /// Pairs of a deadline and a hash, ascending.
     pub(crate) deadlines: Slab<u64>,
@@ -100,11 +80,6 @@ impl FrozenIndex {
     pub(crate) fn groups(&self) -> u64 {
         self.slots.groups().unwrap_or(0)
     }
-}
-
-/// The number of groups of pages of a hash index in this state, or `None` if the state is invalid.
-pub(crate) fn groups_of(slots: (u64, u64)) -> Option<u64> {
-    TableHeader { state: slots.0, len: slots.1 }.groups()
 }
 
 impl<E: Entries> Index<E> {
@@ -150,10 +125,26 @@ impl<E: Entries> Index<E> {
         self.slots.expect_changes(count);
     }
 
-    /// Whether the hash index of the checkpoint is worth a preload task, and takes at most four fifths of
-    /// `memory_bytes`.
-    pub(crate) fn has_slots_to_preload(&self, memory_bytes: u64) -> bool {
-        (PRELOADED_BYTES_MIN..=memory_bytes / 5 * 4).contains(&self.slots.source_bytes())
+    /// Lets lookups copy the hash index of the checkpoint, if it is small or takes at most `bytes_max`. Returns
+    /// whether the copy is worth a preload task.
+    pub(crate) fn copy_slots_within(&self, bytes_max: u64) -> bool {
+        let bytes = self.slots.source_bytes();
+        if bytes <= bytes_max.max(PRELOADED_BYTES_MIN) {
+            self.slots.copy_on_lookup();
+        }
+        (PRELOADED_BYTES_MIN..=bytes_max).contains(&bytes)
+    }
+
+    /// Loads the runs of a space from the checkpoint, unless that has happened.
+    #[inline]
+    pub(crate) fn load_runs(&self, space: Space) {
+        self.ordered(space).load_deferred();
+    }
+
+    /// Verifies the parts of the checkpoint that no call has used yet, and loads all runs.
+    pub(crate) fn verify_checkpoint(&self) {
+        Space::ALL.into_iter().for_each(|space| self.load_runs(space));
+        self.slots.verify();
     }
 
     /// Fires when [`Index::preload_slots`] has work.
@@ -188,7 +179,6 @@ impl<E: Entries> Index<E> {
     /// the keys in collision buckets from the log.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
         let IndexParts { slots, groups, live, deadlines, named_live, named_deadlines, buckets, .. } = parts;
-        let header = TableHeader { state: slots.0, len: slots.1 };
         let expiring = u64::try_from(deadlines.len() / 2).ok()?;
         let named_expiring = u64::try_from(named_deadlines.len() / 2).ok()?;
         let are_pairs = deadlines.len().is_multiple_of(2) && named_deadlines.len().is_multiple_of(2);
@@ -198,17 +188,11 @@ impl<E: Entries> Index<E> {
         let live_keys = LiveKeys::new(live, deadlines, entries.scratch());
         let named_live_keys = LiveKeys::new(named_live, named_deadlines, entries.scratch());
         let mut index = Self::with_live_keys(secret, entries, live_keys, named_live_keys);
-        index.slots = SlotTable::of_checkpoint(secret, header, Arc::new(GroupsAdapter(groups)), helpers)?;
-        // Records from older releases lack the flag for values without a deadline. If no key has a deadline,
-        // merges need not read the log to find out.
-        let own = |runs: Vec<Run>| if expiring == 0 { without_deadlines(runs) } else { runs };
-        index.keys = OrderedIndex::of_runs(own(parts.keys));
-        index.hashes = OrderedIndex::of_runs(own(parts.hashes));
+        index.slots = SlotTable::of_checkpoint(secret, slots, groups, helpers)?;
         index.system = OrderedIndex::of_runs(parts.system);
-        let named =
-            |runs: Vec<Run>| if expiring + named_expiring == 0 { without_deadlines(runs) } else { runs };
-        index.named = OrderedIndex::of_runs(named(parts.named));
-        index.named_hashes = OrderedIndex::of_runs(named(parts.named_hashes));
+        for space in Space::ALL.into_iter().filter(|space| *space != Space::System) {
+            *index.ordered_mut(space) = OrderedIndex::deferring(Arc::clone(&parts.runs), space);
+        }
         let mut by_hash: HashMap<u64, Bucket> = HashMap::new();
         for BucketEntry { hash, address, rank } in buckets {
             let bucket = by_hash.entry(hash).or_default();
@@ -231,8 +215,4 @@ impl<E: Entries> Index<E> {
         drop(garbage);
         Some(index)
     }
-}
-
-fn without_deadlines(runs: Vec<Run>) -> Vec<Run> {
-    runs.into_iter().map(Run::without_deadlines).collect()
 }

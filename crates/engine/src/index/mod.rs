@@ -61,14 +61,14 @@ mod versions_page;
 mod visibility;
 
 pub(crate) use apply::sort_positions;
-pub(crate) use checkpoint::{FrozenIndex, IndexParts, SlotGroups, groups_of};
+pub(crate) use checkpoint::{FrozenIndex, IndexParts};
 pub(crate) use entries::{Entries, Entry, LogReader, Rank};
 pub(crate) use expiry::KeyCount;
 pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
-pub(crate) use hash::BucketEntry;
+pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};
 pub(crate) use lookup_fast_path::{Newest, PendingLookup};
-pub(crate) use ordered::{Direction, Item, KeyWord, Run, RunLayout, Sorter};
+pub(crate) use ordered::{Direction, Item, KeyWord, Run, RunLayout, Runs, Sorter};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;
 pub(crate) use resolve::PreviousVersion;

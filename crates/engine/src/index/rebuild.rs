@@ -15,7 +15,7 @@ use super::entries::{Entries, Rank};
 use super::expiry::Deltas;
 use super::hash::Set;
 use super::key::Change;
-use super::ordered::{Item, Keys, OrderedIndex, RunBuilder, Sorter, record_kind};
+use super::ordered::{Item, Keys, OrderedIndex, Run, RunBuilder, Sorter, SpaceKeys, record_kind};
 use super::state::Index;
 use super::version::{CommitPosition, Extent, Version, VersionKind};
 use crate::env::Scratch;
@@ -84,6 +84,31 @@ impl ScannedEntries {
 
     pub(crate) fn push(&mut self, space: Space, key: &[u8], scanned: ScannedEntry) {
         self.0[space as usize].push(key, scanned);
+    }
+
+    /// A run for each space, with the newest entry of each key if that is a value and `keeps` accepts it. Returns
+    /// `None` if a key is unreadable.
+    pub(crate) fn into_runs(
+        self,
+        entries: &impl Entries,
+        mut keeps: impl FnMut(Space, &[u8], &ScannedEntry) -> bool,
+    ) -> Option<Vec<Run>> {
+        let run_of = |(space, scanned): (Space, Sorter<ScannedEntry>)| {
+            let (scanned, mut current) = (scanned.finish(), CurrentKey::default());
+            let mut run = RunBuilder::new(scanned.prefix(), scanned.len(), entries.scratch());
+            let merged = scanned.merge(
+                |scanned| SpaceKeys { entries, space }.key(scanned.address, <[u8]>::to_vec).map(Some),
+                |key, scanned| {
+                    let is_newest = current.advance(key, scanned.sequence) == Some(None);
+                    if is_newest && scanned.kind != VersionKind::Tombstone && keeps(space, key, &scanned) {
+                        run.push(key, scanned.address, record_kind(scanned.kind));
+                    }
+                    Ok(())
+                },
+            );
+            merged.ok().map(|()| run.finish())
+        };
+        Space::ALL.into_iter().zip(self.0).map(run_of).collect()
     }
 }
 

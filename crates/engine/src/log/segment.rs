@@ -22,6 +22,7 @@ use self::verified_keys::VerifiedKeys;
 use self::verified_values::{SHORT_BYTES, VerifiedValues};
 use super::checkpoint::coverage::SegmentSections;
 use super::checkpoint::page_sums::PageSums;
+use super::frame_reader::FrameReader;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Access, Disk, StoreMap, WeakStoreMap};
 use crate::error::{Error, ErrorKind, Result};
@@ -67,8 +68,10 @@ pub(crate) struct Segment {
     lease: Weak<()>,
     /// The slot in the segment table, to which addresses refer.
     slot: OnceLock<u32>,
-    frame_starts: FrameStarts,
-    page_sums: Mutex<PageSums>,
+    /// The source of the next two fields, if a checkpoint covers the segment.
+    sections: Option<SegmentSections>,
+    frame_starts: OnceLock<FrameStarts>,
+    page_sums: OnceLock<Mutex<PageSums>>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
     verified_keys: Option<VerifiedKeys>,
     preload: OnceLock<Preload>,
@@ -131,8 +134,9 @@ impl Segment {
             payload_checksum: record.payload_checksum,
             lease: Weak::new(),
             slot: OnceLock::new(),
-            frame_starts: FrameStarts::default(),
-            page_sums: Mutex::default(),
+            sections: None,
+            frame_starts: OnceLock::new(),
+            page_sums: OnceLock::new(),
             verified_keys: None,
             preload: OnceLock::new(),
             verified_values,
@@ -149,19 +153,14 @@ impl Segment {
         covered.streams.iter().for_each(|stream| self.refer(*stream));
         self.linked_end.store(covered.linked_end.into(), Ordering::Relaxed);
         self.set_slot(covered.slot);
-        Self {
-            verified_keys: Some(VerifiedKeys::new(covered.end)),
-            frame_starts: FrameStarts::of(parts.starts),
-            page_sums: Mutex::new(parts.page_sums),
-            ..self
-        }
+        Self { verified_keys: Some(VerifiedKeys::new(covered.end)), sections: Some(parts), ..self }
     }
 
     /// The same segment with a longer map.
     pub(crate) fn remapped(&self, map: StoreMap) -> Self {
         Self {
-            frame_starts: self.frame_starts.copy(),
-            page_sums: Mutex::new(self.page_sums().clone()),
+            frame_starts: self.frame_starts().copy().into(),
+            page_sums: Mutex::new(self.page_sums().clone()).into(),
             verified_keys: self.verified_keys.clone(),
             verified_values: VerifiedValues::new(map.length(), SHORT_BYTES),
             map: Mapping::Kept(map),
@@ -189,8 +188,9 @@ impl Segment {
             payload_checksum: self.payload_checksum,
             lease: self.lease.clone(),
             slot: OnceLock::new(),
-            frame_starts: FrameStarts::default(),
-            page_sums: Mutex::default(),
+            sections: None,
+            frame_starts: OnceLock::new(),
+            page_sums: OnceLock::new(),
             verified_keys: None,
             preload: OnceLock::new(),
             verified_values: VerifiedValues::new(0, SHORT_BYTES),
@@ -246,11 +246,9 @@ impl Segment {
         }
     }
 
-    /// Lets first reads load whole extents; see [`Preload`]. Not in a segment of long values: a lookup of
-    /// their keys needs few of its pages, and a read of such a value requests all its pages itself.
+    /// Lets first reads load whole extents; see [`Preload`].
     pub(crate) fn allow_preload(&self) {
-        if self.verified_keys.is_some() && self.kept_map().is_some() && self.page_sums().are_dense(self.end())
-        {
+        if self.verified_keys.is_some() && self.kept_map().is_some() {
             self.preload.get_or_init(|| Preload::new(self.end()));
         }
     }
@@ -263,8 +261,9 @@ impl Segment {
     /// Notes that the page at `offset` is about to be read for the first time since the open.
     #[cold]
     pub(super) fn before_first_read(&self, offset: u64) {
-        if let Some((map, extent)) =
-            self.kept_map().zip(self.preload.get().and_then(|preload| preload.note(offset)))
+        if let Some((map, preload)) = self.kept_map().zip(self.preload.get())
+            && *preload.is_worthwhile.get_or_init(|| self.page_sums().are_dense(self.end()))
+            && let Some(extent) = preload.note(offset)
         {
             map.load(extent);
         }
@@ -298,12 +297,36 @@ impl Segment {
 
     /// The remembered starts of frames.
     pub(crate) fn frame_starts(&self) -> &FrameStarts {
-        &self.frame_starts
+        self.frame_starts.get_or_init(|| {
+            let Some(sections) = &self.sections else { return FrameStarts::default() };
+            sections.starts().map_or_else(|| self.find_frame_starts(sections.end), FrameStarts::of)
+        })
     }
 
-    /// The checksums of its pages.
+    /// Walks the headers up to `end`. A damaged header ends the walk; the reads that need it report it.
+    fn find_frame_starts(&self, end: u64) -> FrameStarts {
+        let (starts, mut at) = (FrameStarts::default(), segment_header::LENGTH);
+        let Some(map) = self.kept_map() else { return starts };
+        let mut frames = FrameReader::up_to(self, map, UNIT, end);
+        while let Ok(Some((header, _))) = frames.header(at) {
+            starts.note(at);
+            at += header.frame_length();
+        }
+        starts
+    }
+
+    /// The memory of its frame starts, its checksums, and the record of its verified values.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.verified_values.memory_bytes()
+            + self.frame_starts.get().map_or(0, FrameStarts::memory_bytes)
+            + self.page_sums.get().map_or(0, |_| self.page_sums().memory_bytes())
+    }
+
+    /// The checksums of its pages. Without them, reads verify whole frames.
     pub(crate) fn page_sums(&self) -> MutexGuard<'_, PageSums> {
-        self.page_sums.lock().unwrap_or_else(PoisonError::into_inner)
+        let load =
+            || Mutex::new(self.sections.as_ref().and_then(SegmentSections::page_sums).unwrap_or_default());
+        self.page_sums.get_or_init(load).lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The address of the entry that starts at `offset`.

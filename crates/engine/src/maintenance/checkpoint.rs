@@ -1,7 +1,8 @@
 //! Writes checkpoints of the indexes, so that an open reads only newer frames.
 //!
-//! A store writes a checkpoint at close, after a requested compaction or a sort, and when its log has grown
-//! enough. Commits wait only while the index is frozen. That is quick, because runs are immutable and the
+//! A store writes a checkpoint at close, after a requested compaction or a sort, when its log has grown
+//! enough, and when it is idle.
+//! Commits wait only while the index is frozen. That is quick, because runs are immutable and the
 //! hash index saves the old contents of a slot before it changes the slot.
 //!
 //! Invariants:
@@ -16,10 +17,11 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
-use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::checkpoint::{CoveredSegment, Head, SectionKind};
 use crate::index::FrozenIndex;
@@ -60,6 +62,8 @@ struct CheckpointState {
     /// The current checkpoint, if this store wrote it and has not mapped its runs yet.
     unmapped: Option<PathBuf>,
     failure: Option<Error>,
+    /// The damage that reads have found in the current checkpoint, if the open took that one.
+    damage: Option<Arc<OnceLock<Error>>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,12 +104,18 @@ impl Checkpoints {
                 last: current,
                 unmapped: None,
                 failure: read_error,
+                damage: found.map(|file| Arc::clone(&file.damage)),
             }),
         }
     }
 
     fn state(&self) -> MutexGuard<'_, CheckpointState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        // A damaged checkpoint counts as missing, so that the store writes a new one.
+        if let Some(damage) = state.damage.take_if(|damage| damage.get().is_some()) {
+            (state.current, state.failure) = (None, damage.get().cloned());
+        }
+        state
     }
 
     /// The length of the current checkpoint and the end of the log that it covers; `None` if the next open
@@ -178,6 +188,15 @@ impl Maintenance {
             && (is_worth_it || (limit == GarbageLimit::Idle && !is_missing && self.index_has_shrunk()))
     }
 
+    /// The idle time after which a new checkpoint should spare other processes the replay of the log; `None` if
+    /// none is needed. The store waits two seconds, or a second for each time that the uncovered log fits into
+    /// the checkpoint. So a large store with rare writes does not keep rewriting its indexes.
+    pub(super) fn renewal_delay(&self) -> Option<Duration> {
+        let ((bytes, _), tail) = (self.checkpoints.current()?, self.state.published.tail());
+        let seconds = bytes.checked_div(self.uncovered_bytes(tail))?.max(2);
+        (self.checkpoint_pays(tail) && self.may_defer(0)).then(|| Duration::from_secs(seconds))
+    }
+
     /// Whether the next open would read an index that is much larger than necessary.
     fn index_has_shrunk(&self) -> bool {
         let last = self.checkpoints.last_written().records;
@@ -200,6 +219,7 @@ impl Maintenance {
     pub(super) fn checkpoint_locked(&self, limit: GarbageLimit) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
+        state.verify_checkpoint()?;
         // A busy store leaves this merge to the merger task, because compactions would wait for it.
         if limit == GarbageLimit::Idle {
             state.index.move_history(state.view());
@@ -223,6 +243,11 @@ impl Maintenance {
         // Otherwise the next open would find recently dead versions among the present ones.
         state.index.move_history(state.view());
         if self.has_pending() || self.checkpoint_pays(writer.tail()) || self.index_has_shrunk() {
+            state.checkpoint_verified.get_or_init(|| state.index.verify_checkpoint());
+            if let Some(loss) = state.lifecycle.poisoned.get() {
+                self.checkpoints.state().failure = Some(loss.clone());
+                return;
+            }
             // The next open does not need the versions that only older views see.
             state.end_history();
             state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
@@ -306,8 +331,13 @@ impl Maintenance {
         self.state.index.thaw();
         let recorded = written.and_then(|(path, bytes)| {
             let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
-            *self.checkpoints.state() =
-                CheckpointState { current, last: current, unmapped: Some(path.clone()), failure: None };
+            *self.checkpoints.state() = CheckpointState {
+                current,
+                last: current,
+                unmapped: Some(path.clone()),
+                failure: None,
+                damage: None,
+            };
             self.remove_checkpoints(Some(&path))
         });
         recorded.inspect_err(|error| {

@@ -8,7 +8,6 @@
 //! stay equal.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use super::tasks::Maintenance;
 use crate::error::Result;
@@ -18,7 +17,7 @@ use crate::index::{Run, RunLayout};
 use crate::log::checkpoint::reader::CheckpointFile;
 
 /// The spaces that can be large.
-const SPACES: [(Space, SectionKind); 4] = [
+pub(crate) const SPACES: [(Space, SectionKind); 4] = [
     (Space::Keys, SectionKind::KeyRun),
     (Space::Hashes, SectionKind::HashRun),
     (Space::Named, SectionKind::NamedRun),
@@ -48,7 +47,6 @@ impl Maintenance {
         else {
             return Ok(());
         };
-        let file = Arc::new(file);
         for (space, kind) in SPACES {
             state.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
         }
@@ -56,8 +54,8 @@ impl Maintenance {
     }
 }
 
-/// The runs of a kind, newest first.
-pub(crate) fn runs_of_checkpoint(file: &Arc<CheckpointFile>, kind: SectionKind) -> Option<Vec<Run>> {
+/// The runs of a kind, newest first. Their records are not verified.
+pub(crate) fn runs_of_checkpoint(file: &CheckpointFile, kind: SectionKind) -> Option<Vec<Run>> {
     let run = |number: usize| {
         let section = &file.table.sections[number];
         let [records, arena_bytes, prefix_bytes] = section.shape;
@@ -65,7 +63,7 @@ pub(crate) fn runs_of_checkpoint(file: &Arc<CheckpointFile>, kind: SectionKind) 
         if shape.bytes() != Some(section.length) {
             return None;
         }
-        let rest = file.bytes(number, shape.read_from())?;
+        let rest = file.bytes(number, shape.read_from()..section.length)?;
         Run::of_checkpoint(shape, file.private(), section.offset, rest)
     };
     file.of_kind(kind).map(run).collect()

@@ -11,7 +11,7 @@
 //! | watch | urgent | wakes watches; starts on demand |
 //! | two preloads | bulk, index | preload segments and the hash index after an open |
 //!
-//! A read-only store has at most the two tasks that preload.
+//! A read-only store has at most the task that preloads segments.
 //!
 //! Invariants: a task that panics poisons its store, so that no caller waits for its work. If a necessary
 //! thread cannot be started, no task keeps running.
@@ -31,6 +31,7 @@ use super::tasks::Maintenance;
 use crate::env::lock::{Condvar, Mutex, MutexGuard, OnceLock};
 use crate::env::{Lane, Task, memory_limit};
 use crate::error::{Error, Result};
+use crate::log::segment::preload::Preload;
 use crate::write::queue::Queue;
 
 /// The background tasks of a store, which end when the store is closed.
@@ -74,13 +75,20 @@ impl Threads {
     pub(crate) fn start(maintenance: &Arc<Maintenance>) -> Result<Self> {
         let state = &maintenance.state;
         let threads = Self::default();
+        // By default, readers share the pages of the checkpoint. A writer will need its own anyway.
+        let allowed = if state.lifecycle.is_read_only() {
+            state.options.index_memory_bytes.unwrap_or(0)
+        } else {
+            u64::MAX
+        };
+        let preloads_slots = state.index.copy_slots_within(allowed.min(memory_limit() / 5 * 4));
         if !state.environment.background {
             return Ok(threads);
         }
         if !state.lifecycle.is_read_only() {
             threads.start_for_writes(maintenance)?;
         }
-        threads.start_preloads(maintenance);
+        threads.start_preloads(maintenance, preloads_slots);
         Ok(threads)
     }
 
@@ -146,7 +154,7 @@ impl Threads {
     }
 
     /// Readers wake these tasks. If the system refuses a thread, the readers do the work themselves.
-    fn start_preloads(&self, maintenance: &Arc<Maintenance>) {
+    fn start_preloads(&self, maintenance: &Arc<Maintenance>, preloads_slots: bool) {
         let state = &maintenance.state;
         if let Some(mut progress) = maintenance.plan_preload() {
             let task = self.add(maintenance, Lane::Bulk, "preloading", move |maintenance, stop| {
@@ -156,10 +164,12 @@ impl Threads {
             let table = state.log.segments.held();
             let preloads = table.all().filter_map(|segment| segment.preload());
             preloads.for_each(|preload| preload.helper.connect(&task));
-            task.wake();
+            if table.all().filter_map(|segment| segment.preload()).any(Preload::is_in_demand) {
+                task.wake();
+            }
         }
         // A separate task, because gets need both the hash index and the segments.
-        if state.index.has_slots_to_preload(memory_limit()) {
+        if preloads_slots {
             let task =
                 self.add(maintenance, Lane::Index, "preloading the hash index", |maintenance, stop| {
                     maintenance.state.index.preload_slots(&|| !stop.is_set());

@@ -1,12 +1,18 @@
 //! Finds the checkpoint for an open, and builds an index from it.
 //!
-//! Invariant: a checkpoint that is damaged, or does not match the existing segments, is ignored, and the
+//! The open verifies only the sections that it reads. The [`source`] verifies the others at their first use.
+//!
+//! Invariant: if the open finds damage in a checkpoint, or the checkpoint does not match the segments, the
 //! indexes are built from the log. Nothing on disk is changed here.
+
+mod replacement;
+mod source;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use self::source::IndexSource;
 use super::rebuild::IndexBuilder;
 use crate::env::{Disk, Environment, Helpers, Scratch, Slab};
 use crate::error::{Error, Result};
@@ -15,11 +21,11 @@ use crate::format::catalog::Catalog;
 use crate::format::checkpoint::SectionKind;
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
-use crate::index::{BucketEntry, Index, IndexParts, SlotGroups, groups_of};
+use crate::index::{BucketEntry, Index, IndexParts};
 use crate::log::checkpoint;
 use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
-use crate::log::checkpoint::page_sums::{PAGE, PageSums};
-use crate::log::checkpoint::reader::{CheckpointFile, Chunks};
+use crate::log::checkpoint::page_sums::PAGE;
+use crate::log::checkpoint::reader::CheckpointFile;
 use crate::log::recovery::followed::{Observed, load_catalog};
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::{Checkpointed, Recovered, recover};
@@ -47,7 +53,7 @@ pub(super) struct Replayed {
     pub(super) segments: Arc<SegmentTable>,
     pub(super) builder: IndexBuilder,
     /// The checkpoint that was used, and its index.
-    pub(super) checkpoint: Option<Arc<CheckpointFile>>,
+    pub(super) checkpoint: Option<Arc<IndexSource>>,
     pub(super) checkpoint_index: Option<Index<LogEntries>>,
     /// The range tombstones that hide entries in that index.
     pub(super) live_ranges: Vec<RangeId>,
@@ -61,12 +67,14 @@ impl FoundCheckpoint {
     }
 }
 
-/// Finds the checkpoints of the store in `dir`. Unreadable ones are ignored.
+/// Finds the checkpoints of the store in `dir`. Unreadable ones are ignored. A checkpoint of at most
+/// `short_bytes` is verified at once.
 pub(super) fn find(
     environment: &Environment,
     dir: &Path,
     store_id: [u8; 16],
     observed: Option<Observed>,
+    short_bytes: u64,
 ) -> Result<FoundCheckpoint> {
     let disk = &*environment.disk;
     let mut found = FoundCheckpoint { helpers: environment.helpers(), ..FoundCheckpoint::default() };
@@ -80,7 +88,7 @@ pub(super) fn find(
     };
     for (_, path) in listed {
         let file = match CheckpointFile::open(disk, &path, store_id) {
-            Ok(Some(file)) => file,
+            Ok(Some(file)) => Arc::new(file),
             Ok(None) => continue,
             // The log has everything. If the disk keeps failing, reading the log fails too.
             Err(error) => {
@@ -92,21 +100,21 @@ pub(super) fn find(
             found.checkpointed.durable_watermark.max(file.head.durable_watermark);
         if found.file.is_none()
             && let Some(covered) = covered_of(&file, &catalog)
-            && file.holds(found.helpers)
+            && (file.length() > short_bytes || file.first_fault().is_none())
         {
             found.checkpointed.covered = Some(covered);
-            found.file = Some(Arc::new(file));
+            found.file = Some(file);
         }
     }
     Ok(found)
 }
 
 /// The checkpoint that an open would try. Its indexes are not verified.
-pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<CheckpointFile>> {
+pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<Arc<CheckpointFile>>> {
     let disk = &*state.environment.disk;
     for (_, path) in checkpoint::reader::list(disk, &state.dir)? {
         let file = CheckpointFile::open(disk, &path, state.log.identity.store_id)?;
-        if let Some(file) = file.filter(|file| covered_of(file, catalog).is_some()) {
+        if let Some(file) = file.map(Arc::new).filter(|file| covered_of(file, catalog).is_some()) {
             return Ok(Some(file));
         }
     }
@@ -150,14 +158,15 @@ pub(super) fn recover_from(
         segments.change(recovered.segments.iter().cloned(), &[]);
         let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
         if let Some(live_ranges) = live_ranges_of(&file)
-            && let Some(index) = index_of(&file, secret, entries, helpers)
+            && let Some(source) = IndexSource::new(file, secret, entries, helpers).map(Arc::new)
+            && let Some(index) = index_of(&source)
         {
             let checkpoint_index = Some(index);
             return Ok(Replayed {
                 recovered,
                 segments,
                 builder,
-                checkpoint: Some(file),
+                checkpoint: Some(source),
                 checkpoint_index,
                 live_ranges,
             });
@@ -167,23 +176,15 @@ pub(super) fn recover_from(
 }
 
 /// The covered part of the log, if the checkpoint matches the catalog.
-fn covered_of(file: &CheckpointFile, catalog: &Catalog) -> Option<Coverage> {
+fn covered_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage> {
     let head = &file.head;
-    let halves = |kind| file.of_kind(kind).next().map_or(Some(Vec::new()), |section| file.halves(section));
-    // Older checkpoints have no checksums of pages.
-    let (starts, mut sums) = (halves(SectionKind::FrameStarts)?, halves(SectionKind::PageSums)?.into_iter());
-    let mut rest = &starts[..];
+    let mut parts = SegmentSections { file: Arc::downgrade(file), end: 0, starts: 0..0, page_sums: 0..0 };
     let mut segments = BTreeMap::new();
     for covered in &file.table.segments {
-        let count = usize::try_from(covered.starts).ok()?;
-        let (own, after) = rest.split_at_checked(count)?;
-        rest = after;
-        let ends = own.last().is_none_or(|last| u64::from(*last) * crate::format::UNIT < covered.end);
-        if !own.is_sorted() || !ends {
-            return None;
-        }
-        let page_sums = PageSums::of(sums.by_ref().take(usize::try_from(covered.end / PAGE).ok()?).collect());
-        segments.insert(covered.id, (covered.clone(), SegmentSections { starts: own.to_vec(), page_sums }));
+        parts.end = covered.end;
+        parts.starts = parts.starts.end..parts.starts.end + u64::from(covered.starts);
+        parts.page_sums = parts.page_sums.end..parts.page_sums.end.checked_add(covered.end / PAGE)?;
+        segments.insert(covered.id, (covered.clone(), parts.clone()));
     }
     let covered = Coverage {
         frame: head.frame,
@@ -194,42 +195,27 @@ fn covered_of(file: &CheckpointFile, catalog: &Catalog) -> Option<Coverage> {
         end: head.end,
         segments,
     };
-    (rest.is_empty() && covered.fits(catalog)).then_some(covered)
-}
-
-#[derive(Debug)]
-struct Slots(Chunks);
-
-impl SlotGroups for Slots {
-    fn group(&self, number: u64) -> &[u8] {
-        self.0.get(number).unwrap_or_default()
-    }
+    covered.fits(catalog).then_some(covered)
 }
 
 /// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.
 fn live_ranges_of(file: &CheckpointFile) -> Option<Vec<RangeId>> {
-    let Some(section) = file.of_kind(SectionKind::HidingRanges).next() else { return Some(Vec::new()) };
     let id = |[sequence, number]: [u64; 2]| Some((Sequence(sequence), u32::try_from(number).ok()?));
-    file.pairs(section)?.into_iter().map(id).collect()
+    file.pairs(SectionKind::HidingRanges)?.into_iter().map(id).collect()
 }
 
 /// The index in a checkpoint; `None` if it cannot be built.
-pub(super) fn index_of(
-    file: &Arc<CheckpointFile>,
-    secret: u64,
-    entries: LogEntries,
-    helpers: Helpers,
-) -> Option<Index<LogEntries>> {
-    let head = &file.head;
-    let chunks = file.chunks(SectionKind::Slots)?;
-    if groups_of(head.slots) != Some(chunks.count()) {
+fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
+    let file = &source.file;
+    let mapped = [SectionKind::SystemRun, SectionKind::Deadlines, SectionKind::NamedDeadlines];
+    if !mapped
+        .into_iter()
+        .flat_map(|kind| file.of_kind(kind))
+        .all(|section| file.verify(section, source.helpers))
+    {
         return None;
     }
-    let pairs = |kind| match file.of_kind(kind).next() {
-        Some(section) => file.pairs(section),
-        None => Some(Vec::new()),
-    };
-    let buckets = pairs(SectionKind::Collisions)?;
+    let buckets = file.pairs(SectionKind::Collisions)?;
     let (buckets, []) = buckets.as_chunks::<2>() else { return None };
     let bucket_entry = |[[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]| {
         let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
@@ -246,7 +232,7 @@ pub(super) fn index_of(
     };
     let (named_live, named_deadlines) = match file.of_kind(SectionKind::NamedDeadlines).next() {
         Some(section) => {
-            let [live, _] = *file.pairs(section)?.first()?;
+            let live = u64::from_le_bytes(*file.bytes(section, 0..8)?.first_chunk()?);
             let section = &file.table.sections[section];
             let count = usize::try_from(section.length / 8).ok()?.checked_sub(2)?;
             (live, Slab::<u64>::in_map(file.private(), section.offset + 16, count)?)
@@ -254,19 +240,16 @@ pub(super) fn index_of(
         None => (0, Slab::default()),
     };
     let parts = IndexParts {
-        slots: head.slots,
-        groups: Arc::new(Slots(chunks)),
-        keys: runs_of_checkpoint(file, SectionKind::KeyRun)?,
-        hashes: runs_of_checkpoint(file, SectionKind::HashRun)?,
+        slots: source.header,
+        groups: Arc::<IndexSource>::clone(source),
+        runs: Arc::<IndexSource>::clone(source),
         system: runs_of_checkpoint(file, SectionKind::SystemRun)?,
-        named: runs_of_checkpoint(file, SectionKind::NamedRun)?,
-        named_hashes: runs_of_checkpoint(file, SectionKind::NamedHashRun)?,
-        live: head.live,
+        live: file.head.live,
         deadlines,
         named_live,
         named_deadlines,
         buckets: buckets.iter().map(bucket_entry).collect::<Option<_>>()?,
-        tombstones: pairs(SectionKind::Tombstones)?.into_iter().map(tombstone).collect::<Option<_>>()?,
+        tombstones: file.pairs(SectionKind::Tombstones)?.into_iter().map(tombstone).collect::<Option<_>>()?,
     };
-    Index::of_parts(secret, entries, parts, helpers)
+    Index::of_parts(source.secret, source.entries.clone(), parts, source.helpers)
 }

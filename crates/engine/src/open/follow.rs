@@ -126,11 +126,11 @@ impl OpenStore {
             range_tombstones: live_tombstones(ranges, &state.index, state.published.sequence()),
             settings: Mutex::new(self.committer.settings()),
         };
-        let checkpoints = Checkpoints::new(checkpoint.as_ref(), None, &state.log.segments);
+        let checkpoints = Checkpoints::new(checkpoint.as_deref(), None, &state.log.segments);
         let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
         self.retire();
         state.lifecycle.begin_writing(Box::new(lock));
-        begin_writes(&maintenance, checkpoint.as_ref())
+        begin_writes(&maintenance, checkpoint.as_deref())
             .and_then(|()| Self::start(maintenance))
             .inspect_err(|_| state.lifecycle.unlock())
     }

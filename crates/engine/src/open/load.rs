@@ -106,7 +106,7 @@ impl OpenStore {
 }
 
 /// Adds advice to an error that reports damage.
-fn with_advice(error: Error) -> Error {
+pub(super) fn with_advice(error: Error) -> Error {
     if error.kind() != ErrorKind::Damaged {
         return error;
     }
@@ -140,7 +140,8 @@ pub(super) fn load(
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
         RecoveryPolicy::Refuse => {
-            let found = checkpoint::find(&environment, &dir, identity.store_id, observed)?;
+            let found =
+                checkpoint::find(&environment, &dir, identity.store_id, observed, short_bytes(options))?;
             if options.whole_history { found.without_index() } else { found }
         }
         RecoveryPolicy::Skip(_) => FoundCheckpoint::default(),
@@ -241,7 +242,8 @@ pub(super) fn load(
             segment.allow_preload();
         }
     }
-    let checkpoints = Checkpoints::new(checkpoint.as_deref(), read_error, &segments);
+    let file = checkpoint.as_ref().map(|source| &*source.file);
+    let checkpoints = Checkpoints::new(file, read_error, &segments);
     let feature_flags = FeatureFlags::load(&identity, &catalog);
     let mut state = StoreState {
         lifecycle: Lifecycle::new(dir.clone(), read_only, poisoned, lock, process),
@@ -267,6 +269,7 @@ pub(super) fn load(
         idle_watches: Default::default(),
         counters,
         background_errors,
+        checkpoint_verified: OnceLock::new(),
         followed: OnceLock::new(),
         compaction_lock: Mutex::default(),
     };
@@ -282,13 +285,17 @@ pub(super) fn load(
         range_tombstones,
         settings,
     };
+    checkpoint.iter().try_for_each(|source| source.attach(&committer.state))?;
+    if file.is_none_or(|file| file.length() <= short_bytes(options)) {
+        committer.state.verify_checkpoint()?;
+    }
     let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
     if read_only {
         // A reader frees nothing, and a short-lived one should not wait until all expired entries have been
         // counted.
         maintenance.state.apply_retention(tail);
     } else {
-        begin_writes(&maintenance, checkpoint.as_deref())?;
+        begin_writes(&maintenance, file)?;
     }
     Ok((maintenance, log_state))
 }
@@ -338,9 +345,9 @@ pub(super) fn check_end(
 }
 
 /// Drops the entries that expired or left the retention while the store was closed, and records its settings.
-/// Removes all checkpoints but `kept`.
+/// Removes all checkpoints but `kept`, and that one too if the open has found damage in it.
 pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFile>) -> Result<()> {
-    maintenance.remove_checkpoints(kept.map(|file| &file.path))?;
+    maintenance.remove_checkpoints(kept.filter(|file| file.damage.get().is_none()).map(|file| &file.path))?;
     let committer = &maintenance.committer;
     let state = &committer.state;
     state.note_expiries();
@@ -354,12 +361,17 @@ pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFi
     Ok(())
 }
 
+/// An array of this length needs no file, and a checkpoint of this length no deferred verification.
+fn short_bytes(options: &Options) -> u64 {
+    (options.segment_bytes / 64).min(1 << 20)
+}
+
 /// The storage for long arrays. A reader creates no files unless the options set a memory limit.
 fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
     if read_only && options.index_memory_bytes.is_none() {
         return Scratch::default();
     }
-    let least = (options.segment_bytes / 64).min(1 << 20);
+    let least = short_bytes(options);
     Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
 }
 

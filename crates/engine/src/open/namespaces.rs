@@ -39,7 +39,8 @@ pub(crate) fn load_namespaces(state: &StoreState) -> Result<()> {
         );
         Error::new(ErrorKind::Damaged, text)
     });
-    state.namespaces.set_recovered(state.index.last_named(), fault);
+    // Intact registrations have every number, and the search would load the runs.
+    state.namespaces.set_recovered(fault.as_ref().and_then(|_| state.index.last_named()), fault);
     Ok(())
 }
 

@@ -164,6 +164,10 @@ fn maintain(follower: &Follower, reload_at_ns: &mut u64) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     let state = &generation.store.state;
+    // Otherwise the first commit after a takeover would wait for this. Every later call reports a failure.
+    if follower.options.shared {
+        state.verify_checkpoint().ok()?;
+    }
     if state.index.maintain(state.view(), Duration::ZERO) {
         return Some(Duration::ZERO);
     }

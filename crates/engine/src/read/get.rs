@@ -283,7 +283,7 @@ impl<'a> PointReader<'a> {
                     {
                         each(Some(found))
                     }
-                    Newest::Absent => each(None),
+                    Newest::Absent => each(reader.absent()?),
                     Newest::Plain(..) | Newest::Unsure => each(one_by_one(target)?),
                 }
             }
@@ -349,7 +349,7 @@ impl<'a> PointReader<'a> {
         if self.key_exists(entry, range_deletes)? { self.verified(entry) } else { None }
     }
 
-    /// Reports a key without an entry, unless a close has released the index meanwhile.
+    /// Reports a key without an entry, unless the index was released or lost meanwhile.
     #[inline(always)]
     fn absent<R>(self) -> Result<Option<R>> {
         self.state.lifecycle.check_open().map(|()| None)

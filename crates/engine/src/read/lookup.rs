@@ -98,11 +98,9 @@ impl StoreState {
         read: impl Fn(&Hit) -> Result<T>,
     ) -> Result<Option<T>> {
         self.lifecycle.check_open()?;
-        match read_unmoved(look_up, |hit| self.try_read(hit, &read), &read) {
-            // A close may have released the index and the segments meanwhile.
-            missed @ (Ok(None) | Err(_)) => self.lifecycle.check_open().and(missed),
-            found => found,
-        }
+        let result = read_unmoved(look_up, |hit| self.try_read(hit, &read), &read);
+        // A close may have released the index and the segments meanwhile, or the lookup has found a part lost.
+        self.lifecycle.check_open().and(result)
     }
 
     /// Calls `read`. Returns `Continue` if it failed because compaction has moved the entry since the lookup.

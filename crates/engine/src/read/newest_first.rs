@@ -61,7 +61,7 @@ impl Snapshot {
     /// of its own entry.
     pub fn newest_first(&self) -> Result<Entries> {
         let state = &self.pinned.state;
-        state.lifecycle.check_open()?;
+        state.prepare_scan(self.pinned.keyspace)?;
         // Keeps entries from moving while their addresses are collected.
         let _compacting = state.exclude_compaction();
         let table = state.log.segments.held();

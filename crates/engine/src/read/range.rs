@@ -217,7 +217,7 @@ impl Range {
         self.fast = None;
         // A closed store may have released its index, which must not look like the end of the range.
         if !self.exhausted
-            && let Err(closed) = self.pinned.state.lifecycle.check_open()
+            && let Err(closed) = self.pinned.state.prepare_scan(self.pinned.keyspace)
         {
             // The error must be the last item, also if a follower can read again a moment later.
             (self.front, self.back) = Default::default();

@@ -26,7 +26,7 @@ pub(crate) struct Lifecycle {
     pub(crate) closing: AtomicBool,
     /// Whether reads fail, after a close or during a suspension.
     pub(crate) closed: AtomicBool,
-    /// Why a follower cannot read the newest commits.
+    /// Why a follower cannot read the newest commits, or why the index is incomplete.
     suspension: Mutex<Option<Error>>,
     /// Whether the store is closed and still has its files mapped.
     pub(super) release_is_due: AtomicBool,
@@ -77,6 +77,16 @@ impl Lifecycle {
             self.closed.store(cause.is_some(), Ordering::Release);
             *suspension = cause;
         }
+    }
+
+    /// Makes all reads and writes fail with `cause` for good, because a part of the index is lost.
+    pub(crate) fn fail(&self, cause: Error) {
+        self.poison(&cause);
+        let mut suspension = self.suspension.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.closing.swap(true, Ordering::AcqRel) {
+            *suspension = Some(cause);
+        }
+        self.closed.store(true, Ordering::Release);
     }
 
     /// Makes all reads fail for good.

@@ -26,8 +26,8 @@ use crate::numbers::Sequence;
 /// The log as the indexes read it.
 #[derive(Clone, Debug)]
 pub(crate) struct LogEntries {
-    segments: Arc<SegmentTable>,
-    alignment: u64,
+    pub(crate) segments: Arc<SegmentTable>,
+    pub(crate) alignment: u64,
     scratch: Scratch,
 }
 

@@ -48,7 +48,7 @@ struct State {
     dropped: BTreeMap<Keyspace, Dropped>,
     /// The drops in their order. A name is missing after the sweep, and if the drop came before the open.
     drops: BTreeMap<(Sequence, Keyspace), Option<String>>,
-    /// The highest number of which there was an entry when the store was opened.
+    /// The highest number of which there was an entry at the open, if registrations may be missing.
     highest: Option<Keyspace>,
     /// Why registrations may be missing. If set, unknown names cannot be resolved and no number can be
     /// assigned.

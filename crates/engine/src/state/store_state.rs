@@ -23,6 +23,7 @@ use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Environment, Scratch, Trigger};
 use crate::error::Result;
 use crate::format::identity::Identity;
+use crate::format::keyspace::Keyspace;
 use crate::index::{Extent, Index, View};
 use crate::log::catalog_file::CatalogFile;
 use crate::log::feature_flags::FeatureFlags;
@@ -66,6 +67,8 @@ pub(crate) struct StoreState {
     pub(crate) background_errors: BackgroundErrors,
     /// Held by a compaction or a checkpoint, and by work during which no entry may move.
     pub(crate) compaction_lock: Mutex<()>,
+    /// Set when the index depends on no unverified part of a checkpoint.
+    pub(crate) checkpoint_verified: OnceLock<()>,
     /// Set if other processes may write to the store.
     pub(crate) followed: OnceLock<Followed>,
 }
@@ -109,6 +112,22 @@ impl StoreState {
             Some(publisher) => self.lifecycle.check_process().and_then(|()| publisher.leadership.permit()),
             None => Ok(Some(Permit::default())),
         }
+    }
+
+    /// Verifies the rest of the checkpoint, once. Commits, compactions and checkpoints call this first, because
+    /// they could not undo their work after a loss. Fails if the store is closed or has lost a part of its index.
+    #[inline]
+    pub(crate) fn verify_checkpoint(&self) -> Result<()> {
+        self.checkpoint_verified.get_or_init(|| self.index.verify_checkpoint());
+        self.lifecycle.check_open()
+    }
+
+    /// Loads the runs of a keyspace. Fails if the store is closed or has lost them.
+    #[inline]
+    pub(crate) fn prepare_scan(&self, keyspace: Keyspace) -> Result<()> {
+        self.index.load_runs(keyspace.keys());
+        self.index.load_runs(keyspace.hashes());
+        self.lifecycle.check_open()
     }
 
     /// Waits for a running compaction or checkpoint. No other one starts while the guard lives.

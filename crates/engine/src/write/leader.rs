@@ -96,6 +96,7 @@ impl Leader<Job, JobResult> for Committer {
         let adds_files = summary.has_stream || summary.has_shared;
         // A declined job is evaluated again, and the caller's function must not run twice for that.
         !self.waits_for_disk(job)
+            && self.state.checkpoint_verified.get().is_some()
             && !scans
             && !adds_files
             && !batch.calls_back()
@@ -134,6 +135,7 @@ impl Committer {
         let ready = state
             .lifecycle
             .check_writable()
+            .and_then(|()| state.verify_checkpoint())
             .and_then(|()| guard.as_mut().ok_or_else(|| state.lifecycle.closed_error()));
         let writer = match ready {
             Ok(writer) => writer,

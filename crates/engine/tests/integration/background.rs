@@ -122,3 +122,14 @@ fn a_watched_store_notices_a_jump_of_the_clock_without_a_read() {
     probe.wait_for_writes(writes + 1);
     assert!(matches!(watch.next(), Some(Ok(WatchEvent::Expired { .. }))));
 }
+
+/// Every reader beside an idle writer once replayed all commits since the last checkpoint.
+#[test]
+fn an_idle_writer_renews_its_checkpoint() {
+    let environment = Environment { disk: Arc::new(SimDisk::new(1)), ..Environment::real() };
+    let options = Options::new().segment_bytes(1 << 20).checkpoint_bytes(1 << 20);
+    let store = options.environment(environment).open("/store").unwrap();
+    store.checkpoint().unwrap();
+    store.put("key", vec![7; 8 << 10]).unwrap();
+    until_within(LIMIT, "a new checkpoint", || store.stats().checkpoint_age_bytes == 0);
+}

@@ -136,7 +136,13 @@ fn a_few_gets_have_the_slot_table_preloaded_and_one_does_not() {
     store.commit(batch).unwrap();
     store.close().unwrap();
 
-    let store = Options::new().open_read_only(dir.path()).unwrap();
+    let reader = Store::open_read_only(dir.path()).unwrap();
+    for key in (0..KEYS).step_by(10) {
+        assert_eq!(reader.get(key.to_be_bytes()).unwrap().unwrap(), key.to_le_bytes());
+    }
+    assert!(reader.stats().index_bytes < 1 << 20, "a reader shares the table by default");
+
+    let store = Options::new().index_memory_bytes(u64::MAX).open_read_only(dir.path()).unwrap();
     let get = |key: u32| assert_eq!(store.get(key.to_be_bytes()).unwrap().unwrap(), key.to_le_bytes());
     get(0);
     std::thread::sleep(Duration::from_millis(200));

@@ -253,6 +253,12 @@ impl<T: Clone> Clone for OnceLock<T> {
     }
 }
 
+impl<T> From<T> for OnceLock<T> {
+    fn from(value: T) -> Self {
+        Self { inner: value.into(), filled: AtomicBool::new(true), filling: sync::Mutex::new(()) }
+    }
+}
+
 impl<T> OnceLock<T> {
     pub(crate) const fn new() -> Self {
         Self { inner: sync::OnceLock::new(), filled: AtomicBool::new(false), filling: sync::Mutex::new(()) }

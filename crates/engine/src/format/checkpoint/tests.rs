@@ -1,7 +1,13 @@
 //! Tests that heads and tables of checkpoints detect damage in every byte.
 
-use super::{CHUNK_MAX, Chunk, CoveredSegment, HEAD_BYTES, Head, Section, SectionKind, Table};
+use super::{CHUNK_MAX, Chunks, CoveredSegment, HEAD_BYTES, Head, Section, SectionKind, Table};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
+
+fn chunks(lengths: &[u32]) -> Chunks {
+    let mut chunks = Chunks::default();
+    lengths.iter().for_each(|length| chunks.push(*length, 5));
+    chunks
+}
 
 fn table() -> Table {
     let segment = |id, slot, streams: &[u64]| CoveredSegment {
@@ -21,7 +27,7 @@ fn table() -> Table {
         offset,
         length: lengths.iter().map(|length| u64::from(*length)).sum(),
         shape: [1, 2, 3],
-        chunks: lengths.iter().map(|length| Chunk { length: *length, sum: 5 }).collect(),
+        chunks: chunks(lengths),
     };
     Table {
         segments: vec![segment(3, 1, &[4, 5]), segment(6, 0, &[])],
@@ -63,9 +69,9 @@ fn f04_every_flipped_bit_is_noticed() {
         assert_eq!(Head::decode(&bad), None, "bit {bit} of the head");
     }
     for bit in 0..bytes.len() * 8 {
-        let mut bad = bytes.clone();
+        let mut bad = bytes.to_vec();
         bad[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(head.table(&bad), None, "bit {bit} of the table");
+        assert_eq!(head.table(&bad.into()), None, "bit {bit} of the table");
     }
 }
 
@@ -77,7 +83,7 @@ fn f04_a_table_that_leads_out_of_its_file_is_none() {
         |table| table.sections[1].offset = 320,
         |table| table.sections[1].offset = u64::MAX - 63,
         |table| table.sections[1].length = 128,
-        |table| table.sections[1].chunks[0].length = 63,
+        |table| table.sections[1].chunks = chunks(&[63]),
         |table| table.segments[0].slot = 0,
         |table| table.segments[1].id = SegmentId(3),
         |table| table.segments[1].end = u64::MAX,
@@ -90,7 +96,7 @@ fn f04_a_table_that_leads_out_of_its_file_is_none() {
     }
     let mut long = table();
     let length = u32::try_from(CHUNK_MAX + 64).unwrap();
-    long.sections[1].chunks[0].length = length;
+    long.sections[1].chunks = chunks(&[length]);
     long.sections[1].length = u64::from(length);
     let (head, bytes) = Head { table_at: 1 << 20, ..head() }.seal(&long);
     assert_eq!(head.table(&bytes), None, "a chunk that is too long");

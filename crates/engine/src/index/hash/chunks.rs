@@ -34,46 +34,32 @@ fn on_heap() -> (Slab<Block>, usize) {
 #[cfg(not(loom))]
 mod off_heap {
     use super::{Block, on_heap};
-    use crate::env::lock::OnceLock;
+    use crate::env::lock::Mutex;
     use crate::env::{Slab, ZeroedArena};
-    use crate::index::hash::directory::{BLOCK_PAGES, LEAF_BLOCKS};
 
     /// 2 MiB, the usual size of a huge page.
     const CHUNK_BYTES: usize = 2 << 20;
-    const CHUNK_BLOCKS: usize = CHUNK_BYTES / size_of::<Block>();
-    /// This many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the
-    /// table. Whole chunks fill the remainder of the first leaf.
-    const HEAP_BLOCKS: usize = LEAF_BLOCKS % CHUNK_BLOCKS + 2 * CHUNK_BLOCKS;
+    /// This many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the table.
+    const HEAP_BLOCKS: usize = 72;
 
-    /// The chunks of a leaf of the directory. If the system refused a chunk, it is `None`, and its blocks are
-    /// on the heap.
-    #[derive(Debug)]
-    pub(in crate::index::hash) struct Chunks(
-        [OnceLock<Option<ZeroedArena>>; LEAF_BLOCKS.div_ceil(CHUNK_BLOCKS)],
-    );
-
-    impl Default for Chunks {
-        fn default() -> Self {
-            Self(std::array::from_fn(|_| OnceLock::new()))
-        }
-    }
+    /// The number of blocks so far, and the newest chunk. Blocks fill the chunks in the order of their first use.
+    #[derive(Debug, Default)]
+    pub(in crate::index::hash) struct Chunks(Mutex<(usize, Option<ZeroedArena>)>);
 
     impl Chunks {
-        /// Allocates the empty block for the page with this number. Also returns the bytes of newly allocated
-        /// memory.
-        pub(in crate::index::hash) fn block(&self, number: u64) -> (Slab<Block>, usize) {
-            let block = usize::try_from(number).expect("a page number fits the address space") / BLOCK_PAGES;
-            if block < HEAP_BLOCKS {
+        /// Allocates an empty block. Also returns the bytes of newly allocated memory.
+        pub(in crate::index::hash) fn block(&self) -> (Slab<Block>, usize) {
+            let (blocks, chunk) = &mut *self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            *blocks += 1;
+            if *blocks <= HEAP_BLOCKS {
                 return on_heap();
             }
-            let mut taken = 0;
-            let from_end = LEAF_BLOCKS - 1 - block % LEAF_BLOCKS;
-            let memory = self.0[from_end / CHUNK_BLOCKS].get_or_init(|| {
-                taken = CHUNK_BYTES;
-                ZeroedArena::new(CHUNK_BYTES).ok()
-            });
-            let next = memory.as_ref().and_then(|memory| memory.take(1));
-            next.map_or_else(on_heap, |block| (block, taken))
+            if let Some(block) = chunk.as_ref().and_then(|chunk| chunk.take(1)) {
+                return (block, 0);
+            }
+            // If the system refuses a chunk, the heap may still have room.
+            *chunk = ZeroedArena::new(CHUNK_BYTES).ok();
+            chunk.as_ref().and_then(|chunk| chunk.take(1)).map_or_else(on_heap, |block| (block, CHUNK_BYTES))
         }
     }
 }
@@ -87,7 +73,7 @@ pub(super) struct Chunks;
 
 #[cfg(loom)]
 impl Chunks {
-    pub(super) fn block(&self, _number: u64) -> (Slab<Block>, usize) {
+    pub(super) fn block(&self) -> (Slab<Block>, usize) {
         on_heap()
     }
 }

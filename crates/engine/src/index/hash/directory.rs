@@ -1,34 +1,40 @@
-//! The directory of pages. It allocates blocks of pages on demand, and loads them lazily from a checkpoint.
+//! The directory of pages. It allocates blocks of pages on demand, and copies them from a checkpoint.
 //!
 //! Every lookup reads the directory. A block has several pages to keep it small: at ten million keys it takes
 //! 30 KB, and stays in the cache.
 //!
 //! Invariant: a page never moves. So the directory grows without a copy, and readers need no lock.
 
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+
 use super::chunks::{Block, Chunks};
-use super::encoding::{PageSource, pages_of};
+use super::encoding::{decode, pages_of};
 use super::filter::Filter;
+use super::mapped::{AnyPage, Groups, MappedPages};
 use super::page::Page;
 use crate::env::lock::OnceLock;
-use crate::env::sync::atomic::{AtomicU64, Ordering};
-use crate::env::{Slab, Trigger, will_read_now};
+use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::env::{Helpers, Slab, Trigger};
 use crate::format::bytes::length_u64;
 
 #[cfg(not(loom))]
 mod size {
     /// 64 KiB of pages.
     pub(in crate::index::hash) const BLOCK_PAGES: usize = 16;
-    pub(in crate::index::hash) const LEAF_BLOCKS: usize = 1024;
+    pub(super) const LEAF_BLOCKS: usize = 1024;
     pub(super) const LEAVES: usize = 1024;
 }
 #[cfg(loom)]
 mod size {
     pub(in crate::index::hash) const BLOCK_PAGES: usize = 2;
-    pub(in crate::index::hash) const LEAF_BLOCKS: usize = 2;
+    pub(super) const LEAF_BLOCKS: usize = 2;
     pub(super) const LEAVES: usize = 2;
 }
-use size::LEAVES;
-pub(super) use size::{BLOCK_PAGES, LEAF_BLOCKS};
+pub(super) use size::BLOCK_PAGES;
+use size::{LEAF_BLOCKS, LEAVES};
 
 /// The largest number of pages: at the default size more than 8 * 10^9 slots, 64 GiB.
 pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
@@ -38,21 +44,24 @@ pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
 const DEMAND_SHARE: u64 = 16;
 /// The preload asks the disk for this many groups ahead.
 const GROUPS_AHEAD: u64 = 16;
+/// A helper thread copies this many groups at a time, about 2 MiB.
+const GROUPS_AT_ONCE: usize = 32;
 
 /// The second level of the directory: the blocks of consecutive pages.
-#[derive(Debug)]
-struct Leaf {
-    blocks: [OnceLock<Slab<Block>>; LEAF_BLOCKS],
-    chunks: Chunks,
-}
+type Leaf = [OnceLock<Slab<Block>>; LEAF_BLOCKS];
 
 /// Maps page numbers to pages.
 #[derive(Debug)]
 pub(super) struct Directory {
     leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
     memory_bytes: AtomicU64,
-    /// The source of the pages that are not loaded yet.
-    source: Option<PageSource>,
+    chunks: Chunks,
+    /// The pages of the checkpoint, until the store is closed, and their number.
+    source: ArcSwapOption<MappedPages>,
+    source_pages: u64,
+    helpers: Helpers,
+    /// Whether lookups copy their groups too. Relaxed, because both ways give the same answers.
+    lookups_copy: AtomicBool,
     /// The number of loaded groups. Relaxed, because it only decides when the preload begins.
     read_groups: AtomicU64,
     /// Wakes the task that calls [`Directory::preload`].
@@ -67,18 +76,49 @@ impl Directory {
         Self {
             leaves,
             memory_bytes,
-            source: None,
+            chunks: Chunks::default(),
+            source: ArcSwapOption::empty(),
+            source_pages: 0,
+            helpers: Helpers::default(),
+            lookups_copy: AtomicBool::new(false),
             read_groups: AtomicU64::new(0),
             in_demand: Trigger::default(),
         }
     }
 
     /// A directory with the pages of a checkpoint.
-    pub(super) fn of(source: PageSource) -> Self {
-        Self { source: Some(source), ..Self::new() }
+    pub(super) fn of(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Self {
+        let source = ArcSwapOption::from_pointee(MappedPages::new(pages, groups));
+        Self { source, source_pages: pages, helpers, ..Self::new() }
     }
 
-    /// The page with this number.
+    /// Lets lookups copy their groups into memory, where they are faster.
+    pub(super) fn copy_on_lookup(&self) {
+        self.lookups_copy.store(true, Ordering::Relaxed);
+    }
+
+    /// A page with its filter, unless it is only in the checkpoint.
+    #[inline(always)]
+    pub(super) fn in_memory(&self, number: u64) -> Option<(&Page, &Filter)> {
+        let (leaf, block, page) = split_number(number);
+        let block = &self.leaves[leaf].get()?[block].get()?[0];
+        Some((&block.pages[page], &block.filters[page]))
+    }
+
+    /// Calls `read` with a page, wherever it is.
+    #[inline(always)]
+    pub(super) fn with_page<T>(&self, number: u64, read: impl FnOnce(AnyPage<'_>) -> T) -> T {
+        if self.in_memory(number).is_none()
+            && !self.lookups_copy.load(Ordering::Relaxed)
+            && let Some(source) = &*self.source.load()
+            && let Some(page) = source.page(number)
+        {
+            return read(AnyPage::Mapped(page));
+        }
+        read(AnyPage::InMemory(self.page(number)))
+    }
+
+    /// The page with this number, in memory.
     ///
     /// # Panics
     ///
@@ -91,19 +131,13 @@ impl Directory {
     /// Like [`Self::page`], with the filter of the page.
     #[inline(always)]
     pub(super) fn filtered(&self, number: u64) -> (&Page, &Filter) {
-        let (leaf, block, page) = split_number(number);
-        let found = self.leaves[leaf].get().and_then(|leaf| leaf.blocks[block].get());
-        match found {
-            Some(block) => (&block[0].pages[page], &block[0].filters[page]),
-            None => self.fetch(number),
-        }
+        self.in_memory(number).unwrap_or_else(|| self.fetch(number))
     }
 
-    /// Loads a page from the checkpoint on its first use.
+    /// Copies a page from the checkpoint.
     #[cold]
     fn fetch(&self, number: u64) -> (&Page, &Filter) {
-        let is_held = self.source.as_ref().is_some_and(|source| number < source.pages());
-        assert!(is_held, "a page exists before the state refers to it");
+        assert!(number < self.source_pages, "a page exists before the state refers to it");
         self.make(number)
     }
 
@@ -111,85 +145,91 @@ impl Directory {
     pub(super) fn make(&self, number: u64) -> (&Page, &Filter) {
         let (leaf, block, page) = split_number(number);
         let leaf = self.leaves[leaf].get_or_init(|| {
-            let leaf = Leaf { blocks: std::array::from_fn(|_| OnceLock::new()), chunks: Chunks::default() };
             self.account(size_of::<Leaf>());
-            Box::new(leaf)
+            boxed(OnceLock::new)
         });
-        let block = leaf.blocks[block].get_or_init(|| self.block_of(number, &leaf.chunks));
+        let block = leaf[block].get_or_init(|| self.block_of(number / BLOCK_PAGES as u64));
         (&block[0].pages[page], &block[0].filters[page])
     }
 
-    /// Reads all pages of the checkpoint, if this many changes would need most of them anyway.
+    /// Copies all pages of the checkpoint, if this many changes would need most of them anyway.
     pub(super) fn expect_changes(&self, count: usize) {
-        let is_needed = |source: &&PageSource| length_u64(count) >= source.groups();
-        if let Some(source) = self.source.as_ref().filter(is_needed) {
-            source.all_groups(|group| {
-                self.make(group * BLOCK_PAGES as u64);
-                true
+        let end = self.source_groups();
+        if length_u64(count) >= end {
+            self.helpers.each(&Vec::from_iter((0..end).step_by(GROUPS_AT_ONCE)), |first| {
+                for group in (*first..end).take(GROUPS_AT_ONCE) {
+                    self.make(group * BLOCK_PAGES as u64);
+                }
             });
         }
     }
 
-    /// The memory that all pages of the checkpoint take once they are loaded.
-    pub(super) fn source_bytes(&self) -> u64 {
-        self.source.as_ref().map_or(0, |source| source.groups() * length_u64(size_of::<Block>()))
+    fn source_groups(&self) -> u64 {
+        self.source_pages.div_ceil(BLOCK_PAGES as u64)
     }
 
-    /// Loads the rest of the checkpoint, if lookups have needed enough of it. Returns early when `continues`
+    /// The memory that all pages of the checkpoint take once they are copied.
+    pub(super) fn source_bytes(&self) -> u64 {
+        self.source_groups() * length_u64(size_of::<Block>())
+    }
+
+    /// Copies the rest of the checkpoint, if lookups have needed enough of it. Returns early when `continues`
     /// returns `false`.
     pub(super) fn preload(&self, continues: &dyn Fn() -> bool) {
-        let Some(source) = &self.source else { return };
-        if self.read_groups.load(Ordering::Relaxed) < source.groups().div_ceil(DEMAND_SHARE) {
+        let Some(source) = self.source.load_full() else { return };
+        if self.read_groups.load(Ordering::Relaxed) < self.source_groups().div_ceil(DEMAND_SHARE) {
             return;
         }
-        for group in (0..source.groups()).take_while(|_| continues()) {
-            if group + GROUPS_AHEAD < source.groups() {
-                self.with_unread_group(group + GROUPS_AHEAD, source.pages(), will_read_now);
-            }
+        for group in (0..self.source_groups()).take_while(|_| continues()) {
+            source.groups.will_read(group + GROUPS_AHEAD);
             self.make(group * BLOCK_PAGES as u64);
         }
     }
 
-    /// Allocates the block of a page, and fills it from the checkpoint if there is one.
-    fn block_of(&self, number: u64, chunks: &Chunks) -> Slab<Block> {
-        let (block, taken) = chunks.block(number);
+    /// Allocates the block of a group, and fills it from the checkpoint if that has the group.
+    fn block_of(&self, group: u64) -> Slab<Block> {
+        let (block, taken) = self.chunks.block();
         self.account(taken);
-        if let Some(source) = &self.source {
-            if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == source.groups().div_ceil(DEMAND_SHARE)
-            {
-                self.in_demand.fire();
-            }
-            source.read(number / BLOCK_PAGES as u64, |page, words| {
-                block[0].pages[page].fill(words);
-                block[0].filters[page].fill(words);
-            });
+        let Some(bytes) = self.source_group(group) else { return block };
+        if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == self.source_groups().div_ceil(DEMAND_SHARE)
+        {
+            self.in_demand.fire();
+        }
+        let mut bytes = &bytes[..];
+        for (page, filter) in block[0].pages.iter().zip(&block[0].filters) {
+            let Some((words, rest)) = decode(bytes) else { break };
+            page.fill(&words);
+            filter.fill(&words);
+            bytes = rest;
         }
         block
     }
 
-    /// Calls `read` with the bytes of a group in the checkpoint, if no lookup has loaded the group and it has
-    /// as many pages there as in a table of `pages` pages.
-    pub(super) fn with_unread_group<T>(
-        &self,
-        group: u64,
-        pages: u64,
-        read: impl FnOnce(&[u8]) -> T,
-    ) -> Option<T> {
-        let source = self.source.as_ref()?;
-        let (leaf, block, _) = split_number(group * BLOCK_PAGES as u64);
-        let is_read = self.leaves[leaf].get().is_some_and(|leaf| leaf.blocks[block].get().is_some());
-        let is_same = pages_of(group, pages) == pages_of(group, source.pages());
-        if is_read || !is_same { None } else { source.with_group(group, read) }
+    fn source_group(&self, group: u64) -> Option<Bytes> {
+        (group < self.source_groups()).then(|| self.source.load_full()?.groups.group(group))?
     }
 
-    /// Releases the checkpoint. The pages that are not loaded yet are lost.
+    /// The bytes of a group in the checkpoint, if the group has no copy and has as many pages there as in a
+    /// table of `pages` pages.
+    pub(super) fn uncopied_group(&self, group: u64, pages: u64) -> Option<Bytes> {
+        let is_same = pages_of(group, pages) == pages_of(group, self.source_pages);
+        (is_same && self.in_memory(group * BLOCK_PAGES as u64).is_none()).then(|| self.source_group(group))?
+    }
+
+    /// See [`Groups::verify`].
+    pub(super) fn verify(&self) {
+        self.source.load_full().into_iter().for_each(|source| source.groups.verify());
+    }
+
+    /// Releases the checkpoint. The pages without a copy are empty from now on.
     pub(super) fn release(&self) {
-        self.source.iter().for_each(PageSource::release);
+        self.source.store(None);
     }
 
     /// The memory of all allocated pages and of the directory itself.
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.memory_bytes.load(Ordering::Relaxed)
+        let mapped = self.source.load().as_deref().map_or(0, MappedPages::memory_bytes);
+        self.memory_bytes.load(Ordering::Relaxed) + length_u64(mapped)
     }
 
     fn account(&self, bytes: usize) {

@@ -4,21 +4,13 @@
 //! that holds an entry; a bit for each line whose last slot is marked as deleted; and the entries, 8 bytes
 //! each. A group is the pages of one block of the directory.
 //!
-//! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before a table is
-//! built from them. Forged bytes can produce entries that lead nowhere, but no extra pages.
-
-use std::fmt::Debug;
-use std::sync::{Arc, PoisonError};
+//! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before their
+//! first use. Forged bytes can produce entries that lead nowhere, but no extra pages.
 
 use super::directory::BLOCK_PAGES;
 use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
 use super::slot::Slot;
 use super::state::State;
-use crate::env::lock::Mutex;
-use crate::env::{Helpers, will_read_now};
-
-/// A helper thread takes this many groups at a time, about 2 MiB.
-const GROUPS_AT_ONCE: usize = 32;
 
 /// The slots of a page.
 pub(super) type Words = [Line; LINES];
@@ -32,21 +24,6 @@ pub(crate) struct TableHeader {
     pub(crate) len: u64,
 }
 
-/// The groups of pages that a checkpoint holds.
-pub(crate) trait Groups: Debug + Send + Sync {
-    /// The verified bytes of a group.
-    fn group(&self, number: u64) -> &[u8];
-}
-
-/// The encoded pages from which a table is loaded.
-#[derive(Debug)]
-pub(super) struct PageSource {
-    pages: u64,
-    /// `None` after the store was closed.
-    groups: Mutex<Option<Arc<dyn Groups>>>,
-    helpers: Helpers,
-}
-
 impl TableHeader {
     /// The number of pages, or `None` if the state is invalid.
     pub(crate) fn pages(self) -> Option<u64> {
@@ -57,53 +34,10 @@ impl TableHeader {
     pub(crate) fn groups(self) -> Option<u64> {
         Some(self.pages()?.div_ceil(BLOCK_PAGES as u64))
     }
-}
 
-impl PageSource {
-    /// Returns `None` unless every group has the expected number of pages.
-    pub(super) fn new(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Option<Self> {
-        let source = Self { pages, groups: Mutex::new(Some(Arc::clone(&groups))), helpers };
-        source.all_groups(|group| is_whole(groups.group(group), pages_of(group, pages))).then_some(source)
-    }
-
-    /// Whether `holds` is true for the number of every group. Several threads may call it.
-    pub(super) fn all_groups(&self, holds: impl Fn(u64) -> bool + Sync) -> bool {
-        let end = self.groups();
-        let firsts = Vec::from_iter((0..end).step_by(GROUPS_AT_ONCE));
-        self.helpers.all(&firsts, |first| (*first..end).take(GROUPS_AT_ONCE).all(&holds))
-    }
-
-    /// How many pages there are.
-    pub(super) fn pages(&self) -> u64 {
-        self.pages
-    }
-
-    /// How many groups there are.
-    pub(super) fn groups(&self) -> u64 {
-        self.pages.div_ceil(BLOCK_PAGES as u64)
-    }
-
-    /// Calls `read` with the group as it was written. Does nothing after [`PageSource::release`].
-    pub(super) fn with_group<T>(&self, group: u64, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        Some(read(if pages_of(group, self.pages) > 0 { groups.group(group) } else { &[] }))
-    }
-
-    /// Releases the checkpoint. Pages that were not loaded are empty from now on.
-    pub(super) fn release(&self) {
-        *self.groups.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-
-    /// Calls `show` with each page of a group and its index in the group.
-    pub(super) fn read(&self, group: u64, mut show: impl FnMut(usize, &Words)) {
-        self.with_group(group, |mut bytes| {
-            will_read_now(bytes);
-            for place in 0..pages_of(group, self.pages) {
-                let Some((words, rest)) = decode(bytes) else { return };
-                show(place, &words);
-                bytes = rest;
-            }
-        });
+    /// Whether the bytes are exactly the pages of a group.
+    pub(crate) fn is_group(self, group: u64, bytes: &[u8]) -> bool {
+        self.pages().is_some_and(|pages| is_whole(bytes, pages_of(group, pages)))
     }
 }
 
@@ -114,9 +48,9 @@ pub(super) fn pages_of(group: u64, pages: u64) -> usize {
 }
 
 /// The size of the bitmap of occupied slots.
-const HELD_BYTES: usize = LINES;
+pub(super) const HELD_BYTES: usize = LINES;
 /// The size of the bitmap of deleted last slots.
-const DELETED_BYTES: usize = LINES.div_ceil(8);
+pub(super) const DELETED_BYTES: usize = LINES.div_ceil(8);
 
 /// Appends an encoded page to `out`.
 pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
@@ -149,7 +83,7 @@ fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
 }
 
 /// Decodes a page, and returns it with the remaining bytes. Returns `None` if the page is truncated.
-fn decode(bytes: &[u8]) -> Option<(Words, &[u8])> {
+pub(super) fn decode(bytes: &[u8]) -> Option<(Words, &[u8])> {
     let (held, rest) = bytes.split_at_checked(HELD_BYTES)?;
     let (deleted, mut rest) = rest.split_at_checked(DELETED_BYTES)?;
     let mut words = [[Slot::EMPTY; LINE_SLOTS]; LINES];

@@ -7,7 +7,7 @@
 //! Invariant: the bit of an entry is set before its slot is stored, and every later value of the word has it.
 //! A split rewrites the filter together with its page, and the same states protect the readers.
 
-use super::page::{LINES, Page, Words, before};
+use super::page::{LINES, Lines, Page, Words, before};
 use super::slot::{FAR, Fingerprint};
 use crate::env::prefetch;
 use crate::env::sync::atomic::{AtomicU64, Ordering};

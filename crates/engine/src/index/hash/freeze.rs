@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::encoding::{TableHeader, Words};
-use super::page::{LINE_SLOTS, Page, SlotPosition};
+use super::page::{LINE_SLOTS, Lines, Page, SlotPosition};
 use super::slot::Slot;
 use crate::env::sync::Mutex;
 use crate::env::sync::atomic::{AtomicBool, Ordering};

@@ -53,7 +53,8 @@
 //! removes a key and sets it again, a lookup in between may find it absent. To avoid that, the caller
 //! replaces the entry.
 //!
-//! **Checkpoints.** A table from a checkpoint loads its pages on first use, a group at a time ([`encoding`]).
+//! **Checkpoints.** Lookups read the pages of a checkpoint in place ([`mapped`]). The writer copies a group of
+//! pages into memory before it changes one. So a lookup that finds no copy reads the page as it was then.
 //! While a checkpoint is written, [`freeze`] preserves the old contents of the changed pages.
 //!
 //! **Collisions.** No split can separate keys with the same 64-bit hash. The table holds sixteen of them, and
@@ -65,6 +66,8 @@ mod directory;
 mod encoding;
 mod filter;
 mod freeze;
+mod group_builder;
+mod mapped;
 mod page;
 mod secret;
 mod slot;
@@ -75,5 +78,7 @@ mod table;
 mod tests;
 
 pub(crate) use buckets::{Bucket, BucketEntry, CollisionBuckets};
-pub(crate) use encoding::{Groups, TableHeader};
+pub(crate) use encoding::TableHeader;
+pub(crate) use group_builder::GroupBuilder;
+pub(crate) use mapped::Groups;
 pub(crate) use table::{PendingProbe, Probe, Set, SlotTable};

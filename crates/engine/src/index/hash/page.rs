@@ -91,19 +91,79 @@ pub(super) fn first_free(words: &Words) -> Option<usize> {
     Some(taken.trailing_ones() as usize).filter(|slot| *slot < LINE_SLOTS)
 }
 
-impl Page {
-    #[cfg(loom)]
-    pub(super) fn new() -> Self {
-        Self(std::array::from_fn(|_| Line(std::array::from_fn(|_| AtomicU64::new(Slot::EMPTY.0)))))
+/// The lookups in a page, in memory or in a checkpoint.
+pub(super) trait Lines {
+    fn line(&self, line: usize) -> Words;
+
+    /// The lines that a lookup reads, each with its distance from home, up to and including the first open
+    /// line.
+    fn probe(&self, home: usize) -> impl Iterator<Item = (usize, Words)> {
+        let mut continues = true;
+        (0..LINES).map_while(move |distance| {
+            if !continues {
+                return None;
+            }
+            let words = self.line(after(home, distance));
+            continues = is_closed(&words);
+            Some((distance, words))
+        })
     }
 
+    /// The address of the first entry from a home line on that matches a fingerprint.
+    #[inline(always)]
+    fn first(&self, home: usize, fingerprint: Fingerprint) -> Option<Address> {
+        for distance in 0..LINES {
+            let words = self.line(after(home, distance));
+            if let Some(slot) = fingerprint.among(&words).next() {
+                return Some(words[slot % LINE_SLOTS].address());
+            }
+            if !is_closed(&words) {
+                break;
+            }
+        }
+        None
+    }
+
+    /// The address of the first entry from a home line on that `is_match` accepts. `matching` selects the
+    /// candidates in a line.
     #[inline]
-    pub(super) fn line(&self, line: usize) -> Words {
+    fn find(
+        &self,
+        home: usize,
+        matching: impl Fn(&Words) -> SlotMask,
+        mut is_match: impl FnMut(Address) -> bool,
+    ) -> Option<Address> {
+        for distance in 0..LINES {
+            let words = self.line(after(home, distance));
+            for slot in matching(&words) {
+                let address = words[slot % LINE_SLOTS].address();
+                if is_match(address) {
+                    return Some(address);
+                }
+            }
+            if !is_closed(&words) {
+                break;
+            }
+        }
+        None
+    }
+}
+
+impl Lines for Page {
+    #[inline]
+    fn line(&self, line: usize) -> Words {
         let mut words = [Slot::EMPTY; LINE_SLOTS];
         for (word, slot) in words.iter_mut().zip(&self.0[line].0).rev() {
             *word = Slot(slot.load(Ordering::Acquire));
         }
         words
+    }
+}
+
+impl Page {
+    #[cfg(loom)]
+    pub(super) fn new() -> Self {
+        Self(std::array::from_fn(|_| Line(std::array::from_fn(|_| AtomicU64::new(Slot::EMPTY.0)))))
     }
 
     /// All slots. Only for the writer, or before the page is shared.
@@ -126,20 +186,6 @@ impl Page {
         prefetch(&self.0[line]);
     }
 
-    /// The lines that a lookup reads, each with its distance from home, up to and including the first open
-    /// line.
-    pub(super) fn probe(&self, home: usize) -> impl Iterator<Item = (usize, Words)> + use<'_> {
-        let mut continues = true;
-        (0..LINES).map_while(move |distance| {
-            if !continues {
-                return None;
-            }
-            let words = self.line(after(home, distance));
-            continues = is_closed(&words);
-            Some((distance, words))
-        })
-    }
-
     /// The first slot without an entry from a home line on, and its distance.
     #[inline]
     pub(super) fn free_position(&self, home: usize) -> Option<(SlotPosition, usize)> {
@@ -147,45 +193,6 @@ impl Page {
             let line = after(home, distance);
             Some((SlotPosition { line, slot: first_free(&self.line(line))? }, distance))
         })
-    }
-
-    /// The address of the first entry from a home line on that matches a fingerprint.
-    #[inline(always)]
-    pub(super) fn first(&self, home: usize, fingerprint: Fingerprint) -> Option<Address> {
-        for distance in 0..LINES {
-            let words = self.line(after(home, distance));
-            if let Some(slot) = fingerprint.among(&words).next() {
-                return Some(words[slot % LINE_SLOTS].address());
-            }
-            if !is_closed(&words) {
-                break;
-            }
-        }
-        None
-    }
-
-    /// The address of the first entry from a home line on that `is_match` accepts. `matching` selects the
-    /// candidates in a line.
-    #[inline]
-    pub(super) fn find(
-        &self,
-        home: usize,
-        matching: impl Fn(&Words) -> SlotMask,
-        mut is_match: impl FnMut(Address) -> bool,
-    ) -> Option<Address> {
-        for distance in 0..LINES {
-            let words = self.line(after(home, distance));
-            for slot in matching(&words) {
-                let address = words[slot % LINE_SLOTS].address();
-                if is_match(address) {
-                    return Some(address);
-                }
-            }
-            if !is_closed(&words) {
-                break;
-            }
-        }
-        None
     }
 
     #[inline]

@@ -8,7 +8,7 @@
 use std::hint::select_unpredictable;
 
 use super::filter::Filter;
-use super::page::{LAST, LINE_SLOTS, LINES, Page, Words, after, before, first_free, home, is_closed};
+use super::page::{LAST, LINE_SLOTS, LINES, Lines, Page, Words, after, before, first_free, home, is_closed};
 use super::secret::Mixed;
 use super::slot::{FAR, Fingerprint, KNOWN_MIN, Slot};
 use crate::format::address::Address;

@@ -8,7 +8,7 @@ mod checkpoint;
 use super::directory::{Directory, PAGES_MAX};
 use super::filter::Filter;
 use super::freeze::Freeze;
-use super::page::{LINE_SLOTS, PAGE_SLOTS, Page, SlotPosition, after, home};
+use super::page::{LINE_SLOTS, Lines, PAGE_SLOTS, Page, SlotPosition, after, home};
 use super::secret::{Mixed, Secret};
 use super::slot::{Fingerprint, Slot};
 use super::split::Split;
@@ -67,8 +67,8 @@ pub(crate) struct PendingProbe<'t> {
     mixed: Mixed,
     state: State,
     place: Place,
-    page: &'t Page,
-    filter: &'t Filter,
+    /// `None` if the page is only in the checkpoint.
+    in_memory: Option<(&'t Page, &'t Filter)>,
 }
 
 /// The number of entries, on a cache line that readers do not load.
@@ -204,10 +204,11 @@ impl SlotTable {
         let mixed = self.secret.mix(hash);
         let place = self.state().place(mixed);
         let fingerprint = Fingerprint::new(mixed, place.consumed);
-        let page = self.directory.page(place.page);
-        let slots = page.probe(home(mixed)).flat_map(|(_, words)| words);
-        let wrong = slots.filter(|slot| fingerprint.matches(*slot)).find(|slot| {
-            hash_of(slot.address()).is_some_and(|other| !self.may_share(mixed, place, *slot, other))
+        let wrong = self.directory.with_page(place.page, |page| {
+            let slots = page.probe(home(mixed)).flat_map(|(_, words)| words);
+            slots.filter(|slot| fingerprint.matches(*slot)).find(|slot| {
+                hash_of(slot.address()).is_some_and(|other| !self.may_share(mixed, place, *slot, other))
+            })
         })?;
         // While a split rewrites the page, the bits of a fingerprint are ambiguous.
         let is_settled = !place.is_rewritten && self.state().place(mixed) == place;
@@ -227,22 +228,24 @@ impl SlotTable {
         hash: u64,
         mut hash_of_another: impl FnMut(Address) -> Option<u64>,
     ) -> Probe {
-        let PendingProbe { mixed, state, place, page, .. } = self.start(hash);
+        let PendingProbe { mixed, state, place, .. } = self.start(hash);
         if place.is_rewritten {
             return Probe::Unsure;
         }
         let fingerprint = Fingerprint::new(mixed, place.consumed);
-        for (_, words) in page.probe(home(mixed)) {
-            for slot in fingerprint.among(&words).map(|number| words[number % LINE_SLOTS]) {
-                match hash_of_another(slot.address()) {
-                    None => return Probe::At(slot.address()),
-                    Some(other) if self.may_share(mixed, place, slot, other) => {}
-                    // The key does not fit its slot, so it was corrupted.
-                    Some(_) => return Probe::Unsure,
+        self.directory.with_page(place.page, |page| {
+            for (_, words) in page.probe(home(mixed)) {
+                for slot in fingerprint.among(&words).map(|number| words[number % LINE_SLOTS]) {
+                    match hash_of_another(slot.address()) {
+                        None => return Probe::At(slot.address()),
+                        Some(other) if self.may_share(mixed, place, slot, other) => {}
+                        // The key does not fit its slot, so it was corrupted.
+                        Some(_) => return Probe::Unsure,
+                    }
                 }
             }
-        }
-        if self.state() == state { Probe::Absent } else { Probe::Unsure }
+            if self.state() == state { Probe::Absent } else { Probe::Unsure }
+        })
     }
 
     /// The fast path: the first address whose fingerprint matches the hash.
@@ -255,15 +258,21 @@ impl SlotTable {
     #[inline]
     pub(crate) fn fetch(&self, hash: u64) {
         let started = self.start_ahead(hash);
-        started.page.prefetch(after(home(started.mixed), 1));
+        if let Some((page, _)) = started.in_memory {
+            page.prefetch(after(home(started.mixed), 1));
+        }
     }
 
     /// Starts [`Self::first`], and prefetches the memory that it will read.
     #[inline(always)]
     pub(crate) fn start_ahead(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start(hash);
-        started.filter.prefetch(home(started.mixed));
-        started.page.prefetch(home(started.mixed));
+        if let Some((page, filter)) = started.in_memory {
+            filter.prefetch(home(started.mixed));
+            page.prefetch(home(started.mixed));
+        } else {
+            self.prefetch_mapped(started.place.page, home(started.mixed));
+        }
         started
     }
 
@@ -272,19 +281,23 @@ impl SlotTable {
         let mixed = self.secret.mix(hash);
         let state = self.state();
         let place = state.place(mixed);
-        let (page, filter) = self.directory.filtered(place.page);
-        PendingProbe { mixed, state, place, page, filter }
+        PendingProbe { mixed, state, place, in_memory: self.directory.in_memory(place.page) }
     }
 
     /// Finishes a started [`Self::first`].
     #[inline(always)]
     pub(crate) fn first_from(&self, started: &PendingProbe<'_>) -> Probe {
-        let PendingProbe { mixed, state, place, page, filter } = *started;
+        let PendingProbe { mixed, state, place, in_memory } = *started;
         if place.is_rewritten {
             return Probe::Unsure;
         }
         let (home, fingerprint) = (home(mixed), Fingerprint::new(mixed, place.consumed));
-        match if filter.may_have(home, fingerprint) { page.first(home, fingerprint) } else { None } {
+        let first = match in_memory {
+            Some((page, filter)) if filter.may_have(home, fingerprint) => page.first(home, fingerprint),
+            Some(_) => None,
+            None => self.first_mapped(place.page, home, fingerprint),
+        };
+        match first {
             Some(address) => Probe::At(address),
             // A miss counts only if no split happened meanwhile.
             None if self.state() == state => Probe::Absent,
@@ -318,26 +331,28 @@ impl SlotTable {
         place: Place,
         mut is_match: impl FnMut(Address) -> bool,
     ) -> Option<Address> {
-        let page = self.directory.page(place.page);
         let fingerprint = Fingerprint::new(mixed, place.consumed);
-        if place.is_rewritten {
-            Self::search_under_split(page, mixed, place, &mut is_match)
-        } else {
-            page.find(home(mixed), |words| fingerprint.among(words), is_match)
+        match self.directory.in_memory(place.page) {
+            Some((page, _)) if !place.is_rewritten => {
+                page.find(home(mixed), |words| fingerprint.among(words), is_match)
+            }
+            _ => self.search_any_page(mixed, place, &mut is_match),
         }
     }
 
-    /// A separate function, to keep the code of a normal lookup small.
-    #[cold]
-    fn search_under_split(
-        page: &Page,
+    /// Searches a page in a split or in the checkpoint. A separate function keeps a normal lookup small.
+    #[inline(never)]
+    fn search_any_page(
+        &self,
         mixed: Mixed,
         place: Place,
         is_match: &mut dyn FnMut(Address) -> bool,
     ) -> Option<Address> {
-        let (fingerprint, next) =
-            (Fingerprint::new(mixed, place.consumed), Fingerprint::new(mixed, place.consumed + 1));
-        page.find(home(mixed), |words| fingerprint.among(words).or(next.among(words)), is_match)
+        let [old, new] =
+            [0, u32::from(place.is_rewritten)].map(|more| Fingerprint::new(mixed, place.consumed + more));
+        self.directory.with_page(place.page, |page| {
+            page.find(home(mixed), |words| old.among(words).or(new.among(words)), is_match)
+        })
     }
 
     /// Only for the writer, which never sees a split in progress.
@@ -429,8 +444,8 @@ impl SlotTable {
 
     /// Whether a lookup of this hash gets past the filter.
     pub(super) fn passes_filter(&self, hash: u64) -> bool {
-        let PendingProbe { mixed, place, filter, .. } = self.start(hash);
-        filter.may_have(home(mixed), Fingerprint::new(mixed, place.consumed))
+        let PendingProbe { mixed, place, .. } = self.start(hash);
+        self.directory.filtered(place.page).1.may_have(home(mixed), Fingerprint::new(mixed, place.consumed))
     }
 
     pub(super) fn mixed(&self, hash: u64) -> Mixed {

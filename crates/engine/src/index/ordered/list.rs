@@ -15,22 +15,26 @@
 //!   separately.
 //!
 //! **Locks**, in order: `merger` for a whole background merge; then `writer` for a push with its small
-//! merges, for a relocation, and for the start and the end of a background merge; then `buffer`.
+//! merges, for a relocation, and for the start and the end of a background merge; then `buffer`. A load takes
+//! `deferred` before `writer`.
 
+mod deferred;
 mod picker;
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 
+pub(crate) use self::deferred::Runs;
 use super::buffer::WriteBuffer;
 use super::merge::{Abort, MergeFilter, Merged, Scope, merge};
 use super::run::{Keys, RecordKind, Run, build};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::address::Address;
+use crate::format::space::Space;
 use crate::index::version::View;
 
 const POISONED: &str = "no thread panicked while changing the list of runs";
@@ -68,6 +72,9 @@ pub(crate) struct RunList {
     buffered: AtomicUsize,
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
     removed: AtomicUsize,
+    /// The source of the runs that are not loaded yet, and whether there is one.
+    deferred: Mutex<Option<(Arc<dyn Runs>, Space)>>,
+    has_deferred: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +82,8 @@ struct Writer {
     merging: Option<Merging>,
     /// The runs that cannot be merged, because their order depends on a damaged entry.
     damaged: List,
+    /// The number of records in each deferred run.
+    deferred_lengths: Vec<usize>,
 }
 
 /// A merge in the background.
@@ -104,6 +113,7 @@ impl RunList {
 
     /// Drops all runs.
     pub(crate) fn clear(&self) {
+        self.end_deferral(|_, _| Vec::new());
         let _merger = self.merger();
         let mut writer = self.writer();
         writer.damaged.clear();
@@ -112,6 +122,7 @@ impl RunList {
 
     /// A snapshot of all runs, newest first.
     pub(crate) fn all(&self) -> Arc<List> {
+        self.load_deferred();
         self.flush();
         self.list.load_full()
     }
@@ -188,7 +199,7 @@ impl RunList {
         let mut list = prepended(new, &old);
         writer.drop_history(&mut list, filter);
         while let Some(range) = writer.range_to_merge_at_once(&list) {
-            let scope = scope(&list, &range);
+            let scope = scope(writer, &list, &range);
             match merge(&list[range.clone()], keys, filter, scope) {
                 Ok(merged) => replace(&mut list, range, merged, filter),
                 Err(Abort::Damaged(number)) => writer.damaged.push(Arc::clone(&list[range.start + number])),
@@ -236,6 +247,9 @@ impl RunList {
     /// Runs one merge in the calling thread, concurrently with pushes, relocations and reads. Returns `true`
     /// if it merged runs or found a damaged one, so that another call may find more work.
     pub(crate) fn maintain(&self, keys: &impl Keys, filter: &impl MergeFilter, effort: Effort) -> bool {
+        if effort != Effort::Due {
+            self.load_deferred();
+        }
         let _merger = self.merger();
         let (runs, scope) = {
             let mut writer = self.writer();
@@ -251,7 +265,7 @@ impl RunList {
                 logged: 0,
                 logged_max: keys.tuning().relocations_max,
             });
-            (runs, scope(&list, &range))
+            (runs, scope(&writer, &list, &range))
         };
         let merged = match merge(&runs, keys, filter, scope) {
             Ok(merged) => merged,
@@ -309,6 +323,12 @@ impl RunList {
 
     /// A snapshot of the list.
     pub(super) fn list(&self) -> Guard<Arc<List>> {
+        self.load_deferred();
+        self.loaded()
+    }
+
+    /// A snapshot without the deferred runs.
+    fn loaded(&self) -> Guard<Arc<List>> {
         self.flush();
         self.list.load()
     }
@@ -330,16 +350,9 @@ impl RunList {
         list.iter().filter(|run| run.pointers.is_copy_on_write()).map(|run| 8 * run.layout().records).sum()
     }
 
-    /// The size of the current runs.
-    pub(crate) fn current(&self) -> CurrentSize {
-        let list = self.list();
-        let runs = || list.iter().filter(|run| !run.is_history()).map(|run| run.len());
-        CurrentSize { records: runs().sum(), runs: runs().count(), largest: runs().max().unwrap_or(0) }
-    }
-
-    /// Records, runs, and bytes of memory.
+    /// Records, runs, and bytes of memory, without the deferred runs.
     pub(crate) fn size(&self) -> Size {
-        let list = self.list();
+        let list = self.loaded();
         Size {
             records: list.iter().map(|run| run.len()).sum(),
             runs: list.len(),
@@ -417,11 +430,11 @@ fn count_of_current(list: &List) -> usize {
 }
 
 /// The scope of a merge of these runs.
-fn scope(list: &List, range: &Range<usize>) -> Scope {
-    let current = count_of_current(list);
+fn scope(writer: &Writer, list: &List, range: &Range<usize>) -> Scope {
+    let (current, is_whole) = (count_of_current(list), writer.deferred_lengths.is_empty());
     Scope {
-        moves_history: range.start < current && range.end >= current,
-        has_oldest: range.end == list.len(),
+        moves_history: is_whole && range.start < current && range.end >= current,
+        has_oldest: is_whole && range.end == list.len(),
     }
 }
 

@@ -77,7 +77,7 @@ mod visibility_filter;
 mod walk;
 
 pub(crate) use cursor::{Cursor, Filled};
-pub(crate) use list::List;
+pub(crate) use list::{List, Runs};
 pub(crate) use merge::Direction;
 pub(crate) use ordered_index::{DeadShare, OrderedIndex, record_kind};
 pub(crate) use run::{Keys, RecordKind, Run, RunBuilder, RunLayout, SpaceKeys};

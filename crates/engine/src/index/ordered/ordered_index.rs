@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use super::cursor::{Cursor, Filled};
 use super::gaps::Gaps;
-use super::list::{CurrentSize, Effort, List, RunList};
+use super::list::{CurrentSize, Effort, List, RunList, Runs};
 use super::merge::{Direction, MergeFilter};
 use super::run::{Keys, RecordKind, Run, SpaceKeys};
 use super::visibility_filter::VisibilityFilter;
 use crate::format::address::Address;
+use crate::format::space::Space;
 use crate::index::entries::Entries;
 use crate::index::version::{VersionKind, View};
 use crate::planted::{Bug, planted};
@@ -98,6 +99,17 @@ impl OrderedIndex {
     /// The index of these runs, newest first, when a store opens.
     pub(crate) fn of_runs(runs: Vec<Run>) -> Self {
         Self { runs: RunList::of(runs), ..Self::default() }
+    }
+
+    /// See [`RunList::deferring`].
+    pub(crate) fn deferring(source: Arc<dyn Runs>, space: Space) -> Self {
+        Self { runs: RunList::deferring(source, space), ..Self::default() }
+    }
+
+    /// See [`RunList::load_deferred`].
+    #[inline]
+    pub(crate) fn load_deferred(&self) {
+        self.runs.load_deferred();
     }
 
     /// All runs, newest first.

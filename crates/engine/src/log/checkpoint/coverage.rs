@@ -4,10 +4,14 @@
 //! with the same nonce and end, and every compacted segment and every older log segment must be covered.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Weak;
 
 use super::page_sums::PageSums;
+use super::reader::CheckpointFile;
+use crate::format::UNIT;
 use crate::format::catalog::{Catalog, SegmentRecord};
-use crate::format::checkpoint::CoveredSegment;
+use crate::format::checkpoint::{CoveredSegment, SectionKind};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::log::recovery::LogState;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
@@ -29,11 +33,30 @@ pub(crate) struct Coverage {
     pub(crate) segments: BTreeMap<SegmentId, (CoveredSegment, SegmentSections)>,
 }
 
-/// The parts of the sections that belong to one segment.
+/// The parts of the sections that belong to one segment, which reads them at their first use.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentSections {
-    pub(crate) starts: Vec<u32>,
-    pub(crate) page_sums: PageSums,
+    /// The index owns the file until the close.
+    pub(crate) file: Weak<CheckpointFile>,
+    /// The covered end of the segment.
+    pub(crate) end: u64,
+    /// The positions of its words in the two sections.
+    pub(crate) starts: Range<u64>,
+    pub(crate) page_sums: Range<u64>,
+}
+
+impl SegmentSections {
+    /// The frame starts; `None` if they are damaged.
+    pub(in crate::log) fn starts(&self) -> Option<Vec<u32>> {
+        let starts = self.file.upgrade()?.halves(SectionKind::FrameStarts, &self.starts)?;
+        (starts.is_sorted() && starts.last().is_none_or(|last| u64::from(*last) * UNIT < self.end))
+            .then_some(starts)
+    }
+
+    /// The checksums of the pages; `None` if they are damaged, or if an older release has written none.
+    pub(in crate::log) fn page_sums(&self) -> Option<PageSums> {
+        self.file.upgrade()?.halves(SectionKind::PageSums, &self.page_sums).map(PageSums::of)
+    }
 }
 
 impl Coverage {

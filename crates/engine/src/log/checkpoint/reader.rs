@@ -1,24 +1,30 @@
 //! Finds and reads checkpoints.
 //!
 //! Invariant: no byte of a chunk is returned before the chunk has been verified since the store was opened.
-//! Readers of the private map verify the whole file first, or compare what they read with the original.
+//! Readers of the private map verify their section first, or compare what they read with the original.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::env::{Access, Disk, EXTENT_BYTES, File, Helpers, PrivateMap, StoreMap, extents, memory_limit};
+use bytes::Bytes;
+
+use crate::env::lock::OnceLock;
+use crate::env::{Access, Disk, EXTENT_BYTES, File, Helpers, PrivateMap, StoreMap, memory_limit};
 use crate::error::{Error, Result};
-use crate::format::bytes::{is_zero, length_u64, u32_at};
-use crate::format::checkpoint::{HEAD_BYTES, Head, Section, SectionKind, Table};
+use crate::format::bytes::{is_zero, length_u64};
+use crate::format::checkpoint::{Chunk, HEAD_BYTES, Head, Section, SectionKind, Table};
 use crate::format::{checksum, names};
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 
 /// The longest table that is read. It suffices for a checkpoint of ten thousand million keys.
 const TABLE_MAX: u64 = 1 << 30;
-/// A checkpoint is loaded before it is verified if it takes at most one part in this many of the memory.
+/// A checkpoint is read into huge pages if it takes at most one part in this many of the memory.
 const LOADED_SHARE: u64 = 8;
+/// The chunks of a section are tracked in spans of this many, one bit of a word for each.
+const SPAN_CHUNKS: usize = 64;
 
 /// A checkpoint whose head and table are valid.
 #[derive(Debug)]
@@ -29,8 +35,22 @@ pub(crate) struct CheckpointFile {
     /// The map for reading. Verified bytes are the mapped ones.
     map: StoreMap,
     private: PrivateMap,
-    /// One bit per chunk of each section: whether it was verified.
-    verified: Vec<Box<[AtomicU64]>>,
+    /// The spans of each section.
+    spans: Vec<Box<[Span]>>,
+    /// The first damage that a read has found.
+    pub(crate) damage: Arc<OnceLock<Error>>,
+}
+
+/// Consecutive chunks of a section.
+#[derive(Debug)]
+struct Span {
+    offset: u64,
+    /// One bit for each chunk. Relaxed: a bit protects no other memory, because verified bytes never change.
+    verified: AtomicU64,
+}
+
+fn length_of(chunks: &[Chunk]) -> u64 {
+    chunks.iter().map(Chunk::length).sum()
 }
 
 /// The checkpoints in a directory with their ids, newest first.
@@ -92,21 +112,23 @@ impl CheckpointFile {
     pub(crate) fn open(disk: &dyn Disk, path: &Path, store_id: [u8; 16]) -> Result<Option<Self>> {
         let open = || {
             let Some((head, file)) = read_head(disk, path, store_id)? else { return Ok(None) };
-            let length = usize::try_from(head.length - head.table_at).map_err(std::io::Error::other)?;
-            let mut bytes = vec![0; length];
-            if file.read_full_at(&mut bytes, head.table_at)? < length {
-                return Ok(None);
-            }
-            let Some(table) = head.table(&bytes) else { return Ok(None) };
             let (map, private) = (file.map_for_store(head.length)?, file.map_private(head.length)?);
-            Ok(Some((head, table, map, private)))
+            // Lookups read single pages. Verifications request their bytes.
+            map.advise_random();
+            let length = head.length - head.table_at;
+            map.fetch(head.table_at, length);
+            Ok(head.table(&map.share(head.table_at, length)).map(|table| (head, table, map, private)))
         };
         let opened = open().map_err(|e| Error::io("read", path, &e))?;
         Ok(opened.map(|(head, table, map, private)| {
-            let words = |section: &Section| section.chunks.len().div_ceil(64);
-            let bits = |section| (0..words(section)).map(|_| AtomicU64::new(0)).collect();
-            let verified = table.sections.iter().map(bits).collect();
-            Self { path: path.to_owned(), head, table, map, private, verified }
+            let spans_of = |section: &Section| {
+                let span = |at: &mut u64, chunks| {
+                    Some(Span { offset: std::mem::replace(at, *at + length_of(chunks)), verified: 0.into() })
+                };
+                section.chunks.chunks(SPAN_CHUNKS).scan(section.offset, span).collect()
+            };
+            let spans = table.sections.iter().map(spans_of).collect();
+            Self { path: path.to_owned(), head, table, map, private, spans, damage: Arc::default() }
         }))
     }
 
@@ -121,117 +143,113 @@ impl CheckpointFile {
         (0..self.table.sections.len()).filter(move |section| self.table.sections[*section].kind == kind)
     }
 
-    /// Chunk `chunk` of a section, at `offset`; `None` if it is damaged.
-    fn chunk_at(&self, section: usize, chunk: usize, offset: u64) -> Option<&[u8]> {
-        let known = self.table.sections.get(section)?.chunks.get(chunk)?;
-        let bytes = self.map.slice(offset, u64::from(known.length))?;
-        let word = self.verified[section].get(chunk / 64)?;
-        let bit = 1 << (chunk % 64);
-        // Relaxed: the bit protects no other memory, because the verified bytes never change.
+    /// The offset and the length of a chunk.
+    fn locate(&self, section: usize, chunk: usize) -> Option<(u64, u64)> {
+        let chunks = &self.table.sections.get(section)?.chunks;
+        let (last, earlier) = chunks.get(chunk / SPAN_CHUNKS * SPAN_CHUNKS..=chunk)?.split_last()?;
+        Some((self.spans[section][chunk / SPAN_CHUNKS].offset + length_of(earlier), last.length()))
+    }
+
+    /// Asks the disk for a chunk, if it exists.
+    pub(crate) fn will_read(&self, section: usize, chunk: usize) {
+        self.locate(section, chunk).into_iter().for_each(|(offset, length)| self.map.fetch(offset, length));
+    }
+
+    /// A chunk of a section; `None` if it is damaged.
+    pub(crate) fn chunk(&self, section: usize, chunk: usize) -> Option<Bytes> {
+        let (offset, length) = self.locate(section, chunk)?;
+        self.map.fetch(offset, length);
+        self.verify_chunk(section, chunk).then(|| self.map.share(offset, length))
+    }
+
+    fn verify_chunk(&self, section: usize, chunk: usize) -> bool {
+        let Some((offset, length)) = self.locate(section, chunk) else { return false };
+        let (word, bit) = (&self.spans[section][chunk / SPAN_CHUNKS].verified, 1 << (chunk % SPAN_CHUNKS));
         if word.load(Ordering::Relaxed) & bit == 0 {
-            if checksum::plain(bytes) != known.sum && !planted(Bug::ChunkSumsIgnored) {
-                return None;
+            let sum = self.map.slice(offset, length).map(checksum::plain);
+            if sum != Some(self.table.sections[section].chunks[chunk].sum())
+                && !planted(Bug::ChunkSumsIgnored)
+            {
+                self.note_damage(offset);
+                return false;
             }
             word.fetch_or(bit, Ordering::Relaxed);
         }
-        Some(bytes)
+        true
     }
 
-    /// The bytes of a section from `start`, which may be inside a chunk; `None` if a chunk is damaged.
-    pub(crate) fn bytes(&self, section: usize, start: u64) -> Option<&[u8]> {
-        let Section { offset, length, chunks, .. } = self.table.sections.get(section)?;
+    /// Records that the bytes at `offset` are unusable.
+    pub(crate) fn note_damage(&self, offset: u64) {
+        let text = "a part of this checkpoint of the indexes is damaged; the log replaces it";
+        self.damage.get_or_init(|| Error::damaged(&self.path, offset, text));
+    }
+
+    /// Whether a whole section is valid. Reads it in long requests.
+    pub(crate) fn verify(&self, section: usize, helpers: Helpers) -> bool {
+        let spans = self.table.sections[section].chunks.chunks(SPAN_CHUNKS).zip(&self.spans[section]);
+        helpers.all(&Vec::from_iter(spans.enumerate()), |(number, (chunks, span))| {
+            let length = length_of(chunks);
+            if length >= EXTENT_BYTES && self.head.length <= memory_limit() / LOADED_SHARE {
+                // Page faults would map it in much smaller steps.
+                for extent in span.offset / EXTENT_BYTES..(span.offset + length).div_ceil(EXTENT_BYTES) {
+                    self.map.load(extent * EXTENT_BYTES..self.head.length.min((extent + 1) * EXTENT_BYTES));
+                }
+            } else {
+                self.map.fetch(span.offset, length);
+            }
+            (0..chunks.len()).all(|chunk| self.verify_chunk(section, number * SPAN_CHUNKS + chunk))
+        })
+    }
+
+    /// Some bytes of a section; `None` if they exceed it, or if one of their chunks is damaged.
+    pub(crate) fn bytes(&self, section: usize, part: Range<u64>) -> Option<&[u8]> {
+        let Section { offset, chunks, .. } =
+            self.table.sections.get(section).filter(|it| part.end <= it.length)?;
         let mut at = 0;
         for (number, chunk) in chunks.iter().enumerate() {
-            if at + u64::from(chunk.length) > start {
-                self.chunk_at(section, number, offset + at)?;
+            if at < part.end && at + chunk.length() > part.start {
+                self.chunk(section, number)?;
             }
-            at += u64::from(chunk.length);
+            at += chunk.length();
         }
-        self.map.slice(offset + start, length.checked_sub(start)?)
+        self.map.slice(offset + part.start, part.end.checked_sub(part.start)?)
     }
 
-    /// The words of a section in pairs; `None` if it is damaged or has an odd number of words.
-    pub(crate) fn pairs(&self, section: usize) -> Option<Vec<[u64; 2]>> {
-        let bytes = self.bytes(section, 0)?;
+    /// The words of the section of a kind in pairs; `None` if it is damaged or has an odd number of words.
+    pub(crate) fn pairs(&self, kind: SectionKind) -> Option<Vec<[u64; 2]>> {
+        let Some(section) = self.of_kind(kind).next() else { return Some(Vec::new()) };
+        let bytes = self.bytes(section, 0..self.table.sections[section].length)?;
         let (pairs, rest) = bytes.as_chunks::<16>();
         let word = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).unwrap_or_default();
         rest.is_empty().then(|| pairs.iter().map(|pair| [word(&pair[..8]), word(&pair[8..])]).collect())
     }
 
-    /// The 32-bit words of a section.
-    pub(crate) fn halves(&self, section: usize) -> Option<Vec<u32>> {
-        let bytes = self.bytes(section, 0)?;
-        bytes.len().is_multiple_of(4).then(|| bytes.chunks_exact(4).map(|half| u32_at(half, 0)).collect())
-    }
-
-    /// Whether the whole file is valid.
-    pub(crate) fn holds(&self, helpers: Helpers) -> bool {
-        if self.head.length <= memory_limit() / LOADED_SHARE {
-            // Page faults would read and map it in much smaller steps.
-            helpers.each(&Vec::from_iter(extents(self.head.length)), |extent| self.map.load(extent.clone()));
-        }
-        let place = |section| self.offsets(section).enumerate().map(move |(chunk, at)| (section, chunk, at));
-        // The first section, the hash index, is read again next. So it comes last, and stays in the cache.
-        let chunks: Vec<_> = (0..self.table.sections.len()).rev().flat_map(place).collect();
-        let parts = chunks.chunk_by(|(.., at), (.., next)| at / EXTENT_BYTES == next / EXTENT_BYTES);
-        let holds = |&(section, chunk, at): &(usize, usize, u64)| self.chunk_at(section, chunk, at).is_some();
-        helpers.all(&Vec::from_iter(parts), |part| part.iter().all(holds)) && self.first_fault().is_none()
-    }
-
-    /// The offsets of the chunks of a section.
-    fn offsets(&self, section: usize) -> impl Iterator<Item = u64> {
-        let Section { offset, chunks, .. } = &self.table.sections[section];
-        chunks.iter().scan(*offset, |at, chunk| Some(std::mem::replace(at, *at + u64::from(chunk.length))))
+    /// Some 32-bit words of the section of a kind; `None` if they are missing or damaged.
+    pub(crate) fn halves(&self, kind: SectionKind, words: &Range<u64>) -> Option<Vec<u32>> {
+        let bytes =
+            self.bytes(self.of_kind(kind).next()?, words.start.checked_mul(4)?..words.end.checked_mul(4)?)?;
+        Some(bytes.as_chunks().0.iter().map(|half| u32::from_le_bytes(*half)).collect())
     }
 
     /// The offset of the first damaged chunk, or of the first non-zero byte between sections.
-    fn first_fault(&self) -> Option<u64> {
+    pub(crate) fn first_fault(&self) -> Option<u64> {
         let mut end = length_u64(HEAD_BYTES);
         for (number, section) in self.table.sections.iter().enumerate() {
             if !self.map.slice(end, section.offset - end).is_some_and(is_zero) {
                 return Some(end);
             }
-            end = section.offset;
-            for (chunk, known) in section.chunks.iter().enumerate() {
-                if self.chunk_at(number, chunk, end).is_none() {
-                    return Some(end);
-                }
-                end += u64::from(known.length);
+            if !self.verify(number, Helpers::default()) {
+                let damaged = (0..section.chunks.len()).find(|chunk| !self.verify_chunk(number, *chunk));
+                return Some(damaged.and_then(|chunk| self.locate(number, chunk)).map_or(end, |(at, _)| at));
             }
+            end = section.offset + section.length;
         }
         let between = self.head.table_at.checked_sub(end).and_then(|length| self.map.slice(end, length));
         if between.is_some_and(is_zero) { None } else { Some(end) }
     }
 
-    /// The chunks of the first section of this kind, for access by number.
-    pub(crate) fn chunks(self: &Arc<Self>, kind: SectionKind) -> Option<Chunks> {
-        let section = self.of_kind(kind).next()?;
-        Some(Chunks { offsets: self.offsets(section).collect(), section, file: Arc::clone(self) })
-    }
-
     /// The length of the file in bytes.
     pub(crate) fn length(&self) -> u64 {
         self.head.length.max(length_u64(HEAD_BYTES))
-    }
-}
-
-/// The chunks of a section, which may differ in length.
-#[derive(Debug)]
-pub(crate) struct Chunks {
-    file: Arc<CheckpointFile>,
-    section: usize,
-    offsets: Vec<u64>,
-}
-
-impl Chunks {
-    /// The number of chunks.
-    pub(crate) fn count(&self) -> u64 {
-        length_u64(self.offsets.len())
-    }
-
-    /// The chunk with this number; `None` if it is damaged.
-    pub(crate) fn get(&self, number: u64) -> Option<&[u8]> {
-        let number = usize::try_from(number).ok()?;
-        self.file.chunk_at(self.section, number, *self.offsets.get(number)?)
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::env::{Access, Disk, File, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::bytes::length_u64;
-use crate::format::checkpoint::{ALIGN, Chunk, HEAD_BYTES, Head, Section, SectionKind, Table};
+use crate::format::checkpoint::{ALIGN, Chunks, HEAD_BYTES, Head, Section, SectionKind, Table};
 use crate::format::{CHUNK_SIZE, align_up, checksum, names};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::planted::{Bug, planted};
@@ -67,7 +67,7 @@ impl CheckpointWriter {
         self.buffer.resize(self.buffer.len() + padding, 0);
         self.chunk_at = self.buffer.len();
         let offset = align_up(at, ALIGN);
-        self.table.sections.push(Section { kind, offset, length: 0, shape, chunks: Vec::new() });
+        self.table.sections.push(Section { kind, offset, length: 0, shape, chunks: Chunks::default() });
     }
 
     /// Appends bytes to the section, in chunks of 64 KiB.
@@ -92,7 +92,7 @@ impl CheckpointWriter {
             let sum = checksum::plain(chunk);
             if let Some(section) = self.table.sections.last_mut() {
                 section.length += u64::from(length);
-                section.chunks.push(Chunk { length, sum });
+                section.chunks.push(length, sum);
             }
         }
         self.chunk_at = self.buffer.len();

@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::env::lock::OnceLock;
 use crate::env::{EXTENT_BYTES, Trigger, extents};
 
 /// A segment is read page by page as often as it has extents, and at least this often.
@@ -16,6 +17,9 @@ const PAGES_MIN: u64 = 8;
 #[derive(Debug)]
 pub(crate) struct Preload {
     length: u64,
+    /// The first read decides this. It is false in a segment of long values: a lookup of their keys needs few
+    /// pages, and a read of such a value requests all its pages itself.
+    pub(in crate::log) is_worthwhile: OnceLock<bool>,
     /// The pages that are still read singly.
     pages_left: AtomicU64,
     /// Whether a thread has begun to load each extent.
@@ -28,6 +32,7 @@ impl Preload {
     pub(in crate::log) fn new(length: u64) -> Self {
         Self {
             length,
+            is_worthwhile: OnceLock::new(),
             pages_left: AtomicU64::new((length / EXTENT_BYTES).max(PAGES_MIN)),
             taken: extents(length).map(|_| AtomicBool::new(false)).collect(),
             helper: Trigger::default(),
@@ -51,7 +56,7 @@ impl Preload {
     /// Whether nobody has begun to load the extent around `offset`.
     pub(crate) fn is_pending(&self, offset: u64) -> bool {
         let taken = usize::try_from(offset / EXTENT_BYTES).ok().and_then(|extent| self.taken.get(extent));
-        taken.is_some_and(|taken| !taken.load(Ordering::Relaxed))
+        self.is_worthwhile.get() != Some(&false) && taken.is_some_and(|taken| !taken.load(Ordering::Relaxed))
     }
 
     /// The extent around `offset`, for the first caller who asks.

@@ -96,6 +96,7 @@ impl Maintenance {
         let _compacting = state.exclude_compaction();
         let mut compaction_state = self.compaction_state();
         state.lifecycle.check_writable()?;
+        state.verify_checkpoint()?;
         self.release_old_versions();
         self.sweep_namespaces();
         self.sweep_ranges();

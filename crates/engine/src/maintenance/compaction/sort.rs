@@ -67,7 +67,7 @@ impl Maintenance {
         }
         let _compacting = state.exclude_compaction();
         let mut compaction_state = self.compaction_state();
-        state.lifecycle.check_writable().ok()?;
+        state.lifecycle.check_writable().and_then(|()| state.verify_checkpoint()).ok()?;
         let sorts = &mut compaction_state.sorts;
         let inputs = self.choose_sort(sorts)?;
         let known = sorts.damaged.len();

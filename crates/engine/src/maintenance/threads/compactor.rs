@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::StopSignal;
 use super::delay::{self, NextRun, SECOND};
-use crate::env::Lane;
+use crate::env::{Lane, Uptime};
 use crate::error::{ErrorKind, Result};
 use crate::log::reserve::SEGMENTS_LEFT;
 use crate::maintenance::compaction::GarbageLimit;
@@ -33,6 +33,8 @@ const QUIET_CHECKS: u32 = 10;
 pub(super) struct Compactor {
     /// The end of the log at the last check.
     seen: LogOffset,
+    /// The uptime at the last check that found a write, or at the last renewal of the checkpoint.
+    idle_since: Duration,
     idle_checks: u32,
     quiet_checks: u32,
     mapped: MapProgress,
@@ -40,7 +42,13 @@ pub(super) struct Compactor {
 
 impl Compactor {
     pub(super) fn new(state: &StoreState) -> Self {
-        Self { seen: state.published.tail(), idle_checks: 0, quiet_checks: 0, mapped: MapProgress::default() }
+        Self {
+            seen: state.published.tail(),
+            idle_since: Uptime::now().awake,
+            idle_checks: 0,
+            quiet_checks: 0,
+            mapped: MapProgress::default(),
+        }
     }
 
     pub(super) fn run(&mut self, maintenance: &Maintenance, stop: &StopSignal) -> Option<Duration> {
@@ -77,7 +85,18 @@ impl Compactor {
         self.idle_checks = if tail == self.seen { self.idle_checks.saturating_add(1) } else { 0 };
         let is_quiet = maintenance.is_quiet_since(self.seen);
         self.quiet_checks = if is_quiet { self.quiet_checks.saturating_add(1) } else { 0 };
-        self.seen = tail;
+        if std::mem::replace(&mut self.seen, tail) != tail {
+            self.idle_since = Uptime::now().awake;
+        }
+    }
+
+    fn renew_checkpoint(&mut self, maintenance: &Maintenance, next: &mut NextRun) {
+        let Some(delay) = maintenance.renewal_delay() else { return };
+        if let Some(rest) = (self.idle_since + delay).checked_sub(Uptime::now().awake) {
+            return next.within(rest);
+        }
+        record(&maintenance.state, "writing a checkpoint", maintenance.checkpoint(), next);
+        self.idle_since = Uptime::now().awake;
     }
 
     fn run_steps(&mut self, maintenance: &Maintenance, stop: &StopSignal, next: &mut NextRun) {
@@ -115,6 +134,8 @@ impl Compactor {
         }
         if let Some(written) = maintenance.checkpoint_if_due(limit) {
             record(state, "writing a checkpoint", written, next);
+        } else if limit == GarbageLimit::Idle {
+            self.renew_checkpoint(maintenance, next);
         }
         // The end of another process's pin causes no event.
         if state.log.catalog.remove_unpinned() {

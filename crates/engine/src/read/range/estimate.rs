@@ -32,8 +32,10 @@ impl Snapshot {
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn len(&self) -> Result<u64> {
         let state = &self.pinned.state;
-        state.lifecycle.check_open()?;
-        Ok(self.recorded_len().unwrap_or_else(|| state.count_live(self.pinned.keyspace, self.pinned.view)))
+        let len =
+            self.recorded_len().unwrap_or_else(|| state.count_live(self.pinned.keyspace, self.pinned.view));
+        // Checked last, because the scan may find that its runs are lost.
+        state.lifecycle.check_open().map(|()| len)
     }
 
     /// Whether [`Snapshot::len`] is 0.
@@ -64,14 +66,14 @@ impl Snapshot {
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
         let state = &self.pinned.state;
-        state.lifecycle.check_open()?;
         let bounds = bounds_of(&bounds);
         if matches!(borrowed(&bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded))
             && let Some(len) = self.recorded_len()
             && !state.index.may_have_hash_only(self.pinned.view)
         {
-            return Ok(len);
+            return state.lifecycle.check_open().map(|()| len);
         }
+        state.prepare_scan(self.pinned.keyspace)?;
         Ok(state.count_between(self.pinned.keyspace, self.pinned.view, bounds))
     }
 
@@ -82,7 +84,7 @@ impl Snapshot {
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn estimate<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<Estimate> {
         let state = &self.pinned.state;
-        state.lifecycle.check_open()?;
+        state.prepare_scan(self.pinned.keyspace)?;
         let keyspace = self.pinned.keyspace;
         if !state.namespaces.is_visible(keyspace, self.pinned.view) {
             return Ok(Estimate::default());
@@ -118,7 +120,7 @@ impl Snapshot {
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub fn parts<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, parts: usize) -> Result<Vec<Range>> {
         let state = &self.pinned.state;
-        state.lifecycle.check_open()?;
+        state.prepare_scan(self.pinned.keyspace)?;
         let bounds = bounds_of(&bounds);
         let keyspace = self.pinned.keyspace;
         let full = keyspace.bounds(bounds.clone());

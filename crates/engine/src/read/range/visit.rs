@@ -120,7 +120,7 @@ impl Range {
         visit: &mut impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
         let state = &self.pinned.state;
-        state.lifecycle.check_open()?;
+        state.prepare_scan(self.pinned.keyspace)?;
         let bounds = (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice));
         let mut outcome = Ok(None);
         let keyspace = self.pinned.keyspace;

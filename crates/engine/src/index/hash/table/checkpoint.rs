@@ -7,11 +7,15 @@ use std::sync::Arc;
 use super::{Len, SlotTable};
 use crate::env::sync::atomic::AtomicU64;
 use crate::env::{Helpers, Scratch, Trigger};
+use crate::format::address::Address;
 use crate::index::hash::directory::{BLOCK_PAGES, Directory};
 use crate::index::hash::encoding;
-use crate::index::hash::encoding::{Groups, PageSource, TableHeader};
+use crate::index::hash::encoding::TableHeader;
 use crate::index::hash::freeze::Freeze;
+use crate::index::hash::mapped::{AnyPage, Groups};
+use crate::index::hash::page::Lines;
 use crate::index::hash::secret::Secret;
+use crate::index::hash::slot::Fingerprint;
 
 impl SlotTable {
     /// The table of a checkpoint, or `None` if the checkpoint is inconsistent.
@@ -21,7 +25,7 @@ impl SlotTable {
         groups: Arc<dyn Groups>,
         helpers: Helpers,
     ) -> Option<Self> {
-        let directory = Directory::of(PageSource::new(header.pages()?, groups, helpers)?);
+        let directory = Directory::of(header.pages()?, groups, helpers);
         Some(Self {
             secret: Secret::new(secret),
             state: AtomicU64::new(header.state),
@@ -31,14 +35,42 @@ impl SlotTable {
         })
     }
 
+    /// The first candidate in a page that had no copy in memory.
+    #[inline(never)]
+    pub(super) fn first_mapped(&self, page: u64, home: usize, fingerprint: Fingerprint) -> Option<Address> {
+        self.directory.with_page(
+            page,
+            #[inline(always)]
+            |page| page.first(home, fingerprint),
+        )
+    }
+
+    #[inline(never)]
+    pub(super) fn prefetch_mapped(&self, page: u64, home: usize) {
+        self.directory.with_page(page, |page| match page {
+            AnyPage::InMemory(page) => page.prefetch(home),
+            AnyPage::Mapped(page) => page.prefetch(home),
+        });
+    }
+
     /// See [`Directory::expect_changes`].
     pub(crate) fn expect_changes(&self, count: usize) {
         self.directory.expect_changes(count);
     }
 
+    /// See [`Directory::copy_on_lookup`].
+    pub(crate) fn copy_on_lookup(&self) {
+        self.directory.copy_on_lookup();
+    }
+
     /// See [`Directory::source_bytes`].
     pub(crate) fn source_bytes(&self) -> u64 {
         self.directory.source_bytes()
+    }
+
+    /// See [`Groups::verify`].
+    pub(crate) fn verify(&self) {
+        self.directory.verify();
     }
 
     /// See [`Directory::release`].
@@ -69,8 +101,9 @@ impl SlotTable {
         let first = group * BLOCK_PAGES as u64;
         let end = first + encoding::pages_of(group, pages) as u64;
         if !self.freeze.has_kept(first..end)
-            && self.directory.with_unread_group(group, pages, |bytes| out.extend_from_slice(bytes)).is_some()
+            && let Some(bytes) = self.directory.uncopied_group(group, pages)
         {
+            out.extend_from_slice(&bytes);
             self.freeze.skip(end);
             return;
         }

@@ -6,6 +6,7 @@ use pentad_testkit::{Random, spread};
 
 use super::checks::check;
 use crate::format::address::Address;
+use crate::index::hash::page::Lines;
 use crate::index::hash::table::COLLISIONS_MAX;
 use crate::index::hash::{Probe, Set, SlotTable};
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::index::hash::SlotTable;
-use crate::index::hash::page::{LAST, LINES, Page, after, home, is_closed};
+use crate::index::hash::page::{LAST, LINES, Lines, Page, after, home, is_closed};
 use crate::index::hash::slot::{FAR, Fingerprint, Slot};
 
 /// Checks every slot of a table that holds these addresses, each with its hash.

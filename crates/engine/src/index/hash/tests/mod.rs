@@ -12,6 +12,8 @@ mod corners;
 #[cfg(not(loom))]
 mod frozen;
 mod hashes;
+#[cfg(not(loom))]
+mod mapped;
 #[cfg(loom)]
 mod models;
 #[cfg(not(loom))]

@@ -3,6 +3,7 @@
 use pentad_testkit::spread;
 
 use crate::format::address::Address;
+use crate::index::hash::page::Lines;
 use crate::index::hash::{Probe, Set, SlotTable};
 
 #[test]

@@ -9,3 +9,4 @@ mod f03_salvage;
 mod f03_scrub;
 mod f04_checkpoints;
 mod f04_copies;
+mod f04_first_use;

@@ -1,0 +1,130 @@
+//! Replays the log that a checkpoint covers, to replace its damaged parts in an open store.
+//!
+//! The log still holds dead entries that had left the index. They must not return to the hash index, because
+//! the counts of the checkpoint exclude them.
+//!
+//! Invariants:
+//! - Every view since the checkpoint gets the same answers from a replacement as from the original.
+//! - A new group has no entry that the original lacked. A new run has every value of the original hash index,
+//!   because sweeps find their keys in the runs.
+//! - The covered segments exist, because a store verifies its checkpoint before its first compaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
+
+use bytes::Bytes;
+
+use super::live_ranges_of;
+use crate::env::lock::Mutex;
+use crate::error::{Error, Result};
+use crate::format::checkpoint::{CoveredSegment, SectionKind};
+use crate::format::range::RangeKey;
+use crate::format::segment_header;
+use crate::format::space::Space;
+use crate::index::{
+    Entries, GroupBuilder, IndexKey, KeyBuffer, Run, ScannedEntries, ScannedEntry, VersionKind,
+};
+use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
+use crate::state::log_entries::LogEntries;
+use crate::state::namespaces::DROPPED;
+
+/// The damaged groups of the hash index, and one run for each space.
+#[derive(Debug)]
+pub(super) struct Replacement {
+    groups: BTreeMap<u64, Bytes>,
+    runs: Mutex<Vec<Run>>,
+}
+
+impl Replacement {
+    /// Fills `groups` and builds the runs. Costs as much as an open without a checkpoint.
+    pub(super) fn build(
+        file: &CheckpointFile,
+        entries: &LogEntries,
+        mut groups: GroupBuilder,
+    ) -> Result<Self> {
+        let mismatch = || Error::damaged(&file.path, 0, "this checkpoint does not match the log; remove it");
+        let live_ranges = live_ranges_of(file).ok_or_else(mismatch)?;
+        let (mut scanned, mut swept, mut dropped) =
+            (ScannedEntries::new(entries.scratch()), Vec::new(), BTreeSet::new());
+        for covered in file.table.segments.iter().filter(|covered| covered.end > segment_header::LENGTH) {
+            scan(file, covered, entries, &mut |space, key, entry| {
+                if space == Space::System && entry.kind != VersionKind::Tombstone {
+                    swept.extend(RangeKey::decode(key).filter(|range| !live_ranges.contains(&range.id)));
+                    dropped.extend(key.strip_prefix(DROPPED).and_then(<[u8]>::first_chunk::<4>).copied());
+                }
+                scanned.push(space, key, entry);
+            })?;
+        }
+        let pairs = |kind| file.pairs(kind).ok_or_else(mismatch);
+        let in_buckets: BTreeSet<_> =
+            pairs(SectionKind::Collisions)?.iter().step_by(2).map(|[hash, _]| *hash).collect();
+        let deadlines =
+            pairs(SectionKind::NamedDeadlines)?.into_iter().skip(1).chain(pairs(SectionKind::Deadlines)?);
+        let uncollected: BTreeSet<_> = deadlines.filter(|[at, _]| *at <= file.head.time.0).collect();
+        let mut all_fit = true;
+        let runs = scanned.into_runs(entries, |space, key, entry| {
+            if swept.iter().any(|range| entry.sequence < range.id.0 && range.span.holds(space, key)) {
+                return false;
+            }
+            let hash = space.hash(key);
+            let is_collected = matches!(entry.kind, VersionKind::Value { deadline: Some(at) }
+                if at <= file.head.time && !uncollected.contains(&[at.0, hash]));
+            let is_dropped = dropped.contains(&space.keyspace(key).number().to_be_bytes());
+            if !is_collected && !is_dropped && !in_buckets.contains(&hash) {
+                all_fit &= groups.insert(hash, entry.address);
+            }
+            true
+        });
+        Ok(Self { runs: Mutex::new(runs.filter(|_| all_fit).ok_or_else(mismatch)?), groups: groups.finish() })
+    }
+
+    pub(super) fn group(&self, number: u64) -> Option<Bytes> {
+        self.groups.get(&number).cloned()
+    }
+
+    pub(super) fn take_run(&self, space: Space) -> Option<Run> {
+        self.runs.lock().unwrap_or_else(PoisonError::into_inner).get_mut(space as usize).map(std::mem::take)
+    }
+}
+
+/// Verifies the covered frames of a segment, and calls `visit` with their entries.
+fn scan(
+    file: &CheckpointFile,
+    covered: &CoveredSegment,
+    entries: &LogEntries,
+    visit: &mut dyn FnMut(Space, &[u8], ScannedEntry),
+) -> Result<()> {
+    let gone = || Error::damaged(&file.path, 0, "the file has changed; open the store again");
+    let segment = entries.segments.get(covered.id).ok_or_else(gone)?;
+    let (map, io) = (segment.map()?, |e| Error::io("read", &segment.path, &e));
+    map.fetch(0, covered.end);
+    let mut frames = FrameReader::up_to(&segment, &map, entries.alignment, covered.end);
+    let mut offset = segment_header::LENGTH;
+    while offset < covered.end {
+        let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) =
+            frames.verify(offset, VerifyDepth::Keys).map_err(io)?
+        else {
+            let text = "this frame cannot be read, and the checkpoint that covers it is damaged too";
+            return Err(Error::damaged(&segment.path, offset, text));
+        };
+        let mut position = 0;
+        let visited = frames.entries(offset, &header, &mut |head, layout| {
+            let mut key_buffer = KeyBuffer::default();
+            let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
+            let (sequence, ordinal) = head
+                .moved
+                .map_or((header.rank_of(head.subject), position), |moved| (moved.sequence, moved.ordinal));
+            position += 1;
+            let (address, bytes) = (segment.address(layout.start), head.disk_bytes(layout));
+            visit(
+                space,
+                key,
+                ScannedEntry { address, sequence, ordinal, bytes, kind: VersionKind::of(head) },
+            );
+        });
+        visited.map_err(io)?;
+        offset += header.frame_length();
+    }
+    Ok(())
+}
