@@ -190,6 +190,8 @@ impl Store {
     }
 
     /// The exact number of live entries, hash-only ones included. Expired entries do not count.
+    ///
+    /// If both checkpoint and log are damaged, a namespace may count too few. A snapshot's `len` fails then.
     pub fn len(&self) -> u64 {
         if self.keyspace.is_own() {
             let state = self.state();

@@ -96,10 +96,12 @@ impl OpenStore {
         Replayer::new(Arc::clone(state), flags, writer.state, map_bytes(Some(head), &state.options)).ok()
     }
 
-    /// Retires this reader, and returns a writer with the same indexes. The cost does not depend on their
-    /// size. `recovered` comes from [`Replayer::finish`].
+    /// Retires this reader, and returns a writer with the same indexes.
+    /// `recovered` comes from [`Replayer::finish`].
     pub(crate) fn promote(&self, recovered: Recovered, lock: WriterLock) -> Result<Self> {
         let state = &self.state;
+        // A member that has lost a part of its index would refuse the commits of all others.
+        state.verify_checkpoint()?;
         let identity = identity_of(&state.dir, &state.options, false)?;
         check_end(&state.dir, &identity, &recovered, false)?;
         let checkpoint = super::checkpoint::newest_fitting(state, &recovered.catalog)?;

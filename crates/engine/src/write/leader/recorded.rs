@@ -19,6 +19,7 @@ impl Committer {
     /// See [`Store::commit_recorded`](crate::Store::commit_recorded).
     pub(crate) fn commit_recorded(&self, batches: &[Batch], record: &mut Recorder<'_>) -> Result<()> {
         let state = &*self.state;
+        state.verify_checkpoint()?;
         let only_deletes = batches.iter().all(|batch| batch.contents.summary.deletes == batch.len());
         let purpose = if only_deletes { WritePurpose::Delete } else { WritePurpose::Ordinary };
         self.with_log_writer(|writer| {
