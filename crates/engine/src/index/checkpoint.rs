@@ -129,7 +129,7 @@ impl<E: Entries> Index<E> {
     /// whether the copy is worth a preload task.
     pub(crate) fn copy_slots_within(&self, bytes_max: u64) -> bool {
         let bytes = self.slots.source_bytes();
-        if bytes <= bytes_max.max(PRELOADED_BYTES_MIN) {
+        if bytes <= bytes_max || bytes < PRELOADED_BYTES_MIN {
             self.slots.copy_on_lookup();
         }
         (PRELOADED_BYTES_MIN..=bytes_max).contains(&bytes)

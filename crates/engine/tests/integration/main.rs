@@ -16,9 +16,16 @@ mod harness;
 mod index_files;
 mod linked_segments;
 mod over_time;
+#[cfg(target_os = "linux")]
 mod page_cache;
 mod planted;
 mod processes;
 mod record_log;
 mod regressions;
 mod scrub;
+
+#[cfg(not(target_os = "linux"))]
+#[test]
+fn page_cache() {
+    pentad_testkit::skip("page_cache", "needs Linux for /proc");
+}

@@ -1,5 +1,4 @@
 //! Long writes and cold reads on the real disk. The tests count page faults and mapped bytes, not time.
-#![cfg(target_os = "linux")]
 #![expect(clippy::disallowed_methods, reason = "the tests look at the real files")]
 
 use std::fs;
@@ -147,9 +146,9 @@ fn a_few_gets_have_the_slot_table_preloaded_and_one_does_not() {
     get(0);
     std::thread::sleep(Duration::from_millis(200));
     assert!(store.stats().index_bytes < 2 << 20, "one get has loaded the table");
-    // The table has 64 groups of 72 KiB.
+    // The table has 64 groups of 64 KiB.
     (1..20).for_each(get);
-    until("the table is loaded", || store.stats().index_bytes > 64 * (72 << 10));
+    until("the table is loaded", || store.stats().index_bytes > 64 * (64 << 10));
     (0..KEYS).for_each(get);
 }
 

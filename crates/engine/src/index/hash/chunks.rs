@@ -7,16 +7,14 @@
 //! Invariant: blocks never overlap, because a chunk hands out each part once.
 
 use super::directory::BLOCK_PAGES;
-use super::filter::Filter;
 use super::page::Page;
 use crate::env::Slab;
 
-/// Pages with their filters. All zeros is an empty block.
+/// Neighbouring pages. All zeros is an empty block.
 #[derive(Debug)]
 #[cfg_attr(not(loom), derive(bytemuck::Zeroable))]
 pub(super) struct Block {
     pub(super) pages: [Page; BLOCK_PAGES],
-    pub(super) filters: [Filter; BLOCK_PAGES],
 }
 
 /// An empty block on the heap.
@@ -24,10 +22,7 @@ fn on_heap() -> (Slab<Block>, usize) {
     #[cfg(not(loom))]
     let block = bytemuck::zeroed_vec(1);
     #[cfg(loom)]
-    let block = vec![Block {
-        pages: std::array::from_fn(|_| Page::new()),
-        filters: std::array::from_fn(|_| Filter::new()),
-    }];
+    let block = vec![Block { pages: std::array::from_fn(|_| Page::new()) }];
     (block.into(), size_of::<Block>())
 }
 
@@ -40,7 +35,7 @@ mod off_heap {
     /// 2 MiB, the usual size of a huge page.
     const CHUNK_BYTES: usize = 2 << 20;
     /// This many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the table.
-    const HEAP_BLOCKS: usize = 72;
+    const HEAP_BLOCKS: usize = 80;
 
     /// The number of blocks so far, and the newest chunk. Blocks fill the chunks in the order of their first use.
     #[derive(Debug, Default)]

@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use super::chunks::{Block, Chunks};
 use super::encoding::{decode, pages_of};
-use super::filter::Filter;
 use super::mapped::{AnyPage, Groups, MappedPages};
 use super::page::Page;
 use crate::env::lock::OnceLock;
@@ -54,6 +53,7 @@ type Leaf = [OnceLock<Slab<Block>>; LEAF_BLOCKS];
 #[derive(Debug)]
 pub(super) struct Directory {
     leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
+    // Relaxed: the count protects no other memory.
     memory_bytes: AtomicU64,
     chunks: Chunks,
     /// The pages of the checkpoint, until the store is closed, and their number.
@@ -97,12 +97,11 @@ impl Directory {
         self.lookups_copy.store(true, Ordering::Relaxed);
     }
 
-    /// A page with its filter, unless it is only in the checkpoint.
+    /// A page, unless it is only in the checkpoint.
     #[inline(always)]
-    pub(super) fn in_memory(&self, number: u64) -> Option<(&Page, &Filter)> {
+    pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
         let (leaf, block, page) = split_number(number);
-        let block = &self.leaves[leaf].get()?[block].get()?[0];
-        Some((&block.pages[page], &block.filters[page]))
+        Some(&self.leaves[leaf].get()?[block].get()?[0].pages[page])
     }
 
     /// Calls `read` with a page, wherever it is.
@@ -123,33 +122,27 @@ impl Directory {
     /// # Panics
     ///
     /// If the page does not exist.
-    #[inline]
-    pub(super) fn page(&self, number: u64) -> &Page {
-        self.filtered(number).0
-    }
-
-    /// Like [`Self::page`], with the filter of the page.
     #[inline(always)]
-    pub(super) fn filtered(&self, number: u64) -> (&Page, &Filter) {
+    pub(super) fn page(&self, number: u64) -> &Page {
         self.in_memory(number).unwrap_or_else(|| self.fetch(number))
     }
 
     /// Copies a page from the checkpoint.
     #[cold]
-    fn fetch(&self, number: u64) -> (&Page, &Filter) {
+    fn fetch(&self, number: u64) -> &Page {
         assert!(number < self.source_pages, "a page exists before the state refers to it");
         self.make(number)
     }
 
     /// Returns a page, and allocates its block if necessary.
-    pub(super) fn make(&self, number: u64) -> (&Page, &Filter) {
+    pub(super) fn make(&self, number: u64) -> &Page {
         let (leaf, block, page) = split_number(number);
         let leaf = self.leaves[leaf].get_or_init(|| {
             self.account(size_of::<Leaf>());
             boxed(OnceLock::new)
         });
         let block = leaf[block].get_or_init(|| self.block_of(number / BLOCK_PAGES as u64));
-        (&block[0].pages[page], &block[0].filters[page])
+        &block[0].pages[page]
     }
 
     /// Copies all pages of the checkpoint, if this many changes would need most of them anyway.
@@ -196,10 +189,9 @@ impl Directory {
             self.in_demand.fire();
         }
         let mut bytes = &bytes[..];
-        for (page, filter) in block[0].pages.iter().zip(&block[0].filters) {
+        for page in &block[0].pages {
             let Some((words, rest)) = decode(bytes) else { break };
             page.fill(&words);
-            filter.fill(&words);
             bytes = rest;
         }
         block

@@ -22,6 +22,7 @@ const SLOTS_MAX: usize = 64;
 /// The undo records of a frozen table.
 #[derive(Debug)]
 pub(super) struct Freeze {
+    // Relaxed: the writer lock of the index orders `begin` before later changes.
     is_on: AtomicBool,
     frozen: Mutex<Option<Frozen>>,
 }

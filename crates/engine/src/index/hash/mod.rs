@@ -13,8 +13,7 @@
 //! - The lowest six bits choose the *home line*, a cache line of eight slots in the page. If it is full, the
 //!   entry goes into one of the next lines, wrapping around.
 //!
-//! Pages come in blocks that never move ([`directory`]). A small [`filter`] beside each page answers most
-//! lookups of absent keys.
+//! Pages come in blocks that never move ([`directory`]).
 //!
 //! **Growth.** The table [`split`]s one page at a time, in order. That takes a few microseconds about every
 //! sixty insertions, so growth causes no pause. A split takes the deciding bit from the fingerprint. It reads
@@ -64,7 +63,6 @@ mod buckets;
 mod chunks;
 mod directory;
 mod encoding;
-mod filter;
 mod freeze;
 mod group_builder;
 mod mapped;

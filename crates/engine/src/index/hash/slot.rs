@@ -24,9 +24,6 @@ const FINGERPRINT_MASK: u64 = ((1 << FINGERPRINT_BITS) - 1) << FINGERPRINT_SHIFT
 const DISTANCE_MASK: u64 = 7 << Address::BITS;
 const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 
-/// How many hash bits choose a bit in a word of the filter.
-const FILTER_BITS: u32 = 6;
-
 /// The number of hash bits in the fingerprint of a new entry.
 pub(super) const KNOWN_MAX: u32 = FINGERPRINT_BITS - 1;
 /// The next split refills a fingerprint with fewer bits than this from the log. Only about one entry in
@@ -50,12 +47,6 @@ impl Fingerprint {
     #[inline]
     pub(super) fn new(mixed: Mixed, consumed: u32) -> Self {
         Self(((mixed.0 << consumed) >> FINGERPRINT_SHIFT) | 1)
-    }
-
-    /// Its bit in a word of the filter.
-    #[inline]
-    pub(super) fn filter_bit(self) -> u64 {
-        1 << (self.0 >> (FINGERPRINT_BITS - FILTER_BITS))
     }
 
     /// Whether a slot holds an entry that matches this fingerprint.
@@ -148,17 +139,6 @@ impl Slot {
         KNOWN_MAX - (self.0 >> FINGERPRINT_SHIFT).trailing_zeros()
     }
 
-    /// The filter bits of all fingerprints that match this slot; 0 if it holds no entry.
-    #[inline]
-    pub(super) fn filter_bits(self) -> u64 {
-        let fingerprint = self.0 >> FINGERPRINT_SHIFT;
-        // An entry with fewer hash bits than the filter uses sets several neighbouring bits.
-        let first = (fingerprint & fingerprint.wrapping_sub(1)) >> (FINGERPRINT_BITS - FILTER_BITS);
-        let count =
-            (2 * (fingerprint & fingerprint.wrapping_neg())).div_ceil(1 << (FINGERPRINT_BITS - FILTER_BITS));
-        u32::try_from(count).map_or(u64::MAX, |count| !u64::MAX.unbounded_shl(count)) << first
-    }
-
     /// The first bit of the fingerprint: whether the next split of the page moves the entry.
     pub(super) fn moves(self) -> bool {
         self.0 >> 63 == 1
@@ -187,19 +167,6 @@ mod tests {
     use crate::format::address::Address;
     use crate::index::hash::secret::Mixed;
     use pentad_testkit::{Random, spread};
-
-    #[test]
-    fn a_slot_has_the_filter_bits_of_exactly_the_matching_fingerprints() {
-        for slot in (0..1 << 13).map(|fingerprint| Slot(fingerprint << 51 | 1)) {
-            let matching =
-                (1..1 << 13).step_by(2).map(Fingerprint).filter(|fingerprint| fingerprint.matches(slot));
-            assert_eq!(
-                slot.filter_bits(),
-                matching.fold(0, |bits, fingerprint| bits | fingerprint.filter_bit()),
-                "{slot:x?}"
-            );
-        }
-    }
 
     #[test]
     fn matching_a_whole_line_agrees_with_matching_each_slot() {

@@ -7,7 +7,6 @@
 
 use std::hint::select_unpredictable;
 
-use super::filter::Filter;
 use super::page::{LAST, LINE_SLOTS, LINES, Lines, Page, Words, after, before, first_free, home, is_closed};
 use super::secret::Mixed;
 use super::slot::{FAR, Fingerprint, KNOWN_MIN, Slot};
@@ -73,15 +72,13 @@ impl Split {
     }
 
     /// Stores the entries that move, in their new page.
-    pub(super) fn fill(&self, (page, filter): (&Page, &Filter)) {
+    pub(super) fn fill(&self, page: &Page) {
         page.fill(&self.moves);
-        filter.fill(&self.moves);
     }
 
     /// Stores the entries that stay in the old page.
-    pub(super) fn rewrite(&self, (page, filter): (&Page, &Filter)) {
+    pub(super) fn rewrite(&self, page: &Page) {
         page.fill(&self.stays);
-        filter.fill(&self.stays);
     }
 }
 

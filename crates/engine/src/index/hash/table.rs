@@ -6,7 +6,6 @@
 mod checkpoint;
 
 use super::directory::{Directory, PAGES_MAX};
-use super::filter::Filter;
 use super::freeze::Freeze;
 use super::page::{LINE_SLOTS, Lines, PAGE_SLOTS, Page, SlotPosition, after, home};
 use super::secret::{Mixed, Secret};
@@ -68,10 +67,11 @@ pub(crate) struct PendingProbe<'t> {
     state: State,
     place: Place,
     /// `None` if the page is only in the checkpoint.
-    in_memory: Option<(&'t Page, &'t Filter)>,
+    in_memory: Option<&'t Page>,
 }
 
 /// The number of entries, on a cache line that readers do not load.
+// Relaxed: the writer lock of the index orders its changes, and lookups do not use it.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Len(AtomicU64);
@@ -137,14 +137,9 @@ impl SlotTable {
         let mut forced_splits_left = FORCED_SPLITS_MAX;
         loop {
             let place = state.place(mixed);
-            let (page, filter) = self.directory.filtered(place.page);
+            let page = self.directory.page(place.page);
             let fingerprint = Fingerprint::new(mixed, place.consumed);
-            let found = if filter.may_have(home(mixed), fingerprint) {
-                search(page, home(mixed), fingerprint, &mut is_match)
-            } else {
-                Search::IsNot { refused: 0, free: page.free_position(home(mixed)) }
-            };
-            let (refused, free) = match found {
+            let (refused, free) = match search(page, home(mixed), fingerprint, &mut is_match) {
                 Search::Is { position, distance, address: old } => {
                     self.store((place.page, page), position, Slot::new(fingerprint, distance, address));
                     return Set::Replaced(old);
@@ -155,7 +150,6 @@ impl SlotTable {
                 return Set::Overflow;
             }
             if let Some((position, distance)) = free {
-                filter.insert(home(mixed), fingerprint);
                 self.store((place.page, page), position, Slot::new(fingerprint, distance, address));
                 self.count(self.len() + 1);
                 return Set::Inserted;
@@ -189,7 +183,6 @@ impl SlotTable {
         let Search::Is { position, .. } = search else { return false };
         self.freeze.before_change(number, page);
         page.erase(position);
-        self.directory.filtered(number).1.renew(home(mixed), page);
         self.count(self.len() - 1);
         true
     }
@@ -258,7 +251,7 @@ impl SlotTable {
     #[inline]
     pub(crate) fn fetch(&self, hash: u64) {
         let started = self.start_ahead(hash);
-        if let Some((page, _)) = started.in_memory {
+        if let Some(page) = started.in_memory {
             page.prefetch(after(home(started.mixed), 1));
         }
     }
@@ -267,8 +260,7 @@ impl SlotTable {
     #[inline(always)]
     pub(crate) fn start_ahead(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start(hash);
-        if let Some((page, filter)) = started.in_memory {
-            filter.prefetch(home(started.mixed));
+        if let Some(page) = started.in_memory {
             page.prefetch(home(started.mixed));
         } else {
             self.prefetch_mapped(started.place.page, home(started.mixed));
@@ -293,8 +285,7 @@ impl SlotTable {
         }
         let (home, fingerprint) = (home(mixed), Fingerprint::new(mixed, place.consumed));
         let first = match in_memory {
-            Some((page, filter)) if filter.may_have(home, fingerprint) => page.first(home, fingerprint),
-            Some(_) => None,
+            Some(page) => page.first(home, fingerprint),
             None => self.first_mapped(place.page, home, fingerprint),
         };
         match first {
@@ -333,7 +324,7 @@ impl SlotTable {
     ) -> Option<Address> {
         let fingerprint = Fingerprint::new(mixed, place.consumed);
         match self.directory.in_memory(place.page) {
-            Some((page, _)) if !place.is_rewritten => {
+            Some(page) if !place.is_rewritten => {
                 page.find(home(mixed), |words| fingerprint.among(words), is_match)
             }
             _ => self.search_any_page(mixed, place, &mut is_match),
@@ -387,9 +378,9 @@ impl SlotTable {
             return None;
         }
         self.freeze.before_change(old, self.directory.page(old));
-        let (old, new) = (self.directory.filtered(old), self.directory.make(new));
+        let (old, new) = (self.directory.page(old), self.directory.make(new));
         let hash_of = |address| hash_of(address).into().map(|hash| self.secret.mix(hash));
-        let split = Split::plan(old.0, consumed, hash_of)?;
+        let split = Split::plan(old, consumed, hash_of)?;
         split.fill(new);
         self.state.store(state.splitting().0, Ordering::Release);
         split.rewrite(old);
@@ -440,12 +431,6 @@ impl SlotTable {
     /// All pages, for tests.
     pub(super) fn pages(&self) -> impl Iterator<Item = (u64, &Page)> {
         (0..self.state().pages()).map(|number| (number, self.directory.page(number)))
-    }
-
-    /// Whether a lookup of this hash gets past the filter.
-    pub(super) fn passes_filter(&self, hash: u64) -> bool {
-        let PendingProbe { mixed, place, .. } = self.start(hash);
-        self.directory.filtered(place.page).1.may_have(home(mixed), Fingerprint::new(mixed, place.consumed))
     }
 
     pub(super) fn mixed(&self, hash: u64) -> Mixed {

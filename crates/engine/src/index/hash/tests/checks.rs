@@ -34,7 +34,6 @@ pub(super) fn check(table: &SlotTable, hashes: &HashMap<u64, u64>) {
             );
         }
     }
-    assert!(hashes.values().all(|hash| table.passes_filter(*hash)), "the filter hides an entry");
     assert_eq!(entries, hashes.len());
     assert_eq!(table.len(), u64::try_from(entries).unwrap());
 }

@@ -35,7 +35,6 @@ fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
     assert!(asked < KEYS / 200, "{asked} hashes were asked for");
     assert!(asked_at_once < 60, "{asked_at_once} hashes were asked for in one call");
     assert!(looked < KEYS / 40, "{looked} entries were looked at that were others'");
-    assert_filters(&table);
     // In the two passes in which many keys are read at once.
     for number in (1..=KEYS).step_by(7) {
         let first = table.first_from(&table.start_ahead(spread(number)));
@@ -74,10 +73,4 @@ fn f15_keys_that_come_and_go_leave_lookups_as_short_as_they_were() {
         assert_eq!(set(number), Set::Inserted);
     }
     assert!(closed() < before * 2 + 100, "{before} closed lines have become {}", closed());
-    assert_filters(&table);
-}
-
-fn assert_filters(table: &SlotTable) {
-    let passed = (0..10_000).filter(|number| table.passes_filter(spread(number + (1 << 40)))).count();
-    assert!(passed < 1200, "{passed} of 10,000 absent keys pass the filter");
 }
