@@ -30,6 +30,7 @@ const JUMP_NS_MIN: u64 = 10_000_000;
 pub(crate) struct StoreTime {
     clock: Arc<dyn Clock>,
     /// Store time minus monotonic time. It only grows.
+    // Relaxed: it protects no other memory. A commit raises it before `Published` releases that commit.
     offset: AtomicU64,
     /// Fires when a reading notices a jump of the wall clock, because timers do not follow it.
     pub(crate) jumped: Trigger,
@@ -60,8 +61,9 @@ impl StoreTime {
         if !self.clock.drives_store_time() {
             return Timestamp(self.offset.load(Ordering::Relaxed));
         }
-        let monotonic = self.clock.monotonic_ns();
-        let wall_offset = self.clock.wall_ns().saturating_sub(monotonic);
+        // The wall clock is read first, so a pause of this thread cannot look like a jump forwards.
+        let (wall, monotonic) = (self.clock.wall_ns(), self.clock.monotonic_ns());
+        let wall_offset = wall.saturating_sub(monotonic);
         let offset = self.offset.load(Ordering::Relaxed);
         let offset = if wall_offset > offset {
             let before = self.offset.fetch_max(wall_offset, Ordering::Relaxed);

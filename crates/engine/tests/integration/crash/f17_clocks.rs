@@ -1,9 +1,12 @@
 //! F17: clocks that jump by hours or restart in the past, and times to live of zero or without end. Expired
 //! entries stay gone, and nothing overflows.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use pentad_engine::env::sim::SimClock;
+use pentad_engine::env::{Clock, Environment};
 use pentad_engine::{Batch, Expiry, Store, Timestamp};
 
 use crate::harness::world::{Cut, STORE, World};
@@ -201,5 +204,34 @@ fn f17_the_correction_of_a_clock_that_was_far_behind_ends_no_time_to_live() {
         let store = reopened(&world, store);
         assert!(is_there(&store, "day") && is_there(&store, "hour"));
         assert_eq!(store.clock_offset(), Duration::from_nanos(error_ns));
+    }
+}
+
+/// The reading thread pauses for so many nanoseconds before each reading.
+#[derive(Debug)]
+struct PausingClock(SimClock, Arc<AtomicU64>);
+
+impl Clock for PausingClock {
+    fn wall_ns(&self) -> u64 {
+        self.0.advance(self.1.load(Ordering::SeqCst));
+        self.0.wall_ns()
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        self.0.advance(self.1.load(Ordering::SeqCst));
+        self.0.monotonic_ns()
+    }
+}
+
+#[test]
+fn f17_a_pause_between_two_readings_does_not_put_store_time_ahead() {
+    let world = World::new(1);
+    let pause_ns = Arc::new(AtomicU64::new(0));
+    let clock = Arc::new(PausingClock(world.clock.clone(), Arc::clone(&pause_ns)));
+    let environment = Environment { clock, ..world.environment_on(&world.disk) };
+    let store = world.options_on(&world.disk).environment(environment).open(STORE).unwrap();
+    for pause in [SECOND_NS, 0] {
+        pause_ns.store(pause, Ordering::SeqCst);
+        assert_eq!(store.now().0, wall_ns(&world.clock));
     }
 }
