@@ -63,6 +63,7 @@ pub(crate) struct Index<E> {
     current: Watermark,
     /// For each group, the dead versions that the last merge could not remove from the current runs. They do
     /// not trigger another merge.
+    // Relaxed, like `retried_at` and `is_closing`: they only decide when a merge begins or ends.
     stuck: [AtomicUsize; GROUPS.len()],
     /// The commit at which an idle store last reset `stuck`.
     retried_at: AtomicU64,

@@ -46,6 +46,8 @@ pub(crate) struct Segment {
     pub(crate) base: LogOffset,
     /// The published end of its contents; later the sealed length.
     end: AtomicU64,
+    // Relaxed in the counters below: they protect no other memory, and reads use them only for estimates.
+    // Checkpoints, backups and compactions get exact values through their locks.
     /// Bytes of entries that a reader can still reach. Compaction can free the rest.
     live_bytes: AtomicI64,
     /// In a compacted segment: bytes of tombstones that no reader needs, but that hide older entries in other
@@ -146,6 +148,7 @@ impl Segment {
 
     /// Adds the facts from a checkpoint.
     pub(crate) fn with_checkpoint(self, covered: &CoveredSegment, parts: SegmentSections) -> Self {
+        // Relaxed: no other thread has the segment yet.
         self.end.fetch_max(covered.end, Ordering::Relaxed);
         self.live_bytes.store(covered.live_bytes.cast_signed(), Ordering::Relaxed);
         self.hiding_bytes.store(covered.hiding_bytes, Ordering::Relaxed);

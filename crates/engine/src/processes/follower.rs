@@ -38,6 +38,7 @@ pub(crate) struct Follower {
     current: ArcSwap<Generation>,
     /// The earlier generations; `None` after the close. Held while the next generation is opened.
     earlier: Mutex<Option<Vec<Weak<StoreState>>>>,
+    // Relaxed: `catch_up` sets it before it releases the applied version, and a watch catches up first.
     has_seen_writer: AtomicBool,
     this: Weak<Self>,
 }
@@ -48,6 +49,7 @@ pub(crate) struct Generation {
     pub(super) store: OpenStore,
     source: Source,
     /// The epoch of the last writer whose commits this generation has.
+    // Relaxed: a writer never changes it, and a reader holds the lock of `replayer`.
     epoch: AtomicU64,
     /// `None` in a writer, and once the generation has stopped following.
     replayer: Mutex<Option<Replayer>>,

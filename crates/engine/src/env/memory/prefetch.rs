@@ -2,8 +2,8 @@
 //!
 //! Invariant: a prefetch is only a hint. It changes nothing and never faults.
 #![cfg_attr(
-    all(target_arch = "x86_64", target_feature = "sse"),
-    expect(unsafe_code, reason = "the instruction is an intrinsic; the module is the safe interface")
+    any(all(target_arch = "x86_64", target_feature = "sse"), target_arch = "aarch64"),
+    expect(unsafe_code, reason = "the instruction has no safe form; the module is the safe interface")
 )]
 
 /// Items that are prefetched together. A prefetch waits for its page table entry, and only neighbouring
@@ -33,13 +33,22 @@ pub(crate) fn prefetch_bytes<const LINES: usize>(bytes: &[u8]) {
 
 #[inline]
 pub(super) fn prefetch_at(place: *const u8) {
-    #[cfg(all(target_arch = "x86_64", target_feature = "sse"))]
-    {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        // SAFETY: an intrinsic may be called only if the target supports it, which the `cfg` above ensures.
-        // The instruction accepts any address, because it is only a hint and never faults.
-        unsafe { _mm_prefetch::<_MM_HINT_T0>(place.cast()) };
+    cfg_select! {
+        all(target_arch = "x86_64", target_feature = "sse") => {
+            use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+            // SAFETY: an intrinsic may be called only if the target supports it, which the condition ensures.
+            // The instruction accepts any address, because it is only a hint and never faults.
+            unsafe { _mm_prefetch::<_MM_HINT_T0>(place.cast()) };
+        }
+        target_arch = "aarch64" => {
+            // SAFETY: assembly must keep the promises of its options. `prfm` changes no memory, register or
+            // flag, and never faults. Its intrinsic is unstable.
+            unsafe {
+                std::arch::asm!("prfm pldl1keep, [{}]", in(reg) place, options(readonly, nostack, preserves_flags));
+            }
+        }
+        _ => {
+            let _ = place;
+        }
     }
-    #[cfg(not(all(target_arch = "x86_64", target_feature = "sse")))]
-    let _ = place;
 }

@@ -1,7 +1,7 @@
 //! Compares the upper bits of eight words at once. Lookups in the hash index spend most of their instructions
 //! here.
 //!
-//! Invariant: both implementations give the same result. The target processor determines which one is
+//! Invariant: all implementations give the same result. The target processor determines which one is
 //! compiled.
 
 /// The length of the compared field, which is at the upper end of each word.
@@ -11,23 +11,29 @@ const FIELD_BITS: u32 = 13;
 /// has two equal bits per word. A field of 0 never matches. `wanted` has at most 13 bits.
 #[inline]
 pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u16 {
-    #[cfg(all(target_arch = "x86_64", target_feature = "sse2"))]
+    #[cfg(any(
+        all(target_arch = "x86_64", target_feature = "sse2"),
+        all(target_arch = "aarch64", target_feature = "neon")
+    ))]
     {
         // SAFETY: a function with target features may be called only if the processor supports them. This
-        // code is compiled only for targets with SSE2.
+        // code is compiled only for targets with SSE2 or NEON.
         #[expect(unsafe_code, reason = "the target has these vector instructions")]
         unsafe {
-            match_sse2(words, wanted)
+            match_vector(words, wanted)
         }
     }
-    #[cfg(not(all(target_arch = "x86_64", target_feature = "sse2")))]
+    #[cfg(not(any(
+        all(target_arch = "x86_64", target_feature = "sse2"),
+        all(target_arch = "aarch64", target_feature = "neon")
+    )))]
     match_scalar(words, wanted)
 }
 
 #[cfg(all(target_arch = "x86_64", target_feature = "sse2"))]
 #[target_feature(enable = "sse2")]
 #[inline]
-fn match_sse2(words: &[u64; 8], wanted: u16) -> u16 {
+fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
     use std::arch::x86_64::{
         __m128i, _mm_add_epi16, _mm_and_si128, _mm_castps_si128, _mm_castsi128_ps, _mm_cmpgt_epi16,
         _mm_movemask_epi8, _mm_packs_epi32, _mm_set_epi64x, _mm_set1_epi16, _mm_setzero_si128,
@@ -47,7 +53,34 @@ fn match_sse2(words: &[u64; 8], wanted: u16) -> u16 {
     u16::try_from(_mm_movemask_epi8(agree)).expect("sixteen bits, one for each byte")
 }
 
-#[cfg(any(test, not(all(target_arch = "x86_64", target_feature = "sse2"))))]
+#[cfg(all(target_arch = "aarch64", target_feature = "neon"))]
+#[target_feature(enable = "neon")]
+#[inline]
+fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
+    use std::arch::aarch64::{
+        vaddq_u16, vaddvq_u16, vandq_u16, vcgtq_u16, vcombine_u16, vcreate_u16, vdupq_n_u16, veorq_u16,
+        vshrq_n_u16, vsubq_u16, vuzp2q_u16,
+    };
+    const SHIFT: i32 = (16 - FIELD_BITS).cast_signed();
+    let [a, b, c, d, e, f, g, h] = *words;
+    let pair = |low, high| vcombine_u16(vcreate_u16(low), vcreate_u16(high));
+    // Two selections of the odd lanes leave the upper quarter of each word.
+    let upper = vuzp2q_u16(vuzp2q_u16(pair(a, b), pair(c, d)), vuzp2q_u16(pair(e, f), pair(g, h)));
+    let fields = vshrq_n_u16::<SHIFT>(upper);
+    let differing = veorq_u16(fields, vdupq_n_u16(wanted));
+    let lowest = vandq_u16(fields, vsubq_u16(vdupq_n_u16(0), fields));
+    let agree = vcgtq_u16(vaddq_u16(lowest, lowest), differing);
+    // NEON has no instruction for a mask, so each lane adds its two bits.
+    vaddvq_u16(vandq_u16(agree, pair(0x00c0_0030_000c_0003, 0xc000_3000_0c00_0300)))
+}
+
+#[cfg(any(
+    test,
+    not(any(
+        all(target_arch = "x86_64", target_feature = "sse2"),
+        all(target_arch = "aarch64", target_feature = "neon")
+    ))
+))]
 fn match_scalar(words: &[u64; 8], wanted: u16) -> u16 {
     let agrees = |word: &u64| {
         let field = u16::try_from(word >> (u64::BITS - FIELD_BITS)).expect("thirteen bits");

@@ -71,6 +71,7 @@ pub(crate) struct RunList {
     /// The length of `buffer`, readable without its lock. A flush resets it after it has stored the list.
     buffered: AtomicUsize,
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
+    // Relaxed: it only decides when the next merge begins.
     removed: AtomicUsize,
     /// The source of the runs that are not loaded yet, and whether there is one.
     deferred: Mutex<Option<(Arc<dyn Runs>, Space)>>,

@@ -45,6 +45,7 @@ pub(crate) struct OrderedIndex {
     pub(super) runs: RunList,
     pub(super) gaps: Gaps,
     /// Set when a long scan would be faster after a merge.
+    // Relaxed, like the next two fields: they only decide when a merge begins.
     pub(super) is_merge_requested: AtomicBool,
     /// The work that scans have spent on reading several runs, in records that a merge could have written
     /// instead.
