@@ -109,7 +109,7 @@ impl Settings {
 /// For a directory; a bucket takes `read_only`, `create` and `keep_commits`:
 ///
 /// - `read_only`: opens an existing store for reading, also while another process writes.
-/// - `shared`: lets any number of processes open the store and write, on Linux. Each of them passes it.
+/// - `shared`: lets any number of processes open the store and write. Each of them passes it.
 /// - `follow`: makes the watches of a read-only store wait for a future writer. Otherwise they end at the last
 ///   commit, unless a writer has had the store open since this call.
 /// - `create`: whether to create a missing store.

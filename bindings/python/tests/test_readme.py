@@ -69,7 +69,7 @@ def test_the_data_loader(tmp_path: Path, method: str) -> None:
     assert subprocess.check_output([sys.executable, "loader.py"], cwd=tmp_path, timeout=120) == b"16000.0\n"
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="`shared` needs Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux for a fork beside threads")
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
 def test_the_web_workers_count_every_visit_through_kills(tmp_path: Path, options: list[str]) -> None:
     (tmp_path / "app.py").write_text(PROGRAMS["app.py"])

@@ -20,7 +20,7 @@ from conftest import HAS_BUCKETS
 
 pytestmark = [
     pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning"),
-    pytest.mark.skipif(sys.platform != "linux", reason="`shared` needs Linux"),
+    pytest.mark.skipif(sys.platform == "win32", reason="`shared` needs Unix"),
 ]
 each_method = pytest.mark.parametrize("method", ["fork", "spawn"])
 
@@ -28,6 +28,8 @@ each_method = pytest.mark.parametrize("method", ["fork", "spawn"])
 @contextmanager
 def workers(method: str, count: int, function: Callable[..., object], *arguments: object) -> Iterator[None]:
     """Runs processes during a block, and expects their success. They inherit or unpickle the arguments."""
+    if method == "fork" and sys.platform != "linux":
+        pytest.skip("needs Linux for a fork beside threads")
     context = multiprocessing.get_context("fork") if method == "fork" else multiprocessing.get_context("spawn")
     processes = [context.Process(target=function, args=arguments) for _ in range(count)]
     for process in processes:

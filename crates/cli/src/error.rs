@@ -155,6 +155,9 @@ fn engine_kind(error: &Error) -> Option<pentad_engine::ErrorKind> {
 fn hint(error: &Error) -> &'static str {
     use pentad_engine::ErrorKind;
     match engine_kind(error) {
+        Some(ErrorKind::Locked) if cfg!(windows) => {
+            "; on Windows a writer has a store to itself, so reach a served store with --endpoints"
+        }
         Some(ErrorKind::Locked) => {
             "; otherwise one process can write to a store at a time; --wait TIME waits longer for the other one"
         }

@@ -46,7 +46,8 @@ impl Input {
     /// Starts reading `origin`.
     pub(crate) fn start(origin: Origin, progress: Progress) -> Result<Self> {
         if matches!(origin, Origin::Standard) && io::stdin().is_terminal() {
-            progress.note("reading from the terminal; Ctrl-D on a line of its own ends the input");
+            let end = if cfg!(windows) { "Ctrl-Z" } else { "Ctrl-D" };
+            progress.note(&format!("reading from the terminal; {end} on a line of its own ends the input"));
         }
         let (sender, chunks) = sync_channel(CHUNKS_AHEAD);
         thread::Builder::new()

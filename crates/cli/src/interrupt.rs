@@ -4,12 +4,11 @@
 //! the process at once at no cost. A second signal also ends the process at once, which cannot damage the
 //! store.
 
-use std::fs;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::error::{Failure, Result};
@@ -19,10 +18,11 @@ static REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 /// Makes signals set the flag instead of ending the process. An ignored SIGHUP stays ignored, because that is
 /// the purpose of `nohup`.
 pub(crate) fn watch() -> Result<()> {
-    for signal in [SIGINT, SIGTERM, SIGHUP] {
-        if signal == SIGHUP && hangup_is_ignored() {
-            continue;
-        }
+    let third = cfg_select! {
+        windows => Some(signal_hook::consts::SIGBREAK),
+        _ => (!hangup_is_ignored()).then_some(signal_hook::consts::SIGHUP),
+    };
+    for signal in [SIGINT, SIGTERM].into_iter().chain(third) {
         // The order matters: the first signal sets the flag, and the second one finds it set.
         flag::register_conditional_shutdown(signal, 130, Arc::clone(&REQUESTED))
             .and_then(|_| flag::register(signal, Arc::clone(&REQUESTED)))
@@ -47,11 +47,35 @@ pub(crate) fn check() -> Result<()> {
     if requested() { Err(Failure::Interrupted) } else { Ok(()) }
 }
 
+/// For servers: watches the signals from now on, and completes at the first one.
+pub(crate) fn next() -> std::io::Result<impl Future<Output = ()>> {
+    cfg_select! {
+        windows => {
+            use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close};
+            let (mut interrupt, mut terminate, mut hangup) = (ctrl_c()?, ctrl_break()?, Some(ctrl_close()?));
+        }
+        _ => {
+            use tokio::signal::unix::{SignalKind, signal};
+            let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+            let mut hangup = (!hangup_is_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
+        }
+    }
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            Some(()) = async { hangup.as_mut()?.recv().await } => {}
+        }
+    })
+}
+
 /// Whether SIGHUP was already ignored when this process started, if the system reports that.
-pub(crate) fn hangup_is_ignored() -> bool {
+#[cfg(unix)]
+fn hangup_is_ignored() -> bool {
     const SIGHUP_BIT: u64 = 1;
-    let Ok(status) = fs::read_to_string("/proc/self/status") else {
-        return false;
+    let Ok(status) = std::fs::read_to_string("/proc/self/status") else {
+        // Without `/proc` this is a guess: `nohup` leaves no output on a terminal.
+        return !std::io::IsTerminal::is_terminal(&std::io::stderr());
     };
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & SIGHUP_BIT != 0)

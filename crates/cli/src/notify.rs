@@ -1,8 +1,8 @@
 //! Notifies the service manager that started the process, if there is one, with systemd's `NOTIFY_SOCKET`
 //! protocol.
 
-use std::ffi::OsStr;
 use std::io;
+#[cfg(unix)]
 use std::os::unix::net::UnixDatagram;
 
 /// Sends the state of the service, such as `READY=1`. Does nothing without a service manager.
@@ -10,14 +10,17 @@ use std::os::unix::net::UnixDatagram;
 /// # Errors
 ///
 /// When the message cannot be sent. The service manager would then wait until its timeout.
+#[cfg_attr(windows, expect(unused_variables, reason = "Windows has no such manager"))]
 pub(crate) fn notify(state: &str) -> io::Result<()> {
-    match std::env::var_os("NOTIFY_SOCKET") {
-        Some(socket) if !socket.is_empty() => send(&socket, state),
-        _ => Ok(()),
+    #[cfg(unix)]
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) {
+        send(&socket, state)?;
     }
+    Ok(())
 }
 
-fn send(socket: &OsStr, state: &str) -> io::Result<()> {
+#[cfg(unix)]
+fn send(socket: &std::ffi::OsStr, state: &str) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
@@ -28,7 +31,7 @@ fn send(socket: &OsStr, state: &str) -> io::Result<()> {
     sender.send_to(state.as_bytes(), socket).map(drop)
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use super::*;
 

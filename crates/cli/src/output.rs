@@ -71,8 +71,16 @@ pub(crate) fn warn(text: &str) {
 /// Quotes `word` for a shell, if necessary.
 pub(crate) fn shell_word(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,+@%=".contains(&byte) || !byte.is_ascii();
-    if !word.is_empty() && word.bytes().all(plain) {
+    let is_special = cfg!(windows) && (word.contains(['@', ',']) || !word.is_ascii());
+    if !word.is_empty()
+        && !is_special
+        && word.bytes().all(|byte| plain(byte) || std::path::is_separator(byte.into()))
+    {
         word.to_owned()
+    } else if cfg!(windows) {
+        // For PowerShell. No quotes keep `cmd` from expanding variables.
+        let doubled = |char| std::iter::repeat_n(char, 1 + usize::from("'‘’‚‛".contains(char)));
+        format!("'{}'", String::from_iter(word.chars().flat_map(doubled)))
     } else {
         format!("'{}'", word.replace('\'', "'\\''"))
     }

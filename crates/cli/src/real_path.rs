@@ -3,6 +3,8 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use pentad_engine::env::{Disk as _, RealDisk};
+
 use crate::error::{Failure, Result};
 
 /// The path without links and `..`. Its last parts need not exist.
@@ -11,7 +13,7 @@ pub(crate) fn real_path(path: &Path) -> Result<PathBuf> {
     let mut existing = path;
     loop {
         let place = if existing.as_os_str().is_empty() { Path::new(".") } else { existing };
-        match place.canonicalize() {
+        match RealDisk.canonicalize(place) {
             Ok(real) => return Ok(missing.iter().rev().fold(real, |real, name| real.join(name))),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(Failure::io("find", path, error)),

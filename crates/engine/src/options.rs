@@ -216,7 +216,7 @@ impl Options {
         self
     }
 
-    /// Lets any number of processes write to the store, if all of them set this option. Default no. Needs Linux.
+    /// Lets any number of processes write to the store, if all of them set this option. Default no. Needs Unix.
     ///
     /// One of them, the *leader*, writes the log for all, so they share their syncs. Another one takes over
     /// when it ends. The leader's options decide compression, retention and maintenance, so give all processes

@@ -1,6 +1,7 @@
 //! F25: an open store whose process runs out of file descriptors, and later has some again.
 //!
 //! The limit applies to the whole process, so this is the only test in its binary.
+#![cfg(unix)]
 
 use pentad_engine::{Batch, Durability, ErrorKind, Options, Store};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -2,6 +2,7 @@
 //!
 //! A child may use only the locks of the C library that no other thread held at the fork, so this is the only
 //! test in its binary.
+#![cfg(unix)]
 #![expect(unsafe_code, reason = "only the C library can fork")]
 
 use std::io::{Read as _, Write as _, pipe};

@@ -1,7 +1,6 @@
 //! Idle stores share a few threads, and do not wake them.
 //!
 //! The test counts the threads of the whole process, so it is the only test in its binary.
-#![cfg(target_os = "linux")]
 #![expect(clippy::disallowed_methods, reason = "the test reads `/proc`")]
 
 use std::collections::BTreeMap;
@@ -25,6 +24,7 @@ fn switches() -> BTreeMap<PathBuf, u64> {
 /// Each store once had four threads, and woke them 25 times per second.
 #[test]
 fn three_hundred_idle_stores_have_two_threads_that_sleep() {
+    pentad_testkit::needs_linux!("/proc");
     let hour = Duration::from_hours(1);
     let options = Options::new().segment_bytes(64 << 10).retention(Retention::Age(hour)).scrub(1 << 30);
     let stores: Vec<_> = (0..300).map(|_| options.clone().open_in_memory().unwrap()).collect();

@@ -4,8 +4,7 @@
 //! for ever. Invariant: the backlog holds about one chunk in memory, and the older ones in a temporary file.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -41,7 +40,8 @@ impl Backlog {
             let (file, chunk, offset) = (self.file.take(), self.tail.split_to(CHUNK_BYTES), self.written);
             let write = move || {
                 let file = file.map_or_else(|| tempfile::tempfile().map(Arc::new), Ok)?;
-                file.write_all_at(&chunk, offset).map(|()| file)
+                (&*file).seek(SeekFrom::Start(offset))?;
+                (&*file).write_all(&chunk).map(|()| file)
             };
             self.file = Some(spawn_blocking(write).await??);
             self.written += CHUNK_BYTES as u64;
@@ -57,7 +57,11 @@ impl Backlog {
         if self.read == self.written {
             (self.file, self.read, self.written) = (None, 0, 0);
         }
-        spawn_blocking(move || file.read_exact_at(&mut chunk, offset).map(|()| chunk)).await?
+        let read = move || {
+            (&*file).seek(SeekFrom::Start(offset))?;
+            (&*file).read_exact(&mut chunk).map(|()| chunk)
+        };
+        spawn_blocking(read).await?
     }
 }
 

@@ -4,6 +4,15 @@ use std::io::{self, BufRead as _, BufReader};
 use std::ops::{Deref, DerefMut};
 use std::process::{Child, Command, Stdio};
 
+/// A command that starts the running test program again. qemu cannot start a program without a second qemu.
+pub fn this_program() -> Command {
+    let program = std::env::current_exe().unwrap();
+    let Some(emulator) = std::env::var_os("PENTAD_TEST_EMULATOR") else { return Command::new(program) };
+    let mut command = Command::new(emulator);
+    command.arg(program);
+    command
+}
+
 /// A child process. Dropping it kills the process, also after a failed assertion.
 #[derive(Debug)]
 pub struct Process(Child);

@@ -11,3 +11,15 @@ pub fn skip(test: &str, why: &str) {
     // The test runner hides the output of `println!` if the test passes.
     io::stdout().write_all(line.as_bytes()).unwrap();
 }
+
+/// Outside Linux, skips the calling test and names the feature that it needs.
+#[macro_export]
+macro_rules! needs_linux {
+    ($feature:literal) => {
+        if !cfg!(target_os = "linux") {
+            let test = std::thread::current();
+            $crate::skip(test.name().unwrap_or(module_path!()), concat!("needs Linux for ", $feature));
+            return;
+        }
+    };
+}

@@ -121,16 +121,11 @@ fn find(place: &Path) -> Result<Option<Backups>> {
 }
 
 fn url_of(place: &Path) -> Result<String> {
-    let escape = |byte: &u8| match byte {
-        b'/' | b'-' | b'.' | b'_' | b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' => char::from(*byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
     match Address::resolve(place)? {
         Address::Bucket(url) => Ok(url),
-        Address::Directory(path) => {
-            let path: String = real_path(&path)?.as_os_str().as_encoded_bytes().iter().map(escape).collect();
-            Ok(format!("file://{path}"))
-        }
+        Address::Directory(path) => url::Url::from_file_path(real_path(&path)?)
+            .map(String::from)
+            .map_err(|()| Failure::Usage(format!("{} has no file:// address", path.display()))),
         Address::Cluster(_) => Err(crate::repository::in_a_cluster()),
     }
 }

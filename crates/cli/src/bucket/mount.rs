@@ -55,8 +55,8 @@ impl Mount {
     }
 
     /// The name of `path` in the archive; `None` if it is on the real disk.
-    fn name<'p>(&self, path: &'p Path) -> Option<&'p str> {
-        path.strip_prefix(&self.root).ok()?.to_str()
+    fn name(&self, path: &Path) -> Option<String> {
+        Some(path.strip_prefix(&self.root).ok()?.to_str()?.replace(std::path::MAIN_SEPARATOR, "/"))
     }
 
     fn file(&self, name: &str) -> io::Result<ArchiveFile> {
@@ -75,7 +75,7 @@ impl Disk for Mount {
     }
 
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
-        let Some(name) = self.name(path) else { return self.local.kind(path) };
+        let Some(name) = &self.name(path) else { return self.local.kind(path) };
         if name.is_empty() || !self.list(path)?.is_empty() {
             return Ok(Some(PathKind::Directory));
         }
@@ -83,7 +83,7 @@ impl Disk for Mount {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        let Some(dir) = self.name(dir) else { return self.local.list(dir) };
+        let Some(dir) = &self.name(dir) else { return self.local.list(dir) };
         let child = |name: &String| Some(Path::new(name).strip_prefix(dir).ok()?.iter().next()?.to_owned());
         let children: BTreeSet<_> = self.archive.names().iter().filter_map(child).collect();
         Ok(children.into_iter().collect())
@@ -98,7 +98,7 @@ impl Disk for Mount {
     }
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        let Some(name) = self.name(path) else { return self.local.open(path, access) };
+        let Some(name) = &self.name(path) else { return self.local.open(path, access) };
         let file = match access {
             Access::CreateNew if self.archive.file(name).is_some() => {
                 return Err(ErrorKind::AlreadyExists.into());
@@ -118,7 +118,7 @@ impl Disk for Mount {
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        match (self.name(from), self.name(to)) {
+        match &(self.name(from), self.name(to)) {
             (None, None) => self.local.link(from, to),
             (Some(from), Some(to)) => Ok(self.file(from)?.link(to)?),
             _ => Err(ErrorKind::CrossesDevices.into()),
@@ -126,7 +126,7 @@ impl Disk for Mount {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let Some(name) = self.name(path) else { return self.local.remove_file(path) };
+        let Some(name) = &self.name(path) else { return self.local.remove_file(path) };
         if self.archive.remove(name) { Ok(()) } else { Err(ErrorKind::NotFound.into()) }
     }
 

@@ -146,8 +146,16 @@ fn unread_token(path: &Path, why: &str) -> String {
 
 /// The first line of a file, trimmed.
 fn first_line(path: &Path) -> Result<String, (ErrorKind, String)> {
-    let text = fs::read_to_string(path).map_err(|error| (error.kind(), error.to_string()))?;
-    let line = text.trim_start().lines().next().unwrap_or_default().trim();
+    let bytes = fs::read(path).map_err(|error| (error.kind(), error.to_string()))?;
+    // The `>` of Windows PowerShell writes UTF-16.
+    let text = match bytes.as_chunks() {
+        (units @ [[0xff, 0xfe], ..], []) => {
+            String::from_utf16(&Vec::from_iter(units.iter().map(|unit| u16::from_le_bytes(*unit)))).ok()
+        }
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.ok_or((ErrorKind::InvalidData, "the file is neither UTF-8 nor UTF-16".to_owned()))?;
+    let line = text.trim_start_matches('\u{feff}').trim_start().lines().next().unwrap_or_default().trim();
     match line.is_empty() {
         true => Err((ErrorKind::InvalidData, "the file is empty".to_owned())),
         false => Ok(line.to_owned()),
@@ -174,4 +182,16 @@ fn is_open_to_all(path: &Path) -> bool {
 #[cfg(not(unix))]
 fn is_open_to_all(_: &Path) -> bool {
     false
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_token_file_of_windows_is_read() {
+        let (file, text) = (tempfile::NamedTempFile::new().unwrap(), "\u{feff}token\r\n");
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(super::first_line(file.path()).unwrap(), "token");
+        }
+    }
 }

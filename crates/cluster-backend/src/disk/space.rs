@@ -240,8 +240,11 @@ fn total_bytes(path: &DiskPath) -> Result<u64> {
     if let Some(process) = crate::simulation::process() {
         return Ok(process.storage.measure().0);
     }
-    let found = rustix::fs::statvfs(&**path).map_err(|error| unmeasured(path, &error.into()))?;
-    Ok(found.f_blocks.saturating_mul(found.f_frsize))
+    let total = cfg_select! {
+        unix => rustix::fs::statvfs(&**path).map(|found| found.f_blocks.saturating_mul(found.f_frsize)),
+        _ => Err(io::ErrorKind::Unsupported),
+    };
+    total.map_err(|error| unmeasured(path, &error.into()))
 }
 
 /// The bytes on the disk of `path` that are free for this process.

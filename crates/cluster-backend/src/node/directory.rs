@@ -90,3 +90,9 @@ impl DataDirectory {
         self.path.join("groups").join("0")
     }
 }
+
+/// Refuses a system on which no test has run a node.
+pub(super) fn check_platform() -> Result<()> {
+    let text = "a node does not run on Windows; serve a plain store with `serve --standalone`, or use Linux";
+    if cfg!(windows) { Err(Error::new(ErrorKind::InvalidInput, text)) } else { Ok(()) }
+}

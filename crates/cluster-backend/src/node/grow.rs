@@ -33,6 +33,7 @@ impl Node {
     /// If `dir` has no store or has other files too, if a writer or reader has the store open, or if the file
     /// system has no hard links. An error or a crash leaves the whole store or the whole node; repeat the call.
     pub fn grow(dir: impl AsRef<Path>) -> Result<bool> {
+        super::directory::check_platform()?;
         grow(&DiskPath::new(dir.as_ref()))
     }
 }

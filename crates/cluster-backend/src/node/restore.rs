@@ -49,6 +49,7 @@ impl Node {
         to: impl AsRef<Path>,
         fill: impl FnOnce(&Path) -> Result<T, E>,
     ) -> Result<T, E> {
+        super::directory::check_platform()?;
         let to = DiskPath::new(to.as_ref());
         let sibling = free_sibling(&to)?;
         let made = make(&sibling, fill).and_then(|made| {

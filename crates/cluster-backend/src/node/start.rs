@@ -49,6 +49,7 @@ impl NodeBuilder {
                 &self.dir,
             ));
         }
+        super::directory::check_platform()?;
         self.join.iter().try_for_each(|address| peers::check_address(address)).map_err(Failure::invalid)?;
         let has_own_port = self.server.listen.as_ref().is_some_and(|address| !address.ends_with(":0"));
         let options = Options::new().compression(self.compression).whole_history(self.whole_history);

@@ -43,6 +43,7 @@ impl Survivor {
     /// [`ErrorKind::InvalidInput`] if there is no node, or if it never belonged to a cluster;
     /// [`ErrorKind::Refused`] while the node runs; [`ErrorKind::Damaged`] if the log or the store is damaged.
     pub fn open(dir: impl AsRef<Path>) -> Result<Self> {
+        super::directory::check_platform()?;
         let dir = dir.as_ref();
         let no_member = |why: &str| {
             let text = format!("there is nothing to recover in {}: {why}", dir.display());

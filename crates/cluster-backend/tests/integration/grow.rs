@@ -48,7 +48,6 @@ async fn nodes_that_join_a_grown_store_get_everything() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn an_open_store_and_other_files_are_refused_without_a_change() {
     let dir = tempdir().unwrap();
     let assert_refused = |why: &str| {

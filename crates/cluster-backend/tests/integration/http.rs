@@ -73,6 +73,7 @@ async fn a_node_reports_its_health() {
 /// A dashboard that requests an unknown metric stays empty, and an alert on one never fires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dashboard_and_alerts_ask_for_metrics_that_there_are() {
+    pentad_testkit::needs_linux!("/proc");
     let directory = tempfile::tempdir().unwrap();
     let node = Node::builder(directory.path().join("n")).http("127.0.0.1:0").start().unwrap();
     let metrics = fetch(&node, "/metrics").await;

@@ -21,6 +21,7 @@ fn anonymous_mib() -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement that takes minutes"]
 async fn memory_of_a_node_by_commits() {
+    pentad_testkit::needs_linux!("/proc");
     let commits: u64 = std::env::var("PENTAD_COMMITS").map_or(1_000_000, |count| count.parse().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let node = Node::builder(dir.path().join("node")).start().unwrap();

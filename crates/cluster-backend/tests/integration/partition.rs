@@ -20,6 +20,7 @@ fn get_of(key: &'static str) -> wire::call::Kind {
 /// continue, and the follower, which hears no leader, does not depose the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f21_a_link_of_the_leader_that_is_cut_both_ways_or_one_way_stops_nobody_else() {
+    pentad_testkit::needs_linux!("127.0.0.2");
     log();
     let linked = Linked::start().await;
     let trio = &linked.trio;
@@ -76,6 +77,7 @@ async fn f21_a_link_of_the_leader_that_is_cut_both_ways_or_one_way_stops_nobody_
 /// continue, and afterwards all nodes agree.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f21_a_leader_that_reaches_nobody_commits_nothing_and_the_others_go_on() {
+    pentad_testkit::needs_linux!("127.0.0.2");
     log();
     let linked = Linked::start().await;
     let trio = &linked.trio;

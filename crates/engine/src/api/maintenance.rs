@@ -110,7 +110,7 @@ pub fn verify<A: Answer>(
     let mut flow = |done| progress(done).flow();
     options.while_locked(|| {
         let (dir, options) = LockedStore::hold(path, options)?;
-        if let Some(flags) = Flags::open(&*options.environment.disk, &dir)?
+        if let Some(flags) = Flags::open(&*options.environment.disk, &dir, false)?
             && flags.has_writer()?
         {
             return verify_open(&PinnedStore::open(&dir, &options)?.store.state, &mut flow);

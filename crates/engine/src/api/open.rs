@@ -55,7 +55,7 @@ impl Options {
     /// Opens an existing store for reading. Creates and changes nothing.
     ///
     /// Any number of processes can do so, also beside a writer. Each read sees every commit that was
-    /// acknowledged before it began. On other systems than Linux, readers and a writer exclude each other.
+    /// acknowledged before it began. On Windows, readers and a writer exclude each other.
     ///
     /// # Errors
     ///

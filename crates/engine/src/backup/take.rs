@@ -134,6 +134,7 @@ fn take(
             // The active segment is still written to, so the backup must not share its blocks.
             _ if Some(segment.id) == active => Linkable::Never,
             SegmentKind::Linked => Linkable::IfLongEnough,
+            SegmentKind::Log if !transfer.disk.truncates_mapped_files() => Linkable::IfLongEnough,
             SegmentKind::Log | SegmentKind::Stream | SegmentKind::Compacted => Linkable::IfAsLong,
         };
         let (to, length) = (backups.segment(segment), length_of(segment));

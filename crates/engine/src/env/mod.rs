@@ -7,6 +7,7 @@
 mod clock;
 mod environment;
 mod fs;
+#[cfg(unix)]
 mod ipc;
 mod memory;
 mod random;
@@ -14,25 +15,16 @@ mod random;
 pub mod sim;
 mod threads;
 mod uptime;
+#[cfg(windows)]
+mod windows;
 
 pub use clock::{Clock, StoppedClock, SystemClock};
 pub use environment::Environment;
 pub(crate) use fs::disk::uninterrupted;
 pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
-#[doc(hidden)]
-pub use fs::file_lock::Process;
-pub(crate) use fs::file_lock::Uninherited;
 pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
-#[doc(hidden)]
-pub use fs::parent_only::{InheritedBytes, release_files_at_fork};
 pub(crate) use fs::poisoning_disk::PoisoningDisk;
-pub use fs::real_disk::RealDisk;
-pub(crate) use ipc::changes::Subscription;
-pub(crate) use ipc::directory::{Listener, SharedDirectory};
-pub(crate) use ipc::peer::Peer;
-pub(crate) use ipc::words::SharedWords;
 pub use memory::allocator::give_back_freed_memory;
-pub use memory::bus_error::report_bus_errors;
 pub(crate) use memory::large_vec::{large_vec, reserve_large};
 pub(crate) use memory::limit::memory_limit;
 pub use memory::mapping::{Map, WeakMap};
@@ -56,3 +48,35 @@ pub(crate) use threads::pool::{Lane, Task};
 pub(crate) use threads::trigger::Trigger;
 pub(crate) use threads::{lock, sync};
 pub use uptime::Uptime;
+
+#[cfg(unix)]
+use fs::{parent_only::ParentOnly, preallocate::preallocate};
+#[cfg(unix)]
+#[doc(hidden)]
+pub use {
+    fs::file_lock::Process,
+    fs::parent_only::{InheritedBytes, release_files_at_fork},
+    std::os::unix::fs::FileExt,
+};
+#[cfg(unix)]
+pub(crate) use {
+    fs::file_lock::Uninherited,
+    ipc::{
+        changes::Subscription, directory::SharedDirectory, peer::Peer, socket::Listener, words::SharedWords,
+    },
+    std::os::unix::net::UnixStream as Stream,
+};
+#[cfg(unix)]
+pub use {fs::real_disk::RealDisk, memory::bus_error::report_bus_errors};
+
+#[cfg(windows)]
+pub(crate) use windows::unsupported::{
+    Listener, Peer, SharedDirectory, SharedWords, Stream, Subscription, Uninherited,
+};
+#[cfg(windows)]
+pub use windows::{disk::RealDisk, unsupported::report_bus_errors};
+#[cfg(windows)]
+#[doc(hidden)]
+pub use windows::{file::FileExt, unsupported::Process};
+#[cfg(windows)]
+use windows::{file::preallocate, unsupported::ParentOnly};

@@ -1,9 +1,12 @@
 //! The time since the machine has started, with and without the time for which it was suspended.
 //!
 //! Invariant: both clocks run at the same rate, so their difference grows only during a suspend.
-#![expect(
-    unsafe_code,
-    reason = "no safe interface has Apple's clock that counts a suspend without NTP's adjustments"
+#![cfg_attr(
+    unix,
+    expect(
+        unsafe_code,
+        reason = "no safe interface has Apple's clock that counts a suspend without NTP's adjustments"
+    )
 )]
 
 use std::time::Duration;
@@ -14,13 +17,13 @@ const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_BOOTTIME, libc::CLOCK_MONOTONI
 /// Apple's `CLOCK_MONOTONIC` counts a suspend too, but NTP adjusts its rate.
 #[cfg(target_vendor = "apple")]
 const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC_RAW, libc::CLOCK_UPTIME_RAW];
-#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
+#[cfg(not(any(windows, target_os = "linux", target_os = "android", target_vendor = "apple")))]
 const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC; 2];
 
 /// A reading of the machine's monotonic clocks. A program that holds a lease uses it to detect a suspend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Uptime {
-    /// The time with all suspends. On systems other than Linux and macOS, it follows `awake`.
+    /// The time with all suspends. On systems other than Linux and macOS, both fields read one clock.
     pub total: Duration,
     /// The time without suspends, as [`std::time::Instant`] measures it.
     pub awake: Duration,
@@ -29,11 +32,15 @@ pub struct Uptime {
 impl Uptime {
     /// Reads `total`, and then `awake`.
     pub fn now() -> Self {
-        let [total, awake] = CLOCKS.map(read);
+        let [total, awake] = cfg_select! {
+            windows => [super::windows::system::uptime(); 2],
+            _ => CLOCKS.map(read),
+        };
         Self { total, awake }
     }
 }
 
+#[cfg(unix)]
 fn read(clock: libc::clockid_t) -> Duration {
     // SAFETY: `zeroed` requires that zeros are a valid value. `timespec` consists of integers.
     let mut time: libc::timespec = unsafe { std::mem::zeroed() };
@@ -43,7 +50,7 @@ fn read(clock: libc::clockid_t) -> Duration {
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use std::time::Duration;
 

@@ -1,18 +1,21 @@
-//! For `pentad-cluster-backend`, which moves the files of a closed store into a node.
+//! Work on the files of a closed store: their truncation, and their move into a node by `pentad-cluster-backend`.
 //!
 //! Invariant: while a [`ClosedStore`] lives, no handle has the store open, and none can open it.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
+use super::catalog_file;
 use super::create::{Plan, find_or_create, make_lock};
-use super::directory::hold;
+use super::directory::{hold, take_lock};
 use super::head::Flag;
 use super::publisher::WriterLock;
-use crate::env::{Environment, uninterrupted};
+use crate::env::{Access, Disk, Environment, LockMode, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::catalog::Catalog;
 use crate::format::identity::LogKind;
 use crate::format::names;
+use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
 
 /// A store that is locked against writers and readers.
 #[derive(Debug)]
@@ -80,4 +83,55 @@ impl ClosedStore {
         make_lock(disk, &to.join(names::LOCK))?;
         uninterrupted(|| disk.sync_dir(to)).map_err(|e| Error::io("sync the directory", to, &e))
     }
+}
+
+/// Before an open: truncates the segments that a killed writer has sealed while they were mapped. The caller
+/// holds the lock.
+pub(crate) fn trim_sealed(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    if disk.truncates_mapped_files() {
+        return Ok(());
+    }
+    let killed = catalog_file::load(disk, dir)?.catalog.filter(|catalog| !catalog.closed);
+    killed.map_or(Ok(()), |catalog| trim(disk, dir, &catalog))
+}
+
+/// Truncates the segments that were mapped until the close. Those of living values keep their length.
+pub(crate) fn trim_after_close(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    if disk.truncates_mapped_files() {
+        return Ok(());
+    }
+    // Another handle may have written since, so only the catalog under the lock counts.
+    let _lock = match take_lock(disk, dir, LockMode::Exclusive) {
+        Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
+        lock => lock?,
+    };
+    catalog_file::load(disk, dir)?.catalog.map_or(Ok(()), |catalog| trim(disk, dir, &catalog))?;
+    // This also ends the removals that had to wait for the maps.
+    uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))
+}
+
+fn trim(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<()> {
+    for record in catalog.of_kind(SegmentKind::Log).filter(|record| catalog.closed || record.sealed.is_some())
+    {
+        let path = dir.join(names::segment(record.id, record.kind));
+        let end = record.sealed.map_or(catalog.active_end, |sealed| sealed.length);
+        let trim = || {
+            let (file, mut header) = (disk.open(&path, Access::Read)?, [0; segment_header::BYTES]);
+            // The open reports a missing or exchanged file, and must leave it as it is.
+            if file.length()? > end
+                && file.read_full_at(&mut header, 0)? == header.len()
+                && SegmentHeader::decode(&header).is_some_and(|header| header.nonce == record.nonce)
+                // A program that reads the file may forbid writes. The next close then frees the space.
+                && let Ok(writable) = disk.open(&path, Access::Write)
+            {
+                writable.trim(end)?;
+            }
+            Ok(())
+        };
+        match uninterrupted(trim) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+            trimmed => trimmed.map_err(|e| Error::io("truncate the unwritten end of", &path, &e))?,
+        }
+    }
+    Ok(())
 }

@@ -244,6 +244,18 @@ pub(crate) struct NewSegment {
     pub(crate) capacity: u64,
 }
 
+impl NewSegment {
+    /// Truncates a complete segment that no reader knows yet.
+    pub(crate) fn trim(&mut self, length: u64) -> std::io::Result<()> {
+        if !self.file.trim(length)? {
+            self.map = StoreMap::of_heap(Vec::new());
+            self.file.trim(length)?;
+            self.map = self.file.map_for_store(length)?;
+        }
+        Ok(())
+    }
+}
+
 /// The properties of a new segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SegmentPlan {
@@ -347,7 +359,7 @@ fn create_whole_segment(
         if !planted(Bug::NoDirectorySync) {
             uninterrupted(|| disk.sync_dir(dir))?;
         }
-        let map = file.map_ahead_for_store(plan.lengths.longest)?;
+        let map = file.map_for_appends(plan.lengths.longest, &**disk, dir)?;
         Ok((file, map))
     };
     match make() {

@@ -110,9 +110,10 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// `None` if processes cannot share a store on this disk.
-    pub(crate) fn open(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>> {
-        let directory = SharedDirectory::open(disk, dir).map_err(|e| Error::io("open", dir, &e))?;
+    /// `None` if processes cannot share a store on this disk. Outside Linux, a writer must have opened it once.
+    pub(crate) fn open(disk: &dyn Disk, dir: &Path, is_writer: bool) -> Result<Option<Self>> {
+        let directory = SharedDirectory::open(disk, dir, names::HEAD, is_writer)
+            .map_err(|e| Error::io("open", dir, &e))?;
         Ok(directory.map(|directory| Self { directory, path: dir.to_owned() }))
     }
 

@@ -45,7 +45,7 @@ impl WriterLock {
     /// Takes the lock, as the only writer or as the leader of a shared store.
     pub(crate) fn take(disk: &Arc<dyn Disk>, dir: &Path, is_shared: bool) -> Result<Self> {
         let take = || take_both_locks(&**disk, dir, LockMode::Exclusive);
-        let Some(flags) = Flags::open(&**disk, dir)? else {
+        let Some(flags) = Flags::open(&**disk, dir, true)? else {
             return Ok(Self { publisher: None, _lock: Some(take()?) });
         };
         let mut attempts = 0;
@@ -182,7 +182,11 @@ impl LogWriter {
     /// Keeps readers awake from the write of a group, which wakes them, until [`Self::publish`].
     #[inline]
     pub(crate) fn announce_group(&self) {
-        self.head.iter().for_each(|head| head.store(Word::Writing, 1));
+        if let Some(head) = &self.head {
+            head.store(Word::Writing, 1);
+            // A reader subscribes and then loads the word. With both fences, it sees the word or gets the event.
+            std::sync::atomic::fence(std::sync::atomic::Ordering::SeqCst);
+        }
     }
 
     /// Makes all frames of the log visible to other processes.

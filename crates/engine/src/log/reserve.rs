@@ -40,6 +40,7 @@ const RESERVED_SEGMENT_BYTES_MAX: u64 = 1 << 20;
 /// least length.
 const SEGMENTS_PER_DISK_MIN: u64 = 32;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+const WHOLE_SEGMENT_BYTES_MIN: u64 = 4 << 20;
 
 /// The reserve of an open store.
 #[derive(Debug)]
@@ -118,6 +119,11 @@ impl Reserve {
                 longest.min(self.segment_bytes)
             }
         };
+        if !self.disk.truncates_mapped_files() {
+            // Such a file has its greatest length from the start, so the segments grow with the store.
+            let longest = whole_pages(self.sizes().0).max(WHOLE_SEGMENT_BYTES_MIN);
+            return SpaceBudget { segment_bytes: segment_bytes.min(longest), reserved: false };
+        }
         SpaceBudget { segment_bytes, reserved: false }
     }
 

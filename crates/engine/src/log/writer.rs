@@ -48,6 +48,7 @@ pub(crate) struct LogContext {
     pub(crate) identity: Identity,
     pub(crate) catalog: Arc<CatalogFile>,
     pub(crate) segments: Arc<SegmentTable>,
+    // Relaxed: the counter alone makes each id unique, and the segment table publishes the segment.
     pub(crate) next_segment: Arc<AtomicU64>,
     pub(crate) reserve: Arc<Reserve>,
 }
@@ -326,7 +327,7 @@ impl LogWriter {
             return Err(failure);
         }
         inject!(Bug::SealedBeforeSynced, self.sync()?);
-        let truncate = self.active.file.set_length(self.active.tail);
+        let truncate = self.active.file.trim(self.active.tail).map(drop);
         self.active.segment.set_end(self.active.tail);
         self.active = activate(&self.context, new, budget);
         truncate.map_err(|e| {
@@ -377,7 +378,7 @@ impl LogWriter {
         let end = self.active.tail;
         let path = &self.active.segment.path;
         let truncate = |e| WriteFailure::Fatal(Error::io("truncate the unwritten end of", path, &e));
-        self.active.file.set_length(end).map_err(truncate)?;
+        self.active.file.trim(end).map_err(truncate)?;
         self.active.file.sync_whole().map_err(truncate)?;
         let closed = |catalog: &mut Catalog| {
             self.record_state(catalog);

@@ -39,8 +39,9 @@ pub(crate) struct PinnedStore {
 
 /// The flags of a store that must be shared.
 pub(crate) fn required_flags(dir: &Path, options: &Options) -> Result<Flags> {
-    Flags::open(&*options.environment.disk, dir)?.ok_or_else(|| {
-        let text = format!("{} cannot be shared; that needs Linux and a local file system", dir.display());
+    Flags::open(&*options.environment.disk, dir, options.shared)?.ok_or_else(|| {
+        let text =
+            format!("{} cannot be shared; that needs Linux or macOS, and a local file system", dir.display());
         Error::new(ErrorKind::InvalidInput, text)
     })
 }

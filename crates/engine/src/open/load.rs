@@ -21,6 +21,7 @@ use crate::format::{align_up, names};
 use crate::index::View;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::checkpoint::reader::CheckpointFile;
+use crate::log::closed_store::trim_sealed;
 use crate::log::commit_search::CommitSearch;
 use crate::log::create::{Plan, find_or_create, sync_name};
 use crate::log::directory;
@@ -86,6 +87,7 @@ impl OpenStore {
     pub(crate) fn open_writer(dir: &Path, options: &Options, lock: WriterLock) -> Result<Self> {
         let (identity, role) = (identity_of(dir, options, false)?, Role::Writer(lock.publisher.clone()));
         sync_name(&*options.environment.disk, dir)?;
+        trim_sealed(&*options.environment.disk, dir)?;
         Self::start(load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, Box::new(lock))?.0)
     }
 

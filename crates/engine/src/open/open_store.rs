@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::error::{Error, Result};
+use crate::log::closed_store::trim_after_close;
 use crate::log::head::Flag;
 use crate::log::writer::{LogWriter, WriteFailure};
 use crate::maintenance::tasks::Maintenance;
@@ -70,10 +71,13 @@ impl OpenStore {
     /// Waits for running work, records the end of the log, and releases the lock. Later calls return `Ok`.
     pub(crate) fn close(&self) -> Result<()> {
         self.state.lifecycle.check_process()?;
+        let was_writer =
+            self.committer.context.is_some() && !self.state.lifecycle.closed.load(Ordering::Acquire);
         let result = self.close_log();
         self.threads.join();
         self.state.release_files();
-        result
+        result?;
+        if was_writer { trim_after_close(&*self.state.environment.disk, &self.state.dir) } else { Ok(()) }
     }
 
     pub(crate) fn compact_before_close(&self) {

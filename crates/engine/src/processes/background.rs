@@ -98,6 +98,8 @@ impl Poller {
             if !was_subscribed && (self.pause >= PAUSE_MAX || state.wakeups.has_watches()) {
                 // Without a subscription the task goes on polling.
                 self.subscription = Subscription::new(&follower.flags.directory, tasks.poll.clone()).ok();
+                // Pairs with the fence in `announce_group`.
+                std::sync::atomic::fence(std::sync::atomic::Ordering::SeqCst);
             }
             let checked = self.check(follower, &generation);
             must_poll = !matches!(checked, Ok(false)) || self.subscription.is_none();

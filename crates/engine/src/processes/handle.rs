@@ -81,7 +81,7 @@ impl Handle {
     pub(crate) fn open(path: &Path, options: &Options) -> Result<Self> {
         let (dir, mut options) = find_and_hold(path, options, options.create)?;
         if options.join_shared
-            && let Some(flags) = Flags::open(&*options.environment.disk, &dir)?
+            && let Some(flags) = Flags::open(&*options.environment.disk, &dir, true)?
         {
             options.shared |= flags.is_raised(Flag::Member)?;
             // The open below reports a head that cannot be mapped.
@@ -113,7 +113,7 @@ impl Handle {
     pub(crate) fn open_read_only(path: &Path, options: &Options) -> Result<Self> {
         let (dir, mut options) = find_and_hold(path, options, false)?;
         options.shared = false;
-        let Some(flags) = Flags::open(&*options.environment.disk, &dir)? else {
+        let Some(flags) = Flags::open(&*options.environment.disk, &dir, false)? else {
             return OpenStore::open_locked_reader(&dir, &options).map(Self::Locked);
         };
         let first = Generation::of_reader(PinnedStore::open(&dir, &options)?)?;

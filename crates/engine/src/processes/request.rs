@@ -6,7 +6,6 @@
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::net::Shutdown;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use pentad_turns::{Claim, Cut, KeySet};
 
 use super::follower::Follower;
 use super::watchdog::Watchdog;
-use crate::env::{Uninherited, uninterrupted};
+use crate::env::{Stream, Uninherited, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::maintenance::compaction::{CompactReport, GarbageLimit};
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -249,14 +248,14 @@ pub(super) fn send_greeting(output: &mut impl Write, slot: Option<u64>) -> io::R
 
 #[derive(Clone, Debug)]
 struct Socket {
-    stream: Arc<Uninherited<UnixStream>>,
+    stream: Arc<Uninherited<Stream>>,
     /// `None` at the leader's end, which waits without a limit. A member also has the inode of the socket.
     follower: Option<(Arc<Follower>, Option<u64>)>,
 }
 
 impl Socket {
     /// Repeats a read or a write until it makes progress, or the watchdog ends the wait.
-    fn transfer(&self, mut call: impl FnMut(&UnixStream) -> io::Result<usize>) -> io::Result<usize> {
+    fn transfer(&self, mut call: impl FnMut(&Stream) -> io::Result<usize>) -> io::Result<usize> {
         let (stream, mut watchdog) = (self.stream.get()?, None);
         let Some((follower, inode)) = &self.follower else { return call(stream) };
         loop {
@@ -301,7 +300,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(
-        stream: Arc<Uninherited<UnixStream>>,
+        stream: Arc<Uninherited<Stream>>,
         follower: Option<(Arc<Follower>, Option<u64>)>,
     ) -> Self {
         let socket = Socket { stream, follower };
@@ -315,7 +314,7 @@ impl Connection {
 
     /// Names the member's slot, and waits until the leader is ready. The inner error is a refusal.
     pub(super) fn greet(
-        (stream, inode): (Uninherited<UnixStream>, Option<u64>),
+        (stream, inode): (Uninherited<Stream>, Option<u64>),
         slot: Option<u64>,
         follower: &Arc<Follower>,
     ) -> io::Result<Result<Self>> {

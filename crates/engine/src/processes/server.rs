@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::Shutdown;
-use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::thread::{Builder, JoinHandle};
@@ -18,7 +17,7 @@ use pentad_turns::{Claim, KeySet, Queue, Ticket};
 use super::follower::Generation;
 use super::request::{Connection, Request};
 use crate::env::lock::{Condvar, Mutex, MutexGuard};
-use crate::env::{Disk, Listener, Uninherited};
+use crate::env::{Disk, Listener, Stream, Uninherited};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::log::head::{Flag, Flags};
@@ -51,7 +50,7 @@ struct Shared {
 struct State {
     generation: Option<Arc<Generation>>,
     is_stopped: bool,
-    connections: Vec<(Weak<Uninherited<UnixStream>>, JoinHandle<()>)>,
+    connections: Vec<(Weak<Uninherited<Stream>>, JoinHandle<()>)>,
     slots: HashMap<u64, Arc<Mutex<()>>>,
 }
 

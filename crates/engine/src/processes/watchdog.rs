@@ -7,12 +7,11 @@
 //! Invariant: the watchdog counts its checks and not the time, so a stall of the whole machine counts once.
 
 use std::io;
-use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use super::follower::Follower;
 use super::request::send_greeting;
-use crate::env::{Clock, Peer, Uninherited};
+use crate::env::{Clock, Peer, Stream, Uninherited};
 use crate::format::names;
 use crate::log::head::Flag;
 use crate::log::leadership::{depose, has_successor};
@@ -24,6 +23,8 @@ const CHECK_PERIOD_NS: u64 = 1_000_000_000;
 const STOPPED_CHECKS_MAX: u64 = 5;
 /// The same for a probe without an answer. The system does not report a frozen container as stopped.
 const SILENT_CHECKS_MAX: u64 = 60;
+/// The same while a leader opens or closes the store, if the system does not reveal whether it runs.
+const UNANSWERED_CHECKS_MAX: u64 = 600;
 /// An idle leader is deposed after this many checks without an answer, or as soon as it is found stopped.
 const IDLE_SILENT_CHECKS_MAX: u64 = 3;
 
@@ -31,21 +32,30 @@ const IDLE_SILENT_CHECKS_MAX: u64 = 3;
 pub(super) struct Watchdog<'a> {
     follower: &'a Follower,
     socket_inode: Option<u64>,
-    probe: Option<Uninherited<UnixStream>>,
+    probe: Option<Uninherited<Stream>>,
     checked_ns: u64,
     stopped_checks: u64,
     silent_checks: u64,
+    unanswered_checks: u64,
 }
 
 impl<'a> Watchdog<'a> {
     pub(super) fn new(follower: &'a Follower, socket_inode: Option<u64>) -> Self {
         let checked_ns = follower.clock.monotonic_ns();
-        Self { follower, socket_inode, probe: None, checked_ns, stopped_checks: 0, silent_checks: 0 }
+        Self {
+            follower,
+            socket_inode,
+            probe: None,
+            checked_ns,
+            stopped_checks: 0,
+            silent_checks: 0,
+            unanswered_checks: 0,
+        }
     }
 
     /// Fails with [`io::ErrorKind::TimedOut`] if the wait on `stream` should end, and with another error if the
     /// member should repeat its request.
-    pub(super) fn check(&mut self, stream: &UnixStream) -> io::Result<()> {
+    pub(super) fn check(&mut self, stream: &Stream) -> io::Result<()> {
         let Follower { clock, dir, flags, options, .. } = self.follower;
         let leader = Peer::of(stream);
         let is_paused = leader.is_stopped() || self.silent_checks >= IDLE_SILENT_CHECKS_MAX;
@@ -54,7 +64,7 @@ impl<'a> Watchdog<'a> {
         {
             return Err(io::Error::other(format!("{leader} was deposed")));
         }
-        if is_paused && (options.is_interrupted)() {
+        if (is_paused || self.unanswered_checks >= IDLE_SILENT_CHECKS_MAX) && (options.is_interrupted)() {
             let text = format!(
                 "a signal ended the wait for {leader}, which leads the shared store {}",
                 dir.display()
@@ -73,10 +83,14 @@ impl<'a> Watchdog<'a> {
             && !self.follower.is_writer_starting()?;
         self.stopped_checks = if is_stopped { self.stopped_checks + 1 } else { 0 };
         self.silent_checks = if is_silent { self.silent_checks + 1 } else { 0 };
+        let is_unanswered = has_answered != Some(true) && !leader.is_known();
+        self.unanswered_checks = if is_unanswered { self.unanswered_checks + 1 } else { 0 };
         let checks_min = options.lock_timeout.as_secs();
         let state = if self.stopped_checks >= STOPPED_CHECKS_MAX.max(checks_min) {
             "is paused"
-        } else if self.silent_checks >= SILENT_CHECKS_MAX.max(checks_min) {
+        } else if self.silent_checks >= SILENT_CHECKS_MAX.max(checks_min)
+            || self.unanswered_checks >= UNANSWERED_CHECKS_MAX.max(checks_min)
+        {
             "does not answer"
         } else {
             return Ok(());
@@ -90,6 +104,8 @@ impl<'a> Watchdog<'a> {
         let Some(probe) = self.probe.take() else {
             let probe = match self.follower.flags.directory.connect(names::SOCKET, SOCKET_TIMEOUT) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+                // macOS refuses a connection if the backlog is full.
+                Ok(None) if !cfg!(target_os = "linux") => return Ok(false),
                 probe => probe?.ok_or(io::ErrorKind::NotFound)?,
             };
             probe.get()?.set_nonblocking(true)?;

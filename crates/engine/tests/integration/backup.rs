@@ -4,7 +4,6 @@
 use std::fs;
 use std::io::Write as _;
 use std::ops::ControlFlow;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -103,11 +102,14 @@ fn a_later_backup_brings_only_what_is_new_and_shares_the_rest() {
     assert!(second.reused >= 5 && second.linked <= 3, "{second:?}");
     assert!(second.copied_bytes < 16 << 10, "{second:?}");
     // The active segment must not share blocks with the backup.
-    let shared = |path: &PathBuf| fs::metadata(path).unwrap().nlink() > 1;
-    let segments =
-        files(&place.at("store")).into_iter().filter(|path| path.extension().is_some_and(|e| e == "log"));
-    let segments: Vec<PathBuf> = segments.collect();
-    assert!(segments[..5].iter().all(shared) && !shared(segments.last().unwrap()), "{segments:?}");
+    #[cfg(unix)]
+    {
+        let shared = |path: &PathBuf| std::os::unix::fs::MetadataExt::nlink(&fs::metadata(path).unwrap()) > 1;
+        let segments =
+            files(&place.at("store")).into_iter().filter(|path| path.extension().is_some_and(|e| e == "log"));
+        let segments: Vec<PathBuf> = segments.collect();
+        assert!(segments[..5].iter().all(shared) && !shared(segments.last().unwrap()), "{segments:?}");
+    }
     // Compaction removes only the store's own links to the files.
     store.prune(store.sequence()).unwrap();
     store.compact().unwrap();
@@ -203,9 +205,13 @@ fn f03_a_corrupt_backup_is_refused_and_an_earlier_one_is_not() {
     store.backup(place.at("backups"), &mut |_| ()).unwrap();
     let newest = place.backups().list().unwrap()[1];
     assert!(newest.files > 2, "{newest:?}");
+    store.close().unwrap();
     // A byte of a value in the second segment, of which the first backup has only a part.
     let segments = files(&place.at("backups").join("segments"));
-    let second = segments.iter().find(|path| path.to_str().unwrap().contains("/0000000000000002-")).unwrap();
+    let second = segments
+        .iter()
+        .find(|path| path.file_name().unwrap().to_str().unwrap().starts_with("0000000000000002-"))
+        .unwrap();
     let mut bytes = fs::read(second).unwrap();
     let at = bytes.windows(8).position(|window| window == b"xxxxxxxx").unwrap();
     bytes[at + 3] ^= 1;
@@ -328,8 +334,10 @@ fn old_backups_are_removed_with_their_unshared_files() {
         5,
         "no number comes again"
     );
+    // Windows may keep every name of a mapped file.
+    store.close().unwrap();
     assert_eq!(place.backups().keep_newest(0).unwrap(), 3);
-    assert_eq!(size(), 0);
+    pentad_testkit::until("no file is left", || size() == 0);
 }
 
 /// Every later backup once copied the whole store if it was smaller than a segment.

@@ -35,6 +35,7 @@ fn check(store: &Store) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for unnamed files")]
 fn the_index_moves_into_unnamed_files_after_a_load_a_compaction_and_a_rebuild() {
     let dir = tempfile::tempdir().unwrap();
     let environment = Environment::real();

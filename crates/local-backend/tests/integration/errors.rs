@@ -122,7 +122,10 @@ fn f09_a_full_disk_is_named_as_such_in_every_interface_and_deleting_still_works(
         refused.client_api.to_string(),
     ];
     for text in texts {
-        assert!(text.contains("no space left") && text.contains("/store/"), "{text}");
+        assert!(
+            text.contains("no space left") && text.contains(&format!("/store{}", std::path::MAIN_SEPARATOR)),
+            "{text}"
+        );
     }
     assert_eq!(StoreEngine::get(&backend, b"k").unwrap().as_deref(), Some(&b"old"[..]));
     assert_eq!(backend.current_sequence(), 1, "a refused write takes no sequence");

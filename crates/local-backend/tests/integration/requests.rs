@@ -70,7 +70,7 @@ fn rivals_in_one_group_apply_once() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 fn the_members_of_a_shared_store_apply_a_request_once_across_a_takeover() {
     use futures_util::future::join_all;
     use pentad_keyspace::wait;

@@ -37,8 +37,9 @@ fn has_credentials(builder: &GoogleCloudStorageBuilder) -> bool {
 
 /// Whether `gcloud auth application-default login` has left its file, which `object_store` reads.
 fn has_login() -> bool {
-    let file = ".config/gcloud/application_default_credentials.json";
-    std::env::var_os("HOME").is_some_and(|home| std::path::Path::new(&home).join(file).exists())
+    let (home, folder) = if cfg!(windows) { ("APPDATA", "") } else { ("HOME", ".config/") };
+    let file = format!("{folder}gcloud/application_default_credentials.json");
+    std::env::var_os(home).is_some_and(|home| std::path::Path::new(&home).join(file).exists())
 }
 
 #[cfg(test)]

@@ -87,7 +87,9 @@ fn certificates(out: &mut Exposition, host: &Host) {
 /// Metrics of the process, under the names that all exporters use.
 fn process(out: &mut Exposition) {
     let process = Process::now();
-    out.counter("process_cpu_seconds_total", "Processor time of the process.", process.processor_seconds);
+    if let Some(seconds) = process.processor_seconds {
+        out.counter("process_cpu_seconds_total", "Processor time of the process.", seconds);
+    }
     out.optional_gauge(
         "process_resident_memory_bytes",
         "Resident memory of the process.",

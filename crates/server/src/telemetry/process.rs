@@ -13,7 +13,7 @@ pub(crate) struct Process {
     /// The limit for open files and sockets.
     pub(crate) open_files_max: Option<u64>,
     /// Processor time in seconds.
-    pub(crate) processor_seconds: f64,
+    pub(crate) processor_seconds: Option<f64>,
 }
 
 impl Process {
@@ -21,12 +21,15 @@ impl Process {
     pub(crate) fn now() -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        let time: Option<std::time::Duration> = cfg_select! {
+            unix => rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok(),
+            _ => None,
+        };
         Self {
             resident_bytes: number_after(&status, "VmRSS:").map(|kib| kib << 10),
             open_files: fs::read_dir("/proc/self/fd").ok().and_then(|files| files.count().try_into().ok()),
             open_files_max: number_after(&limits, "Max open files"),
-            processor_seconds: std::time::Duration::try_from(time).unwrap_or_default().as_secs_f64(),
+            processor_seconds: time.map(|time| time.as_secs_f64()),
         }
     }
 }
@@ -48,11 +51,12 @@ mod tests {
         assert_eq!(number_after("Max open files            unlimited\n", "Max open files"), None);
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     #[test]
     fn a_process_knows_itself() {
+        pentad_testkit::needs_linux!("/proc");
         let process = Process::now();
         assert!(process.resident_bytes > Some(1 << 20) && process.open_files > Some(2), "{process:?}");
-        assert!(process.processor_seconds > 0.0 && process.open_files_max > process.open_files);
+        assert!(process.processor_seconds > Some(0.0) && process.open_files_max > process.open_files);
     }
 }

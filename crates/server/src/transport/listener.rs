@@ -8,13 +8,10 @@
 
 use std::net::SocketAddr;
 use std::net::ToSocketAddrs as _;
-use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use rustix::io::Errno;
-use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::server::TcpIncoming;
@@ -88,11 +85,11 @@ impl Listener {
                     }
                 }
                 Err(error) => {
-                    match Errno::from_io_error(&error) {
-                        Some(Errno::MFILE | Errno::NFILE) => {
+                    match lacks_descriptors(&error) {
+                        true => {
                             self.refusals.record(Reason::Descriptors, None, &format!("{error}; {REMEDY}"));
                         }
-                        _ => tracing::warn!(%error, "cannot accept a connection; retrying"),
+                        false => tracing::warn!(%error, "cannot accept a connection; retrying"),
                     }
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -103,7 +100,11 @@ impl Listener {
     fn admit(&self, stream: TcpStream) -> Option<Accepted> {
         // Both fail only if the connection has ended already.
         let (peer, local) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
-        let (limit, descriptor) = (descriptors_max(), u64::from(stream.as_raw_fd().cast_unsigned()));
+        let limit = descriptors_max();
+        let descriptor = cfg_select! {
+            unix => u64::from(std::os::fd::AsRawFd::as_raw_fd(&stream).cast_unsigned()),
+            _ => 0,
+        };
         let mut lacks_descriptors = false;
         for (purpose, permits) in &self.permits {
             let Ok(permit) = Arc::clone(permits).try_acquire_owned() else { continue };
@@ -138,7 +139,18 @@ pub(crate) fn warn_of_few_descriptors(connections_max: usize) {
 
 /// The limit of the process, which an operator can change while it runs.
 fn descriptors_max() -> u64 {
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+    cfg_select! {
+        unix => rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX),
+        _ => u64::MAX,
+    }
+}
+
+fn lacks_descriptors(error: &std::io::Error) -> bool {
+    let codes = cfg_select! {
+        unix => [rustix::io::Errno::MFILE.raw_os_error(), rustix::io::Errno::NFILE.raw_os_error()],
+        _ => [],
+    };
+    error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// Resolves the addresses to listen on. Without encryption, none of them may be reachable from other

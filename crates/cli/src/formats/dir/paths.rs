@@ -51,7 +51,8 @@ pub(crate) fn check(key: &[u8]) -> Result<(), String> {
                     name.len()
                 ));
             }
-            name => check_name(name)?,
+            name if cfg!(windows) => check_for_windows(name)?,
+            _ => {}
         }
     }
     Ok(())
@@ -75,19 +76,22 @@ pub(crate) fn path_of(key: &[u8]) -> &Path {
     Path::new(OsStr::new(str::from_utf8(key).expect("`check` lets only text through here")))
 }
 
-#[cfg(unix)]
-fn check_name(_name: &[u8]) -> Result<(), String> {
-    Ok(())
-}
-
-/// On other systems names are text, and more characters than `/` are special in a path.
-#[cfg(not(unix))]
-fn check_name(name: &[u8]) -> Result<(), String> {
-    match str::from_utf8(name) {
-        Ok(name) if !name.contains(['\\', ':']) => Ok(()),
-        Ok(_) => Err("contains a backslash or a colon, which is special in paths on this system".to_owned()),
-        Err(_) => Err("is not UTF-8, which paths on this system require".to_owned()),
+/// The rules of Microsoft's "Naming Files, Paths, and Namespaces".
+fn check_for_windows(name: &[u8]) -> Result<(), String> {
+    let name = str::from_utf8(name).map_err(|_| "is not UTF-8, which paths on Windows require")?;
+    if let Some(reserved) = name.chars().find(|char| *char < ' ' || r#"<>:"\|?*"#.contains(*char)) {
+        return Err(format!("contains {reserved:?}, which Windows does not allow in a name"));
     }
+    if name.ends_with(['.', ' ']) {
+        return Err("contains a name that ends in a dot or a space, which Windows would remove".to_owned());
+    }
+    let stem = name.split('.').next().unwrap_or(name).trim_end_matches(' ').to_ascii_uppercase();
+    let port = stem.strip_prefix("COM").or_else(|| stem.strip_prefix("LPT"));
+    let is_port = port.is_some_and(|number| matches!(number.parse(), Ok('0'..='9' | '¹' | '²' | '³')));
+    if is_port || ["CON", "PRN", "AUX", "NUL", "CONIN$", "CONOUT$"].contains(&&*stem) {
+        return Err(format!("names the device {stem} on Windows"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -106,6 +110,19 @@ mod tests {
         }
     }
 
+    #[test]
+    fn f25_windows_refuses_devices_streams_and_names_that_it_would_change() {
+        let devices = ["NUL", "con.txt", "aux .tar.gz", "Com1", "LPT².x", "CONOUT$"];
+        for name in devices.into_iter().chain(["..\\a", "C:a", "a:stream", ".. ", "a.", "a?", "a\n"]) {
+            assert!(check_for_windows(name.as_bytes()).is_err(), "{name:?}");
+        }
+        assert!(check_for_windows(b"\xff").is_err());
+        for name in ["null", "a.con", "COM", "COM10", ".git", "é b"] {
+            check_for_windows(name.as_bytes()).unwrap();
+        }
+    }
+
+    #[cfg(unix)]
     #[test]
     fn ordinary_and_odd_names_are_kept() {
         for key in ["a", ".gitignore", "a/b.c/d", "..a/b..", "...", "a b\n"] {

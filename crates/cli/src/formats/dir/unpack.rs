@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process;
 
+use pentad_engine::env::{Disk as _, RealDisk};
 use pentad_keyspace::{KeyRange, Lookup, Row, Scan, escape_key, wait};
 
 use crate::error::{Failure, Result};
@@ -159,6 +160,13 @@ fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64>
         for directory in directories(&key) {
             // The directories that this key shares with the previous one have been checked already.
             let known = previous.starts_with(directory) && previous.get(directory.len()) == Some(&b'/');
+            // Another spelling may lead there too.
+            if !known
+                && own.is_some()
+                && fs::canonicalize(target.join(path_of(directory))).ok().as_deref() == store
+            {
+                return Err(refused(&key, "would be written into the store itself"));
+            }
             if !known && has_key(place, directory)? {
                 let other = escape_key(directory);
                 return Err(refused(
@@ -197,24 +205,19 @@ impl<'a> Unpacker<'a> {
         interrupt::check()?;
         self.make_directories(key)?;
         let path = self.target.join(path_of(key));
-        if !self.force && is_there(&path)? {
+        if is_there(&path)? && (!self.force || has_other_spelling(&path)?) {
             let (key, path) = (escape_key(key), path.display());
             return Err(Failure::Refused(format!(
                 "cannot export key {key}: {path} already exists, perhaps because this file system is \
                  case-insensitive"
             )));
         }
-        let bytes = match self.fill_partial(key) {
-            Ok(bytes) => bytes,
-            Err(failure) => {
-                // The original failure matters more. If the partial file stays, its name says that it is
-                // partial.
-                let _left_over = fs::remove_file(&self.partial);
-                return Err(failure);
-            }
-        };
-        fs::rename(&self.partial, &path).map_err(|error| Failure::io("write", &path, error))?;
-        Ok(bytes)
+        let written = self.fill_partial(key).and_then(|bytes| {
+            RealDisk.rename(&self.partial, &path).map_err(|error| Failure::io("write", &path, error))?;
+            Ok(bytes)
+        });
+        // The original failure matters more. If the partial file stays, its name says that it is partial.
+        written.inspect_err(|_| drop(fs::remove_file(&self.partial)))
     }
 
     fn fill_partial(&self, key: &[u8]) -> Result<u64> {
@@ -239,6 +242,13 @@ impl<'a> Unpacker<'a> {
             }
             let path = self.target.join(path_of(directory));
             match fs::symlink_metadata(&path) {
+                Ok(_) if has_other_spelling(&path)? => {
+                    let text = format!(
+                        "cannot create {}: it exists with another spelling, and this file system is case-insensitive",
+                        path.display()
+                    );
+                    return Err(Failure::Refused(text));
+                }
                 Ok(metadata) if metadata.is_dir() => {}
                 Ok(_) => {
                     let text = format!("cannot write into {}: it is a link or a file", path.display());
@@ -255,6 +265,11 @@ impl<'a> Unpacker<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether the name of an existing file differs from that in `path`. It may then belong to another key.
+fn has_other_spelling(path: &Path) -> Result<bool> {
+    Ok(!path.is_symlink() && real_path(path)?.file_name() != path.file_name())
 }
 
 fn is_there(path: &Path) -> Result<bool> {

@@ -262,10 +262,11 @@ mod tests {
         assert!(open_file(&path("file")).is_err());
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     #[test]
     fn names_that_are_not_utf8_are_kept_byte_for_byte() {
         use std::os::unix::ffi::OsStrExt as _;
+        pentad_testkit::needs_linux!("file names that are not UTF-8");
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().canonicalize().unwrap();
         fs::write(root.join(std::ffi::OsStr::from_bytes(b"n\xff")), "").unwrap();

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt as _;
+
+use pentad_engine::env::FileExt as _;
 
 use crc32fast::Hasher;
 

@@ -2,7 +2,8 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
+
+use pentad_engine::env::FileExt as _;
 
 /// How much is read at once, in bytes.
 const BLOCK_BYTES: usize = 256 << 10;

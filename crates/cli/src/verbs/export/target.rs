@@ -9,6 +9,8 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process;
 
+use pentad_engine::env::{Disk as _, RealDisk};
+
 use crate::error::{Failure, Result};
 use crate::output;
 
@@ -77,8 +79,9 @@ impl Target {
         if let Err(error) = self.stream.flush() {
             return Err(self.failure(error));
         }
-        if let (Some(partial), Some(name)) = (self.partial.take(), &self.name) {
-            fs::rename(&partial, name).map_err(|error| Failure::io("write", name, error))?;
+        if let (Some(partial), Some(name)) = (&self.partial, &self.name) {
+            RealDisk.rename(partial, name).map_err(|error| Failure::io("write", name, error))?;
+            self.partial = None;
         }
         Ok(())
     }

@@ -6,10 +6,11 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use encoding_rs::Encoding;
+
+use pentad_engine::env::FileExt as _;
 
 use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
@@ -295,6 +296,8 @@ struct FromStart<'f> {
 
 impl Read for FromStart<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // On Windows a read at an offset moves the position.
+        let position = io::Seek::stream_position(&mut self.file)?;
         let read = loop {
             match self.file.read_at(buffer, self.offset) {
                 // Some of the readers above do not retry.
@@ -302,6 +305,7 @@ impl Read for FromStart<'_> {
                 read => break read?,
             }
         };
+        io::Seek::seek(&mut self.file, io::SeekFrom::Start(position))?;
         self.offset += read as u64;
         self.progress.set_position(self.offset);
         Ok(read)

@@ -126,7 +126,11 @@ pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, place: &
 /// The name by which the command was called, so that the examples can be typed as shown.
 fn program() -> String {
     match env::args().next() {
-        Some(name) if name.contains('/') => shell_word(&name),
+        Some(name) if name.contains(std::path::is_separator) => match shell_word(&name) {
+            // PowerShell runs a quoted name only after this operator.
+            quoted if cfg!(windows) && quoted != name => format!("& {quoted}"),
+            word => word,
+        },
         _ => "pentad".to_owned(),
     }
 }

@@ -268,6 +268,7 @@ fn make_directory(dir: &Path) -> Result<()> {
     builder.recursive(true).create(dir).map_err(|error| Failure::io("make", dir, error))
 }
 
+#[cfg_attr(windows, expect(unused_variables, reason = "a file inherits the permissions of its directory"))]
 fn write(path: &Path, text: &str, is_secret: bool) -> Result<()> {
     let unfinished = path.with_extension("unfinished");
     let failed = |error| Failure::io("write", path, error);

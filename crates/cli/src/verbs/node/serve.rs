@@ -12,9 +12,7 @@ use pentad_keyspace::Address;
 use pentad_local_backend::Directory;
 use pentad_redis::Redis;
 use pentad_server::{BucketRole, Security, Server, ServerBuilder};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use crate::args::{Global, LogFormat, ServeArgs};
@@ -39,6 +37,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     // A node runs for months, so it must return freed memory to the system.
     pentad_engine::give_back_freed_memory();
     start_log(arguments.log);
+    #[cfg(unix)]
     raise_descriptor_limit();
     if global.namespace().is_some() {
         tracing::warn!("--namespace {WHOLE_STORE}");
@@ -57,16 +56,8 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         runtime.map_err(|error| Failure::Io { doing: "cannot start a runtime".to_owned(), error })?;
     runtime.block_on(async {
         // Registered before the node starts, so that no signal is lost.
-        let watch = |kind| {
-            signal(kind).map_err(|error| Failure::Io {
-                doing: "cannot install the signal handlers".to_owned(),
-                error,
-            })
-        };
-        let mut terminate = watch(SignalKind::terminate());
-        let mut interrupt = watch(SignalKind::interrupt());
-        // Closing the terminal ends the node like any other signal, unless `nohup` prevents it.
-        let mut hangup = (!interrupt::hangup_is_ignored()).then(|| watch(SignalKind::hangup()));
+        let signal = interrupt::next()
+            .map_err(|error| Failure::Io { doing: "cannot install the signal handlers".to_owned(), error })?;
         let (server, store) = start(global, arguments, data, options)?;
         if let Some(address) = &arguments.redis {
             let address = server.serve_protocol(address, Redis::default()).await.map_err(refused)?;
@@ -84,9 +75,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         notify_manager("READY=1");
         let ended = tokio::select! {
             error = server.failed() => Err(refused(error)),
-            () = next(Some(&mut terminate)) => Ok(()),
-            () = next(Some(&mut interrupt)) => Ok(()),
-            () = next(hangup.as_mut()) => Ok(()),
+            () = signal => Ok(()),
         };
         tracing::info!("the node is shutting down");
         notify_manager("STOPPING=1");
@@ -108,7 +97,7 @@ fn start(
         Data::Store => {
             let engine = global.options().create(arguments.standalone).whole_history(whole_history);
             let engine = retention.into_iter().fold(engine, Options::retention);
-            let store = match engine.clone().shared(true).open(global.store()?) {
+            let store = match engine.clone().shared(cfg!(unix)).open(global.store()?) {
                 Err(error) if error.kind() == ErrorKind::InvalidInput => {
                     let store = engine.open(global.store()?)?;
                     tracing::warn!(%error, "no other process can write to the store while it is served");
@@ -147,19 +136,16 @@ fn refused(error: pentad_keyspace::Error) -> Failure {
 
 /// Raises the limit of open files to the hard limit. The usual soft limit of 1,024 exists for programs that
 /// use `select`.
+#[cfg(unix)]
 fn raise_descriptor_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
     let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+    // macOS has no hard limit, but may refuse a soft one above `OPEN_MAX`.
+    let current = limit.maximum.or(limit.current.map(|current| current.max(10_240)));
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, ..limit }) {
         // The node warns if the current limit is too low.
         tracing::debug!(%error, "cannot raise the limit of open files");
-    }
-}
-
-/// Completes when a signal has arrived. Never completes if the signal is not watched.
-async fn next(signal: Option<&mut Result<tokio::signal::unix::Signal>>) {
-    match signal {
-        Some(Ok(signal)) => drop(signal.recv().await),
-        Some(Err(_)) | None => std::future::pending().await,
     }
 }
 

@@ -4,8 +4,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::fd::AsFd as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -76,6 +74,7 @@ async fn create(
     if let Some(path) = out {
         return create_in_file(global, client, grant, path).await;
     }
+    #[cfg(unix)]
     protect_standard_output();
     let token = client.tokens().create(grant).await?;
     let mut output = Output::new();
@@ -90,7 +89,10 @@ async fn create(
 
 /// Creates the file first, so that a wrong path cannot leave an orphaned token.
 async fn create_in_file(global: &Global, client: &Client, grant: Grant, path: &Path) -> Result<()> {
-    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = options.write(true).create_new(true).open(path);
     let mut file = file.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
             Failure::Refused(format!("{} exists, and may hold a token; name a new file", path.display()))
@@ -121,7 +123,11 @@ async fn create_in_file(global: &Global, client: &Client, grant: Grant, path: &P
 
 /// A shell creates the file of `> FILE` readable for all. Removes that permission if the file is still empty,
 /// and warns otherwise.
+#[cfg(unix)]
 fn protect_standard_output() {
+    use std::os::fd::AsFd as _;
+    use std::os::unix::fs::PermissionsExt as _;
+
     let Ok(file) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
     let Ok(metadata) = file.metadata() else { return };
     let mode = metadata.permissions().mode();

@@ -47,6 +47,7 @@ fn f10_a_command_whose_file_is_cut_says_what_has_happened_and_ends_by_the_signal
 /// Such a signal has nothing to do with files, so the command prints nothing about them.
 #[test]
 fn f10_a_signal_that_another_process_sends_is_passed_on_without_a_word() {
+    pentad_testkit::needs_linux!("the origin of a SIGBUS");
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "k", "v"]);
     let mut child =

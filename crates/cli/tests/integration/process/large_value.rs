@@ -105,6 +105,7 @@ fn run(mut command: Command, what: &str) -> u64 {
 
 #[test]
 fn a_large_value_streams_in_and_out_in_bounded_memory() {
+    pentad_testkit::needs_linux!("/proc");
     let bytes = env::var("PENTAD_LARGE_VALUE_BYTES").map_or(SHORT_BYTES, |bytes| bytes.parse().unwrap());
     let sandbox = Sandbox::new();
 

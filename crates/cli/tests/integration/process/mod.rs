@@ -5,7 +5,7 @@ mod beside;
 mod bus_error;
 #[cfg(unix)]
 mod descriptors;
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 mod large_value;
 #[cfg(unix)]
 mod signals;

@@ -2,12 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use pentad_testkit::{PATIENCE, until};
-use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::ioctl_fionread;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -15,7 +14,7 @@ use crate::run::Ran;
 use crate::support::Sandbox;
 
 fn make_fifo(sandbox: &Sandbox, name: &str) {
-    mknodat(CWD, sandbox.path(name), FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
+    assert!(Command::new("mkfifo").arg(sandbox.path(name)).status().unwrap().success());
 }
 
 fn send(child: &Child, signal: Signal) {
@@ -49,10 +48,8 @@ fn f06_an_import_that_waits_for_input_admits_only_writers_that_share() {
     let pipe = File::options().write(true).open(sandbox.path("pipe.tsv")).unwrap();
     let refused = pentad_engine::Store::open(sandbox.path("store")).unwrap_err();
     assert_eq!(refused.kind(), pentad_engine::ErrorKind::Locked);
-    if cfg!(target_os = "linux") {
-        sandbox.done(&["put", "k", "v"]);
-        sandbox.done(&["compact"]);
-    }
+    sandbox.done(&["put", "k", "v"]);
+    sandbox.done(&["compact"]);
     drop(pipe);
     assert_eq!(Ran::from(child.wait_with_output().unwrap()).code, 0);
     sandbox.done(&["put", "k", "v"]);
@@ -151,10 +148,9 @@ fn f25_an_import_terminated_under_load_drains_and_says_what_is_in() {
 fn a_signal_stops_a_put_and_stores_nothing() {
     let sandbox = Sandbox::new();
     sandbox.done(&["put", "other", "v"]);
-    make_fifo(&sandbox, "pipe");
-    let reader = File::options().read(true).write(true).open(sandbox.path("pipe")).unwrap();
+    let (reader, mut writer) = std::io::pipe().unwrap();
     let child = sandbox.pentad(&["put", "k"]).stdin(reader.try_clone().unwrap()).spawn().unwrap();
-    (&reader).write_all(b"half a val").unwrap();
+    writer.write_all(b"half a val").unwrap();
     // When the pipe is empty, the command waits for the rest.
     until("the pipe is read", || ioctl_fionread(&reader).unwrap() == 0);
     send(&child, Signal::INT);

@@ -7,6 +7,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fmt::Debug;
 use std::io;
+#[cfg(unix)]
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,6 +45,9 @@ pub enum LockMode {
     Exclusive,
 }
 
+/// The name of a file whose removal Windows has refused, before a number; see `trash.rs`.
+pub(super) const REMOVED: &str = ".pentad-removed-";
+
 /// Whether a file system, a desktop or version control leaves this name in an otherwise empty directory, as
 /// `lost+found`, `.DS_Store` or `.gitkeep`. Pentad ignores such entries, and never touches them.
 pub fn is_incidental(name: &OsStr) -> bool {
@@ -62,7 +66,7 @@ pub fn is_incidental(name: &OsStr) -> bool {
     const OF_VERSION_CONTROL: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
     let Some(name) = name.to_str() else { return false };
     [&OF_VOLUMES[..], &OF_DESKTOPS, &OF_VERSION_CONTROL].iter().any(|names| names.contains(&name))
-        || ["._", ".Trash-"].iter().any(|prefix| name.starts_with(prefix))
+        || ["._", ".Trash-", REMOVED].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// A held lock. It is released when it is dropped or the process ends. A forked child does not inherit it.
@@ -82,6 +86,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// The descriptor of a directory that this disk [holds](Disk::hold). Processes coordinate through it.
     ///
     /// The default returns `None`. A store then has one writer or any number of readers, and cannot be shared.
+    #[cfg(unix)]
     fn descriptor(&self, _dir: &Path) -> Option<BorrowedFd<'_>> {
         None
     }
@@ -115,6 +120,11 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn free_bytes(&self, _dir: &Path) -> io::Result<Option<u64>> {
         Ok(None)
     }
+    /// Whether a mapped file can be truncated, which is the default. If not, a store frees the unused ends of its
+    /// files before it maps them, and after its close.
+    fn truncates_mapped_files(&self) -> bool {
+        true
+    }
     /// Maps a new, unnamed file of `length` bytes in the file system of `dir`. The file ends with the map.
     /// The default fails with `Unsupported`, and the store then keeps its indexes in memory.
     fn scratch(&self, _dir: &Path, _length: u64) -> io::Result<ScratchMap> {
@@ -137,12 +147,13 @@ pub trait File: Debug + Send + Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes `buffer` at `offset`. Returns the number of bytes. The write may be short or interrupted.
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
-    /// Sets the length to `length`, which is at least the current one, and reserves the blocks. Fails with
+    /// Extends the file to `length` if it is shorter, and reserves the blocks. Fails with
     /// `Unsupported`, and changes nothing, if the file system cannot reserve blocks. On a full disk it may
     /// first take the remaining blocks and extend the file, as ext4 does.
     /// [`allocate_whole`](trait.File.html#method.allocate_whole) handles both cases.
     fn allocate(&self, length: u64) -> io::Result<()>;
-    /// Sets the length. Removes the bytes after it; new bytes are zero.
+    /// Sets the length. Removes the bytes after it; new bytes are zero. May refuse to shorten a mapped file
+    /// with `ResourceBusy`, as Windows does.
     fn set_length(&self, length: u64) -> io::Result<()>;
     /// The length in bytes.
     fn length(&self) -> io::Result<u64>;
@@ -155,7 +166,7 @@ pub trait File: Debug + Send + Sync {
     /// Maps the first `length` bytes for reading. Writes with [`File::write_at`] are visible in the map.
     fn map(&self, length: u64) -> io::Result<Map>;
     /// The same, but the file may still be shorter. Bytes after its end must not be read until the file has
-    /// grown that far.
+    /// grown that far. Fails with `Unsupported` if a map cannot exceed its file, as on Windows.
     fn map_ahead(&self, length: u64) -> io::Result<Map> {
         self.map(length)
     }
@@ -199,6 +210,14 @@ impl dyn File + '_ {
             uninterrupted(|| self.set_length(before))?;
         }
         allocated
+    }
+
+    /// Frees the unused bytes from `length` on. Returns `false` if they stay because the file is mapped.
+    pub(crate) fn trim(&self, length: u64) -> io::Result<bool> {
+        match self.set_length(length) {
+            Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Ok(false),
+            result => result.map(|()| true),
+        }
     }
 
     /// Writes zeros to `[from, to)`.

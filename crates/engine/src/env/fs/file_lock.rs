@@ -18,6 +18,7 @@ use crate::env::{Lock, LockMode};
 
 static DESCRIPTORS: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
 /// The number of forks between the first process and this one.
+// Relaxed: only a forked child changes it, while that child has a single thread.
 static FORKS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {

@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use super::store_file;
+use super::{real_file, store_file};
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::env::{Access, Disk, File, Lock, LockMode, Map, OsRandom, PathKind, PrivateMap, Random, RealDisk};
+use crate::env::{
+    Access, Disk, File, FileExt, Lock, LockMode, Map, OsRandom, PathKind, PrivateMap, Random, RealDisk,
+};
 
 /// The directory of the store, as shown in messages.
 pub(crate) const DIRECTORY: &str = "(in memory)";
@@ -68,9 +69,15 @@ fn unnamed_temporary_file() -> io::Result<fs::File> {
     let mut random = [0; 16];
     OsRandom.fill(&mut random)?;
     let path = std::env::temp_dir().join(format!(".pentad-{:032x}", u128::from_le_bytes(random)));
-    let file = fs::OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(&path)?;
-    Ok(file)
+    let mut options = fs::OpenOptions::new();
+    options.read(true).write(true).create_new(true);
+    cfg_select! {
+        windows => crate::env::windows::file::temporary(&mut options).open(&path),
+        _ => {
+            let file = std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600).open(&path)?;
+            fs::remove_file(&path).map(|()| file)
+        }
+    }
 }
 
 impl Disk for MemoryDisk {
@@ -207,11 +214,11 @@ impl File for MemoryFile {
 
     /// Memory is taken when it is first written, so nothing needs to be reserved.
     fn allocate(&self, length: u64) -> io::Result<()> {
-        self.file.set_len(length)
+        if length > self.length()? { self.set_length(length) } else { Ok(()) }
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_len(length)
+        real_file::set_length(&self.file, length)
     }
 
     fn length(&self) -> io::Result<u64> {
@@ -227,12 +234,16 @@ impl File for MemoryFile {
         store_file::map(&self.file, length)
     }
 
+    fn map_ahead(&self, length: u64) -> io::Result<Map> {
+        store_file::map_ahead(&self.file, length)
+    }
+
     fn map_private(&self, length: u64) -> io::Result<PrivateMap> {
         store_file::map_private(&self.file, length)
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use std::os::unix::fs::FileExt as _;
     use std::os::unix::fs::MetadataExt as _;

@@ -11,8 +11,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use rustix::io::Errno;
-
 use crate::env::lock::{Mutex, OnceLock};
 use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 use crate::error::Error;
@@ -35,11 +33,14 @@ impl PoisoningDisk {
 }
 
 /// Whether a sync has begun, so that it may have dropped something. It has not if it was interrupted, or if
-/// no descriptor was left to open the directory.
+/// a passing cause kept it from opening the directory.
 fn has_begun(error: &io::Error) -> bool {
-    let never_begun = [Errno::INTR, Errno::MFILE, Errno::NFILE];
+    let never_begun = cfg_select! {
+        windows => [windows_sys::Win32::Foundation::ERROR_SHARING_VIOLATION.cast_signed()],
+        _ => [libc::EMFILE, libc::ENFILE],
+    };
     error.kind() != io::ErrorKind::Interrupted
-        && Errno::from_io_error(error).is_none_or(|e| !never_begun.contains(&e))
+        && error.raw_os_error().is_none_or(|code| !never_begun.contains(&code))
 }
 
 impl Disk for PoisoningDisk {
@@ -99,6 +100,10 @@ impl Disk for PoisoningDisk {
         self.disk.free_bytes(dir)
     }
 
+    fn truncates_mapped_files(&self) -> bool {
+        self.disk.truncates_mapped_files()
+    }
+
     fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
         self.disk.scratch(dir, length)
     }
@@ -114,9 +119,7 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    use rustix::io::Errno;
-
-    use super::{PoisoningDisk, has_begun};
+    use super::PoisoningDisk;
     use crate::env::Disk;
     use crate::env::lock::OnceLock;
     use crate::env::sim::{Fault, Op, SimDisk};
@@ -154,7 +157,12 @@ mod tests {
 
     /// A process that had briefly run out of descriptors could once no longer write to its store.
     #[test]
+    #[cfg(unix)]
     fn f25_a_sync_that_could_not_begin_for_want_of_descriptors_has_not_failed() {
+        use rustix::io::Errno;
+
+        use super::has_begun;
+
         for begun in [Errno::IO, Errno::NOSPC] {
             assert!(has_begun(&begun.into()), "{begun}");
         }

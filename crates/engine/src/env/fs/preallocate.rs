@@ -12,7 +12,7 @@ use rustix::io::Errno;
 const UNSUPPORTED: [Errno; 3] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS];
 
 /// Extends `file` to `length` bytes and reserves its blocks.
-pub(super) fn preallocate(file: &fs::File, length: u64) -> io::Result<()> {
+pub(in crate::env) fn preallocate(file: &fs::File, length: u64) -> io::Result<()> {
     loop {
         match reserve(file, length) {
             Err(Errno::INTR) => {}

@@ -2,25 +2,30 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use super::parent_only::ParentOnly;
-use super::preallocate::preallocate;
 use super::store_file;
 use super::writeback::Writeback;
-use crate::env::{File, Map, PrivateMap};
+use crate::env::{File, FileExt, Map, ParentOnly, PrivateMap, preallocate};
 
 #[derive(Debug)]
-pub(super) struct RealFile {
+pub(in crate::env) struct RealFile {
     _registration: Option<ParentOnly>,
     file: Arc<fs::File>,
     writeback: Writeback,
 }
 
 impl RealFile {
-    pub(super) fn new(file: fs::File) -> Self {
+    pub(in crate::env) fn new(file: fs::File) -> Self {
         Self { _registration: ParentOnly::file(&file), file: Arc::new(file), writeback: Writeback::default() }
+    }
+}
+
+/// See [`File::set_length`].
+pub(super) fn set_length(file: &fs::File, length: u64) -> io::Result<()> {
+    cfg_select! {
+        windows => crate::env::windows::file::set_length(file, length),
+        _ => file.set_len(length),
     }
 }
 
@@ -40,7 +45,7 @@ impl File for RealFile {
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_len(length)
+        set_length(&self.file, length)
     }
 
     fn length(&self) -> io::Result<u64> {
@@ -56,10 +61,20 @@ impl File for RealFile {
         store_file::map(&self.file, length)
     }
 
+    fn map_ahead(&self, length: u64) -> io::Result<Map> {
+        store_file::map_ahead(&self.file, length)
+    }
+
     fn map_private(&self, length: u64) -> io::Result<PrivateMap> {
         store_file::map_private(&self.file, length)
     }
 
+    #[cfg(windows)]
+    fn is_unlinked(&self) -> io::Result<bool> {
+        crate::env::windows::system::is_unlinked(&self.file)
+    }
+
+    #[cfg(unix)]
     fn is_unlinked(&self) -> io::Result<bool> {
         // `fstat` also reads the timestamps. Linux then gives the next write a precise one, which is slower.
         #[cfg(target_os = "linux")]

@@ -20,14 +20,24 @@
 
 use std::fs;
 use std::io;
+use std::path::Path;
 
-use crate::env::{File, Map, PrivateMap, StoreMap};
+use crate::env::{Disk, File, Map, PrivateMap, StoreMap};
+use crate::error::is_full;
+
+/// A file that is extended only for its map takes at most one part in this many of the free space.
+const FREE_SPACE_SHARE: u64 = 8;
 
 /// Maps the first `length` bytes of a store's file.
 pub(super) fn map(file: &fs::File, length: u64) -> io::Result<Map> {
     // SAFETY: `of_store_file` requires that borrowed bytes do not change. Both promises in the module
     // documentation ensure that.
     unsafe { Map::of_store_file(file, length) }
+}
+
+/// Like [`map`], but the file may still be shorter.
+pub(super) fn map_ahead(file: &fs::File, length: u64) -> io::Result<Map> {
+    if cfg!(windows) { Err(io::ErrorKind::Unsupported.into()) } else { map(file, length) }
 }
 
 /// Maps the first `length` bytes of a store's file that is no longer written, copy on write.
@@ -57,5 +67,23 @@ impl dyn File + '_ {
     pub(crate) fn map_ahead_for_store(&self, length: u64) -> io::Result<StoreMap> {
         // SAFETY: as in `map_for_store`.
         self.map_ahead(length).map(|map| unsafe { StoreMap::new(map) })
+    }
+
+    /// Maps a file in `dir` that the store will append to. If a map cannot exceed its file, this extends the
+    /// file first. On a nearly full disk the map is then shorter than `length`.
+    pub(crate) fn map_for_appends(&self, length: u64, disk: &dyn Disk, dir: &Path) -> io::Result<StoreMap> {
+        match self.map_ahead_for_store(length) {
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => {}
+            mapped => return mapped,
+        }
+        let present = self.length()?;
+        let share = disk.free_bytes(dir)?.map_or(length, |free| free / FREE_SPACE_SHARE);
+        let wanted = length.min((present + share).next_multiple_of(4096));
+        match self.allocate_whole(present, wanted) {
+            Err(e) if is_full(&e) || e.kind() == io::ErrorKind::ResourceBusy => {
+                self.map_for_store(present.min(length))
+            }
+            extended => extended.and_then(|()| self.map_for_store(wanted)),
+        }
     }
 }

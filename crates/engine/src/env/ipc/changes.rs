@@ -93,6 +93,9 @@ mod linux {
 
     impl Subscription {
         pub(crate) fn new(dir: &SharedDirectory, task: Task) -> io::Result<Self> {
+            if !crate::env::ipc::directory::uses_linux() {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
             let (notifier, task) = (Notifier::of_process()?, Arc::new(task));
             let mut state = notifier.state();
             if !state.has_thread {

@@ -1,24 +1,32 @@
-//! A directory in which processes find each other, by flags and by a socket.
+//! A directory in which processes find each other by flags.
 //!
 //! A *flag* is a shared lock on one byte of the directory, which belongs to an open file description. It needs
 //! no right to write, blocks nobody, and ends with its process. Others test for it without taking a lock.
+//! On macOS such locks conflict with the writer's `flock` on the directory, so a file carries them outside Linux.
 #![expect(unsafe_code, reason = "rustix has no locks on byte ranges")]
 
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use rustix::fs::{AtFlags, FlockOperation, Gid, Mode, OFlags, Uid};
+use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::env::{Disk, Uninherited, uninterrupted};
+use crate::env::{Access, Disk, Uninherited, uninterrupted};
 
 /// A descriptor of a directory, with its own flags.
 #[derive(Debug)]
-pub(crate) struct SharedDirectory(Uninherited<OwnedFd>);
+pub(crate) struct SharedDirectory {
+    pub(super) dir: Uninherited<OwnedFd>,
+    /// Outside Linux: the file that carries the flags, and the path of the directory.
+    posix: Option<(Uninherited<OwnedFd>, PathBuf)>,
+}
+
+/// Whether to use the calls that only Linux has. In a debug build, a variable lets tests take the other path.
+pub(super) fn uses_linux() -> bool {
+    cfg!(target_os = "linux") && !(cfg!(debug_assertions) && std::env::var_os("PENTAD_TEST_POSIX").is_some())
+}
 
 /// Calls `fcntl` with a lock of `kind` on `bytes`, and returns the kind that the call leaves. An empty range
 /// reaches to infinity.
@@ -47,23 +55,37 @@ fn open_in(dir: BorrowedFd<'_>, name: &str, flags: OFlags) -> io::Result<OwnedFd
     uninterrupted(|| Ok(rustix::fs::openat(dir, name, flags | OFlags::CLOEXEC, Mode::empty())?))
 }
 
-/// A socket that does not block.
-fn new_socket<T: AsRawFd + From<OwnedFd>>() -> io::Result<Uninherited<T>> {
-    use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
-    #[cfg(target_os = "linux")]
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    #[cfg(not(target_os = "linux"))]
-    let flags = SocketFlags::empty();
-    Uninherited::open(|| Ok(socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?.into()))
-}
-
 impl SharedDirectory {
-    /// Opens a held directory again. `None` if the disk, the file system or the platform has no flags.
-    pub(crate) fn open(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Self>> {
-        // On macOS these locks conflict with the writer's `flock`.
-        let Some(held) = disk.descriptor(dir).filter(|_| cfg!(target_os = "linux")) else { return Ok(None) };
-        let opened = Self(Uninherited::open(|| open_in(held, ".", OFlags::RDONLY | OFlags::DIRECTORY))?);
+    /// Opens a held directory again. Outside Linux its file `carrier` has the flags, and a writer creates it.
+    /// `None` if that file is missing, or if the disk or the file system has no flags.
+    pub(crate) fn open(
+        disk: &dyn Disk,
+        dir: &Path,
+        carrier: &str,
+        is_writer: bool,
+    ) -> io::Result<Option<Self>> {
+        let Some(held) = disk.descriptor(dir) else { return Ok(None) };
+        let open = |name, flags| Uninherited::open(|| open_in(held, name, OFlags::RDONLY | flags));
+        let mut opened = Self { dir: open(".", OFlags::DIRECTORY)?, posix: None };
+        if !uses_linux() {
+            let path = dir.join(carrier);
+            if is_writer
+                && disk.kind(&path)?.is_none()
+                && let Err(e) = disk.open(&path, Access::CreateNew)
+                && e.kind() != io::ErrorKind::AlreadyExists
+            {
+                return Err(e);
+            }
+            opened.posix = match open(carrier, OFlags::NOFOLLOW | OFlags::NONBLOCK) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+                file => Some((file?, dir.to_owned())),
+            };
+        }
         Ok(opened.is_raised(0_u64).is_ok().then_some(opened))
+    }
+
+    fn carrier(&self) -> io::Result<BorrowedFd<'_>> {
+        Ok(self.posix.as_ref().map_or(&self.dir, |(file, _)| file).get()?.as_fd())
     }
 
     pub(crate) fn raise(&self, flag: impl Into<u64>) -> io::Result<()> {
@@ -72,97 +94,64 @@ impl SharedDirectory {
     }
 
     pub(crate) fn raise_all(&self, flags: Range<u64>) -> io::Result<()> {
-        range_lock(self.0.get()?.as_fd(), libc::F_OFD_SETLK, libc::F_RDLCK, flags).map(drop)
+        range_lock(self.carrier()?, libc::F_OFD_SETLK, libc::F_RDLCK, flags).map(drop)
     }
 
     pub(crate) fn lower(&self, flag: impl Into<u64>) -> io::Result<()> {
         let flag = flag.into();
-        range_lock(self.0.get()?.as_fd(), libc::F_OFD_SETLK, libc::F_UNLCK, flag..flag + 1).map(drop)
+        range_lock(self.carrier()?, libc::F_OFD_SETLK, libc::F_UNLCK, flag..flag + 1).map(drop)
     }
 
     /// Lowers all flags at once. If that fails, they end with the descriptor.
     pub(crate) fn lower_all(&self) {
-        drop(self.0.get().and_then(|dir| range_lock(dir.as_fd(), libc::F_OFD_SETLK, libc::F_UNLCK, 0..0)));
+        drop(self.carrier().and_then(|file| range_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK, 0..0)));
     }
 
     /// Whether another descriptor, of any process, has raised the flag.
     pub(crate) fn is_raised(&self, flag: impl Into<u64>) -> io::Result<bool> {
         let flag = flag.into();
-        let kind = range_lock(self.0.get()?.as_fd(), libc::F_OFD_GETLK, libc::F_WRLCK, flag..flag + 1)?;
+        let kind = range_lock(self.carrier()?, libc::F_OFD_GETLK, libc::F_WRLCK, flag..flag + 1)?;
         Ok(i64::from(kind) != i64::from(libc::F_UNLCK))
     }
 
     /// Takes the exclusive lock of [`Disk::lock_dir`], unless another descriptor has a lock.
     pub(crate) fn try_lock(&self) -> io::Result<bool> {
-        match rustix::fs::flock(self.0.get()?, FlockOperation::NonBlockingLockExclusive) {
+        match rustix::fs::flock(self.dir.get()?, FlockOperation::NonBlockingLockExclusive) {
             Err(Errno::WOULDBLOCK | Errno::INTR) => Ok(false),
             locked => Ok(locked.map(|()| true)?),
         }
     }
 
     pub(crate) fn unlock(&self) -> io::Result<()> {
-        Ok(rustix::fs::flock(self.0.get()?, FlockOperation::Unlock)?)
+        Ok(rustix::fs::flock(self.dir.get()?, FlockOperation::Unlock)?)
     }
 
     /// The inode number of a file; `None` if it does not exist.
     pub(crate) fn inode(&self, name: &str) -> io::Result<Option<u64>> {
-        match rustix::fs::statat(self.0.get()?, name, AtFlags::empty()) {
+        match rustix::fs::statat(self.dir.get()?, name, AtFlags::empty()) {
             Err(Errno::NOENT) => Ok(None),
             status => Ok(Some(status?.st_ino)),
         }
     }
 
     pub(super) fn open_file(&self, name: &str, flags: OFlags) -> io::Result<OwnedFd> {
-        open_in(self.0.get()?.as_fd(), name, flags | OFlags::NOFOLLOW)
+        open_in(self.dir.get()?.as_fd(), name, flags | OFlags::NOFOLLOW)
     }
 
-    /// A path that follows the directory when it moves. It is short enough for the address of a socket.
+    /// A path of the directory. On Linux it is short, and follows the directory when that moves.
     pub(super) fn path(&self) -> io::Result<PathBuf> {
-        Ok(format!("/proc/self/fd/{}", self.0.get()?.as_raw_fd()).into())
-    }
-
-    /// Replaces the socket `name`. It gets the owner and the permissions of the file `model`.
-    pub(crate) fn listen(&self, name: &str, model: &str) -> io::Result<Listener> {
-        let dir = self.0.get()?;
-        match rustix::fs::unlinkat(dir, name, AtFlags::empty()) {
-            Ok(()) | Err(Errno::NOENT) => {}
-            Err(e) => return Err(e.into()),
-        }
-        let model = rustix::fs::statat(dir, model, AtFlags::empty())?;
-        let socket = new_socket::<UnixListener>()?;
-        rustix::net::bind(socket.get()?, &rustix::net::SocketAddrUnix::new(self.path()?.join(name))?)?;
-        // Nobody can connect before `listen`, so the umask does not matter.
-        rustix::fs::chmodat(dir, name, Mode::from_raw_mode(model.st_mode & 0o666), AtFlags::empty())?;
-        for (user, group) in
-            [(None, Some(Gid::from_raw(model.st_gid))), (Some(Uid::from_raw(model.st_uid)), None)]
-        {
-            match rustix::fs::chownat(dir, name, user, group, AtFlags::SYMLINK_NOFOLLOW) {
-                // This user writes by the rights of the group or of others, and so can the owner.
-                Ok(()) | Err(Errno::PERM | Errno::INVAL) => {}
-                Err(e) => return Err(e.into()),
+        let dir = self.dir.get()?;
+        let Some((_, path)) = &self.posix else {
+            return Ok(format!("/proc/self/fd/{}", dir.as_raw_fd()).into());
+        };
+        let held = rustix::fs::fstat(dir)?;
+        match rustix::fs::stat(path) {
+            Ok(found) if (found.st_dev, found.st_ino) == (held.st_dev, held.st_ino) => Ok(path.clone()),
+            Ok(_) | Err(Errno::NOENT) => {
+                Err(io::Error::other("the store was moved; open it at its new path"))
             }
+            Err(e) => Err(e.into()),
         }
-        rustix::net::listen(socket.get()?, libc::SOMAXCONN)?;
-        Ok(Listener(socket))
-    }
-
-    /// Connects to the socket `name`; `None` if nobody listens. A full backlog causes
-    /// [`io::ErrorKind::WouldBlock`], and so does a later read or write that waits for `timeout`.
-    pub(crate) fn connect(
-        &self,
-        name: &str,
-        timeout: Duration,
-    ) -> io::Result<Option<Uninherited<UnixStream>>> {
-        let socket = new_socket::<UnixStream>()?;
-        let stream = socket.get()?;
-        match rustix::net::connect(stream, &rustix::net::SocketAddrUnix::new(self.path()?.join(name))?) {
-            Err(Errno::NOENT | Errno::CONNREFUSED) => return Ok(None),
-            connected => connected?,
-        }
-        stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(timeout))?;
-        stream.set_write_timeout(Some(timeout))?;
-        Ok(Some(socket))
     }
 }
 
@@ -170,27 +159,5 @@ impl Drop for SharedDirectory {
     fn drop(&mut self) {
         // A process that another thread starts has a copy of the descriptor until it executes its program.
         self.lower_all();
-    }
-}
-
-/// A socket that accepts connections.
-#[derive(Debug)]
-pub(crate) struct Listener(Uninherited<UnixListener>);
-
-impl Listener {
-    /// Waits for a connection; `None` after [`Self::stop`].
-    pub(crate) fn accept(&self) -> io::Result<Option<Uninherited<UnixStream>>> {
-        use rustix::event::{PollFd, PollFlags, poll};
-        let listener = self.0.get()?;
-        let mut polled = [PollFd::new(listener, PollFlags::IN)];
-        uninterrupted(|| Ok(poll(&mut polled, None)?))?;
-        if polled[0].revents().contains(PollFlags::HUP) {
-            return Ok(None);
-        }
-        Uninherited::open(|| listener.accept().map(|(stream, _)| stream)).map(Some)
-    }
-
-    pub(crate) fn stop(&self) -> io::Result<()> {
-        Ok(rustix::net::shutdown(self.0.get()?, rustix::net::Shutdown::Both)?)
     }
 }

@@ -4,4 +4,5 @@
 pub(super) mod changes;
 pub(super) mod directory;
 pub(super) mod peer;
+pub(super) mod socket;
 pub(super) mod words;

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::os::unix::net::UnixStream;
 
+use super::directory::uses_linux;
+
 /// A process, with its id if the system reveals that. A process in another container has none.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(Option<i32>);
@@ -11,6 +13,9 @@ impl Peer {
     #[cfg(target_os = "linux")]
     #[expect(unsafe_code, reason = "rustix cannot represent the id 0 of a process in another container")]
     pub(crate) fn of(stream: &UnixStream) -> Self {
+        if !uses_linux() {
+            return Self(None);
+        }
         let socket = std::os::fd::AsRawFd::as_raw_fd(stream);
         let mut peer = libc::ucred { pid: 0, uid: 0, gid: 0 };
         let mut length = libc::socklen_t::try_from(size_of_val(&peer)).expect("three words");
@@ -32,6 +37,10 @@ impl Peer {
         Self(None)
     }
 
+    pub(crate) fn is_known(self) -> bool {
+        self.0.is_some()
+    }
+
     /// Whether the system reports that a signal or a debugger has stopped the process.
     pub(crate) fn is_stopped(self) -> bool {
         let status = self.0.and_then(|id| std::fs::read_to_string(format!("/proc/{id}/status")).ok());
@@ -43,7 +52,8 @@ impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(id) => write!(f, "process {id}"),
-            None => f.write_str("a process in another container"),
+            None if uses_linux() => f.write_str("a process in another container"),
+            None => f.write_str("another process"),
         }
     }
 }

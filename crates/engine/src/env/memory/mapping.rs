@@ -22,14 +22,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use memmap2::{Advice, MmapOptions, MmapRaw};
+use memmap2::{MmapOptions, MmapRaw};
 
 use super::copies::Copies;
 use super::page_cache::{self, Pages};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch_at};
 use super::read_ahead;
-use crate::env::Region;
-use crate::env::fs::parent_only::ParentOnly;
+use crate::env::{ParentOnly, Region};
 
 /// A read-only map of the beginning of a file. Clones share it, and the memory is released with the last one.
 #[derive(Clone, Debug)]
@@ -119,9 +118,10 @@ impl Map {
     /// Tells the system that reads will be random, so that it loads missing pages one by one. Otherwise it
     /// also loads up to megabytes around each page, which can displace other pages.
     pub fn advise_random(&self) {
+        #[cfg(unix)]
         if let Source::StoreFile(map) | Source::File(map) = &self.mapped.source {
             // The advice only affects speed, so errors are ignored.
-            drop(map.advise(Advice::Random));
+            drop(map.advise(memmap2::Advice::Random));
         }
     }
 
@@ -396,9 +396,8 @@ impl WeakStoreMap {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt as _;
-
     use super::{Map, Region, StoreMap};
+    use crate::env::FileExt as _;
 
     /// Safe code could once change the bytes of a slice that it held, by writing to the mapped region or
     /// file.

@@ -1,11 +1,15 @@
 //! The system calls that advise the page cache. None of them changes the contents of a file or of memory.
-#![expect(unsafe_code, reason = "these are C functions; the module is the safe interface")]
+#![cfg_attr(unix, expect(unsafe_code, reason = "these are C functions; the module is the safe interface"))]
 
 use std::ops::Range;
 use std::{fs, io};
 
+#[cfg(windows)]
+pub(super) use crate::env::windows::system::{page_bytes, physical_bytes, request};
+
 /// Linux cuts a longer request to a limit of the device, which is seldom below this. It is a multiple of
 /// every page size.
+#[cfg(unix)]
 const REQUEST_BYTES: usize = 256 << 10;
 
 /// An aligned part of a file that fills a huge page, if pages have 4 KiB.
@@ -26,6 +30,7 @@ pub(crate) fn extents(length: u64) -> impl Iterator<Item = Range<u64>> {
 }
 
 /// The size of a page of this machine: 4 KiB on x86-64, 16 KiB on Apple silicon, up to 64 KiB on other Arm systems.
+#[cfg(unix)]
 pub(super) fn page_bytes() -> usize {
     // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(1)
@@ -33,18 +38,20 @@ pub(super) fn page_bytes() -> usize {
 
 /// Whether a huge page has the size of an extent on a machine with such pages. A huge page replaces a page table,
 /// which is one page of 8-byte entries. So pages of 16 and 64 KiB make huge pages of 32 and 512 MiB.
-#[cfg(any(test, target_os = "linux"))]
+#[cfg(any(all(test, unix), target_os = "linux"))]
 pub(super) fn is_extent_a_huge_page(page_bytes: usize) -> bool {
     (page_bytes as u64).pow(2) / 8 == EXTENT_BYTES
 }
 
 /// Splits addresses into requests that begin on a page. Returns the start and the length of each.
+#[cfg(unix)]
 fn requests(addresses: Range<usize>, page_bytes: usize) -> impl Iterator<Item = (usize, usize)> {
     let starts = (addresses.start / page_bytes * page_bytes..addresses.end).step_by(REQUEST_BYTES);
     starts.map(move |start| (start, REQUEST_BYTES.min(addresses.end - start)))
 }
 
 /// Starts to read the mapped pages at these addresses. Does not wait.
+#[cfg(unix)]
 pub(super) fn request(addresses: Range<usize>) {
     for (start, length) in requests(addresses, page_bytes()) {
         // The advice only affects speed, so errors are ignored.
@@ -177,6 +184,7 @@ pub(super) fn deactivate(addresses: Range<usize>) {
 }
 
 /// The memory of the machine; 0 if the system does not report it.
+#[cfg(unix)]
 pub(super) fn physical_bytes() -> u64 {
     // SAFETY: a C function must be called within its contract. `sysconf` takes no pointer.
     let setting = |name| u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0);
@@ -184,6 +192,7 @@ pub(super) fn physical_bytes() -> u64 {
 }
 
 /// The blocks of 512 bytes that this thread has read from disks; outside Linux, an estimate for the whole process.
+#[cfg(unix)]
 pub(crate) fn blocks_read() -> u64 {
     #[cfg(target_os = "linux")]
     const SCOPE: libc::c_int = libc::RUSAGE_THREAD;
@@ -196,6 +205,12 @@ pub(crate) fn blocks_read() -> u64 {
     unsafe { libc::getrusage(SCOPE, &raw mut usage) };
     // Some file systems count no blocks, but every system counts page faults that had to wait.
     u64::try_from(usage.ru_inblock + 8 * usage.ru_majflt).unwrap_or(0)
+}
+
+/// Windows does not count the page faults that had to wait.
+#[cfg(windows)]
+pub(crate) fn blocks_read() -> u64 {
+    0
 }
 
 /// Starts to write these bytes of a file to the disk. Does not wait.
@@ -219,7 +234,7 @@ pub(in crate::env) fn start_writeback(_file: &fs::File, _bytes: Range<u64>) -> i
     Ok(())
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use super::{EXTENT_BYTES, REQUEST_BYTES, is_extent_a_huge_page, requests};
 

@@ -13,7 +13,6 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::ops::{Deref, Range};
-use std::os::unix::fs::FileExt;
 use std::ptr;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, PoisonError};
@@ -21,8 +20,8 @@ use std::sync::{Arc, PoisonError};
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 
 use super::scratch::Charge;
-use crate::env::fs::parent_only::ParentOnly;
 use crate::env::lock::Mutex;
+use crate::env::{FileExt, ParentOnly};
 
 /// A private, writable map of the beginning of a file that is no longer written. Clones share it.
 #[derive(Clone, Debug)]
@@ -342,6 +341,7 @@ mod tests {
     /// A checkpoint larger than the memory of the machine could once not be opened, although hardly any of it
     /// is ever changed.
     #[test]
+    #[cfg_attr(windows, ignore = "Windows charges the whole map to its commit limit")]
     fn a_file_longer_than_the_memory_is_mapped() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(8 << 40).unwrap();

@@ -76,6 +76,12 @@ impl Region {
         Some(read(&self.memory()[start..][..length]))
     }
 
+    /// Whether a clone exists.
+    #[cfg(any(test, feature = "sim"))]
+    pub(in crate::env) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.memory) > 1
+    }
+
     /// The start of a range, if the range is inside the region.
     fn start_of(&self, offset: u64, length: usize) -> Option<usize> {
         let start = usize::try_from(offset).ok()?;

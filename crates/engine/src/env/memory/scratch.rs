@@ -5,6 +5,7 @@
 //! beyond the limit, and [`Scratch::failure`] says why.
 
 use std::io;
+#[cfg(unix)]
 use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -172,7 +173,7 @@ impl ScratchMap {
     }
 
     /// Other systems have no unnamed files.
-    #[cfg(not(target_os = "linux"))]
+    #[cfg(all(unix, not(target_os = "linux")))]
     pub(in crate::env) fn in_directory(_dir: BorrowedFd<'_>, _length: u64) -> io::Result<Self> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "the system has no unnamed files"))
     }

@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::atomic::AtomicU64;
 
 use bytemuck::Pod;
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 
 use super::private_map::{Slab, large_memory};
 use super::scratch::{Charge, Scratch};
@@ -83,9 +83,10 @@ impl<T: Pod> SpillVec<T> {
 
     /// Tells the system to load missing pages one by one. The reader requests further pages itself.
     pub(crate) fn advise_random(&self) {
+        #[cfg(unix)]
         if let Some(mapping) = &self.mapping {
             // The advice only affects speed, so errors are ignored.
-            drop(mapping.advise(Advice::Random));
+            drop(mapping.advise(memmap2::Advice::Random));
         }
     }
 

@@ -53,6 +53,7 @@ pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -
         capacity_bytes: before.capacity_bytes,
         reserves: before.reserves,
         links: before.links,
+        windows: before.windows,
         recycled: before.recycled.clone(),
         ..State::new(Rng::new(seed).bits())
     };

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
+use crate::env::fs::trash::Trash;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 
@@ -25,6 +26,7 @@ use super::trace::Traced;
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
+    trash: Arc<Trash>,
 }
 
 impl SimDisk {
@@ -47,7 +49,7 @@ impl SimDisk {
     }
 
     fn holding(state: State) -> Self {
-        Self { state: Arc::new(Mutex::new(state)) }
+        Self { state: Arc::new(Mutex::new(state)), trash: Arc::default() }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -108,6 +110,7 @@ impl SimDisk {
             capacity_bytes: state.capacity_bytes,
             reserves: state.reserves,
             links: state.links,
+            windows: state.windows,
             recycled: state.recycled.clone(),
             ..State::new(0)
         };
@@ -157,8 +160,23 @@ impl SimDisk {
         self.state().links = links;
     }
 
+    /// Sets whether the rules of Windows apply. The default is no, unless `PENTAD_SIM_WINDOWS` is set.
+    ///
+    /// A map cannot exceed its file, and a mapped file cannot be truncated. A file that is open or mapped can be
+    /// neither deleted nor replaced, and its directory cannot move. [`Disk::remove_file`] renames it, as on the
+    /// real disk of Windows, and a later [`Disk::sync_dir`] or [`Disk::free_bytes`] deletes it.
+    pub fn set_windows(&self, windows: bool) {
+        self.state().windows = windows;
+    }
+
+    fn delete(&self, path: &Path) -> io::Result<()> {
+        self.on_path(Op::Remove, path, |state| state.remove(path, false))
+    }
+
     /// The size of the used blocks in bytes, including reserved ones.
     pub fn used_bytes(&self) -> u64 {
+        // On the real disk, a timer does this.
+        self.trash.empty(Path::new("/"), |path| self.state().remove(path, false));
         self.state().used_bytes()
     }
 
@@ -240,7 +258,7 @@ impl Disk for SimDisk {
             let mut names: Vec<OsString> = state.dir(node, dir)?.live.keys().cloned().collect();
             // The order is unspecified, so the store must not rely on one.
             state.rng.shuffle(&mut names);
-            Ok(names)
+            Ok(self.trash.hide(dir, names))
         })
     }
 
@@ -284,14 +302,21 @@ impl Disk for SimDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.on_path(Op::Remove, path, |state| state.remove(path, false))
+        if !self.state().windows {
+            return self.delete(path);
+        }
+        let unique = self.state().rng.bits();
+        let rename = |to: &Path| self.on_path(Op::Remove, path, |state| state.rename(path, to));
+        self.trash.remove(path, unique, rename, |path| self.delete(path)).map(drop)
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.trash.empty(dir, |path| self.delete(path));
         self.on_path(Op::Remove, dir, |state| state.remove(dir, true))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.trash.empty(dir, |path| self.delete(path));
         let mut state = self.state();
         let result = sync_dir(&mut state, dir);
         let traced =
@@ -301,7 +326,12 @@ impl Disk for SimDisk {
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
+        self.trash.empty(dir, |path| self.delete(path));
         self.on_path(Op::Look, dir, |state| Ok(state.capacity_bytes.map(|_| state.free_bytes())))
+    }
+
+    fn truncates_mapped_files(&self) -> bool {
+        !self.state().windows
     }
 
     fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {

@@ -150,6 +150,10 @@ impl FileNode {
         Ok(region)
     }
 
+    pub(super) fn is_mapped(&self) -> bool {
+        self.maps.iter().any(Region::is_shared)
+    }
+
     /// Replaces the contents on the medium and in every view, like corruption or another program.
     pub(super) fn replace(&mut self, bytes: &[u8]) {
         self.live = Content::of(bytes);

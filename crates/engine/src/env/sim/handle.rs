@@ -134,7 +134,11 @@ impl File for SimFile {
         self.perform(Op::SetLength, (0, length), 0, |state, _| {
             self.writable()?;
             let operation = state.operations;
-            state.file(self.node, &self.path)?.set_length(operation, length);
+            let (windows, file) = (state.windows, state.file(self.node, &self.path)?);
+            if windows && length < file.live.length() && file.is_mapped() {
+                return Err(io::ErrorKind::ResourceBusy.into());
+            }
+            file.set_length(operation, length);
             Ok(())
         })
     }
@@ -169,6 +173,9 @@ impl File for SimFile {
     }
 
     fn map_ahead(&self, length: u64) -> io::Result<Map> {
+        if self.disk.state().windows {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         self.perform(Op::Map, (0, length), 0, |state, _| map_of(state.file(self.node, &self.path)?, length))
     }
 }

@@ -1,7 +1,8 @@
 //! The simulated environment: a disk that separates live from durable data, and a clock and a source of
 //! randomness that the test controls.
 //!
-//! [`SimDisk`] behaves like a POSIX file system. [`SimDisk::crash`] returns the disk after a power cut, with
+//! [`SimDisk`] behaves like a POSIX file system, or like Windows after [`SimDisk::set_windows`].
+//! [`SimDisk::crash`] returns the disk after a power cut, with
 //! any subset of the unsynced sectors, lengths and names. All random choices follow from a seed, so a run can
 //! be repeated. The simulation does not know stores and checks nothing itself.
 

@@ -47,6 +47,8 @@ pub(super) struct State {
     pub(super) reserves: bool,
     /// Whether the file system has hard links.
     pub(super) links: bool,
+    /// Whether the rules of Windows apply.
+    pub(super) windows: bool,
     pub(super) trace: Vec<Traced>,
     /// Pages of removed files with their offsets, as possible contents of reused blocks.
     pub(super) recycled: Vec<(u64, Vec<u8>)>,
@@ -64,6 +66,7 @@ impl State {
             capacity_bytes: None,
             reserves: true,
             links: false,
+            windows: std::env::var_os("PENTAD_SIM_WINDOWS").is_some(),
             trace: Vec::new(),
             recycled: Vec::new(),
         }
@@ -189,7 +192,11 @@ impl State {
                 (Node::File(_), Node::Dir(_)) => return Err(io::ErrorKind::IsADirectory.into()),
                 (Node::Dir(_), _) => return Err(io::ErrorKind::NotADirectory.into()),
             }
+            self.check_unused(replaced, to)?;
             self.recycle(replaced);
+        }
+        if let Node::Dir(_) = self.nodes[&node] {
+            self.check_unused(node, from)?;
         }
         let operation = self.operations;
         self.dir(new, to)?.change(operation, NameChange::Rename { to: name, node });
@@ -205,10 +212,23 @@ impl State {
             Node::File(_) if directory => return Err(io::ErrorKind::NotADirectory.into()),
             Node::Dir(_) | Node::File(_) => {}
         }
+        self.check_unused(node, path)?;
         self.recycle(node);
         let operation = self.operations;
         self.dir(parent, path)?.change(operation, NameChange::Remove { name, node });
         Ok(())
+    }
+
+    /// Under the rules of Windows, fails if this file, or one below this directory, is open or mapped.
+    fn check_unused(&self, node: NodeId, path: &Path) -> io::Result<()> {
+        match &self.nodes[&node] {
+            _ if !self.windows => Ok(()),
+            Node::Dir(dir) => dir.live.values().try_for_each(|child| self.check_unused(*child, path)),
+            Node::File(file) if file.handles == 0 && !file.is_mapped() => Ok(()),
+            Node::File(_) => {
+                Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("{} is in use", path.display())))
+            }
+        }
     }
 
     /// Remembers the contents of a node for reused blocks.

@@ -162,7 +162,8 @@ fn continue_segment(context: &LogContext, tail: ActiveTail) -> Result<ActiveSegm
     let file = disk.open(path, Access::Write).map_err(|e| Error::io("open", path, &e))?;
     // The file grows at the first commit, so that a full disk does not prevent the open.
     let longest = align_up(tail.end.max(context.reserve.ordinary().segment_bytes), PAGE_BYTES);
-    let map = file.map_ahead_for_store(longest).map_err(|e| Error::io("map", path, &e))?;
+    let map = file.map_for_appends(longest, &**disk, &context.dir).map_err(|e| Error::io("map", path, &e))?;
+    let longest = map.length();
     let segment = Arc::new(segment.remapped(map));
     context.segments.change([Arc::clone(&segment)], &[]);
     let is_full = context.streams_fill(&segment);
@@ -203,7 +204,7 @@ fn replace_segment(
     {
         let truncate = || {
             let file = writer.context.environment.disk.open(&old.path, Access::Write)?;
-            file.set_length(if readers == Readers::Excluded { tail.durable_end } else { tail.end })
+            file.trim(if readers == Readers::Excluded { tail.durable_end } else { tail.end })
         };
         truncate().map_err(|e| Error::io("truncate", &old.path, &e))?;
     }

@@ -363,10 +363,11 @@ impl<'a> Output<'a> {
 
     /// Makes the current segment complete and durable.
     fn seal(&mut self) -> Result<()> {
-        let Some(current) = &self.current else { return Ok(()) };
-        let path = self.path(&current.new.record);
+        let Some(current) = &mut self.current else { return Ok(()) };
+        let path =
+            self.committer.state.dir.join(names::segment(current.new.record.id, current.new.record.kind));
         let io = |e| Error::io("sync", &path, &e);
-        current.new.file.set_length(current.end).map_err(io)?;
+        current.new.trim(current.end).map_err(io)?;
         current.new.file.sync_whole().map_err(io)?;
         let Some(current) = self.current.take() else {
             return Err(Error::new(ErrorKind::Io, "no segment to seal"));

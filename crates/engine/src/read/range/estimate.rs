@@ -184,6 +184,7 @@ mod tests {
 
     /// A snapshot once counted its keys with a scan.
     #[test]
+    #[cfg_attr(windows, ignore = "needs a reader beside a writer")]
     fn a_snapshot_knows_its_number_of_keys_after_an_open_and_after_later_commits() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Options::new().range_tombstone_keys(1).open(dir.path()).unwrap();

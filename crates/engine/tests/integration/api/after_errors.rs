@@ -24,6 +24,7 @@ fn f31_a_failed_watch_and_a_failed_range_fail_again() {
 
 /// A snapshot looked a name up in the present, and so found an empty namespace. A watch stayed silent forever.
 #[test]
+#[cfg_attr(windows, ignore = "needs a shared store")]
 fn f31_older_views_tell_a_dropped_namespace_from_its_successor() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::new().shared(true);

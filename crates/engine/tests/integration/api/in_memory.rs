@@ -16,6 +16,12 @@ fn names_around() -> Vec<String> {
 
 #[test]
 fn a_store_in_memory_does_what_one_in_a_directory_does() {
+    use_stores_in_memory();
+    // On Windows the files of other tests have names while they are open.
+    pentad_testkit::until("nothing stays behind", || names_around().is_empty());
+}
+
+fn use_stores_in_memory() {
     let store = Options::new().segment_bytes(64 << 10).open_in_memory().unwrap();
     let other = Store::in_memory().unwrap();
     for round in 0..20 {
@@ -56,7 +62,6 @@ fn a_store_in_memory_does_what_one_in_a_directory_does() {
     assert_eq!(store.get("k42").unwrap_err().kind(), ErrorKind::Closed);
     drop(store);
     assert_eq!(value.len(), 100, "a value outlives its store here too");
-    assert_eq!(names_around(), [""; 0], "nothing stays behind");
 }
 
 #[test]

@@ -1,16 +1,16 @@
 //! The reads of a transaction in plain and shared stores: their rows, their conflicts and their failures.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
+use pentad_engine::env::FileExt;
 use pentad_engine::{Batch, Durability, ErrorKind, Options, Rows, Store, TableDefinition, Transaction};
 use proptest::prelude::*;
 
 const JOBS: TableDefinition<u32, u32> = TableDefinition::new("jobs");
 
 fn in_both_stores(test: impl Fn(&Store)) {
-    for is_shared in [false, true] {
+    for is_shared in [false, cfg!(unix)] {
         let dir = tempfile::tempdir().unwrap();
         test(&Options::new().durability(Durability::Os).shared(is_shared).open(dir.path()).unwrap());
     }

@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -167,7 +167,7 @@ fn child_process_that_holds_a_store() {
 }
 
 fn child(dir: &Path) -> Child {
-    Command::new(std::env::current_exe().unwrap())
+    pentad_testkit::this_program()
         .args(["--exact", "crash::f06_locks::child_process_that_holds_a_store", "--nocapture"])
         .env(CHILD_DIR, dir)
         .stdin(Stdio::piped())

@@ -56,7 +56,6 @@ fn f12_over_close_values_stay_and_every_view_says_closed() {
 }
 
 /// How many maps of removed files under `dir` this process has.
-#[cfg(target_os = "linux")]
 #[expect(clippy::disallowed_methods, reason = "the maps of this process are no file of the store's")]
 fn maps_of_removed_files(dir: &std::path::Path) -> usize {
     let maps = String::from_utf8(std::fs::read("/proc/self/maps").unwrap()).unwrap();
@@ -65,9 +64,9 @@ fn maps_of_removed_files(dir: &std::path::Path) -> usize {
 }
 
 /// The system frees the space of a file with its last map, which only the system's own list of maps shows.
-#[cfg(target_os = "linux")]
 #[test]
 fn f12_the_file_under_a_value_goes_with_the_last_handle_of_it() {
+    pentad_testkit::needs_linux!("/proc");
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().canonicalize().unwrap().join("store");
     let options = Options::new().segment_bytes(4096).retention(Retention::Commits(1)).auto_compact(false);
@@ -92,9 +91,9 @@ fn f12_the_file_under_a_value_goes_with_the_last_handle_of_it() {
 
 /// A closed store kept its segments and its checkpoint mapped as long as a handle existed. So their removal
 /// freed no space.
-#[cfg(target_os = "linux")]
 #[test]
 fn f12_a_closed_store_keeps_no_file_mapped_after_its_last_view() {
+    pentad_testkit::needs_linux!("/proc");
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().canonicalize().unwrap().join("store");
     let options = Options::new().segment_bytes(4096).checkpoint_bytes(0);

@@ -76,6 +76,7 @@ fn f14_lowered_limits_hold() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs a shared store")]
 fn f14_largest_batch_fits_and_one_more_operation_does_not() {
     let mut world = World::new(1);
     // The frame of the largest batch needs a segment of its own.

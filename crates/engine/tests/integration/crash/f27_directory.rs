@@ -34,6 +34,7 @@ fn swap(path: &Path, old: &Path, new: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs directories that move and vanish while they are open")]
 fn f27_a_moved_store_goes_on_in_its_own_directory_and_spares_its_successor() {
     let root = tempfile::tempdir().unwrap();
     let [data, old, rebuilt, backups, restored] = paths(&root, ["data", "old", "new", "backups", "restored"]);
@@ -61,6 +62,7 @@ fn f27_a_moved_store_goes_on_in_its_own_directory_and_spares_its_successor() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs directories that move and vanish while they are open")]
 fn f27_a_removed_store_refuses_commits_and_spares_a_new_one_at_its_path() {
     for durability in [Durability::Disk, Durability::Os] {
         let root = tempfile::tempdir().unwrap();
@@ -83,6 +85,7 @@ fn f27_a_removed_store_refuses_commits_and_spares_a_new_one_at_its_path() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs directories that move and vanish while they are open")]
 fn f27_a_moved_record_log_goes_on_in_its_own_directory() {
     let root = tempfile::tempdir().unwrap();
     let [data, old, other] = paths(&root, ["data", "old", "other"]);
@@ -101,6 +104,7 @@ fn f27_a_moved_record_log_goes_on_in_its_own_directory() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs directories that move and vanish while they are open")]
 fn f27_moved_backups_are_read_and_removed_in_their_own_directory() {
     let root = tempfile::tempdir().unwrap();
     let [backups, old, other, restored] = paths(&root, ["backups", "old", "other", "restored"]);
@@ -141,6 +145,7 @@ fn f05_entries_that_systems_leave_in_empty_directories_prevent_no_store_and_no_b
 
 /// A missing lock file counted as damage, and the advice to create it let a second writer in.
 #[test]
+#[cfg_attr(windows, ignore = "needs directories that move and vanish while they are open")]
 fn f06_a_store_without_its_lock_file_opens_and_still_has_one_writer() {
     let root = tempfile::tempdir().unwrap();
     let [data, lock] = paths(&root, ["data", "data/lock"]);

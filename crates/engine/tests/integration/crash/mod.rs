@@ -10,6 +10,7 @@ mod f05_foreign;
 mod f06_locks;
 mod f11_maintenance;
 mod f12_close;
+mod f12_held_values;
 mod f12_readers;
 mod f13_batches;
 mod f13_special_commits;

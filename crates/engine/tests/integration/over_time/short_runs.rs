@@ -21,7 +21,7 @@ fn options() -> Options {
 /// Each close once came before the first compaction, so the store kept every value that it ever had.
 #[test]
 fn f26_short_runs_free_their_garbage() {
-    for (is_shared, runs, value_bytes) in [(false, 80_u8, 700), (cfg!(target_os = "linux"), 16, 5_000)] {
+    for (is_shared, runs, value_bytes) in [(false, 80_u8, 700), (cfg!(unix), 16, 5_000)] {
         let (dir, options) = (tempfile::tempdir().unwrap(), options().shared(is_shared));
         for run in 1..=runs {
             options.open(dir.path()).unwrap().put("report", vec![run; value_bytes]).unwrap();

@@ -85,3 +85,8 @@ pub(super) fn contents(store: &Store) -> String {
         store.system_entries("1").unwrap()
     )
 }
+
+/// Whether the engine uses the calls that only Linux has.
+pub(super) fn uses_linux() -> bool {
+    cfg!(target_os = "linux") && std::env::var_os("PENTAD_TEST_POSIX").is_none()
+}

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use pentad_engine::{
@@ -164,7 +164,7 @@ fn run(roles: &[&'static str]) {
     let mut start = |role: &'static str| {
         let id = started.len().to_string();
         started.push(role);
-        let mut command = Command::new(std::env::current_exe().unwrap());
+        let mut command = pentad_testkit::this_program();
         command
             .args(["--exact", "processes::kills::child", "--ignored", "--nocapture"])
             .stdout(Stdio::null());

@@ -1,6 +1,6 @@
 //! Several processes on one store (F29). Locks and flags belong to descriptors, so two handles in one process
 //! behave like two processes, except that no test can kill one.
-#![cfg(target_os = "linux")]
+#![cfg(unix)]
 #![expect(clippy::disallowed_methods, reason = "these tests use real files, processes and time")]
 
 mod fixture;

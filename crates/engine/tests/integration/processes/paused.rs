@@ -2,19 +2,19 @@
 
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use pentad_engine::{ErrorKind, Options, WatchEvent, WatchFilter};
 use pentad_testkit::until;
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 
-use super::fixture::{small, stream};
+use super::fixture::{small, stream, uses_linux};
 use super::kills::Running;
 
 /// Runs a test of this file as a process, until it calls [`wait_for_parent`].
 fn start(name: &str, dir: &Path) -> Running {
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = pentad_testkit::this_program();
     command
         .args(["--exact", &format!("processes::paused::{name}"), "--ignored", "--nocapture"])
         .env("PENTAD_DIR", dir);
@@ -182,7 +182,12 @@ fn f29_writes_behind_a_paused_leader_fail_and_name_it() {
             (scope.spawn(|| large.put("large", vec![1; 4 << 20]).map(drop)), unknown),
         ] {
             let error = write.join().unwrap().unwrap_err();
-            let (text, process) = (error.to_string(), format!("process {} ", leader.child.id()));
+            let text = error.to_string();
+            let process = if uses_linux() {
+                format!("process {} ", leader.child.id())
+            } else {
+                "another process".to_owned()
+            };
             assert!(error.kind() == kind && text.contains(outcome) && text.contains(&process), "{error}");
         }
     });

@@ -79,6 +79,7 @@ fn removed_maps(dir: &Path) -> usize {
 
 #[test]
 fn f29_a_reader_holds_only_the_files_of_its_snapshots() {
+    pentad_testkit::needs_linux!("/proc");
     let dir = tempfile::tempdir().unwrap();
     let writer = small().checkpoint_bytes(u64::MAX).open(dir.path()).unwrap();
     let reader = Store::open_read_only(dir.path()).unwrap();
@@ -118,6 +119,10 @@ fn f29_a_reader_of_a_store_without_a_head_sees_the_first_commit_of_a_writer() {
     fs::remove_file(dir.path().join("head")).unwrap();
     let reader = Store::open_read_only(dir.path()).unwrap();
     assert!(reader.is_empty() && !dir.path().join("head").exists());
+    if !super::fixture::uses_linux() {
+        // The head carries the flags, so this reader has taken the lock.
+        return assert_eq!(small().open(dir.path()).unwrap_err().kind(), ErrorKind::Locked);
+    }
     let writer = small().open(dir.path()).unwrap();
     writer.put("key", "").unwrap();
     assert_eq!(reader.len(), 1);

@@ -130,7 +130,9 @@ fn f29_a_takeover_keeps_the_indexes_and_all_work_in_progress() {
     // The path is too long for the address of a socket, and then it changes.
     let path = dir.path().join("long".repeat(40));
     let [leader, member] = [(); 2].map(|()| Options::new().shared(true).open(&path).unwrap());
-    std::fs::rename(&path, dir.path().join("moved")).unwrap();
+    if super::fixture::uses_linux() {
+        std::fs::rename(&path, dir.path().join("moved")).unwrap();
+    }
     let first = member.put("key", "1").unwrap().sequence.unwrap();
     let (staged, mut transaction) = (stream(&member, b"film"), member.transaction().unwrap());
     let mut watch = member.watch(WatchFilter::All, None).unwrap();
@@ -170,4 +172,20 @@ fn a_member_has_futures_retention_and_limits() {
         [member.put("a", "").unwrap_err().kind(), member.get("a").unwrap_err().kind()],
         [ErrorKind::Closed; 2]
     );
+}
+
+#[test]
+fn f27_a_member_never_writes_to_another_store_at_its_former_path() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || small().shared(true).open(dir.path().join("store")).unwrap();
+    let (leader, member) = (open(), open());
+    std::fs::rename(dir.path().join("store"), dir.path().join("moved")).unwrap();
+    let other = open();
+    match member.put("key", "") {
+        Ok(_) => assert_eq!(leader.len(), 1),
+        Err(error) => {
+            assert!(!super::fixture::uses_linux() && error.to_string().contains("was moved"), "{error}")
+        }
+    }
+    assert!(other.is_empty());
 }

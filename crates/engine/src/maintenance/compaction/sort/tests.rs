@@ -61,6 +61,7 @@ fn a_load_in_random_order_is_sorted_once() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for unnamed files")]
 fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
     let compact = |index_memory_bytes| {
         let dir = tempfile::tempdir().unwrap();

@@ -48,8 +48,14 @@ pub(crate) fn repaired(world: &World, image: &Image, context: &str) -> (SimDisk,
     let options = world.options_on(&disk);
     let report = repair(Path::new(STORE), Path::new(NEW), &options, &mut |_| {})
         .unwrap_or_else(|error| panic!("{context}: {error}"));
-    let old: Image = disk.image().into_iter().filter(|(path, _)| path.starts_with(STORE)).collect();
-    assert_eq!(old, *image, "{context}: the damaged store was changed");
+    // Under the rules of Windows, any process may finish a removal.
+    let [before, after] = [image.clone(), disk.image()].map(|mut image| {
+        image.retain(|path, _| {
+            path.starts_with(STORE) && !path.file_name().is_some_and(pentad_engine::env::is_incidental)
+        });
+        image
+    });
+    assert_eq!(after, before, "{context}: the damaged store was changed");
     // The result must be durable, so a power cut right afterwards must lose nothing.
     let disk = disk.crash_exact(512, &mut |_| false);
     let verified = pentad_engine::verify(Path::new(NEW), &world.options_on(&disk), &mut |_| {}).unwrap();

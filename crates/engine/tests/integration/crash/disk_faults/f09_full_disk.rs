@@ -3,6 +3,7 @@
 
 use std::io;
 
+use pentad_engine::env::Disk;
 use pentad_engine::env::sim::{Fault, Op};
 use pentad_engine::{Batch, Durability, ErrorKind, Store};
 
@@ -184,6 +185,7 @@ fn f09_emptying_cut_off_at_any_operation_goes_on_after_the_open() {
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the reserve is removed behind the store's back")]
+#[cfg(unix)]
 fn f09_reserve_has_blocks_on_a_real_disk_and_grows_with_the_store() {
     use std::os::unix::fs::MetadataExt;
     let root = tempfile::tempdir().unwrap();
@@ -212,11 +214,16 @@ fn f09_small_store_takes_little() {
     world.segment_bytes = 64 << 20;
     world.open().unwrap();
     world.commit(&Request::put(Durability::Disk, "a", b"v")).unwrap();
-    assert!(world.disk.used_bytes() <= 256 << 10, "{} bytes for one key", world.disk.used_bytes());
+    let mapped = if world.disk.truncates_mapped_files() { 0 } else { 4 << 20 };
+    assert!(world.disk.used_bytes() <= mapped + (256 << 10), "{} bytes for one key", world.disk.used_bytes());
     for n in 0..1000 {
         world.commit(&Request::put(Durability::Os, format!("{n}"), &[b'v'; 1000])).unwrap();
     }
-    assert!(world.disk.used_bytes() <= 2 << 20, "{} bytes for a megabyte", world.disk.used_bytes());
+    assert!(
+        world.disk.used_bytes() <= mapped + (2 << 20),
+        "{} bytes for a megabyte",
+        world.disk.used_bytes()
+    );
 }
 
 /// If the disk had less space than a segment, the first open kept the remains of a refused allocation, and
@@ -389,11 +396,9 @@ fn f09_compaction_with_little_space_frees_nearly_dead_segments() {
     let next = world.past.sequence() + 1;
     world.prune(next).unwrap();
     world.compact().unwrap_or_else(|stop| panic!("compact: {stop}"));
-    assert!(
-        world.disk.used_bytes() < used * 2 / 3,
-        "{} of {used} bytes are still used",
-        world.disk.used_bytes()
-    );
+    // Windows keeps the unused ends of the other segments.
+    let limit = if world.disk.truncates_mapped_files() { used * 2 / 3 } else { used * 3 / 4 };
+    assert!(world.disk.used_bytes() < limit, "{} of {used} bytes are still used", world.disk.used_bytes());
     world.check();
     world.cut(Cut::Power);
     world.open().unwrap();

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use pentad_engine::env::sim::{Fault, Op};
 use pentad_engine::{Durability, ErrorKind, Options, Store, VerifyReads, verify};
@@ -91,7 +91,7 @@ fn both_sides_of_a_cut_are_read() -> bool {
     let length = fs::metadata(&log).unwrap().len();
     // Not at a page boundary: the rest of that page reads as zeros, and later pages cannot be read at all.
     let kept = length / 2 / 65_536 * 65_536 + 100;
-    let mut child = Command::new(std::env::current_exe().unwrap())
+    let mut child = pentad_testkit::this_program()
         .args([
             "--exact",
             "crash::disk_faults::f10_external_changes::child_process_that_reads",

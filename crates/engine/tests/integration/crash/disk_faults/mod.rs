@@ -5,4 +5,6 @@ mod f07_failed_sync;
 mod f08_failed_write;
 mod f09_full_disk;
 mod f10_compaction;
+// Windows neither truncates nor replaces a mapped file.
+#[cfg(unix)]
 mod f10_external_changes;

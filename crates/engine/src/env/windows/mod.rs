@@ -1,0 +1,6 @@
+//! The calls for Windows. `docs/reference/platforms.md` lists the rules of that system, and their costs.
+
+pub(super) mod disk;
+pub(super) mod file;
+pub(super) mod system;
+pub(super) mod unsupported;
