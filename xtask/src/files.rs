@@ -14,8 +14,9 @@ pub(crate) fn read(path: &Path) -> Result<String> {
     at(path, fs::read_to_string(path))
 }
 
-/// Creates or replaces a file.
+/// Creates or replaces a file, and creates its directories.
 pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+    at(path, path.parent().map_or(Ok(()), fs::create_dir_all))?;
     at(path, fs::write(path, text))
 }
 

@@ -24,8 +24,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, crash, doc, etcd, examples, fix, fuzz, golden, interop, loom, macos, object, over_time,
-    packages, planted, python, redis, sanitize, sim, soak, test, upgrade,
+    bench, chaos, ci, crash, doc, etcd, examples, fix, fuzz, golden, interop, loom, object, over_time,
+    packages, planted, platforms, python, redis, sanitize, sim, soak, test, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -74,8 +74,8 @@ enum Task {
     Upgrade(upgrade::Arguments),
     /// Explore the interleavings of the lock-free parts with Loom
     Loom(loom::Arguments),
-    /// Check that the engine, the traits and the local backend compile for macOS; runs nothing
-    Macos(macos::Arguments),
+    /// Compile for Windows, macOS and Arm, and run tests under Wine and qemu
+    Platforms(platforms::Arguments),
     /// Run the crash tests or a simulated cluster for long, or repeat one seed
     Sim(sim::Arguments),
     /// Use stores as a queue, a cache, a session table and a shipped log for an hour, and check that they
@@ -122,7 +122,7 @@ impl Task {
             Self::Packages => "packages",
             Self::Doc | Self::Compat { .. } => "compat",
             Self::Loom(_) => "loom",
-            Self::Macos(_) => "macos",
+            Self::Platforms(_) => "platforms",
             Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) | Self::Object(_) => "test-all",
             Self::Test(arguments) if arguments.all => "test-all",
             Self::Test(_) => "test",
@@ -189,7 +189,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Compat { record: true } => commands::print_passed(compat::record(workspace)),
         Task::Upgrade(arguments) => commands::print_passed(upgrade::perform(workspace, arguments)),
         Task::Loom(arguments) => commands::print_passed(loom::perform(workspace, arguments)),
-        Task::Macos(arguments) => commands::print_passed(macos::perform(workspace, arguments)),
+        Task::Platforms(arguments) => commands::print_passed(platforms::perform(workspace, arguments)),
         Task::Sim(arguments) => commands::print_passed(sim::perform(workspace, arguments)),
         Task::OverTime(arguments) => commands::print_passed(over_time::perform(workspace, arguments)),
         Task::Soak(arguments) => commands::print_passed(soak::perform(workspace, arguments)),

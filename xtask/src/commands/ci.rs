@@ -3,6 +3,7 @@
 //! Invariant: no tracked file is changed, including the lock file. Build results go to the target directory.
 //! A failure ends the run after its stage, and names the failed command and the remedy.
 
+use std::env::consts::OS;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -10,8 +11,8 @@ use clap::builder::PossibleValuesParser;
 
 use crate::commands::build::{BUILT, Scope};
 use crate::commands::{
-    bench, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, macos, packages, print_passed,
-    python, redis, soak, test,
+    bench, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, packages, platforms,
+    print_passed, python, redis, soak, test,
 };
 use crate::error::{Error, Result};
 use crate::passed::Passed;
@@ -27,7 +28,7 @@ const DURATION_OF_ALL: &str = "about an hour from a fresh clone";
 /// The options of `ci`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Run every check and test of the repository, and fail if a test is skipped
+    /// Run every check and test of the repository, and on Linux fail if a test is skipped
     #[arg(long)]
     all: bool,
     /// Repeat checks that have already passed on exactly these files
@@ -143,10 +144,23 @@ const AFTER_BUILD: &[Step] = &[
         remedy: "a missing file is outside its crate; only tests use the dead code",
         check: packages::check,
     },
-    Step { name: "macos", remedy: "see above; `cargo xtask macos` repeats this check", check: macos::check },
+    Step {
+        name: "platforms",
+        remedy: "see above; `cargo xtask platforms compile rules` repeats this check",
+        check: platforms::check,
+    },
     Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
     Step { name: "adapters", remedy: INSTALL, check: interop::lint_adapters },
 ];
+
+/// The checks that need `/proc`, namespaces, or other tools of Linux.
+const NEED_LINUX: [&str; 7] = ["crash", "chaos", "soak", "bench", "interop", "fuzz", "platforms"];
+
+/// The note of a check that cannot run on `system`.
+fn skipped_on(system: &str, step: &Step) -> Option<String> {
+    (system != "linux" && NEED_LINUX.contains(&step.name))
+        .then(|| format!("skipped: {} needs Linux", step.name))
+}
 
 /// The stages of a run. The steps of one stage run side by side.
 fn stages(all: bool) -> Vec<&'static [Step]> {
@@ -181,8 +195,12 @@ fn attempt(
     passed: &Passed,
     arguments: &Arguments,
 ) -> Result<String> {
-    let note = passed.renew(step.name, run)?;
-    if arguments.all && Tests::has_skips(&note) { Err(Error::Skipped { note }) } else { Ok(note) }
+    let note = passed.renew(step.name, || skipped_on(OS, step).map_or_else(run, Ok))?;
+    if arguments.all && OS == "linux" && Tests::has_skips(&note) {
+        Err(Error::Skipped { note })
+    } else {
+        Ok(note)
+    }
 }
 
 /// Runs a check in a process of its own, and prints its output in one piece.

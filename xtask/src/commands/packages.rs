@@ -30,7 +30,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     for package in &packages {
         let file = format!("package/{package}.crate");
         // All files of a package have the same old time, so cargo would use the result of an earlier check.
-        Task::program("tar", &["--extract", "--touch", "--gzip", "--file", &file]).directory(&place).run()?;
+        Task::program("tar", &["--extract", "-m", "--gzip", "--file", &file]).directory(&place).run()?;
         // In the manifest, because a flag would make cargo check all dependencies again.
         let own = place.join(package).join("Cargo.toml");
         write(&own, &(read(&own)? + "\n[lints.rust.warnings]\nlevel = \"deny\"\npriority = 1\n"))?;

@@ -59,6 +59,12 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     )
 }
 
+/// Runs the tests of worker processes with the calls that macOS uses.
+pub(super) fn with_posix_calls(workspace: &Workspace) -> Result<String> {
+    let tests = workspace.cargo(&["xtask", "python", "--", "-k", "spawn"]).variable("PENTAD_TEST_POSIX", "1");
+    Ok(tests.run_tests()?.note())
+}
+
 /// Builds the package, and tests or measures it.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     let home = workspace.root().join(HOME);

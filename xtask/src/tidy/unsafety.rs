@@ -23,6 +23,7 @@ pub(crate) const ALLOWED: &[&str] = &[
     "crates/engine/src/env/memory/private_map.rs",
     "crates/engine/src/env/memory/simd.rs",
     "crates/engine/src/env/uptime.rs",
+    "crates/engine/src/env/windows/system.rs",
     // These are no part of the store.
     "bench/src/engines/lmdb/environment.rs",
     "bench/src/mapped.rs",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Arguments, Step, all, attempt, duration, stages, walk};
+use super::{Arguments, Step, all, attempt, duration, skipped_on, stages, walk};
 use crate::error::{Error, Result};
 use crate::passed::Passed;
 use crate::run::{Task, Tests};
@@ -58,6 +58,13 @@ fn the_summary_names_every_check_and_its_note() {
     let summary = Repository::new().ci(&[GOOD, Step { name: "two", ..GOOD }], PLAIN).unwrap();
     assert!(summary.contains("ok      one") && summary.contains("ok      two"), "{summary}");
     assert!(summary.contains("7 tests\n") && summary.contains("All 2 checks passed in"), "{summary}");
+}
+
+#[test]
+fn only_other_systems_skip_the_checks_that_need_linux() {
+    let skipped = |system| Vec::from_iter(all().filter_map(|step| skipped_on(system, step)));
+    assert_eq!((skipped("linux").len(), skipped("macos").len()), (0, super::NEED_LINUX.len()));
+    assert!(skipped("macos").contains(&"skipped: chaos needs Linux".to_owned()));
 }
 
 #[test]

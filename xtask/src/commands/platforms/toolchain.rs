@@ -1,0 +1,160 @@
+//! Installs a compiler and emulators for the other systems, and builds and runs programs with them.
+//!
+//! The compiler comes from conda-forge and stays in `target/platforms`, so the user's toolchain is untouched.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use super::TESTED;
+use crate::error::{Error, Result};
+use crate::files::{self, text};
+use crate::programs::{self, Program};
+use crate::run::Task;
+use crate::workspace::Workspace;
+
+pub(super) const MACOS: &str = "aarch64-apple-darwin";
+pub(super) const ARM: &str = "aarch64-unknown-linux-gnu";
+/// Linux has a linker for this target, and none for the usual one.
+pub(super) const WINDOWS: &str = "x86_64-pc-windows-gnu";
+pub(super) const WINDOWS_MSVC: &str = "x86_64-pc-windows-msvc";
+
+/// The version is fixed, so that new warnings do not fail an unchanged tree.
+const RUST_VERSION: &str = "1.96";
+const QEMU: &str = "qemu-aarch64";
+
+/// Rust's standard library imports this function, and Wine 8 lacks its library.
+const PROCESS_PRNG: &str = "unsigned char SystemFunction036(void *, unsigned long);
+__declspec(dllexport) int ProcessPrng(void *to, unsigned long long count) { return SystemFunction036(to, count); }";
+
+pub(super) struct Toolchain<'a> {
+    workspace: &'a Workspace,
+    home: PathBuf,
+    prefix: PathBuf,
+}
+
+impl<'a> Toolchain<'a> {
+    pub(super) fn install(workspace: &'a Workspace) -> Result<Self> {
+        let home = workspace.target().join("platforms");
+        let prefix = home.join(format!("rust-{RUST_VERSION}"));
+        let complete = prefix.join("complete");
+        if !complete.exists() {
+            Task::program("micromamba", &["--version"]).answer().map_err(|_| Error::Missing {
+                requirement: "micromamba".to_owned(),
+                remedy: "install it; it fetches the standard libraries for macOS and Windows".to_owned(),
+            })?;
+            files::remove(&prefix)?;
+            let packages =
+                ["rust", "rust-src", &format!("rust-std-{MACOS}"), &format!("rust-std-{WINDOWS_MSVC}")]
+                    .map(|package| format!("{package}={RUST_VERSION}"));
+            let mut line = vec!["create", "--quiet", "--yes", "--prefix", text(&prefix)?];
+            line.extend(["--override-channels", "--channel", "conda-forge"]);
+            line.extend(packages.iter().map(String::as_str));
+            Task::program("micromamba", &line).run()?;
+            files::write(&complete, "")?;
+        }
+        Ok(Self { workspace, home, prefix })
+    }
+
+    /// A cargo command for `target`.
+    pub(super) fn cargo(&self, target: &str, line: &[&str]) -> Result<Task> {
+        let libraries = self.prefix.join("lib/rustlib").join(target).join("lib");
+        if !libraries.exists() {
+            self.build_standard_library(target, &libraries)?;
+        }
+        self.cargo_in(
+            self.workspace.root(),
+            &self.home.join("build"),
+            target,
+            &[line, &["--locked"]].concat(),
+        )
+    }
+
+    fn cargo_in(&self, directory: &Path, build: &Path, target: &str, line: &[&str]) -> Result<Task> {
+        let path = format!("{}/bin:{}", text(&self.prefix)?, env::var("PATH").unwrap_or_default());
+        let line = [&["cargo"], line, &["--target", target, "--target-dir", text(build)?]].concat();
+        let cargo = Task::program("nice", &line).for_cargo().directory(directory).variable("PATH", &path);
+        Ok(cargo.variable("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc"))
+    }
+
+    /// conda-forge has only the source for the two emulated targets.
+    fn build_standard_library(&self, target: &str, libraries: &Path) -> Result<()> {
+        let (package, build) = (self.home.join("std"), self.home.join("std/target"));
+        files::remove(&package)?;
+        let manifest = "[workspace]\n[package]\nname = \"empty\"\nedition = \"2024\"\n";
+        files::write(&package.join("Cargo.toml"), manifest)?;
+        files::write(&package.join("src/lib.rs"), "")?;
+        let line = ["build", "--release", "-Zbuild-std=std,panic_unwind,test"];
+        self.cargo_in(&package, &build, target, &line)?.variable("RUSTC_BOOTSTRAP", "1").run()?;
+        fs::create_dir_all(libraries)
+            .and_then(|()| fs::rename(build.join(target).join("release/deps"), libraries))
+            .map_err(|source| Error::File { path: libraries.to_owned(), source })
+    }
+
+    /// Installs the linker and the emulator of a target.
+    pub(super) fn emulated(&'a self, target: &'static str) -> Result<Emulated<'a>> {
+        Task::program("bash", &[".ci/install", "emulators"]).directory(self.workspace.root()).run()?;
+        let system = Emulated { toolchain: self, target };
+        let library = self.home.join("wine/drive_c/windows/system32/bcryptprimitives.dll");
+        if target == WINDOWS && !library.exists() {
+            system.run(Path::new("wineboot"), &["--init"])?.run()?;
+            let source = self.home.join("bcryptprimitives.c");
+            files::write(&source, PROCESS_PRNG)?;
+            Task::program("x86_64-w64-mingw32-gcc", &["-shared", text(&source)?, "-o", text(&library)?])
+                .run()?;
+        }
+        Ok(system)
+    }
+}
+
+/// A system under an emulator.
+pub(super) struct Emulated<'a> {
+    toolchain: &'a Toolchain<'a>,
+    target: &'static str,
+}
+
+impl Emulated<'_> {
+    /// Builds the tests, with an optimised engine.
+    pub(super) fn build(&self) -> Result<Vec<Program>> {
+        self.programs(&["--profile=test", "--tests", TESTED[0], TESTED[1]])
+    }
+
+    /// Builds the command as the README does: unoptimised, and without Lua.
+    pub(super) fn command(&self) -> Result<PathBuf> {
+        let mut built = self.programs(&["--package=pentad", "--no-default-features"])?;
+        Ok(built.pop().ok_or(Error::MissingMetadata("command"))?.path)
+    }
+
+    fn programs(&self, selection: &[&str]) -> Result<Vec<Program>> {
+        let build = |option| self.toolchain.cargo(self.target, &[&["build", option], selection].concat());
+        build("--keep-going")?.run()?;
+        let messages = build("--message-format=json")?.answer()?;
+        programs::read(messages.as_bytes())
+            .map_err(|source| Error::Output { command: "cargo".to_owned(), source })
+    }
+
+    /// Runs a test program.
+    pub(super) fn task(&self, program: &Program, arguments: &[&str]) -> Result<Task> {
+        let task =
+            self.run(&program.path, arguments)?.directory(&program.directory).variable("INSTA_UPDATE", "no");
+        // The simulations are slow here, and their further seeds run the same code.
+        let task = task.variable("PENTAD_SIM_SEED", "0").variable("PROPTEST_CASES", "16");
+        // Otherwise the tests would ask cargo for it.
+        Ok(task.variable("INSTA_WORKSPACE_ROOT", text(self.toolchain.workspace.root())?))
+    }
+
+    pub(super) fn run(&self, program: &Path, arguments: &[&str]) -> Result<Task> {
+        let line = [&[text(program)?], arguments].concat();
+        Ok(if self.target == ARM {
+            let task = Task::program(QEMU, &line).variable("QEMU_LD_PREFIX", "/usr/aarch64-linux-gnu");
+            // The default processor signs its return addresses, which is very slow to emulate.
+            task.variable("QEMU_CPU", "neoverse-n1").variable("PENTAD_TEST_EMULATOR", QEMU)
+        } else {
+            let task =
+                Task::program("wine", &line).variable("WINEPREFIX", text(&self.toolchain.home.join("wine"))?);
+            // Without the overrides, Wine offers to download a browser and .NET.
+            task.variable("WINEDLLOVERRIDES", "mscoree,mshtml=")
+                .variable("WINEDEBUG", "-all")
+                .variable("LC_ALL", "C.UTF-8")
+        })
+    }
+}
