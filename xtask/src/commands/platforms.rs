@@ -84,8 +84,8 @@ fn compile(workspace: &Workspace, toolchain: &Toolchain<'_>) -> Result<String> {
         (WINDOWS_MSVC, &["--package=pentad"]),
         (WINDOWS_MSVC, &[TESTED[0], TESTED[1], "--tests"]),
         (ARM, &TESTED),
-        (MACOS, &["--workspace", "--all-targets"]),
-        (MACOS, &["--workspace", "--test=*"]),
+        (MACOS, &["--workspace", "--features=pentad-any/object", "--all-targets"]),
+        (MACOS, &["--workspace", "--features=pentad-any/object", "--test=*"]),
         (MACOS, &["--manifest-path=bindings/python/Cargo.toml"]),
     ];
     // A check links nothing, so it can omit the C libraries, which would need the headers of each system.
