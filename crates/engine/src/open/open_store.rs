@@ -6,8 +6,8 @@
 //! catalog. The locks of the pins, the scrub and the index come last and are held only briefly. Readers take
 //! only these last locks.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 
 use crate::error::{Error, Result};
 use crate::log::closed_store::trim_after_close;
@@ -31,6 +31,8 @@ pub(crate) struct OpenStore {
     threads: Threads,
     /// Whether the state lives on without this owner.
     is_retired: AtomicBool,
+    /// The trim takes the store's lock again, so a concurrent close must wait for it.
+    trim: Once,
 }
 
 impl Drop for OpenStore {
@@ -54,7 +56,14 @@ impl OpenStore {
         let maintenance = Arc::new(maintenance);
         let threads = Threads::start(&maintenance)?;
         let (state, committer) = (Arc::clone(&maintenance.state), Arc::clone(&maintenance.committer));
-        Ok(Self { state, committer, maintenance, threads, is_retired: AtomicBool::new(false) })
+        Ok(Self {
+            state,
+            committer,
+            maintenance,
+            threads,
+            is_retired: AtomicBool::new(false),
+            trim: Once::new(),
+        })
     }
 
     /// Starts the thread that wakes waiting watches, unless it runs already or the store has no threads.
@@ -71,13 +80,15 @@ impl OpenStore {
     /// Waits for running work, records the end of the log, and releases the lock. Later calls return `Ok`.
     pub(crate) fn close(&self) -> Result<()> {
         self.state.lifecycle.check_process()?;
-        let was_writer =
-            self.committer.context.is_some() && !self.state.lifecycle.closed.load(Ordering::Acquire);
-        let result = self.close_log();
+        let mut result = self.close_log();
         self.threads.join();
         self.state.release_files();
-        result?;
-        if was_writer { trim_after_close(&*self.state.environment.disk, &self.state.dir) } else { Ok(()) }
+        self.trim.call_once_force(|_| {
+            if result.is_ok() && self.committer.context.is_some() {
+                result = trim_after_close(&*self.state.environment.disk, &self.state.dir);
+            }
+        });
+        result
     }
 
     pub(crate) fn compact_before_close(&self) {

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Barrier, Mutex};
 use std::time::Duration;
 
 use pentad_engine::env::sim::{SimClock, SimDisk};
@@ -35,6 +35,26 @@ fn f06_second_writer_is_refused_until_the_first_closes() {
     world.commit(&Request::put(Durability::Disk, "a", b"still the first")).unwrap();
     world.close().unwrap();
     assert!(!locked(&world, &world.disk));
+}
+
+/// Under the rules of Windows, the close takes the lock once more to truncate its segments.
+#[test]
+fn f06_the_lock_is_free_after_either_of_two_concurrent_closes() {
+    let world = World::new(1);
+    world.disk.set_windows(true);
+    let open = || world.options_on(&world.disk).open(STORE).unwrap();
+    let (mut store, start) = (open(), Barrier::new(2));
+    for _ in 0..1000 {
+        let close = || {
+            start.wait();
+            store.close().unwrap();
+        };
+        store = std::thread::scope(|scope| {
+            scope.spawn(close);
+            close();
+            open()
+        });
+    }
 }
 
 #[test]
