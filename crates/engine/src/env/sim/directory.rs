@@ -17,7 +17,7 @@ pub(super) enum NameChange {
     Create { name: OsString, node: NodeId },
     Link { name: OsString, node: NodeId },
     Remove { name: OsString, node: NodeId },
-    Rename { to: OsString, node: NodeId },
+    Rename { to: OsString, node: NodeId, other_links: Vec<OsString> },
 }
 
 impl NameChange {
@@ -44,8 +44,8 @@ impl NameChange {
                     names.remove(name);
                 }
             }
-            Self::Rename { to, node } => {
-                names.retain(|_, held| held != node);
+            Self::Rename { to, node, other_links } => {
+                names.retain(|name, held| held != node || other_links.contains(name));
                 names.insert(to.clone(), *node);
             }
         }

@@ -172,7 +172,7 @@ impl State {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.resolve(from)?;
-        let (old, _) = self.resolve_parent(from)?;
+        let (old, old_name) = self.resolve_parent(from)?;
         let (new, name) = self.resolve_parent(to)?;
         if old != new {
             // A rename across directories would be two changes that must survive together. The engine never
@@ -199,7 +199,10 @@ impl State {
             self.check_unused(node, from)?;
         }
         let operation = self.operations;
-        self.dir(new, to)?.change(operation, NameChange::Rename { to: name, node });
+        let dir = self.dir(new, to)?;
+        let others = dir.live.iter().filter(|(name, held)| **held == node && **name != old_name);
+        let other_links = others.map(|(name, _)| name.clone()).collect();
+        dir.change(operation, NameChange::Rename { to: name, node, other_links });
         Ok(())
     }
 

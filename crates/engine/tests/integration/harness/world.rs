@@ -452,7 +452,13 @@ impl World {
     /// a copy finds the same sequence. An interrupted recovery must not change that result.
     pub(crate) fn check_files(&mut self) {
         let context = format!("{}, looking after a cut", self.context());
-        let before = self.disk.image();
+        // Under the rules of Windows, a reader that needs space may finish the removals of a killed writer.
+        let files = |disk: &SimDisk| {
+            let mut files = disk.image();
+            files.retain(|path, _| !path.to_string_lossy().contains(".pentad-removed-"));
+            files
+        };
+        let before = files(&self.disk);
         check_feature_flags(&before, &context);
         if self.created {
             let report = pentad_engine::verify(Path::new(STORE), &self.options_on(&self.disk), &mut |_| {})
@@ -468,7 +474,7 @@ impl World {
                 .unwrap_or_else(|error| panic!("{context}: read-only open: {error}"));
             let seen = reader.sequence().0;
             drop(reader);
-            assert_eq!(self.disk.image(), before, "{context}: looking changed a file");
+            assert_eq!(files(&self.disk), before, "{context}: looking changed a file");
             let copy = self.disk.kill();
             let store =
                 self.options_on(&copy).open(STORE).unwrap_or_else(|error| panic!("{context}: open: {error}"));
