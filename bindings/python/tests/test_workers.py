@@ -75,6 +75,15 @@ def test_transactions_of_all_workers_add_up(tmp_path: Path, method: str, size: i
         assert int(db["sum"]) == size * 50
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux for /proc/locks")
+def test_the_variable_selects_the_posix_calls(tmp_path: Path) -> None:
+    """Only with these calls does the file `head` carry locks."""
+    with pentad.open(tmp_path / "store", shared=True):
+        head = (tmp_path / "store" / "head").stat()
+        name = f" {os.major(head.st_dev):02x}:{os.minor(head.st_dev):02x}:{head.st_ino} "
+        assert (name in Path("/proc/locks").read_text()) == ("PENTAD_TEST_POSIX" in os.environ)
+
+
 def test_a_handle_survives_a_fork_without_the_hooks_of_the_interpreter(tmp_path: Path) -> None:
     """Every call once failed in the workers of uWSGI, which forks from C."""
     with pentad.open(tmp_path / "store", shared=True) as db:

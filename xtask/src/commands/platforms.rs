@@ -108,7 +108,7 @@ fn rules(workspace: &Workspace) -> Result<String> {
     let tests = tests.ok_or(Error::MissingMetadata("tests of the engine"))?;
     test::run(vec![
         tests.test(&["crash::"]).variable("PENTAD_SIM_WINDOWS", "1"),
-        tests.test(&["processes::", "--skip=processes::model"]).variable("PENTAD_TEST_POSIX", "1"),
+        tests.test(&["processes::", "--skip=processes::model"]).variable(python::POSIX, "1"),
     ])
 }
 

@@ -23,6 +23,9 @@ const OLDEST: &str = "3.11";
 /// The variable that names the program `pentad` to the tests. If it is not set, the program is built.
 const COMMAND: &str = "PENTAD_COMMAND";
 
+/// With this variable, an engine with debug assertions uses only POSIX calls.
+pub(super) const POSIX: &str = "PENTAD_TEST_POSIX";
+
 const PYTHON: &str = "python3";
 
 /// Which Python, and what to do.
@@ -61,7 +64,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 
 /// Runs the tests of worker processes with the calls that macOS uses.
 pub(super) fn with_posix_calls(workspace: &Workspace) -> Result<String> {
-    let tests = workspace.cargo(&["xtask", "python", "--", "-k", "spawn"]).variable("PENTAD_TEST_POSIX", "1");
+    let tests = workspace.cargo(&["xtask", "python", "--", "-k", "spawn or posix"]).variable(POSIX, "1");
     Ok(tests.run_tests()?.note())
 }
 
@@ -124,6 +127,9 @@ fn build(workspace: &Workspace, environment: &Environment, arguments: &Arguments
             Vec::from_iter(workspaces::shared_build(workspace)?.iter().map(|option| quoted(option)));
         if arguments.bucket {
             options.push("--features=object".to_owned());
+        }
+        if env::var_os(POSIX).is_some() {
+            options.push("--config=profile.dev.package.pentad-engine.debug-assertions=true".to_owned());
         }
         let settings = format!("--config-settings=maturin.build-args=--profile=dev {}", options.join(" "));
         environment.run(&home, &[&wheel[..], &[&settings]].concat()).for_cargo().with_clippy().run()?;
