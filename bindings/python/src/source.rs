@@ -107,8 +107,11 @@ impl Source {
 
     pub(crate) fn length(&self) -> PyResult<u64> {
         match (self.direct()?, &self.snapshot) {
-            // `len` counts in a closed store too, so a read checks that the store is open.
-            (Some(store), _) => store.contains_key(b"").map(|_| store.len()).map_err(of_engine),
+            // `len` counts in a closed or failed store too, so a read checks the store afterwards.
+            (Some(store), _) => {
+                let length = store.len();
+                store.contains_key(b"").map(|_| length).map_err(of_engine)
+            }
             (None, Some(_)) => self.count(KeyRange::ALL),
             (None, None) => Ok(wait(self.handle.keyspace()?.status(Linearizable))?.entries),
         }

@@ -88,6 +88,7 @@ impl Store {
     /// # Errors
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         PointReader::now(&self.state(), self.keyspace).contains(Target::Key(key.as_ref()))
     }
@@ -136,6 +137,7 @@ impl Store {
     /// # Errors
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
     pub fn contains_hash(&self, hash: u64) -> Result<bool> {
         PointReader::now(&self.state(), self.keyspace).contains(Target::Hash(hash))
     }
@@ -164,6 +166,7 @@ impl Store {
     /// # Errors
     ///
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if a damaged key leaves the answer unknown.
     pub fn contains_with_hashed(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         PointReader::now(&self.state(), self.keyspace).contains(Target::KeyOrHash(key.as_ref()))
     }
@@ -191,6 +194,7 @@ impl Store {
 
     /// The exact number of live entries, hash-only ones included. Expired entries do not count.
     ///
+    /// Damaged keys count until a repair, even if they were deleted or overwritten.
     /// If both checkpoint and log are damaged, a namespace may count too few. A snapshot's `len` fails then.
     pub fn len(&self) -> u64 {
         if self.keyspace.is_own() {

@@ -63,8 +63,9 @@ fn read_key(store: &Store, key: &[u8], value: &Value) {
     assert_eq!(permitted(store.contains_key(key)), Some(true), "{key:?}");
     let info = permitted(store.entry_info(key)).flatten().expect("a key of a range has its facts");
     assert_eq!((info.length, info.key_hash), (value.len() as u64, key_hash(key)), "{key:?}");
-    assert_eq!(permitted(store.contains_hash(key_hash(key))), Some(true), "{key:?}");
-    permitted(store.get_hashed(key_hash(key)));
+    // A damaged entry with the same hash fails both calls.
+    let is_damaged = permitted(store.get_hashed(key_hash(key))).is_none();
+    assert!(permitted(store.contains_hash(key_hash(key))).unwrap_or(is_damaged), "{key:?}");
     same(store.get_with_hashed(key));
     if let Some(Some(mut reader)) = permitted(store.reader(key)) {
         let mut bytes = Vec::new();

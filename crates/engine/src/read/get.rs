@@ -100,10 +100,19 @@ impl<'a> PointReader<'a> {
             Newest::Plain(_, entry) => self.key_exists(&entry, &range_deletes),
             Newest::Unsure => self.with_newest(target, hash, |_, exists| exists).unwrap_or(Some(false)),
         };
-        let exists = exists.filter(|_| before == self.sequence_for(target));
-        let exists = exists.unwrap_or_else(|| self.look_up(target).is_some());
+        let Some(exists) = exists.filter(|_| before == self.sequence_for(target)) else {
+            return self.contains_any(target);
+        };
         // Checked last, because a close may have released the index meanwhile.
         self.state.lifecycle.check_open().map(|()| exists)
+    }
+
+    /// An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
+    #[cold]
+    fn contains_any(self, target: Target<'_>) -> Result<bool> {
+        let check =
+            |hit: &Hit| if hit.version.is_readable() { Ok(()) } else { self.state.payload_of(hit).map(drop) };
+        Ok(self.general_path(target, check)?.is_some())
     }
 
     /// The length of the newest value of `key`, visible or not. The value is not read.

@@ -3,7 +3,7 @@
 use std::ops::{Bound, ControlFlow, RangeBounds};
 
 use super::Range;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::{Bounds, Keyspace, bounds_of};
 use crate::index::{Direction, View};
 use crate::read::snapshot::Snapshot;
@@ -29,7 +29,7 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Closed`].
     pub fn len(&self) -> Result<u64> {
         let state = &self.pinned.state;
         let len =
@@ -42,7 +42,7 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Closed`].
     pub fn is_empty(&self) -> Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -63,7 +63,8 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Closed`].
+    /// [`ErrorKind::Damaged`] if a damaged key leaves the answer unknown.
     pub fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
         let state = &self.pinned.state;
         let bounds = bounds_of(&bounds);
@@ -74,14 +75,15 @@ impl Snapshot {
             return state.lifecycle.check_open().map(|()| len);
         }
         state.prepare_scan(self.pinned.keyspace)?;
-        Ok(state.count_between(self.pinned.keyspace, self.pinned.view, bounds))
+        let (count, is_readable) = state.count_between(self.pinned.keyspace, self.pinned.view, bounds);
+        state.check_readable(is_readable).map(|()| count)
     }
 
     /// The estimated size of `bounds`. Costs a few searches, whatever the size.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Closed`].
     pub fn estimate<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<Estimate> {
         let state = &self.pinned.state;
         state.prepare_scan(self.pinned.keyspace)?;
@@ -117,7 +119,7 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
+    /// [`ErrorKind::Closed`].
     pub fn parts<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>, parts: usize) -> Result<Vec<Range>> {
         let state = &self.pinned.state;
         state.prepare_scan(self.pinned.keyspace)?;
@@ -142,23 +144,36 @@ impl Snapshot {
 }
 
 impl StoreState {
-    /// The number of keys between the bounds that a view sees.
-    fn count_between(&self, keyspace: Keyspace, view: View, bounds: Bounds) -> u64 {
-        let mut count = 0;
+    /// Fails if a scan has met an unreadable key.
+    pub(crate) fn check_readable(&self, is_readable: bool) -> Result<()> {
+        if is_readable {
+            return Ok(());
+        }
+        let text = format!(
+            "{} has an entry in the range whose key cannot be read any more, so the keys of the range are not known",
+            self.dir.display()
+        );
+        Err(Error::new(ErrorKind::Damaged, text))
+    }
+
+    /// The number of keys between the bounds that a view sees, and whether all were readable.
+    fn count_between(&self, keyspace: Keyspace, view: View, bounds: Bounds) -> (u64, bool) {
+        let (mut count, mut is_readable) = (0, true);
         if self.namespaces.is_visible(keyspace, view) {
             let bounds = keyspace.bounds(bounds);
-            self.index.scan(keyspace.keys(), borrowed(&bounds), view, Direction::Forward, |_, _| {
+            self.index.scan(keyspace.keys(), borrowed(&bounds), view, Direction::Forward, |_, entry| {
                 count += 1;
+                is_readable &= !entry.is_damaged;
                 ControlFlow::Continue(())
             });
         }
-        count
+        (count, is_readable)
     }
 
     /// The number of entries of a keyspace that a view sees, hash-only ones included. Takes time in
     /// proportion to them.
     pub(crate) fn count_live(&self, keyspace: Keyspace, view: View) -> u64 {
-        let mut count = self.count_between(keyspace, view, (Bound::Unbounded, Bound::Unbounded));
+        let (mut count, _) = self.count_between(keyspace, view, (Bound::Unbounded, Bound::Unbounded));
         if self.namespaces.is_visible(keyspace, view) {
             self.index.scan_hash_only(keyspace, view, |_| count += 1);
         }

@@ -48,6 +48,12 @@ impl<'g> Evaluation<'g> {
     /// Whether `key` is in the expected state.
     pub(super) fn condition_holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
         let found = self.find_key(key);
+        // An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
+        if let Some(LiveEntry { at: EntryPlace::Index(version), .. }) = &found
+            && !version.is_readable()
+        {
+            self.read_with_retry(version, key, |version, subject| self.state.payload_at(version, subject))?;
+        }
         Ok(match (expect, found) {
             (Expect::Absent, found) => found.is_none(),
             (_, None) => false,

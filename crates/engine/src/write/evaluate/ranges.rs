@@ -48,7 +48,7 @@ impl<'g> Evaluation<'g> {
             let is_enough = keys.len() >= enough || plan.items.len() + keys.len() > self.entries_max;
             if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        self.check_readable(is_readable)?;
+        self.state.check_readable(is_readable)?;
         if keys.len() >= enough {
             drop(keys);
             return self.delete_large_range(plan, span);
@@ -77,7 +77,7 @@ impl<'g> Evaluation<'g> {
             // A single value of the greatest length is allowed.
             if list.bytes() > BATCH_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        self.check_readable(is_readable)?;
+        self.state.check_readable(is_readable)?;
         if list.bytes() > BATCH_BYTES_MAX {
             let text = format!(
                 "the keys that the range deletes take {} bytes or more, and the limit is {BATCH_BYTES_MAX}; nothing was written",
@@ -135,17 +135,6 @@ impl<'g> Evaluation<'g> {
         has_expired
     }
 
-    fn check_readable(&self, is_readable: bool) -> Result<()> {
-        if is_readable {
-            return Ok(());
-        }
-        let text = format!(
-            "{} has an entry in the range whose key cannot be read any more, so the keys of the range are not known",
-            self.state.dir.display()
-        );
-        Err(Error::new(ErrorKind::Damaged, text))
-    }
-
     /// The keys of a range that the group has written, ascending.
     fn own_between(&mut self, span: &KeySpan) -> Vec<Bytes> {
         self.overlay.keys_between(span).map(Bytes::copy_from_slice).collect()
@@ -174,7 +163,7 @@ impl<'g> Evaluation<'g> {
             }
             if holds { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        self.check_readable(is_readable)?;
+        self.state.check_readable(is_readable)?;
         let is_old = |key: &[u8]| {
             let key = self.keyspace.strip(key);
             self.find_key(key).map(|found| Ok(self.sequence_of(key, &found)? <= condition.since))

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use pentad_engine::env::Clock;
 use pentad_engine::env::sim::{Rng, SimDisk};
-use pentad_engine::{Durability, ErrorKind, verify};
+use pentad_engine::{Batch, Durability, ErrorKind, Expect, verify};
 
 use crate::crash::seeds::each_seed;
 use crate::harness::collisions::colliding_key;
@@ -91,6 +91,35 @@ fn f03_f04_a_flip_in_every_byte_of_a_store_with_a_checkpoint_is_found_and_never_
         }
     }
     assert!(of_checkpoint > 500 && read_failed > 300, "{of_checkpoint}, {read_failed}, {refused}");
+}
+
+#[test]
+fn f03_a_damaged_key_fails_membership_conditions_and_counts() {
+    let mut world = World::new(5);
+    world.checkpoint_bytes = 0;
+    world.open().unwrap();
+    for key in ["damaged", "sound"] {
+        world.commit(&Request::put(Durability::Disk, key, b"value")).unwrap();
+    }
+    world.close().unwrap();
+    let mut image = world.disk.image();
+    let logs = image.iter_mut().filter(|(path, _)| path.extension().is_some_and(|kind| kind == "log"));
+    for (_, bytes) in logs {
+        if let Some(at) = bytes.windows(7).position(|found| found == b"damaged") {
+            bytes[at] ^= 1;
+        }
+    }
+    let store = world.options_on(&SimDisk::from_image(0, &image)).whole_history(false).open(STORE).unwrap();
+    let count = store.snapshot().unwrap().count("a".."e");
+    let ensure = |expect| {
+        let mut batch = Batch::new();
+        batch.ensure("damaged", expect).put("other", "value");
+        store.commit(batch).err()
+    };
+    let errors =
+        [count.err(), store.contains_key("damaged").err(), ensure(Expect::Absent), ensure(Expect::Present)];
+    assert_eq!(errors.map(|error| error.map(|it| it.kind())), [Some(ErrorKind::Damaged); 4]);
+    assert!(store.contains_key("sound").unwrap() && !store.contains_key("other").unwrap());
 }
 
 /// The checksum of a page proves its entries, whatever happens to the rest of their frame.
