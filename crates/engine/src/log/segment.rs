@@ -164,7 +164,7 @@ impl Segment {
         Self {
             frame_starts: self.frame_starts().copy().into(),
             page_sums: Mutex::new(self.page_sums().clone()).into(),
-            verified_keys: self.verified_keys.clone(),
+            verified_keys: self.verified_keys.as_ref().map(|keys| VerifiedKeys::new(keys.end)),
             verified_values: VerifiedValues::new(map.length(), SHORT_BYTES),
             map: Mapping::Kept(map),
             ..self.released()

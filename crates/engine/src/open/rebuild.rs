@@ -101,6 +101,10 @@ impl Replay for IndexBuilder {
         (self.number, self.sequence) = (header.number, header.sequence);
         self.entries = 0;
         self.replayed_bytes += header.frame_length();
+        // A close leaves an empty frame after the checkpoint. Noting it would load the segment's sections.
+        if header.entries == 0 && self.replayed_bytes < PAGE && segment.is_covered() {
+            return;
+        }
         segment.frame_starts().note(offset);
         // The open has not read the pages of long values.
         if header.body_length <= u64::from(header.entries.max(1)) * PAGE

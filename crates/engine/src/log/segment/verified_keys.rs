@@ -9,10 +9,9 @@
 //! verified.
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Segment;
+use super::verified_values::Bitmap;
 use crate::format::entry::{EntryHead, Plain};
 use crate::format::{UNIT, checksum};
 use crate::log::checkpoint::page_sums::{PAGE, page_start};
@@ -20,52 +19,28 @@ use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::planted::{Bug, planted};
 
 /// The pages of a segment whose keys are verified.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct VerifiedKeys {
     /// The end of the part that the checkpoint covers. Everything after it was read at open.
-    end: u64,
+    pub(super) end: u64,
     /// The pages whose heads and keys are valid.
-    heads: Pages,
+    heads: Bitmap,
     /// The pages into which only valid frames reach.
-    frames: Pages,
-}
-
-/// A set of pages. Its accesses are relaxed: a bit protects no other memory, because verified bytes never
-/// change.
-#[derive(Clone, Debug)]
-struct Pages(Arc<[AtomicU64]>);
-
-impl Pages {
-    #[inline]
-    fn word(&self, page: u64) -> Option<&AtomicU64> {
-        self.0.get(usize::try_from(page / 64).ok()?)
-    }
-
-    #[inline]
-    fn has(&self, page: u64) -> bool {
-        self.word(page).is_some_and(|word| word.load(Ordering::Relaxed) >> (page % 64) & 1 == 1)
-    }
-
-    fn insert(&self, page: u64) {
-        if let Some(word) = self.word(page) {
-            word.fetch_or(1 << (page % 64), Ordering::Relaxed);
-        }
-    }
+    frames: Bitmap,
 }
 
 impl VerifiedKeys {
     /// Nothing before `end` is verified yet.
     pub(in crate::log) fn new(end: u64) -> Self {
-        let none = || Pages((0..end.div_ceil(64 * PAGE)).map(|_| AtomicU64::new(0)).collect());
-        Self { end, heads: none(), frames: none() }
+        Self { end, heads: Bitmap::new(end, PAGE), frames: Bitmap::new(end, PAGE) }
     }
 
     /// Notes that all frames from `start` to `end` are valid.
     fn note(&self, start: u64, end: u64) {
         let last = if end >= self.end { self.end.div_ceil(PAGE) } else { end / PAGE };
         for page in start.div_ceil(PAGE)..last {
-            self.heads.insert(page);
-            self.frames.insert(page);
+            self.heads.insert(page * PAGE);
+            self.frames.insert(page * PAGE);
         }
     }
 }
@@ -89,7 +64,7 @@ impl Segment {
         else {
             return u64::MAX;
         };
-        if verified_keys.heads.has(offset / PAGE) {
+        if verified_keys.heads.contains(offset) {
             return (offset / PAGE + 1) * PAGE;
         }
         self.before_first_read(offset);
@@ -110,7 +85,7 @@ impl Segment {
     pub(crate) fn verify_frame(&self, offset: u64, alignment: u64) -> bool {
         self.verified_keys().is_none_or(|verified_keys| {
             offset >= verified_keys.end
-                || verified_keys.frames.has(offset / PAGE)
+                || verified_keys.frames.contains(offset)
                 || self.verify_frames_at(verified_keys, offset, alignment)
         })
     }
@@ -118,7 +93,9 @@ impl Segment {
     /// Verifies pages before their first read. If a page fails here, that read verifies its frames.
     pub(crate) fn verify_pages(&self, bytes: Range<u64>) {
         let Some(verified_keys) = self.verified_keys() else { return };
-        for page in (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !verified_keys.heads.has(*page)) {
+        for page in
+            (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !verified_keys.heads.contains(page * PAGE))
+        {
             self.verify_page(verified_keys, page);
         }
     }
@@ -126,7 +103,7 @@ impl Segment {
     #[cold]
     fn verify_head_pages(&self, verified_keys: &VerifiedKeys, head: Range<u64>, alignment: u64) -> bool {
         (head.start / PAGE..head.end.div_ceil(PAGE))
-            .all(|page| verified_keys.heads.has(page) || self.verify_page(verified_keys, page))
+            .all(|page| verified_keys.heads.contains(page * PAGE) || self.verify_page(verified_keys, page))
             || self.verify_frame(head.start, alignment)
     }
 
@@ -136,7 +113,7 @@ impl Segment {
         let bytes = self.kept_map().and_then(|map| map.slice(start, end - start));
         let holds = bytes.map(checksum::plain) == Some(sum);
         if holds {
-            verified_keys.heads.insert(page);
+            verified_keys.heads.insert(page * PAGE);
         }
         holds
     }

@@ -78,7 +78,7 @@ pub(in crate::log) struct Bitmap {
 }
 
 impl Bitmap {
-    fn new(length: u64, granule: u64) -> Self {
+    pub(super) fn new(length: u64, granule: u64) -> Self {
         let count =
             usize::try_from((length / granule + 1).div_ceil(64)).expect("a segment is mapped as a whole");
         Self { granule_log2: granule.ilog2(), count, words: OnceLock::new() }
