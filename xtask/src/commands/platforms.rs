@@ -130,5 +130,6 @@ fn exchange(workspace: &Workspace, toolchain: &Toolchain<'_>) -> Result<String> 
         let system = toolchain.emulated(target)?;
         tests = tests.variable(name, system.run(&system.command()?, &[])?.shown());
     }
+    toolchain.keep_wine_running()?;
     Ok(tests.run_tests()?.note())
 }

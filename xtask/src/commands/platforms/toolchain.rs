@@ -104,6 +104,14 @@ impl<'a> Toolchain<'a> {
         }
         Ok(system)
     }
+
+    /// Starts a server for Wine that stays until it is idle for five minutes. Debian's default ends after its
+    /// last client, and can drop a client that connects at that moment.
+    pub(super) fn keep_wine_running(&self) -> Result<()> {
+        // Wine's services would keep an inherited pipe open.
+        let script = "exec </dev/null >/dev/null 2>&1; wineserver -k; wineserver -w && wineserver -p300 && wine cmd /c exit";
+        Task::program("sh", &["-c", script]).variable("WINEPREFIX", text(&self.home.join("wine"))?).run()
+    }
 }
 
 /// A system under an emulator.
