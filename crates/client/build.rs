@@ -55,6 +55,7 @@ const OF_COMPLETE: Additions = &[
     ("Replies", &[]),
     ("Reply", &["view", "turn"]),
     ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids", "serves_bucket"]),
+    ("VoteRequest", &["transfer_from"]),
     ("WatchWithinRequest", &["in_pieces"]),
     ("Write", &[]),
     ("WriteRequest", &["turn", "can_wait"]),

@@ -53,10 +53,6 @@ pub(crate) enum Bug {
     SnapshotOlderThanPurge,
     /// A leader that is no member any more begins another change of members.
     RemovedLeaderChangesMembers,
-    /// A founder records that it has a log before that log is durable.
-    FoundedBeforeSync,
-    /// An answer from before a pause counts for a request from after it.
-    OldAnswerRenewsLease,
     /// No leader completes a change of members that another one has begun.
     HalfChangeLeft,
     /// The wall clock of the leader is the time of the cluster.
@@ -72,8 +68,6 @@ pub(crate) enum Bug {
     OlderMembersMeanRemoval,
     /// A leader chooses an id before its store knows all former members.
     IdFromLaggingStore,
-    /// A follower installs a snapshot although its log reaches further.
-    SnapshotBelowLogInstalled,
     /// A leader never sends entries again that a follower has acknowledged and lost.
     LostEntriesNotResent,
     /// A node that has lost acknowledged entries votes by the log that it has left.

@@ -16,7 +16,6 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;
 use crate::identity::{Identity, Stage};
 use crate::peers::VERSIONS;
-use crate::planted::{Bug, planted};
 use crate::raft::{Group, LEVEL};
 use crate::state::NodeState;
 use crate::{env, peers, random};
@@ -66,7 +65,7 @@ impl Membership {
     /// Records that the log must exist from now on.
     pub(crate) async fn become_member(&self) -> Result<()> {
         // Any other node has synced the vote of its leader by now.
-        if self.node.me.now().stage == Stage::Founding && !planted(Bug::FoundedBeforeSync) {
+        if self.node.me.now().stage == Stage::Founding {
             self.own_group().await?.sync_first_entry().await?;
         }
         self.node.me.change(|me| {

@@ -79,6 +79,10 @@ impl Wire for Membership {
     }
 
     fn from_wire(message: wire::Membership) -> Result<Self, Malformed> {
+        let unusable = Malformed("a membership has an empty set of voters, or an unknown voter");
+        if message.voters.iter().any(|set| set.ids.is_empty()) {
+            return Err(unusable);
+        }
         let voters =
             message.voters.into_iter().map(|set| set.ids.into_iter().map(NodeId).collect()).collect();
         let count = message.members.len();
@@ -86,8 +90,7 @@ impl Wire for Membership {
         if members.len() != count {
             return Err(Malformed("a membership names a member twice"));
         }
-        Self::new(voters, members)
-            .map_err(|_| Malformed("a membership has an empty set of voters, or an unknown voter"))
+        Self::new(voters, members).map_err(|_| unusable)
     }
 }
 

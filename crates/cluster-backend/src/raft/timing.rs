@@ -64,9 +64,6 @@ impl Timing {
             snapshot_policy: SnapshotPolicy::Never,
             // It also triggers all purges. A purge of openraft could take back a longer one for a full disk.
             max_in_snapshot_log_to_keep: u64::MAX,
-            // A follower gets a snapshot only if the log no longer has the entries that it needs, not because
-            // it is slow.
-            replication_lag_threshold: u64::MAX / 2,
             install_snapshot_timeout: ms(Duration::from_secs(3600)),
             // A restarted leader needs a new election, because it does not know what has happened since.
             enable_leader_restore: Some(false),

@@ -10,6 +10,7 @@ use pentad_client::wire::complete as wire;
 use pentad_engine::SharedRecord;
 
 use super::cause::Cause;
+use super::replica::SnapshotData;
 
 /// The id of a node in its cluster. It is never reused, not even for the same store after it was emptied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -100,10 +101,11 @@ pub(crate) type Vote = openraft::impls::Vote<LeaderId>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Membership = openraft::Membership<NodeId, Member>;
 /// A membership and its log entry.
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, NodeId, Member>;
-pub(crate) type Payload = openraft::EntryPayload<Command, NodeId, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type Payload = openraft::EntryPayload<Command, Membership>;
 pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, NodeId, Member>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;
 
 /// Whether several writes share this entry.
 pub(super) fn is_bundle(entry: &Entry) -> bool {

@@ -159,13 +159,7 @@ fn poll_one() {
         Ok(_) => drop(task),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-            match text.unwrap_or("a task panicked") {
-                // docs/internals/simulation.md, "Limits", explains this assertion.
-                text if text.contains("read_log_entries received reversed range") => {
-                    count("reversed ranges in openraft")
-                }
-                text => fail("no panic", text.to_owned()),
-            }
+            fail("no panic", text.unwrap_or("a task panicked").to_owned());
         }
     }
     if process.storage.is_off() {

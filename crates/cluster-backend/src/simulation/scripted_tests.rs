@@ -1,14 +1,14 @@
 //! Scripts of faults for defects that the node once had, and for those that random faults seldom expose.
 //!
-//! Every script runs twice: it has to fail with the defect planted, and to pass without it.
+//! A script has to fail with its defect planted, and to pass without it. Defects of openraft cannot be planted.
 
 use std::rc::Rc;
 
 use futures_util::future::join_all;
 use pentad_client::wire;
 
-use super::cluster::{cluster, on_node};
-use super::executor::{MS, below, time_ns};
+use super::cluster::{address_of, cluster, on_node};
+use super::executor::{Finding, MS, below, time_ns};
 use super::faults::cut;
 use super::plan::Plan;
 use super::process::Process;
@@ -21,38 +21,41 @@ use crate::planted::{Bug, PLANTED};
 use crate::raft::Certainty;
 
 /// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
+fn run(seed: u64, nodes: usize, script: impl AsyncFn(Rc<Process>) + 'static) -> Option<Finding> {
+    let plan = Plan {
+        nodes,
+        network_latency_ns: MS,
+        disk_latency_ns: MS,
+        drift_per_mille: 0,
+        snapshot_bytes: u64::MAX,
+        log_kept: 0,
+        recovery_ns: 4_000 * MS,
+        ..Plan::of(seed)
+    };
+    let script = async move {
+        recover().await;
+        script(cluster().process(1)).await;
+        recover().await;
+    };
+    let run = || run_script(plan, script);
+    if std::env::var_os("RUST_LOG").is_some() { with_logs(run) } else { run() }.finding
+}
+
+/// Runs `script` with `bug`, and then without it.
 pub(super) fn check(
     bug: Bug,
     broken: &str,
     nodes: usize,
     script: impl AsyncFn(Rc<Process>) + Copy + 'static,
 ) {
-    let run = |bug, seed| {
-        PLANTED.set(bug);
-        let plan = Plan {
-            nodes,
-            network_latency_ns: MS,
-            disk_latency_ns: MS,
-            drift_per_mille: 0,
-            snapshot_bytes: u64::MAX,
-            log_kept: 0,
-            recovery_ns: 4_000 * MS,
-            ..Plan::of(seed)
-        };
-        let script = async move {
-            recover().await;
-            script(cluster().process(1)).await;
-            recover().await;
-        };
-        let run = || run_script(plan, script);
-        if std::env::var_os("RUST_LOG").is_some() { with_logs(run) } else { run() }.finding
-    };
+    PLANTED.set(Some(bug));
     // A script does not fix the order of all tasks.
-    let exposed = (0..10).find_map(|seed| Some((seed, run(Some(bug), seed)?)));
+    let exposed = (0..10).find_map(|seed| Some((seed, run(seed, nodes, script)?)));
     let (seed, finding) = exposed.expect("the script exposes the defect");
     println!("{bug:?}: {}", finding.text);
     assert_eq!(finding.check, broken);
-    assert_eq!(run(None, seed), None);
+    PLANTED.set(None);
+    assert_eq!(run(seed, nodes, script), None);
 }
 
 pub(super) async fn until(holds: impl Fn() -> bool) {
@@ -106,14 +109,11 @@ fn f20_f23_a_node_whose_log_begins_after_its_snapshot_takes_a_new_one() {
 /// again.
 #[test]
 fn f20_a_founder_starts_after_a_crash_right_behind_the_bootstrap() {
-    for (bug, broken) in [(Some(Bug::FoundedBeforeSync), Some("nodes run")), (None, None)] {
-        PLANTED.set(bug);
-        let report = run_script(Plan { nodes: 1, disk_latency_ns: 30 * MS, ..Plan::of(0) }, async {
-            cluster().process(1).halt();
-            recover().await;
-        });
-        assert_eq!(report.finding.map(|finding| finding.check), broken);
-    }
+    let report = run_script(Plan { nodes: 1, disk_latency_ns: 30 * MS, ..Plan::of(0) }, async {
+        cluster().process(1).halt();
+        recover().await;
+    });
+    assert_eq!(report.finding, None);
 }
 
 /// A new node saw itself among the members, and died before that entry was on its disk. After the restart it
@@ -155,14 +155,18 @@ fn f23_a_leader_with_a_slow_store_gives_no_id_twice() {
 }
 
 /// A leader completed its own removal, which its predecessor had begun. The only remaining voter elected itself
-/// without waiting, while the lease of the removed leader still lasted.
+/// without waiting, while the lease of the removed leader still lasted. Nodes of older versions still do so.
 #[test]
 fn f21_f23_a_leader_that_is_being_removed_holds_no_lease() {
-    check(Bug::LeaseOfLeavingLeader, "one lease", 2, async |leader| {
+    check(Bug::LeaseOfLeavingLeader, "no panic", 2, async |leader| {
         let next = cluster().process(2);
         next.storage.log_latency_ns.set(30 * MS);
         spawn_here(async move { on_node(&leader, async |node| node.node.group()?.remove(1).await).await });
         until(|| next.group().unwrap().is_alone()).await;
+        on_node(&cluster().process(1), async |node| {
+            node.node.group().unwrap().read_index(Certainty::Lease).await.unwrap_err();
+        })
+        .await;
         cut(|_, _| true, 1_000 * MS).await;
     });
 }
@@ -184,7 +188,7 @@ fn f23_a_removed_leader_changes_no_members() {
 /// track of the entries behind the snapshot.
 #[test]
 fn f22_a_follower_keeps_a_log_that_reaches_beyond_the_snapshot() {
-    check(Bug::SnapshotBelowLogInstalled, "no panic", 3, async |leader| {
+    let finding = run(0, 3, async |leader| {
         let before = applied(&leader);
         cluster().links.borrow_mut().cut.extend([(2, 1), (3, 1), (3, 2)]);
         // Node 2 gets the first entry, and node 3 both. Only the first is committed.
@@ -196,13 +200,14 @@ fn f22_a_follower_keeps_a_log_that_reaches_beyond_the_snapshot() {
         cluster().links.borrow_mut().cut.remove(&(2, 1));
         until(|| applied(&leader) > before).await;
         on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
-        // On the network, the snapshot would seldom overtake all heartbeats.
-        let (vote, snapshot) =
-            on_node(&leader, async |node| node.node.group().unwrap().offer().await).await.unwrap();
-        on_node(&cluster().process(3), async move |node| node.node.group()?.install(vote, snapshot).await)
-            .await;
+        // From the leader's machine, the snapshot would seldom overtake all heartbeats.
+        cluster().links.borrow_mut().cut.remove(&(3, 2));
+        let group = leader.group().unwrap();
+        on_node(&cluster().process(2), async move |_| group.send_snapshot(3, &address_of(3)).await).await;
+        assert_eq!(applied(&cluster().process(3)), applied(&leader));
         cluster().links.borrow_mut().cut.clear();
     });
+    assert_eq!(finding, None);
 }
 
 /// A leader was paused with an append under way. The old answers renewed its lease, although it had a successor.
@@ -228,11 +233,34 @@ fn f21_answers_from_before_a_pause_renew_no_lease() {
         };
         run_script(plan, script).finding
     };
-    PLANTED.set(Some(Bug::OldAnswerRenewsLease));
-    let is_stale = |seed: &u64| finding(*seed).is_some_and(|finding| finding.text.contains("lease"));
-    let seed = (0..5_000).find(is_stale).expect("some order of the tasks exposes the defect");
-    PLANTED.set(None);
-    assert_eq!((0..seed + 500).find_map(finding), None);
+    assert_eq!((0..1_000).find_map(finding), None);
+}
+
+/// A request for votes ended every lease if any leader had asked for the election, also a former one.
+#[test]
+fn f21_only_a_transfer_by_the_present_leader_ends_its_lease() {
+    use pentad_client::wire::complete::{LogId, RaftVote, VoteRequest};
+    for (asking_leader, is_granted) in [(Some(3), false), (Some(1), true), (None, true)] {
+        let script = async move {
+            recover().await;
+            let header = on_node(&cluster().process(2), async |node| node.node.me.header(3)).await;
+            let voter = cluster().process(3);
+            let answer = on_node(&voter, async move |node| {
+                let group = node.node.group().unwrap();
+                let term = group.term();
+                let request = VoteRequest {
+                    header,
+                    vote: Some(RaftVote { term: term + 1, node_id: 2, committed: false }),
+                    last_log_id: Some(LogId { term, node_id: 1, index: 1_000 }),
+                    leadership_transfer: true,
+                    transfer_from: asking_leader.map(|node_id| RaftVote { term, node_id, committed: true }),
+                };
+                group.vote(request).await.unwrap()
+            });
+            assert_eq!(answer.await.unwrap().granted, is_granted);
+        };
+        assert_eq!(run_script(Plan { nodes: 3, ..Plan::of(1) }, script).finding, None);
+    }
 }
 
 #[test]

@@ -134,7 +134,10 @@ impl Group {
                 None => starting.await,
             };
             let Network { me, time, followers, lost_entries, warnings, addresses, log } = network;
-            let raft = raft.map_err(|error| start_error(&error))?;
+            let raft = raft.map_err(|error| match error {
+                RaftError::Fatal(error) => start_error(&error),
+                RaftError::APIError(error) => Error::new(ErrorKind::InvalidInput, error.to_string()),
+            })?;
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let sleep = Sleep::new(Reading::now());
             let writer = raft.clone();

@@ -1,4 +1,4 @@
-//! Membership changes through openraft: one at a time, each in two steps.
+//! Membership changes through openraft: one at a time. Older leaders made each in two steps.
 //!
 //! Invariant: a change that has begun continues even if its caller stops waiting. A caller that waits too
 //! long gets an error with an unknown outcome.

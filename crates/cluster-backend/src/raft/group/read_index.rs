@@ -54,7 +54,7 @@ impl Group {
                 }
             };
             match self.raft.get_read_linearizer(option).await {
-                // If one voter remains, it elects itself without waiting for the end of the lease.
+                // If one voter of an older version remains, it elects itself without waiting for the end of the lease.
                 Ok(_) if certainty == Certainty::Lease && self.is_leaving() => {
                     let text =
                         "the leader is being removed, so its lease is not safe; ask for a linearizable read";

@@ -10,16 +10,13 @@ use futures_util::Stream;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use openraft::EntryPayload;
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use pentad_client::wire::complete as wire;
 use pentad_client::wire::complete::append_response;
 use pentad_client::wire::complete::snapshot_chunk::Part;
 
-use super::outbound::Snapshot;
 use super::snapshot_receiver::Incoming;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
@@ -28,7 +25,7 @@ use crate::planted::{Bug, planted};
 use crate::raft::convert::{Malformed, Wire};
 use crate::raft::group::handle::{Group, VERSION, in_task_set, stopped};
 use crate::raft::lost_entries::{contradict, shows_loss};
-use crate::raft::types::{Entry, LogId, NodeId, Types, Vote};
+use crate::raft::types::{Entry, LogId, NodeId, Snapshot, Types, Vote};
 
 /// A stream of messages from another node.
 pub(crate) type Inbound<T> = Pin<Box<dyn Stream<Item = Result<T>> + Send>>;
@@ -146,7 +143,7 @@ impl Group {
         let (group, mut version) = (self.clone(), VERSION.to_owned());
         let answers = in_task_set(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
         let answers = answers.map(move |answer| {
-            if let Ok(Err(StreamAppendError::Conflict(at))) = &answer
+            if let Ok(Err(AppendError::Conflict { log_id: at, .. })) = &answer
                 && let Some(&(leader, Some(acknowledged))) = opened.get()
                 && shows_loss(at.index, Some(acknowledged))
             {
@@ -232,8 +229,18 @@ impl Group {
             last.index += 1_000;
         }
         self.check(message.header.as_ref())?;
-        // A leader that transfers its leadership holds no lease any more.
-        if env::now() < self.silent_until && !message.leadership_transfer {
+        let vote = Vote::required(message.vote, "a vote request has no vote")?;
+        let own_vote = self.log.last_vote().map_err(|error| Error::io("read the Raft log", &error))?;
+        let transfer_from = match Vote::optional(message.transfer_from)? {
+            // An older node does not name the leader that asked it. That leader had the term before.
+            None if message.leadership_transfer => {
+                own_vote.filter(|own| own.leader_id.term < vote.leader_id.term)
+            }
+            named => named,
+        };
+        // A leader that transfers its leadership holds no lease any more, and neither do its predecessors.
+        let is_lease_over = transfer_from.is_some() && transfer_from >= own_vote;
+        if env::now() < self.silent_until && !is_lease_over {
             let text = "the node has just started, and may have promised a leader not to vote yet";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
@@ -242,11 +249,9 @@ impl Group {
             let text = "the candidate lacks entries that are committed, or that this node has acknowledged";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
-        Ok(VoteRequest {
-            vote: Vote::required(message.vote, "a vote request has no vote")?,
-            last_log_id,
-            leadership_transfer: message.leadership_transfer || planted(Bug::LeaseWithoutVoteRefusal),
-        })
+        let leadership_transfer_from =
+            if planted(Bug::LeaseWithoutVoteRefusal) { own_vote } else { transfer_from };
+        Ok(VoteRequest { vote, last_log_id, leadership_transfer_from })
     }
 
     /// Makes this node stand for election at the request of the leader.
@@ -292,7 +297,8 @@ impl Group {
                     Some(Part::Checksum(checksum)) => {
                         let data = blocking(move || incoming.finish(checksum)).await?;
                         let snapshot = Snapshot { meta: data.files.meta.clone(), snapshot: data };
-                        return Ok(self.install(vote, snapshot).await?.to_wire());
+                        let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+                        return Ok(installed.map_err(|error| stopped(&error))?.vote.to_wire());
                     }
                     Some(Part::Start(_)) => return Err(Malformed("a snapshot begins twice").into()),
                     None => {
@@ -303,25 +309,13 @@ impl Group {
         })
     }
 
-    /// Hands a received snapshot to openraft. Returns the vote of this node.
-    pub(crate) async fn install(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote> {
-        let stopped = |error: &dyn std::error::Error| Error::new(ErrorKind::Stopped, error.to_string());
-        let (last, end) = (snapshot.meta.last_log_id, self.raft.metrics().borrow_watched().last_log_index);
-        if end > last.map(|last| last.index) && !planted(Bug::SnapshotBelowLogInstalled) {
-            // After an installation, openraft would apply the later entries only with the next append. If the
-            // log has the last entry of the snapshot, this commits it, and openraft ignores the snapshot.
-            let commit =
-                AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
-            self.raft.append_entries(commit).await.map_err(|error| stopped(&error))?;
-        }
-        Ok(self.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| stopped(&error))?.vote)
-    }
-
-    /// The arguments of [`Group::install`] that this leader would send.
+    /// Sends the snapshot of this leader to a member that has not asked for it.
     #[cfg(test)]
-    pub(crate) async fn offer(&self) -> (Vote, Snapshot) {
-        let vote = self.raft.metrics().borrow_watched().vote;
-        (vote, self.raft.get_snapshot().await.unwrap().unwrap())
+    pub(crate) async fn send_snapshot(&self, to: u32, address: &str) {
+        let vote = self.log.last_vote().unwrap().unwrap();
+        let files = self.raft.get_snapshot().await.unwrap().unwrap().snapshot.files;
+        let client = crate::peers::client(self.me.channel(address).unwrap());
+        assert!(super::snapshot_sender::send(client, self.me.header(to), &vote, &files).await.is_ok());
     }
 }
 
@@ -356,13 +350,13 @@ fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<T
     })
 }
 
-fn append_answer(result: StreamAppendResult<Types>) -> wire::AppendResponse {
+fn append_answer(result: AppendResult<Types>) -> wire::AppendResponse {
     let outcome = match result {
         Ok(matched) => {
             append_response::Result::Matched(wire::Matched { through: matched.as_ref().map(Wire::to_wire) })
         }
-        Err(StreamAppendError::Conflict(at)) => append_response::Result::Conflict(at.to_wire()),
-        Err(StreamAppendError::HigherVote(vote)) => append_response::Result::HigherVote(vote.to_wire()),
+        Err(AppendError::Conflict { log_id: at, .. }) => append_response::Result::Conflict(at.to_wire()),
+        Err(AppendError::HigherVote(vote)) => append_response::Result::HigherVote(vote.to_wire()),
     };
     wire::AppendResponse { result: Some(outcome), ..Default::default() }
 }

@@ -4,7 +4,6 @@
 //! | --- | --- |
 //! | `outbound` | sends messages to another node |
 //! | `inbound` | handles messages from other nodes |
-//! | `pipeline` | keeps the answers of a stream of appends from counting for later requests |
 //! | `pacing` | delays commit notices, and entries for spare followers |
 //! | `snapshot_sender`, `snapshot_receiver` | transfer snapshots |
 //! | `followers` | the leader's record of the answers of the other members |
@@ -15,6 +14,5 @@ pub(super) mod followers;
 pub(super) mod inbound;
 pub(super) mod outbound;
 pub(super) mod pacing;
-pub(super) mod pipeline;
 pub(super) mod snapshot_receiver;
 pub(super) mod snapshot_sender;

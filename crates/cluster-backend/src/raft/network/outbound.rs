@@ -6,6 +6,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::Stream;
@@ -14,8 +15,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use pentad_client::security::Fault;
@@ -27,7 +28,6 @@ use tonic::Code;
 use super::addresses::Addresses;
 use super::followers::Followers;
 use super::pacing::Coverage;
-use super::pipeline::Pipeline;
 use super::snapshot_sender;
 use super::snapshot_sender::Unsent;
 use crate::env::Channel;
@@ -38,7 +38,7 @@ use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::replica::SnapshotData;
 use crate::raft::time::ClusterTime;
-use crate::raft::types::{LeaderId, LogId, Member, NodeId, Types, Vote};
+use crate::raft::types::{LogId, Member, NodeId, Snapshot, Types, Vote};
 use crate::{env, peers};
 
 /// How long a follower may take to respond to an append, as a multiple of openraft's timeout for a message
@@ -49,8 +49,7 @@ const ANSWER_TIMES: u32 = 32;
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) type Snapshot = openraft::Snapshot<LeaderId, NodeId, Member, SnapshotData>;
-type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Answer = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// Creates connections to other nodes.
 #[derive(Clone)]
@@ -180,7 +179,8 @@ impl PeerLink {
             header: Some(self.header()),
             vote: Some(rpc.vote.to_wire()),
             last_log_id: rpc.last_log_id.as_ref().map(Wire::to_wire),
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
+            transfer_from: rpc.leadership_transfer_from.as_ref().map(Wire::to_wire),
         }
     }
 }
@@ -188,23 +188,11 @@ impl PeerLink {
 impl RaftNetworkV2<Types> for PeerLink {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+    async fn append_entries(&mut self, rpc: AppendEntriesRequest<Types>, option: RPCOption) -> Answer {
         let requests = Box::pin(futures_util::stream::once(async { rpc }));
         let mut answers = RaftNetworkV2::stream_append(self, requests, option).await?;
-        let Some(answer) = answers.next().await else {
-            return Err(RPCError::Network(NetworkError::from_string("the other node gave no answer")));
-        };
-        Ok(match answer? {
-            Ok(matched) if matched == last => AppendEntriesResponse::Success,
-            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        let unanswered = || RPCError::Network(NetworkError::from_string("the other node gave no answer"));
+        answers.next().await.ok_or_else(unanswered)?
     }
 
     fn stream_append<'s, S>(
@@ -216,10 +204,9 @@ impl RaftNetworkV2<Types> for PeerLink {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft pauses after failures before it provides the first request. Wait for that request
-            // before connecting: otherwise a dead node would be dialled thousands of times per second.
             let answer_max = option.soft_ttl() * ANSWER_TIMES;
             let mut input = input;
+            // The first request names the leader.
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
             let input = futures_util::stream::once(std::future::ready(first)).chain(input);
@@ -231,27 +218,27 @@ impl RaftNetworkV2<Types> for PeerLink {
                 former_cluster_ids: self.network.log.former_clusters(),
                 ..Default::default()
             };
-            let pipeline = Pipeline::default();
             let time = Arc::clone(&self.network.time);
-            let requests = pipeline.clone().send(Box::pin(input), |request| request.entries.is_empty());
-            let messages = requests
-                .map(move |request| append_message(std::mem::take(&mut opening), &request, time.lead()));
+            let unanswered = Arc::new(AtomicUsize::new(0));
+            let sent = Arc::clone(&unanswered);
+            let messages = input.fuse().map(move |request| {
+                sent.fetch_add(1, Relaxed);
+                append_message(std::mem::take(&mut opening), &request, time.lead())
+            });
             let answers = match env::timeout(answer_max, client.append(messages)).await {
                 Ok(answers) => answers.map_err(|status| self.failed(&status))?.into_inner(),
                 Err(_) => return Err(self.late(RPCTypes::AppendEntries, answer_max)),
             };
             let link: &'s Self = self;
-            let stream = futures_util::stream::unfold(
-                Some((answers, pipeline, record, None)),
-                move |state| async move {
-                    let (mut answers, pipeline, mut record, hold) = state?;
-                    drop(hold);
+            let stream =
+                futures_util::stream::unfold(Some((answers, unanswered, record)), move |state| async move {
+                    let (mut answers, unanswered, mut record) = state?;
                     loop {
                         let message = match env::timeout(answer_max, answers.message()).await {
                             Ok(Ok(message)) => message?,
                             Ok(Err(status)) => return Some((Err(link.failed(&status)), None)),
                             // No request is pending, so no response is due.
-                            Err(_) if pipeline.is_idle() => continue,
+                            Err(_) if unanswered.load(Relaxed) == 0 => continue,
                             Err(_) => {
                                 return Some((Err(link.late(RPCTypes::AppendEntries, answer_max)), None));
                             }
@@ -264,12 +251,10 @@ impl RaftNetworkV2<Types> for PeerLink {
                         if !matches!(answer, Ok(Ok(_))) {
                             return Some((answer, None));
                         }
-                        if let Some(hold) = pipeline.acknowledge() {
-                            return Some((answer, Some((answers, pipeline, record, Some(hold)))));
-                        }
+                        unanswered.fetch_sub(1, Relaxed);
+                        return Some((answer, Some((answers, unanswered, record))));
                     }
-                },
-            );
+                });
             let stream = stream.inspect(move |answer| {
                 if let Ok(Ok(Some(matched))) = answer {
                     acknowledge(matched.index);
@@ -390,10 +375,11 @@ fn append_answer(message: wire::AppendResponse) -> Answer {
         Outcome::Matched(matched) => Ok(LogId::optional(matched.through).map_err(|error| malformed(&error))?),
         Outcome::Conflict(at) if planted(Bug::ConflictCountsAsMatch) => Ok(LogId::from_wire(at).ok()),
         Outcome::Conflict(at) => {
-            Err(StreamAppendError::Conflict(LogId::from_wire(at).map_err(|error| malformed(&error))?))
+            let log_id = LogId::from_wire(at).map_err(|error| malformed(&error))?;
+            Err(AppendError::Conflict { log_id, hint: None })
         }
         Outcome::HigherVote(vote) => {
-            Err(StreamAppendError::HigherVote(Vote::from_wire(vote).map_err(|error| malformed(&error))?))
+            Err(AppendError::HigherVote(Vote::from_wire(vote).map_err(|error| malformed(&error))?))
         }
         Outcome::Failure(failure) => {
             return Err(RPCError::Unreachable(Unreachable::from_string(failure.message)));

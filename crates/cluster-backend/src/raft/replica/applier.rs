@@ -27,7 +27,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::cause::kind_of;
 use crate::raft::log_store::LogStore;
-use crate::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types, is_bundle};
+use crate::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, is_bundle};
 
 /// Maximum number of entries in a job.
 const ENTRIES_MAX: usize = 256;
@@ -38,12 +38,6 @@ const JOBS_MAX: usize = 8;
 const FULL_PAUSE: Duration = Duration::from_millis(200);
 
 type Done<T> = oneshot::Sender<io::Result<T>>;
-type Snapshot = openraft::Snapshot<
-    crate::raft::types::LeaderId,
-    crate::raft::types::NodeId,
-    crate::raft::types::Member,
-    SnapshotData,
->;
 
 enum Job {
     Apply(Vec<EntryResponder<Types>>, Done<()>),

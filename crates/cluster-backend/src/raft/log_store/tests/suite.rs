@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use super::{LOG, options};
 use crate::raft::log_store::LogStore;
-use crate::raft::types::{LeaderId, LogId, Member, NodeId, SnapshotMeta, StoredMembership, Types};
+use crate::raft::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Types};
 
 /// The last applied entry and the membership.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ struct Machine {
     snapshot: Option<SnapshotMeta>,
 }
 
-type MachineSnapshot = Snapshot<LeaderId, NodeId, Member, ()>;
+type MachineSnapshot = Snapshot<LeaderId, Membership, ()>;
 
 impl Machine {
     fn meta(&self) -> SnapshotMeta {
