@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use tempfile::TempDir;
+
 use crate::error::{Error, Result};
 
 fn at<T>(path: &Path, result: io::Result<T>) -> Result<T> {
@@ -18,6 +20,21 @@ pub(crate) fn read(path: &Path) -> Result<String> {
 pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
     at(path, path.parent().map_or(Ok(()), fs::create_dir_all))?;
     at(path, fs::write(path, text))
+}
+
+/// Copies a file with its permissions.
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
+    at(from, fs::copy(from, to)).map(drop)
+}
+
+/// Creates a directory and its parents, if they are missing.
+pub(crate) fn create_directory(path: &Path) -> Result<()> {
+    at(path, fs::create_dir_all(path))
+}
+
+/// A new directory outside the workspace.
+pub(crate) fn temporary() -> Result<TempDir> {
+    at(&std::env::temp_dir(), tempfile::tempdir())
 }
 
 /// Removes a directory with its contents, if it exists.

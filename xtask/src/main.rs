@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, crash, doc, etcd, examples, fix, fuzz, golden, interop, loom, object, over_time,
+    bench, chaos, ci, crash, dist, doc, etcd, examples, fix, fuzz, golden, interop, loom, object, over_time,
     packages, planted, platforms, python, redis, sanitize, sim, soak, test, upgrade,
 };
 use crate::error::Result;
@@ -42,7 +42,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run the quick checks, or with `--all` every check
+    /// Run the quick checks, or with `--all` or `--slow` the others
     Ci(ci::Arguments),
     /// Run tests by name, with the build of `ci`
     Test(test::Arguments),
@@ -62,8 +62,10 @@ enum Task {
     },
     /// Build the documentation and treat warnings as errors
     Doc,
-    /// Build every crate from its package and treat warnings as errors
+    /// Build every crate from its package, in a new project without our lock file
     Packages,
+    /// Build an archive of the command or the wheel for a release
+    Dist(dist::Arguments),
     /// Fail if an item, a feature, a flag or a protocol field of a release has changed
     Compat {
         /// Then record the current commit as the last release
@@ -137,6 +139,7 @@ impl Task {
             Self::Ci(_)
             | Self::Upgrade(_)
             | Self::Fix
+            | Self::Dist(_)
             | Self::Fuzz(_)
             | Self::Sanitize(_)
             | Self::Bench(_)
@@ -185,6 +188,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         }
         Task::Doc => commands::print_passed(doc::check(workspace)),
         Task::Packages => commands::print_passed(packages::check(workspace)),
+        Task::Dist(arguments) => commands::print_passed(dist::perform(workspace, arguments)),
         Task::Compat { record: false } => commands::print_passed(compat::check(workspace)),
         Task::Compat { record: true } => commands::print_passed(compat::record(workspace)),
         Task::Upgrade(arguments) => commands::print_passed(upgrade::perform(workspace, arguments)),

@@ -47,6 +47,12 @@ impl Workspace {
         &self.target
     }
 
+    /// A program that `.ci/install` provides, or else the one on the `PATH`.
+    pub(crate) fn tool(&self, name: &str) -> PathBuf {
+        let installed = self.root.join(format!("target/{name}/bin/{name}"));
+        if installed.exists() { installed } else { name.into() }
+    }
+
     /// The members of the workspace, without their dependencies.
     pub(crate) fn members(&self) -> &Metadata {
         &self.metadata

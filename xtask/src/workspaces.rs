@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 
-/// The directory of each workspace, and the check of `ci --all` that lints it.
+/// The directory of each workspace, and the check of `ci` that lints it.
 const WORKSPACES: &[(&str, &str)] = &[
     (".", "build-all"),
     ("bench", "bench"),

@@ -1,8 +1,9 @@
-//! Runs the quick checks, or with `--all` those of the whole repository.
+//! Runs the quick checks, with `--all` those that decide about a change, or with `--slow` the rest.
 //!
 //! Invariant: no tracked file is changed, including the lock file. Build results go to the target directory.
 //! A failure ends the run after its stage, and names the failed command and the remedy.
 
+use std::collections::BTreeSet;
 use std::env::consts::OS;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use clap::builder::PossibleValuesParser;
 
 use crate::commands::build::{BUILT, Scope};
 use crate::commands::{
-    bench, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, packages, platforms,
+    bench, cargo_add, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, packages, platforms,
     print_passed, python, redis, soak, test,
 };
 use crate::error::{Error, Result};
@@ -20,17 +21,15 @@ use crate::run::{Task, Tests, side_by_side};
 use crate::workspace::Workspace;
 use crate::{compat, faults, layers, tidy};
 
-/// Printed before the first check, for two processors.
-const DURATION: &str = "10 to 15 minutes from a fresh clone; seconds where nothing has changed";
-/// The same for `--all`.
-const DURATION_OF_ALL: &str = "about an hour from a fresh clone";
-
 /// The options of `ci`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Run every check and test of the repository, and on Linux fail if a test is skipped
+    /// Run all tests and linters of the workspace and of Python, and on Linux fail if a test is skipped
     #[arg(long)]
     all: bool,
+    /// Run the checks with other people's programs and for other systems, and allow no skipped test either
+    #[arg(long, conflicts_with = "all")]
+    slow: bool,
     /// Repeat checks that have already passed on exactly these files
     #[arg(long)]
     again: bool,
@@ -83,27 +82,54 @@ const LOOM: Step = Step {
     check: loom::check,
 };
 
-/// The further stages without `--all`.
-const QUICK: &[&[Step]] = &[
-    &[BUILD],
-    &[Step { name: "test", remedy: TESTS, check: |workspace| test::check(workspace, Scope::Quick) }, LOOM],
-];
+const FETCH: Step =
+    Step { name: "fetch", remedy: "`cargo xtask fix` updates every lock file", check: fetch::check };
 
-/// The further stages of `--all`.
-const ALL: &[&[Step]] = &[
-    &[Step { name: "fetch", remedy: "`cargo xtask fix` updates every lock file", check: fetch::check }],
-    &[Step { name: "links", remedy: INSTALL, check: tidy::check_links }],
-    &[BUILD_ALL],
-    AFTER_BUILD,
-];
-
-/// How many steps of a stage run at once.
+/// How many steps of a stage run at once. In the lists below, checks that wait alternate with checks that compile,
+/// so that no processor is idle.
 const STEPS_AT_ONCE: usize = 3;
 
-/// Checks that wait alternate with checks that compile, so that no processor is idle.
-const AFTER_BUILD: &[Step] = &[
+/// The checks of one run, after [`FIRST`].
+struct Suite {
+    /// The steps of one stage run side by side.
+    stages: &'static [&'static [Step]],
+    /// From a fresh clone, on two processors.
+    duration: &'static str,
+}
+
+const QUICK: Suite = Suite {
+    stages: &[
+        &[BUILD],
+        &[
+            Step { name: "test", remedy: TESTS, check: |workspace| test::check(workspace, Scope::Quick) },
+            LOOM,
+        ],
+    ],
+    duration: "10 to 15 minutes",
+};
+
+const ALL: Suite = Suite {
+    stages: &[
+        &[FETCH],
+        &[
+            Step { name: "links", remedy: INSTALL, check: tidy::check_links },
+            Step { name: "workflows", remedy: INSTALL, check: check_workflows },
+        ],
+        &[BUILD_ALL],
+        OWN_PROGRAMS,
+    ],
+    duration: "about 45 minutes",
+};
+
+const SLOW: Suite = Suite { stages: &[&[FETCH], &[BUILD_ALL], OTHER_PROGRAMS], duration: "about an hour" };
+
+const OWN_PROGRAMS: &[Step] = &[
     Step { name: "test-all", remedy: TESTS, check: |workspace| test::check(workspace, Scope::All) },
-    Step { name: "interop", remedy: INSTALL, check: interop::check },
+    Step {
+        name: "python",
+        remedy: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",
+        check: python::check,
+    },
     Step {
         name: "crash",
         remedy: "the seed is printed above, and `cargo xtask crash --quick --seed S PART` repeats the run",
@@ -115,24 +141,20 @@ const AFTER_BUILD: &[Step] = &[
         check: chaos::check,
     },
     Step {
-        name: "examples",
-        remedy: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
-               [package.metadata.examples]",
-        check: examples::check,
+        name: "packages",
+        remedy: "a file is outside its crate, only tests use some code, or a new release of a dependency needs a pin",
+        check: packages::check,
     },
-    Step {
-        name: "python",
-        remedy: "`cargo xtask python -- -k NAME` repeats a test; ruff and mypy are in target/python/environment/bin",
-        check: python::check,
-    },
-    Step { name: "redis", remedy: "see above; `cargo xtask redis` repeats this check", check: redis::check },
-    Step { name: "bench", remedy: INSTALL, check: bench::check },
-    Step { name: "etcd", remedy: "see above; `cargo xtask etcd PART` repeats a part", check: etcd::check },
-    LOOM,
     Step {
         name: "soak",
         remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
         check: soak::check,
+    },
+    LOOM,
+    Step {
+        name: "cargo-add",
+        remedy: "correct the page that is named above, or the manifests",
+        check: cargo_add::check,
     },
     Step {
         name: "compat",
@@ -140,18 +162,31 @@ const AFTER_BUILD: &[Step] = &[
         check: compat::check,
     },
     Step {
-        name: "packages",
-        remedy: "a missing file is outside its crate; only tests use the dead code",
-        check: packages::check,
+        name: "examples",
+        remedy: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
+               [package.metadata.examples]",
+        check: examples::check,
     },
+    Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
+];
+
+const OTHER_PROGRAMS: &[Step] = &[
+    Step { name: "interop", remedy: INSTALL, check: interop::check },
+    Step { name: "redis", remedy: "see above; `cargo xtask redis` repeats this check", check: redis::check },
+    Step { name: "etcd", remedy: "see above; `cargo xtask etcd PART` repeats a part", check: etcd::check },
+    Step { name: "bench", remedy: INSTALL, check: bench::check },
     Step {
         name: "platforms",
         remedy: "see above; `cargo xtask platforms compile rules` repeats this check",
         check: platforms::check,
     },
-    Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
     Step { name: "adapters", remedy: INSTALL, check: interop::lint_adapters },
 ];
+
+fn check_workflows(workspace: &Workspace) -> Result<String> {
+    Task::program(workspace.tool("actionlint"), &[]).directory(workspace.root()).run()?;
+    Ok(String::new())
+}
 
 /// The checks that need `/proc`, namespaces, or other tools of Linux.
 const NEED_LINUX: [&str; 7] = ["crash", "chaos", "soak", "bench", "interop", "fuzz", "platforms"];
@@ -162,14 +197,17 @@ fn skipped_on(system: &str, step: &Step) -> Option<String> {
         .then(|| format!("skipped: {} needs Linux", step.name))
 }
 
-/// The stages of a run. The steps of one stage run side by side.
-fn stages(all: bool) -> Vec<&'static [Step]> {
-    FIRST.chunks(1).chain(if all { ALL } else { QUICK }.iter().copied()).collect()
+impl Suite {
+    fn all_stages(&self) -> Vec<&'static [Step]> {
+        FIRST.chunks(1).chain(self.stages.iter().copied()).collect()
+    }
 }
 
+/// Each check once.
 fn all() -> impl Iterator<Item = &'static Step> {
-    let quick = QUICK.iter().copied().flatten().filter(|step| step.name != LOOM.name);
-    stages(true).into_iter().flatten().chain(quick)
+    let mut names = BTreeSet::new();
+    let steps = [QUICK, ALL, SLOW].into_iter().flat_map(|suite| suite.all_stages()).flatten();
+    steps.filter(move |step| names.insert(step.name))
 }
 
 /// Runs all checks, or the selected one.
@@ -180,9 +218,13 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
     }
     // Another build may have replaced the programs since.
     passed.forget(BUILD.name).and(passed.forget(BUILD_ALL.name))?;
-    let stages = stages(arguments.all);
-    let duration = if arguments.all { DURATION_OF_ALL } else { DURATION };
-    println!("{} checks: {duration}.", stages.iter().copied().flatten().count());
+    let suite = match arguments {
+        Arguments { all: true, .. } => ALL,
+        Arguments { slow: true, .. } => SLOW,
+        _ => QUICK,
+    };
+    let stages = suite.all_stages();
+    println!("{} checks: {} from a fresh clone.", stages.iter().copied().flatten().count(), suite.duration);
     let run = |step: &Step, is_alone| if is_alone { (step.check)(workspace) } else { run_apart(step) };
     println!("\n{}", walk(&stages, run, &passed, arguments)?);
     Ok(())
@@ -196,7 +238,7 @@ fn attempt(
     arguments: &Arguments,
 ) -> Result<String> {
     let note = passed.renew(step.name, || skipped_on(OS, step).map_or_else(run, Ok))?;
-    if arguments.all && OS == "linux" && Tests::has_skips(&note) {
+    if (arguments.all || arguments.slow) && OS == "linux" && Tests::has_skips(&note) {
         Err(Error::Skipped { note })
     } else {
         Ok(note)

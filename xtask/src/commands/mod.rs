@@ -3,9 +3,11 @@
 
 pub(crate) mod bench;
 pub(crate) mod build;
+pub(crate) mod cargo_add;
 pub(crate) mod chaos;
 pub(crate) mod ci;
 pub(crate) mod crash;
+pub(crate) mod dist;
 pub(crate) mod doc;
 pub(crate) mod etcd;
 pub(crate) mod examples;

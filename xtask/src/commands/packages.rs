@@ -1,52 +1,106 @@
-//! Checks that every crate builds from its package without warnings, as it does for users without this
-//! repository. `compat` checks the documentation.
+//! Builds the published crates as a user does: from their packages, outside this workspace, and without our lock file.
 //!
-//! The packages are unpacked side by side and checked as a separate workspace. So a file that is missing from
-//! a package is an error, and so is dead code that only the tests of this workspace use.
+//! So a file that is missing from a package is an error. So are dead code that only our tests use, and a new release
+//! of a dependency that breaks the build. `compat` checks the documentation.
+
+use std::path::Path;
 
 use cargo_metadata::{Metadata, Package};
 
 use crate::error::Result;
 use crate::files::{self, read, text, write};
+use crate::finding::{Finding, report_findings};
 use crate::run::Task;
 use crate::workspace::Workspace;
 
-/// Packages all published crates and checks them.
+const LICENCES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
+
+/// Packages all published crates, and checks them together with a project that uses them.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
-    let place = workspace.target().join("packages");
-    // Otherwise leftovers of an earlier run could replace missing files.
-    files::remove(&place)?;
-    let mut pack = vec!["package", "--no-verify", "--allow-dirty", "--locked", "--quiet"];
-    pack.extend(["--target-dir", text(&place)?]);
-    let mut packages = Vec::new();
-    for package in published(workspace.members()) {
-        pack.extend(["--package", &package.name]);
-        packages.push(format!("{}-{}", package.name, package.version));
-    }
+    let directory = files::temporary()?;
+    let project = directory.path();
+    let packages = Vec::from_iter(published(workspace.members()));
+    let mut pack = vec!["package", "--no-verify", "--allow-dirty", "--exclude-lockfile", "--quiet"];
+    pack.extend(["--target-dir", text(project)?]);
+    pack.extend(packages.iter().flat_map(|package| ["--package", &package.name]));
     workspace.cargo(&pack).run()?;
 
-    let mut manifest =
-        String::from("[workspace]\nresolver = \"3\"\nmembers = [\"*-*.*.*\"]\n\n[patch.crates-io]\n");
+    let mut dependencies = String::new();
+    let mut program = String::new();
     for package in &packages {
-        let file = format!("package/{package}.crate");
-        // All files of a package have the same old time, so cargo would use the result of an earlier check.
-        Task::program("tar", &["--extract", "-m", "--gzip", "--file", &file]).directory(&place).run()?;
-        // In the manifest, because a flag would make cargo check all dependencies again.
-        let own = place.join(package).join("Cargo.toml");
-        write(&own, &(read(&own)? + "\n[lints.rust.warnings]\nlevel = \"deny\"\npriority = 1\n"))?;
-        let name = package.rsplit_once('-').map_or(package.as_str(), |(name, _)| name);
-        manifest.push_str(&format!("{name} = {{ path = \"{package}\" }}\n"));
+        let folder = unpack(package, project)?;
+        dependencies += &format!("{} = {{ path = \"{folder}\" }}\n", package.name);
+        program += &format!("use {} as _;\n", package.name.replace('-', "_"));
     }
-    // The same profiles and third-party versions as in the workspace, so that the macros are already built.
-    manifest.push_str(&workspace.profiles()?);
-    write(&place.join("Cargo.toml"), &manifest)?;
-    write(&place.join("Cargo.lock"), &read(&workspace.root().join("Cargo.lock"))?)?;
-    let check = ["check", "--workspace", "--target-dir", text(workspace.target())?];
-    Task::cargo(&check).directory(&place).run()?;
+    // With our profiles, cargo reuses the macros and build scripts whose versions are the same.
+    let manifest = format!(
+        "[workspace]\n[package]\nname = \"user\"\nedition = \"2024\"\n\
+         [dependencies]\n{dependencies}[patch.crates-io]\n{dependencies}{}",
+        workspace.profiles()?
+    );
+    write(&project.join("Cargo.toml"), &manifest)?;
+    write(&project.join("src/main.rs"), &(program + "fn main() {}\n"))?;
+    let check =
+        ["check", "--workspace", "--features=pentad-any/tables", "--target-dir", text(workspace.target())?];
+    Task::cargo(&check).directory(project).run()?;
+
+    let mut found = pre_releases(&read(&project.join("Cargo.lock"))?);
+    for package in &packages {
+        found.extend(different_licences(workspace, package)?);
+    }
+    report_findings("packages", found)?;
     Ok(format!("{} packages", packages.len()))
 }
 
 /// The members without `publish = false`.
 pub(crate) fn published(metadata: &Metadata) -> impl Iterator<Item = &Package> {
     metadata.workspace_packages().into_iter().filter(|package| package.publish != Some(Vec::new()))
+}
+
+/// Unpacks a package into `project`, and makes its warnings errors. Returns the name of its folder.
+fn unpack(package: &Package, project: &Path) -> Result<String> {
+    let folder = format!("{}-{}", package.name, package.version);
+    let file = format!("package/{folder}.crate");
+    // All files of a package have the same old time, so cargo would use the result of an earlier check.
+    Task::program("tar", &["--extract", "-m", "--gzip", "--file", &file]).directory(project).run()?;
+    // In the manifest, because a flag would make cargo check all dependencies again.
+    let manifest = project.join(&folder).join("Cargo.toml");
+    write(&manifest, &(read(&manifest)? + "\n[lints.rust.warnings]\nlevel = \"deny\"\npriority = 1\n"))?;
+    Ok(folder)
+}
+
+/// A requirement on a pre-release also accepts later versions that break it.
+fn pre_releases(lock_file: &str) -> Vec<Finding> {
+    let finding = |package: &str| {
+        let mut values = package.split('"').skip(1).step_by(2);
+        let name = values.next()?;
+        let version = values.next()?.split('+').next().filter(|version| version.contains('-'))?;
+        let problem = format!("a user's project gets the pre-release {name} {version}");
+        Some(Finding::new("packages", "Cargo.toml", 1, problem, "depend on a stable release"))
+    };
+    lock_file.split("[[package]]").filter_map(finding).collect()
+}
+
+/// A package holds only the files of its own folder.
+fn different_licences(workspace: &Workspace, package: &Package) -> Result<Vec<Finding>> {
+    let mut found = Vec::new();
+    for name in LICENCES {
+        let copy = package.manifest_path.with_file_name(name).into_std_path_buf();
+        if read(&copy)? != read(&workspace.root().join(name))? {
+            let path = workspace.relative(&copy)?;
+            found.push(Finding::new("packages", &path, 1, "differs from the root's", "copy it again"));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    /// An alpha of openraft accepted the stable versions of its sibling crates, and did not compile with them.
+    #[test]
+    fn a_pre_release_is_found_and_build_metadata_is_not() {
+        let package = |version| format!("[[package]]\nname = \"a-b\"\nversion = \"{version}\"\n");
+        let found = super::pre_releases(&["1.0.0", "0.10.0-alpha.37", "1.2.0+spec-1"].map(package).concat());
+        assert!(matches!(&found[..], [only] if only.problem.ends_with("a-b 0.10.0-alpha.37")));
+    }
 }

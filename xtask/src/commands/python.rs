@@ -138,6 +138,21 @@ fn build(workspace: &Workspace, environment: &Environment, arguments: &Arguments
     environment.run(&home, &[&install[..], &["--find-links", &to, "pentad"]].concat()).run()
 }
 
+/// Builds a wheel with a portable platform tag into `output`, and tries it in a new environment.
+pub(super) fn release_wheel(workspace: &Workspace, options: &[&str], output: &Path) -> Result<()> {
+    const TRIAL: &str = "import pentad; db = pentad.open('store'); db['k'] = b'v'; assert db['k'] == b'v'";
+    let home = workspace.root().join(HOME);
+    let directory = crate::files::temporary()?;
+    let environment = Environment::at(&directory.path().join("environment"), PYTHON)?;
+    environment.install(&home, &["--group", "release"])?;
+    let output = text(output)?;
+    let target = text(workspace.target())?;
+    let build = ["-m", "maturin", "build", "--out", &output, "--target-dir", &target];
+    environment.run(&home, &[&build, options].concat()).for_cargo().run()?;
+    environment.install(directory.path(), &["--no-index", "--find-links", &output, "pentad"])?;
+    environment.run(directory.path(), &["-c", TRIAL]).run()
+}
+
 /// A virtual environment.
 struct Environment {
     python: PathBuf,
@@ -169,10 +184,10 @@ impl Environment {
     }
 
     /// Installs packages that `pyproject.toml` names.
-    fn install(&self, home: &Path, problem: &[&str]) -> Result<()> {
+    fn install(&self, home: &Path, packages: &[&str]) -> Result<()> {
         // Groups came with pip 25.1.
         self.run(home, &["-m", "pip", "install", "--quiet", "--upgrade", "pip>=25.1"]).run()?;
-        self.run(home, &[&["-m", "pip", "install", "--quiet"], problem].concat()).run()
+        self.run(home, &[&["-m", "pip", "install", "--quiet"], packages].concat()).run()
     }
 }
 

@@ -13,7 +13,7 @@ use crate::workspace::Workspace;
 /// Fails if a reference is broken. The report names a file that is no page with `.md` added.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let tree = Tree::of_git(workspace.root())?;
-    let copy = tempfile::tempdir().map_err(|source| Error::File { path: std::env::temp_dir(), source })?;
+    let copy = crate::files::temporary()?;
     let write = |path: &str, text: &str| {
         let path = copy.path().join(path);
         let written = fs::create_dir_all(path.with_file_name("")).and_then(|()| fs::write(&path, text));
@@ -31,8 +31,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
             pages.push(page);
         }
     }
-    let installed = Some(workspace.root().join("target/lychee/bin/lychee")).filter(|path| path.exists());
-    let program = installed.unwrap_or_else(|| "lychee".into());
+    let program = workspace.tool("lychee");
     let lychee = |pages: &[&str]| {
         let arguments = [&["--offline", "--include-fragments", "--no-progress"], pages].concat();
         Task::program(&program, &arguments).directory(copy.path())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Arguments, Step, all, attempt, duration, skipped_on, stages, walk};
+use super::{Arguments, Step, all, attempt, duration, skipped_on, walk};
 use crate::error::{Error, Result};
 use crate::passed::Passed;
 use crate::run::{Task, Tests};
@@ -20,9 +20,9 @@ const SKIPS: Step = Step {
     ..GOOD
 };
 
-const PLAIN: &Arguments = &Arguments { all: false, again: false, only: None };
-const AGAIN: &Arguments = &Arguments { all: false, again: true, only: None };
-const ALL: &Arguments = &Arguments { all: true, again: false, only: None };
+const PLAIN: &Arguments = &Arguments { all: false, slow: false, again: false, only: None };
+const AGAIN: &Arguments = &Arguments { all: false, slow: false, again: true, only: None };
+const ALL: &Arguments = &Arguments { all: true, slow: false, again: false, only: None };
 
 /// A repository with one file, and a target directory.
 struct Repository {
@@ -149,8 +149,7 @@ fn every_workspace_has_a_check_that_the_script_runs() {
     for check in workspaces::checks() {
         assert!(all().any(|step| step.name == check), "{check}");
     }
-    assert!(stages(false).len() < stages(true).len());
-    assert!(include_str!("../../../../.ci/run").lines().any(|line| line.ends_with(" xtask ci --all")));
+    assert!(include_str!("../../../../.ci/run").contains(r#" xtask ci "${1:---all}""#));
 }
 
 #[test]

@@ -1,0 +1,36 @@
+# Runs .ci/run: the slow checks each week, and the others for test.yml.
+name: checks
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+  workflow_call:
+    inputs:
+      suite:
+        type: string
+        required: true
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    # The script installs Debian's packages. Its tests mount file systems and create network namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+      volumes: ["/dev:/dev", "/mnt/tmp:/tmp"]
+    env:
+      SUITE: ${{ inputs.suite || '--slow' }}
+    steps:
+      - run: chmod 1777 /tmp
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+      - run: git config --global --add safe.directory "$PWD"
+      - run: rustup component add clippy rustfmt
+      - run: bash .ci/run "$SUITE"
