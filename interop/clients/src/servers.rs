@@ -13,6 +13,8 @@ pub struct Servers {
     pub redis: Vec<u16>,
     /// The ports for clients of etcd.
     pub etcd: Vec<u16>,
+    /// The ports for peers, and for Pentad's own clients.
+    pub peers: Vec<u16>,
     processes: Vec<Process>,
     directory: TempDir,
 }
@@ -98,7 +100,16 @@ impl Servers {
     /// No process yet, and three ports for each; the third is for its peers.
     fn new(count: usize) -> (Self, Vec<u16>) {
         let [redis, etcd, ports] = [(); 3].map(|()| Vec::from_iter((0..count).map(|_| free_port())));
-        (Self { redis, etcd, processes: Vec::new(), directory: tempfile::tempdir().unwrap() }, ports)
+        (
+            Self {
+                redis,
+                etcd,
+                peers: ports.clone(),
+                processes: Vec::new(),
+                directory: tempfile::tempdir().unwrap(),
+            },
+            ports,
+        )
     }
 
     fn spawn(&mut self, command: &mut Command) {

@@ -29,6 +29,7 @@ fn python() -> Command {
     Command::new(std::env::var("PYTHON").unwrap_or_else(|_| "/usr/bin/python3".to_owned()))
 }
 
+/// A long value used to end the copy, and other databases stayed behind in silence.
 #[test]
 fn strings_move_over_from_redis_and_other_types_are_named() -> redis::RedisResult<()> {
     let servers = [Servers::real_redis(), Servers::pentad(1)];
@@ -38,11 +39,60 @@ fn strings_move_over_from_redis_and_other_types_are_named() -> redis::RedisResul
     let () = old.mset(&Vec::from_iter((0..500).map(|key| (key, key * 2))))?;
     let () = old.set_ex(b"\xff\n", "brief", 600)?;
     let () = old.lpush("a list", 1)?;
+    let () = old.setrange("too long", 64 << 20, "x")?;
+    let () = redis::pipe()
+        .cmd("SELECT")
+        .arg(13)
+        .set("cart", "tea")
+        .cmd("ACL")
+        .arg(&["SETUSER", "shop"])
+        .query(&mut old)?;
     let copy = python().arg("from_redis.py").args(&urls).output()?;
-    assert_eq!((copy.status.code(), &copy.stdout[..]), (Some(1), &b"501 keys copied, 1 not\n"[..]));
-    assert!(String::from_utf8_lossy(&copy.stderr).contains("a list"), "{copy:?}");
+    assert_eq!((copy.status.code(), &copy.stdout[..]), (Some(1), &b"501 keys copied, 2 not\n"[..]));
+    for name in ["a list", "too long", "db13", "shop"] {
+        assert!(String::from_utf8_lossy(&copy.stderr).contains(name), "{copy:?}");
+    }
     assert_eq!((new.get::<_, i64>(499)?, new.ttl::<_, i64>(499)?), (998, -1));
     assert!((1..=600).contains(&new.ttl::<_, i64>(b"\xff\n")?));
+    Ok(())
+}
+
+/// The former recipe named no leased key, copied nothing beside one long key, and succeeded without a source.
+#[tokio::test]
+async fn keys_move_over_from_etcd_and_the_rest_is_named() -> Result<(), etcd_client::Error> {
+    let (source, target) = (Servers::real_etcd(1), Servers::standalone());
+    let addresses = [source.etcd[0], target.peers[0]].map(|port| format!("127.0.0.1:{port}"));
+    let mut old = Client::connect([&addresses[0]], None).await?;
+    // More than a page of keys that no argument of etcdctl can tell apart.
+    for number in 0..1_200_u16 {
+        old.put([*b"-\0", number.to_be_bytes()].concat(), number.to_string(), None).await?;
+    }
+    old.put(&b"\xff"[..], "", None).await?;
+    old.put("long".repeat(20_000), "key", None).await?;
+    let lease = old.lease_grant(600, None).await?.id();
+    old.put("lock", "held", Some(PutOptions::new().with_lease(lease))).await?;
+    old.role_add("shop").await?;
+
+    let mut script = python();
+    script.args(["from_etcd.py", "--pentad", &std::env::var("PENTAD").unwrap()]).args(&addresses);
+    let copy = script.output()?;
+    assert_eq!(
+        (copy.status.code(), &copy.stdout[..]),
+        (Some(1), &b"1201 keys copied, 2 not\n"[..]),
+        "{copy:?}"
+    );
+    for name in ["longlong", "lock", "shop"] {
+        assert!(String::from_utf8_lossy(&copy.stderr).contains(name), "{copy:?}");
+    }
+    let mut new = Client::connect([format!("127.0.0.1:{}", target.etcd[0])], None).await?;
+    let rows = new.get("", Some(GetOptions::new().with_all_keys())).await?;
+    assert_eq!((rows.count(), rows.kvs()[1_199].value()), (1_201, &b"1199"[..]));
+
+    drop(target);
+    assert!(output(&mut script).unwrap_err().contains("stopped after 0 keys"));
+    drop(source);
+    let failure = output(script.env("ETCDCTL_COMMAND_TIMEOUT", "1s")).unwrap_err();
+    assert!(failure.contains("stopped after 0 keys: etcdctl"), "{failure}");
     Ok(())
 }
 
