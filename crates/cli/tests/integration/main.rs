@@ -18,6 +18,8 @@ mod config;
 mod endpoints;
 mod endpoints_namespaces;
 mod entries;
+#[cfg(unix)]
+mod golden;
 mod health;
 mod help;
 mod namespaces;

@@ -1,0 +1,80 @@
+//! Opens the stores, nodes and backups that released commands have written; see `tests/golden/write`.
+
+use std::process::{Command, Stdio};
+
+use pentad_testkit::{Process, free_address, until};
+
+use crate::run::Ran;
+use crate::support::Sandbox;
+
+const RELEASES: [&str; 1] = ["2ee27d15"];
+
+fn unpack(release: &str) -> Sandbox {
+    let sandbox = Sandbox::new();
+    let archive = format!("{}/tests/golden/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    assert!(
+        Command::new("tar")
+            .args(["-xzf", &archive])
+            .current_dir(sandbox.path(""))
+            .status()
+            .unwrap()
+            .success()
+    );
+    sandbox
+}
+
+fn done(sandbox: &Sandbox, store: &str, arguments: &[&str]) -> String {
+    let ran = Ran::from(sandbox.pentad_on(store, arguments).output().unwrap());
+    assert_eq!(ran.code, 0, "{store}: {arguments:?}: {}", ran.errors);
+    ran.text().to_owned()
+}
+
+fn serve(sandbox: &Sandbox, store: &str, address: &str, more: &[&str]) -> Process {
+    let mut command = sandbox.pentad_on(store, &["serve", "--insecure", "--listen", address]);
+    Process::serve(command.args(more).stderr(Stdio::null())).0
+}
+
+/// Compares a store with the export of the release.
+fn check(sandbox: &Sandbox, store: &str, export: &str) {
+    let found = done(sandbox, store, &["export", "--all-namespaces", "--format", "jsonl", "-"]);
+    let expected = String::from_utf8(sandbox.read(export)).unwrap();
+    assert_eq!(found.lines().count(), 342, "{store}");
+    assert_eq!(
+        found.lines().zip(expected.lines()).find(|(found, expected)| found != expected),
+        None,
+        "{store}"
+    );
+    done(sandbox, store, &["verify"]);
+}
+
+#[test]
+fn released_stores_and_backups_open_whole() {
+    for sandbox in RELEASES.map(unpack) {
+        check(&sandbox, "store", "store.jsonl");
+        sandbox.done(&["compact"]);
+        check(&sandbox, "store", "store.jsonl");
+        for origin in ["store", "node"] {
+            let restored = format!("restored-{origin}");
+            done(&sandbox, &restored, &["restore", &format!("{origin}-backups")]);
+            check(&sandbox, &restored, &format!("{origin}.jsonl"));
+            assert_eq!(done(&sandbox, &restored, &["incr", "counter"]), "41\n");
+        }
+    }
+}
+
+#[test]
+fn a_released_node_starts_and_hands_its_data_to_a_new_one() {
+    for sandbox in RELEASES.map(unpack) {
+        let (first, second) = (free_address(), free_address());
+        let cluster = format!("pentad://{first}");
+        let _old = serve(&sandbox, "node", &first, &["--moved"]);
+        let members = || Ran::from(sandbox.pentad_on(&cluster, &["cluster", "members"]).output().unwrap());
+        until("the node has moved", || members().text().contains(&first));
+        check(&sandbox, &cluster, "node.jsonl");
+        let _new = serve(&sandbox, "new", &second, &["--join", &first]);
+        until("the new node votes", || members().text().matches("active").count() == 2);
+        done(&sandbox, &cluster, &["cluster", "transfer", "2"]);
+        check(&sandbox, &format!("pentad://{second}"), "node.jsonl");
+        assert_eq!(done(&sandbox, &cluster, &["incr", "counter"]), "41\n");
+    }
+}
