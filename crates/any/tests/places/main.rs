@@ -15,6 +15,7 @@
 mod applications;
 mod asynchronous;
 mod between;
+mod codecs;
 mod conformance;
 #[cfg(feature = "object")]
 mod object;

@@ -5,6 +5,8 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::json;
+
 /// The first byte of a value in postcard. Neither JSON nor any other UTF-8 has it.
 const POSTCARD: u8 = 0xf5;
 
@@ -14,6 +16,8 @@ const POSTCARD: u8 = 0xf5;
 #[non_exhaustive]
 pub enum Codec {
     /// JSON. A type can gain and lose fields, and any program can read the rows.
+    ///
+    /// A write refuses NaN, infinity, `Some(None)`, and more than 127 levels of nesting.
     #[default]
     Json,
     /// [postcard](https://docs.rs/postcard), which is compact because it has no field names.
@@ -23,18 +27,49 @@ pub enum Codec {
     Postcard,
 }
 
-pub(super) fn encode<V: Serialize>(codec: Codec, value: &V) -> Result<Vec<u8>, String> {
+/// [`decode`] for one type.
+pub(super) type Decoder<V> = fn(&[u8]) -> Result<V, String>;
+
+/// Encodes a value that reads back unchanged. An error continues a sentence about the value.
+pub(super) fn encode<V: Serialize>(
+    codec: Codec,
+    value: &V,
+    decoder: Option<Decoder<V>>,
+) -> Result<Vec<u8>, String> {
+    let read_back = |bytes: &[u8]| decoder.map(|decode| decode(bytes)).transpose();
     match codec {
-        Codec::Json => serde_json::to_vec(value).map_err(|error| format!("JSON: {error}")),
+        Codec::Json => {
+            let refused = |error| format!("cannot be written as JSON: {error}");
+            let bytes = json::write(value).map_err(refused)?;
+            let copy = read_back(&bytes);
+            let nulls = json::lossy_nulls(value).map_err(refused)?;
+            if let Some(part) = nulls.first() {
+                // A type with its own `Deserialize` may restore these parts.
+                let is_restored = match &copy {
+                    Ok(Some(copy)) => json::lossy_nulls(copy).map_err(refused)? == nulls,
+                    _ => false,
+                };
+                if !is_restored {
+                    return Err(format!(
+                        "cannot be written as JSON: it contains {part}; use `Codec::Postcard`"
+                    ));
+                }
+            }
+            copy.map_err(|why| format!("cannot be read back from JSON: {why}"))?;
+            Ok(bytes)
+        }
         Codec::Postcard => {
-            postcard::to_extend(value, vec![POSTCARD]).map_err(|error| format!("postcard: {error}"))
+            let bytes = postcard::to_extend(value, vec![POSTCARD])
+                .map_err(|error| format!("cannot be written as postcard: {error}"))?;
+            read_back(&bytes).map_err(|why| format!("needs `Codec::Json` to be read back: {why}"))?;
+            Ok(bytes)
         }
     }
 }
 
 pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
     let [POSTCARD, bytes @ ..] = bytes else {
-        return serde_json::from_slice(bytes).map_err(|error| error.to_string());
+        return json::read(bytes).map_err(|error| error.to_string());
     };
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),

@@ -7,7 +7,7 @@ use std::ops::{Bound, RangeBounds};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::codec::{Codec, decode, encode};
+use super::codec::{Codec, Decoder, decode, encode};
 use super::key::TableKey;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::prefix_bounds;
@@ -50,8 +50,8 @@ use crate::format::keyspace::prefix_bounds;
 pub struct TableDefinition<K, V> {
     name: &'static str,
     codec: Codec,
-    /// Refuses an encoded value that no read could decode.
-    check: fn(&[u8]) -> std::result::Result<(), String>,
+    /// Lets a write try to read its value. Writes need only `Serialize`, so `new` cannot set it.
+    decoder: Option<Decoder<V>>,
     types: PhantomData<fn(K) -> V>,
 }
 
@@ -68,19 +68,17 @@ impl<K, V> TableDefinition<K, V> {
             assert!(name.as_bytes()[at] != 0, "the name of a table has no NUL in it");
             at += 1;
         }
-        Self { name, codec: Codec::Json, check: |_| Ok(()), types: PhantomData }
+        Self { name, codec: Codec::Json, decoder: None, types: PhantomData }
     }
 
-    /// The same table, which writes its values with `codec`.
+    /// The same table, which writes its values with `codec`. Each write also decodes its value once, and refuses
+    /// the value if that fails.
     #[must_use]
     pub const fn with_codec(self, codec: Codec) -> Self
     where
         V: DeserializeOwned,
     {
-        match codec {
-            Codec::Json => Self::new(self.name),
-            Codec::Postcard => Self { codec, check: |bytes| decode::<V>(bytes).map(drop), ..self },
-        }
+        Self { codec, decoder: Some(decode::<V>), ..self }
     }
 
     /// The name of the table.
@@ -139,9 +137,7 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         let refused = |why: String| {
             Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", escape_key(&key)))
         };
-        let value =
-            encode(self.codec, value).map_err(|why| refused(format!("cannot be written as {why}")))?;
-        (self.check)(&value).map_err(|why| refused(format!("needs `Codec::Json` to be read back: {why}")))?;
+        let value = encode(self.codec, value, self.decoder).map_err(refused)?;
         Ok((key, value))
     }
 }

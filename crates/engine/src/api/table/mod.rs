@@ -5,6 +5,7 @@
 
 mod codec;
 mod definition;
+mod json;
 mod key;
 mod open;
 
