@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use pentad_client::Client;
+use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Batch, Keyspace, Outcome};
 use pentad_local_backend::Directory;
 use pyo3::exceptions::PyTypeError;
@@ -70,6 +71,7 @@ struct Root {
     is_original: PerProcess<bool>,
     /// Keeps the store of an inherited or unpickled handle open.
     reopened: PerProcess<Mutex<Option<Arc<Reopened>>>>,
+    snapshots: PerProcess<Snapshots>,
 }
 
 /// A store or one of its namespaces.
@@ -87,6 +89,7 @@ impl Handle {
             origin,
             is_original: PerProcess::with(true),
             reopened: PerProcess::with(Mutex::default()),
+            snapshots: PerProcess::with(Snapshots::default()),
             ..Root::default()
         };
         Self { root: Arc::new(root), name: String::new(), open: PerProcess::with(open.into()) }
@@ -146,6 +149,10 @@ impl Handle {
 
     pub(crate) fn keyspace(&self) -> PyResult<&Arc<dyn Keyspace>> {
         Ok(&self.open()?.keyspace)
+    }
+
+    pub(crate) fn snapshots(&self) -> &Snapshots {
+        self.root.snapshots.get()
     }
 
     #[inline]

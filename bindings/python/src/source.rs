@@ -36,6 +36,7 @@ impl Source {
 
     pub(crate) fn snapshot(handle: Arc<Handle>, at: At) -> PyResult<Self> {
         let view = wait(handle.keyspace()?.view(at))?;
+        handle.snapshots().register(&view);
         Ok(Self { snapshot: Some(OfProcess::new(RwLock::new(Some(view)))), handle })
     }
 

@@ -44,7 +44,7 @@ impl Watch {
             // the gap as the first event.
             wait(keyspace.watch(WatchRequest { skip_lost: false, ..request.clone() }))?;
         }
-        let events = OfProcess::new(Mutex::new(wait(keyspace.watch(request))?));
+        let events = OfProcess::new(Mutex::new(wait(handle.snapshots().watch(keyspace, request))?));
         Ok(Self {
             events,
             handle: Arc::clone(handle),

@@ -3,6 +3,7 @@
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Bytes, Estimate, Info, KeyRange, Lookup, Page, Result, Scan, ValueReader, View, wait};
 
 use crate::blocking::with_blocking;
@@ -15,7 +16,7 @@ pub struct Snapshot(pub(crate) AsyncSnapshot);
 
 /// [`Snapshot`] for asynchronous code.
 #[derive(Clone, Debug)]
-pub struct AsyncSnapshot(pub(crate) Arc<dyn View>);
+pub struct AsyncSnapshot(pub(crate) Arc<dyn View>, Arc<Snapshots>);
 
 /// The snapshot behind the view of a directory. A call through the trait would allocate its future.
 #[cfg(feature = "directory")]
@@ -26,6 +27,11 @@ pub(crate) fn of_engine(view: &dyn View) -> Option<&pentad_engine::Snapshot> {
 
 pub(crate) fn lookups<K: AsRef<[u8]>>(keys: &[K]) -> Vec<Lookup<'_>> {
     keys.iter().map(|key| Lookup::Key(key.as_ref())).collect()
+}
+
+pub(crate) async fn reader(view: &dyn View, key: &[u8]) -> Result<Option<AsyncValueReader>> {
+    let pieces = view.pieces(Lookup::Key(key)).await?;
+    Ok(pieces.map(|pieces| AsyncValueReader(ValueReader::new(pieces), Default::default())))
 }
 
 with_blocking!(
@@ -70,6 +76,11 @@ with_blocking!(
 );
 
 impl AsyncSnapshot {
+    pub(crate) fn new(view: Arc<dyn View>, snapshots: &Arc<Snapshots>) -> Self {
+        snapshots.register(&view);
+        Self(view, Arc::clone(snapshots))
+    }
+
     /// The last commit that the snapshot sees.
     pub fn sequence(&self) -> u64 {
         self.0.sequence()
@@ -77,8 +88,7 @@ impl AsyncSnapshot {
 
     /// A reader of the value of `key`, in bounded memory. Dropping the future has no effect.
     pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
-        let pieces = self.0.pieces(Lookup::Key(key.as_ref())).await?;
-        Ok(pieces.map(|pieces| AsyncValueReader(ValueReader::new(pieces), Default::default())))
+        reader(&*self.0, key.as_ref()).await
     }
 
     /// The rows with keys in `bounds`.
@@ -102,7 +112,7 @@ impl AsyncSnapshot {
 
     /// The same view of the namespace `name`, if it exists. Dropping the future has no effect.
     pub async fn namespace(&self, name: &str) -> Result<Option<Self>> {
-        Ok(self.0.namespace(name).await?.map(Self))
+        Ok(self.0.namespace(name).await?.map(|view| Self::new(view, &self.1)))
     }
 }
 

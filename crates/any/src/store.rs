@@ -7,6 +7,7 @@ mod writes;
 
 use std::sync::Arc;
 
+use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Capabilities, Error, ErrorKind, Interfaces, Keyspace, Result, wait};
 
 use crate::Database;
@@ -35,6 +36,7 @@ pub struct Store(pub(crate) AsyncStore);
 pub struct AsyncStore {
     pub(crate) interfaces: Interfaces,
     pub(crate) origin: Origin,
+    snapshots: Arc<Snapshots>,
     /// Whether this is the inside of a [`Store`]. Its commits run on the calling thread, which saves two wakeups.
     may_block: bool,
 }
@@ -49,7 +51,12 @@ pub(crate) fn directory(keyspace: &dyn Keyspace) -> Option<&pentad_local_backend
 impl AsyncStore {
     /// Wraps a keyspace, for example that of a `Node` in this process.
     pub fn new(keyspace: Arc<dyn Keyspace>) -> Self {
-        Self { interfaces: Interfaces(keyspace), origin: Origin::Keyspace, may_block: false }
+        Self {
+            interfaces: Interfaces(keyspace),
+            origin: Origin::Keyspace,
+            snapshots: Arc::default(),
+            may_block: false,
+        }
     }
 
     /// The same store with methods that block.

@@ -12,4 +12,5 @@ mod queue;
 mod reader;
 mod subscription;
 
+pub use reader::Generation;
 pub use subscription::Feed;

@@ -30,6 +30,13 @@ pub trait Files: Send + Sync {
     /// Fails if the store is read-only, closed or poisoned.
     fn check_writable(&self) -> Result<()>;
 
+    /// Keeps other servers out until the result is dropped. Fails if the store has a server, or if another writer
+    /// overrides its options.
+    fn lock_for_server(&self) -> Result<Box<dyn Send>>;
+
+    /// Fails while another writer overrides an option of this handle.
+    fn check_options(&self) -> Result<()>;
+
     /// Visits every segment.
     fn report(&self) -> Report;
 

@@ -40,6 +40,8 @@ mod blocking;
 mod bucket;
 mod copies;
 mod error;
+#[doc(hidden)]
+pub mod expiries;
 mod extended;
 #[doc(hidden)]
 pub mod feed;

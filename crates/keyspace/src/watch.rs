@@ -6,6 +6,8 @@ use bytes::Bytes;
 use futures_util::Stream;
 
 use crate::error::Result;
+use crate::feed::Generation;
+use crate::range::KeyRange;
 
 /// The keys of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +30,14 @@ impl WatchFilter {
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         Self::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
+    }
+
+    pub(crate) fn range(&self) -> KeyRange {
+        match self {
+            Self::All => KeyRange::ALL,
+            Self::Key(key) => KeyRange::only(key.clone()),
+            Self::Prefix(prefix) => KeyRange::prefix(prefix.clone()),
+        }
     }
 
     /// Whether `key` is watched.
@@ -59,7 +69,7 @@ pub struct WatchRequest {
 pub enum Event {
     /// A whole commit that changed at least one of the watched keys.
     Commit(Commit),
-    /// A watched key has expired. An expiry takes no sequence, and only open watches report it.
+    /// A watched key has expired. An expiry takes no sequence, so the log does not have it.
     Expired {
         /// The key.
         key: Bytes,
@@ -103,4 +113,10 @@ pub struct Change {
 pub trait Watch: Stream<Item = Result<Event>> + Send + Unpin {
     /// The commit at which another watch can resume: every earlier one was reported.
     fn resume_at(&self) -> u64;
+
+    /// The generation that this watch reads, if its store has generations.
+    #[doc(hidden)]
+    fn generation(&self) -> Option<Generation> {
+        None
+    }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use pentad_client::security::{self, Credentials, NODE, Role, Security};
+use pentad_keyspace::files::Files;
 use pentad_keyspace::{Keyspace, SharedBucket, wait};
 
 use crate::backend::Backend;
@@ -141,10 +142,12 @@ impl ServerBuilder {
     ///
     /// - `InvalidInput`: other machines reach the address but there are no certificates, the certificates are
     ///   unusable, or the keyspace is a namespace or cannot apply a repeated write once;
+    /// - `Locked`: the store has a server already, or another writer leads it and overrides its options;
     /// - `Io`: a port cannot be opened.
     pub fn start(self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
+        let lock = keyspace.files().map(Files::lock_for_server).transpose()?;
         let check = || match keyspace.name() {
-            "" if keyspace.applies_requests_once() => Ok(()),
+            "" if keyspace.applies_requests_once() => Ok(lock),
             "" => Err(Failure::invalid(format!(
                 "{} would apply a repeated write twice; serve a directory, or a bucket with `start_bucket`",
                 keyspace.place()
@@ -153,7 +156,7 @@ impl ServerBuilder {
                 "a server serves a whole store; a token can limit a client to a namespace",
             )),
         };
-        Ok(self.start_backend(check, |host, address, ()| {
+        Ok(self.start_backend(check, |host, address, _| {
             let backend = Arc::new(Standalone::new(host, address, Arc::clone(&keyspace)));
             spawn(Arc::clone(&backend).run());
             Ok((backend, None))

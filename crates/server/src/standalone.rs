@@ -32,14 +32,24 @@ impl Standalone {
         Self { host, me, writer: Writer::new(keyspace) }
     }
 
-    /// Discards abandoned uploads, and ends the server when its store has failed.
+    /// Discards abandoned uploads, warns of overridden options, and ends the server when its store has failed.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut last_warning = None;
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if let Err(failure) = self.check_live() {
                 return self.host.fail(failure);
             }
             self.writer.expire_uploads().await;
+            // The leader of a shared store can change at any time.
+            let warning =
+                self.writer.keyspace.files().and_then(|files| files.check_options().err()).map(String::from);
+            if let Some(why) = &warning
+                && warning != last_warning
+            {
+                tracing::warn!("a setting may not hold: {why}");
+            }
+            last_warning = warning;
         }
     }
 

@@ -46,12 +46,12 @@ with_blocking!(
 
         /// The number of keys in `bounds`.
         pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-            self.snapshot().await?.count(bounds).await
+            self.keyspace().view(At::NOW).await?.count(KeyRange::new(bounds)).await
         }
 
         /// One page of a listing; see [`Snapshot::page`].
         pub async fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
-            self.snapshot().await?.page(scan, token).await
+            pentad_keyspace::page(&*self.keyspace().view(At::NOW).await?, scan, token).await
         }
 
         /// The number of live entries, prehashed ones included.
@@ -66,7 +66,7 @@ with_blocking!(
 
         /// The sequence of the newest commit; 0 in a new store.
         pub async fn sequence(&self) -> Result<u64> {
-            Ok(self.snapshot().await?.sequence())
+            Ok(self.keyspace().view(At::NOW).await?.sequence())
         }
 
         /// The oldest commit in the batch log.
@@ -86,7 +86,7 @@ with_blocking!(
 impl AsyncStore {
     /// A reader of the value of `key`, in bounded memory.
     pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
-        self.snapshot().await?.reader(key).await
+        crate::snapshot::reader(&*self.keyspace().view(At::NOW).await?, key.as_ref()).await
     }
 
     /// The rows with keys in `bounds`, as the store is at the first poll.
@@ -111,29 +111,32 @@ impl AsyncStore {
 
     /// The store as it is now. The snapshot stays the same while others write.
     pub async fn snapshot(&self) -> Result<AsyncSnapshot> {
-        self.keyspace().view(At::NOW).await.map(AsyncSnapshot)
+        self.keyspace().view(At::NOW).await.map(|view| AsyncSnapshot::new(view, &self.snapshots))
     }
 
     /// The store as of a retained commit.
     pub async fn at(&self, sequence: u64) -> Result<AsyncSnapshot> {
-        self.keyspace().view(At::Commit(sequence)).await.map(AsyncSnapshot)
+        self.keyspace().view(At::Commit(sequence)).await.map(|view| AsyncSnapshot::new(view, &self.snapshots))
     }
 
     /// The changes to some keys, from a retained commit on, or from now on.
+    ///
+    /// If `from` is the commit after an open snapshot of this store, the watch reports every expiry since that
+    /// snapshot. For this it first reads the deadlines of its keys, and keeps them in memory.
     pub async fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<AsyncWatch> {
         self.watch_with(WatchRequest { filter, from: from.into(), ..WatchRequest::default() }).await
     }
 
     /// Like [`AsyncStore::watch`], with previous values, or past commits that are no longer retained.
     pub async fn watch_with(&self, request: WatchRequest) -> Result<AsyncWatch> {
-        self.keyspace().watch(request).await.map(AsyncWatch::new)
+        self.snapshots.watch(self.keyspace(), request).await.map(AsyncWatch::new)
     }
 }
 
 impl Store {
     /// A reader of the value of `key`, in bounded memory.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        self.snapshot()?.reader(key)
+        Ok(wait(self.0.reader(key))?.map(|reader| reader.0))
     }
 
     /// The rows with keys in `bounds`, from both ends, as the store is now.
@@ -162,6 +165,9 @@ impl Store {
     }
 
     /// The changes to some keys, from a retained commit on, or from now on.
+    ///
+    /// If `from` is the commit after an open snapshot of this store, the watch reports every expiry since that
+    /// snapshot. For this it first reads the deadlines of its keys, and keeps them in memory.
     pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<Watch> {
         Ok(wait(self.0.watch(filter, from))?.0)
     }

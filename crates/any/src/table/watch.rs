@@ -27,7 +27,7 @@ pub struct TableEvent<K, V> {
     pub sequence: u64,
     /// The changes, in the order of the commit.
     pub changes: Vec<TableChange<K, V>>,
-    /// Whether this is an expiry. Only open watches report those.
+    /// Whether this is an expiry. [`Store::watch`] says when a watch reports those before its start.
     pub is_expiry: bool,
 }
 

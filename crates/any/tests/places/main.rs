@@ -10,6 +10,7 @@
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
 //! | `outages.rs` | ranges, readers and watches of a client whose node stops |
+//! | `listings.rs` | a snapshot, and the watch that continues it |
 //! | `between.rs` | copies between places, addresses, and the example of the README |
 
 mod applications;
@@ -17,6 +18,7 @@ mod asynchronous;
 mod between;
 mod codecs;
 mod conformance;
+mod listings;
 #[cfg(feature = "object")]
 mod object;
 mod outages;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
 use pentad_client::wire::complete::{self as wire, call, peer_server::PeerServer, reply};
-use pentad_engine::Store;
+use pentad_engine::{Store, Timestamp};
 use pentad_keyspace::files::BackupFiles;
 use pentad_keyspace::{Backup, Info, async_trait, wait};
 use pentad_local_backend::Directory;
@@ -123,11 +123,13 @@ impl Backend for RaftBackend {
     }
 
     fn time(&self) -> Result<u64> {
-        Ok(self.node.group()?.time_estimate())
+        let group = self.node.group()?;
+        Ok(group.view().store().to_wall_time(Timestamp(group.time_estimate())).0)
     }
 
     fn token_time(&self) -> Result<u64> {
-        Ok(self.node.group()?.time_now())
+        let group = self.node.group()?;
+        Ok(group.view().store().to_wall_time(Timestamp(group.time_now())).0)
     }
 
     fn check_member(&self) -> Result<()> {

@@ -1,30 +1,44 @@
-//! Prepares a write on the leader: replaces its durations by times, and detects ranges that may delete more
+//! Prepares a write on the leader: gives its deadlines in store time, and detects ranges that may delete more
 //! keys than older nodes can handle.
 //!
 //! Invariant: only the leader reads a clock or estimates a range, before it proposes the write. Replicas
 //! follow the command.
 
+use pentad_client::wire::complete::Write;
 use pentad_client::wire::complete::expiry::When;
 use pentad_client::wire::complete::operation::Kind;
-use pentad_client::wire::complete::{Expiry, Write};
-use pentad_engine::{BATCH_OPERATIONS_MAX, Store};
+use pentad_engine::{BATCH_OPERATIONS_MAX, Store, Timestamp};
 use pentad_server::reads::range_of;
 
-/// Replaces every `after_ns` in `write` by a time, counted from `now_ns`; saturates.
+/// Converts every `at_ns` in `write` from the wall clock to store time. It reads no clock, because all replicas
+/// have the same permanent offset.
+pub(crate) fn convert_deadlines(write: &mut Write, store: &Store) {
+    for when in expiries(write) {
+        if let When::AtNs(at) = when {
+            *at = store.to_store_time(Timestamp(*at)).0;
+        }
+    }
+}
+
+/// Replaces every `after_ns` in `write` by a store time, counted from `now_ns`; saturates.
 pub(crate) fn fix_times(write: &mut Write, now_ns: u64) {
-    for operation in &mut write.operations {
+    for when in expiries(write) {
+        if let When::AfterNs(after) = *when {
+            *when = When::AtNs(now_ns.saturating_add(after));
+        }
+    }
+}
+
+fn expiries(write: &mut Write) -> impl Iterator<Item = &mut When> {
+    write.operations.iter_mut().filter_map(|operation| {
         let expiry = match &mut operation.kind {
             Some(Kind::Put(put)) => &mut put.expiry,
             Some(Kind::PutStaged(put)) => &mut put.expiry,
             Some(Kind::SetExpiry(set)) => &mut set.expiry,
-            _ => continue,
+            _ => return None,
         };
-        if let Some(Expiry { when: Some(when) }) = expiry
-            && let When::AfterNs(after) = *when
-        {
-            *when = When::AtNs(now_ns.saturating_add(after));
-        }
-    }
+        expiry.as_mut()?.when.as_mut()
+    })
 }
 
 /// A write counts as large from this number of keys on. This is half of the limit of older nodes, because
@@ -56,7 +70,7 @@ pub(crate) fn may_delete_many(store: &Store, write: &Write) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire::complete::{Operation, Put, SetExpiry};
+    use pentad_client::wire::complete::{Expiry, Operation, Put, SetExpiry};
 
     use super::*;
 

@@ -8,8 +8,7 @@ mod long_values;
 mod write;
 
 pub(crate) use bundle::{bundle, bundled_bytes, unbundle};
-pub(crate) use leader::fix_times;
-pub(crate) use leader::may_delete_many;
+pub(crate) use leader::{convert_deadlines, fix_times, may_delete_many};
 pub(crate) use long_values::{long_put, long_puts};
 pub(crate) use write::write_result;
 pub(crate) use write::{StagedValues, batch_of};

@@ -14,7 +14,7 @@ use pentad_engine::{ClosedStore, Options, Retention};
 
 use super::directory::{DataDirectory, IDENTITY, LOCK, NAMES};
 use super::handle::Node;
-use super::restore::{first_store, found_cluster};
+use super::restore::{first_store, found_cluster, make_replica};
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::StoppedStore;
@@ -54,7 +54,7 @@ fn grow(given: &DiskPath) -> Result<bool> {
     // does under any other default than `Automatic`.
     let retention = options.open_read_only(&dir)?.retention();
     let store = options.retention(retention).default_retention(Retention::All).open(&dir)?;
-    let stopped = StoppedStore::initialize(store)?;
+    let stopped = make_replica(store)?;
     let store = lock(&dir)?;
     if let Err(error) = build_node(&dir, &store, stopped) {
         if let Err(error) = remove(&dir, is_of_node).and_then(|()| remove(&dir, |name| name == MARKER)) {

@@ -7,6 +7,8 @@
 use std::fs;
 use std::path::Path;
 
+use pentad_engine::Store;
+
 use super::directory::IDENTITY;
 use super::handle::Node;
 use crate::env::DiskPath;
@@ -67,8 +69,14 @@ impl Node {
 fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
     first_store(dir).parent().create_dir_all()?;
     let filled = fill(&first_store(dir))?;
-    found_cluster(dir, |group| StoppedStore::initialize(group.open_current()?))?;
+    found_cluster(dir, |group| make_replica(group.open_current()?))?;
     Ok(filled)
+}
+
+/// Prepares and closes the first store of a new cluster.
+pub(super) fn make_replica(store: Store) -> Result<StoppedStore> {
+    store.make_clock_offset_permanent()?;
+    StoppedStore::initialize(store)
 }
 
 /// The path of the store of a new node in `dir`.

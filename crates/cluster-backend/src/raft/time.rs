@@ -9,12 +9,14 @@
 //!   nodes. The lowest one counts, because an entry that stays too long does less harm than one that expires
 //!   too early.
 //! - The time is never before the time of the store.
+//! - Every wall clock counts with the clock offset of the store, which is the same on all nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pentad_client::wire::complete as wire;
+use pentad_engine::Timestamp;
 
 use super::replica::View;
 use crate::clock::Reading;
@@ -44,17 +46,17 @@ impl ClusterTime {
     /// The present time on the leader, which defines it.
     pub(super) fn lead(&self) -> u64 {
         if planted(Bug::WallClockLeads) {
-            return Reading::now().wall_ns;
+            return self.read_clocks().wall_ns;
         }
         let store_time = self.view.store().now().0;
-        self.with(|known| known.lead(Reading::now(), store_time))
+        self.with(|known| known.lead(self.read_clocks(), store_time))
     }
 
     /// Records the time that a leader sent with an append.
     pub(super) fn observe_leader(&self, time_ns: u64) {
         // Older nodes send no time.
         if time_ns != 0 {
-            self.with(|known| known.observe_leader(time_ns, Reading::now()));
+            self.with(|known| known.observe_leader(time_ns, self.read_clocks()));
         }
     }
 
@@ -62,13 +64,18 @@ impl ClusterTime {
     pub(super) fn observe_voter(&self, node: u32, answer: &wire::VoteResponse) {
         if answer.time_ns != 0 {
             let (time_ns, is_of_leader) = (answer.time_ns, answer.is_time_of_leader);
-            self.with(|known| known.observe_voter(node, time_ns, is_of_leader, Reading::now()));
+            self.with(|known| known.observe_voter(node, time_ns, is_of_leader, self.read_clocks()));
         }
     }
 
     /// This node's present time, and whether it comes from a leader.
     pub(super) fn estimate(&self) -> (u64, bool) {
-        self.with(|known| known.estimate(Reading::now()))
+        self.with(|known| known.estimate(self.read_clocks()))
+    }
+
+    fn read_clocks(&self) -> Reading {
+        let now = Reading::now();
+        Reading { wall_ns: self.view.store().to_store_time(Timestamp(now.wall_ns)).0, ..now }
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Known) -> T) -> T {

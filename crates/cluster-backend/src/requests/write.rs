@@ -15,7 +15,7 @@ use pentad_server::writes::{RequestIds, Turns, check_write};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use crate::command::{fix_times, may_delete_many};
+use crate::command::{convert_deadlines, fix_times, may_delete_many};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::{Group, State};
@@ -188,10 +188,12 @@ pub(crate) async fn propose(group: &Group, change: Change) -> Result<reply::Kind
         if planted(Bug::FirstConditionOnly) {
             write.conditions.truncate(1);
         }
+        let store = group.view().store();
+        convert_deadlines(write, &store);
         fix_times(write, time_ns);
         if level > 0 {
             kind = command::Kind::ExtendedWrite(std::mem::take(write));
-        } else if may_delete_many(&group.view().store(), write) {
+        } else if may_delete_many(&store, write) {
             kind = command::Kind::LargeWrite(std::mem::take(write));
         }
     }

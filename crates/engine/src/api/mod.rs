@@ -21,3 +21,4 @@ pub(crate) mod stats;
 pub(crate) mod store;
 
 mod replica;
+mod serving;

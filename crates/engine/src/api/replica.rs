@@ -66,6 +66,16 @@ impl Store {
         self.state().log.identity.incarnation
     }
 
+    /// Records [`Store::clock_offset`] as permanent, so that replicas of this store use it too. The store must
+    /// not be shared.
+    #[doc(hidden)]
+    pub fn make_clock_offset_permanent(&self) -> Result<()> {
+        let store = self.writable()?.current();
+        store.state.lifecycle.check_writable()?;
+        store.state.make_clock_offset_permanent();
+        store.committer.record_settings()
+    }
+
     /// The end of the log as of the last visible commit.
     pub fn tail(&self) -> LogOffset {
         self.state().published.tail()

@@ -9,10 +9,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::compression::Compression;
 use crate::env::{Disk, SharedDirectory, SharedWords};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::numbers::SegmentId;
+use crate::options::Options;
 
 /// A reader of a store without a head looks for one again after this time.
 pub(crate) const LEASE: Duration = Duration::from_millis(10);
@@ -34,8 +36,35 @@ pub(crate) enum Word {
     SegmentBytes = 5,
     /// 1 if the last writer has opened the store with `Options::shared`.
     Shared = 6,
+    /// The [`WriterOptions`]. Stored before the epoch.
+    Options = 7,
     /// 1 from before the write of a group until it is visible. It has a cache line of its own.
     Writing = 8,
+}
+
+/// The options of the writer that matter to other members, and that the log does not record.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WriterOptions {
+    pub(crate) compresses: bool,
+    pub(crate) whole_history: bool,
+}
+
+impl WriterOptions {
+    pub(crate) fn of(options: &Options) -> Self {
+        Self { compresses: options.compression != Compression::None, whole_history: options.whole_history }
+    }
+
+    pub(super) fn encode(self, epoch: u64) -> u64 {
+        (epoch << 32) | (u64::from(self.whole_history) << 1) | u64::from(self.compresses)
+    }
+
+    /// An older version leaves the word of an earlier epoch, and counts as a writer with the defaults.
+    pub(crate) fn decode(word: u64, epoch: u64) -> Self {
+        if word >> 32 < epoch {
+            return Self::default();
+        }
+        Self { compresses: word & 1 != 0, whole_history: word & 2 != 0 }
+    }
 }
 
 /// The map of the file `head`.
@@ -77,6 +106,8 @@ pub(crate) enum Flag {
     Recovering,
     /// It has published this epoch.
     Epoch(u64),
+    /// It serves the store to clients.
+    Server,
     /// It may open this segment by its name.
     Pin(SegmentId),
     /// It is a member whose receipts have this number.
@@ -95,6 +126,7 @@ impl From<Flag> for u64 {
             Flag::Scanning => 6,
             Flag::Polling => 7,
             Flag::Recovering => 8,
+            Flag::Server => 9,
             Flag::Epoch(epoch) => (3 << 60) + epoch % (1 << 32),
             Flag::Pin(segment) => 64 + segment.0 % (1 << 61),
             Flag::Slot(number) => (1 << 62) + number,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::create::discard;
 use super::directory::{StoreLock, take_both_locks};
-use super::head::{Flag, Flags, Head, LEASE, Word};
+use super::head::{Flag, Flags, Head, LEASE, Word, WriterOptions};
 use super::leadership::Leadership;
 use super::writer::LogWriter;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
@@ -109,6 +109,7 @@ impl Publisher {
             head.store(Word::Shared, (options.shared && !options.admit_shared).into());
             head.store(Word::SegmentBytes, segment_bytes);
             head.store(Word::Catalog, writer.context.catalog.current().generation);
+            head.store(Word::Options, WriterOptions::of(options).encode(writer.epoch.into()));
             head.store(Word::Epoch, writer.epoch.into());
             self.head.get_or_init(|| Arc::downgrade(&head));
             writer.head = Some(head);

@@ -7,6 +7,7 @@
 //! - Writes: one [`member`] of a shared store is the *leader*. It holds the lock and runs a [`server`]. The
 //!   others send it [`request`]s, and one of them takes over when it ends. The leader also grants all [`turns`].
 //!   A [`watchdog`] ends the wait for a paused leader.
+//! - Clients: [`serving`] admits one network server, if the leader applies its options.
 //!
 //! `docs/internals/processes.md` has the protocol and its reasons.
 
@@ -16,5 +17,6 @@ pub(crate) mod handle;
 mod member;
 pub(crate) mod request;
 mod server;
+mod serving;
 pub(crate) mod turns;
 mod watchdog;

@@ -20,6 +20,8 @@ pub(crate) struct Lifecycle {
     read_only: AtomicBool,
     /// Whether a newer generation of a follower has taken the place of this one.
     pub(crate) is_replaced: AtomicBool,
+    /// Whether the store has a server, on a disk without flags.
+    pub(crate) is_served: Arc<AtomicBool>,
     /// Why the store accepts no more writes. The disk shares it, and sets it when the sync of a directory fails.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
     /// Set when a close begins, to stop long work.
@@ -50,6 +52,7 @@ impl Lifecycle {
             dir,
             read_only: read_only.into(),
             is_replaced: AtomicBool::new(false),
+            is_served: Arc::default(),
             suspension: Mutex::new(None),
             poisoned,
             closing,

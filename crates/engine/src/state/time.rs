@@ -14,6 +14,9 @@
 //! The wall clock may also be the wrong one, as on a machine that starts in 1970. Its correction must not
 //! count as elapsed time, or all entries would expire. So an offset ends when the wall clock has covered half
 //! of it. If the wall clock is still behind then, a new offset begins at the recorded store time.
+//!
+//! Replicas must agree on their offset, so they never measure one. They use only a *permanent* offset, which the
+//! store has recorded before it became a replica.
 
 use std::sync::{Arc, PoisonError};
 
@@ -87,11 +90,24 @@ const TOLERANCE_NS: u64 = 1_000_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClockOffset {
     pub(crate) ns: u64,
-    /// The wall clock when the offset began.
+    /// The wall clock when the offset began; `u64::MAX` for a permanent offset.
     pub(crate) since_ns: u64,
 }
 
 impl ClockOffset {
+    pub(crate) fn is_permanent(self) -> bool {
+        self.since_ns == u64::MAX
+    }
+
+    /// This offset if it still fits the two times, or else their difference.
+    fn measured(self, store_time: Timestamp, wall_ns: u64) -> Self {
+        match store_time.0.saturating_sub(wall_ns) {
+            ns if ns.abs_diff(self.ns) <= TOLERANCE_NS => self,
+            ns if ns < OFFSET_NS_MIN => Self::default(),
+            ns => Self { ns, since_ns: wall_ns },
+        }
+    }
+
     fn applies_at(self, wall_ns: u64) -> bool {
         self.ns > 0 && wall_ns < self.since_ns.saturating_add(self.ns / 2)
     }
@@ -109,21 +125,29 @@ impl StoreState {
     /// Advances store time to the wall clock plus the offset, and returns the current offset.
     pub(crate) fn follow_wall_clock(&self) -> ClockOffset {
         let clock = &self.environment.clock;
-        if !clock.drives_store_time() {
-            return ClockOffset::default();
-        }
         let mut offset = self.clock_offset.lock().unwrap_or_else(PoisonError::into_inner);
+        if !clock.drives_store_time() {
+            return if offset.is_permanent() { *offset } else { ClockOffset::default() };
+        }
         let wall_ns = clock.wall_ns();
         if offset.applies_at(wall_ns) {
             self.time.raise(Timestamp(wall_ns.saturating_add(offset.ns)));
         }
         // The wall clock is read last, so a pause of this thread cannot look like a clock that is behind.
-        let (now, since_ns) = (self.time.now(), clock.wall_ns());
-        let ns = now.0.saturating_sub(since_ns);
-        if ns.abs_diff(offset.ns) > TOLERANCE_NS {
-            *offset = if ns < OFFSET_NS_MIN { ClockOffset::default() } else { ClockOffset { ns, since_ns } };
-        }
+        *offset = offset.measured(self.time.now(), clock.wall_ns());
         *offset
+    }
+
+    /// Makes the offset permanent that an open with a running clock would have now.
+    pub(crate) fn make_clock_offset_permanent(&self) {
+        let mut offset = self.clock_offset.lock().unwrap_or_else(PoisonError::into_inner);
+        let store_time = self.time.now();
+        let wall_ns = self.environment.clock.wall_ns();
+        // On a stopped clock, store time is still that of the last commit.
+        *offset = offset.measured(store_time.max(Timestamp(wall_ns.saturating_add(offset.ns))), wall_ns);
+        if offset.ns > 0 {
+            offset.since_ns = u64::MAX;
+        }
     }
 
     /// Converts a deadline in store time to the wall clock.

@@ -107,6 +107,15 @@ impl StoreState {
         settings
     }
 
+    /// The settings that the log has now. Another process may have changed them since the open.
+    pub(crate) fn current_settings(&self) -> Result<Settings> {
+        let mut settings = Settings::default();
+        for (key, recorded) in settings.entries() {
+            *recorded = self.read_setting(&key)?;
+        }
+        Ok(settings)
+    }
+
     fn read_setting(&self, key: &[u8]) -> Result<Recorded> {
         let Some(value) = self.verified_system_value(key)? else { return Ok(Recorded::Absent) };
         match value.as_chunks() {
@@ -143,10 +152,11 @@ impl Committer {
         }
         let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
         let offset = state.follow_wall_clock();
+        let knows_offset = state.environment.clock.drives_store_time() || offset.is_permanent();
         let wanted = [
             state.options.retention.map(encode_retention),
             state.options.history_bytes.map(|bytes| [bytes, 0]),
-            state.environment.clock.drives_store_time().then_some([offset.ns, offset.since_ns]),
+            knows_offset.then_some([offset.ns, offset.since_ns]),
         ];
         // A store with the default retention and a right clock needs no entry.
         let default =

@@ -3,6 +3,7 @@
 //! Invariant: the queue of a subscriber gets each of its events that the reader passes, in order.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -11,11 +12,18 @@ use futures_util::StreamExt as _;
 use super::queue::{Notice, Queue, push, push_expiry};
 use crate::error::Result;
 use crate::range::KeyRange;
-use crate::watch::{Event, Watch};
+use crate::watch::{Event, Watch, WatchRequest};
+
+/// Opens watches in one generation of a shared store, and keeps its files. The compaction of another process begins
+/// a new generation, which lacks the previous values of earlier commits.
+pub type Generation = Arc<dyn Fn(WatchRequest) -> Result<Box<dyn Watch>> + Send + Sync>;
 
 pub(super) struct Subscriber {
     pub(super) range: KeyRange,
     pub(super) queue: Queue,
+    pub(super) needs_previous: bool,
+    /// The generation in which `queue` begins, if the watch needs previous values.
+    pub(super) generation: Option<Generation>,
     pub(super) waker: Option<Waker>,
 }
 
@@ -67,6 +75,9 @@ impl Reader {
                     break;
                 } else if it.range.holds(key) {
                     add(&mut it.queue);
+                    if it.needs_previous && it.generation.is_none() {
+                        it.generation = self.log.generation();
+                    }
                     wakers.extend(it.waker.take());
                 }
             }

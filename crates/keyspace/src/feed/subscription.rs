@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt as _};
 
 use super::history::History;
 use super::queue::{Notice, Queue};
-use super::reader::{Reader, Subscriber};
+use super::reader::{Generation, Reader, Subscriber};
 use crate::blocking::wait;
 use crate::error::{Error, ErrorKind, Result};
 use crate::files::Files;
@@ -64,17 +64,23 @@ impl Feed {
         next: u64,
         range: Option<KeyRange>,
     ) -> Box<dyn Watch> {
-        let (prefix, whole) = match request.filter.clone() {
-            WatchFilter::All => (Bytes::new(), KeyRange::ALL),
-            WatchFilter::Key(key) => (key.clone(), KeyRange::only(key)),
-            WatchFilter::Prefix(prefix) => (prefix.clone(), KeyRange::prefix(prefix)),
+        let prefix = match &request.filter {
+            WatchFilter::All => Bytes::new(),
+            WatchFilter::Key(prefix) | WatchFilter::Prefix(prefix) => prefix.clone(),
         };
-        let range = range.unwrap_or(whole);
-        let subscriber = Subscriber { range: range.clone(), queue: Queue::new(), waker: None };
-        let (id, end) = self.advance(|reader| {
+        let range = range.unwrap_or_else(|| request.filter.range());
+        let subscriber = Subscriber {
+            range: range.clone(),
+            queue: Queue::new(),
+            needs_previous: request.previous,
+            generation: None,
+            waker: None,
+        };
+        let (id, end, generation) = self.advance(|reader| {
             reader.last_number += 1;
             reader.subscribers.insert((prefix.clone(), reader.last_number), subscriber);
-            ((prefix, reader.last_number), reader.log.resume_at())
+            let generation = reader.log.generation().filter(|_| request.previous);
+            ((prefix, reader.last_number), reader.log.resume_at(), generation)
         });
         let has_all_keys = range.holds(b"") && range.end == KeyRange::ALL.end;
         let queue = match keyspace.files().filter(|_| next < end && !has_all_keys) {
@@ -90,6 +96,7 @@ impl Feed {
             request,
             queue,
             log: None,
+            generation,
             next,
             has_reported_loss: false,
         })
@@ -119,6 +126,8 @@ struct Subscription {
     queue: Queue,
     /// Reads the first span of `queue`.
     log: Option<Box<dyn Watch>>,
+    /// Has the previous values of that span. An idle watch keeps no generation.
+    generation: Option<Generation>,
     next: u64,
     /// Whether the last event was a loss. The log and the feed may both notice it.
     has_reported_loss: bool,
@@ -128,13 +137,18 @@ impl Stream for Subscription {
     type Item = Result<Event>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { feed, id, keyspace, request, queue, log, next, has_reported_loss } = self.get_mut();
+        let Self { feed, id, keyspace, request, queue, log, generation, next, has_reported_loss } =
+            self.get_mut();
         let event = loop {
             match queue.pop_front() {
                 None => {
+                    // This may unmap files, so it precedes the lock.
+                    *generation = None;
                     let (passed, end) = feed.advance(|reader| {
                         let me = reader.subscribers.get_mut(id).expect("only the drop removes it");
-                        (*queue, me.waker) = (std::mem::take(&mut me.queue), Some(context.waker().clone()));
+                        *queue = std::mem::take(&mut me.queue);
+                        *generation = me.generation.take();
+                        me.waker = Some(context.waker().clone());
                         (reader.log.resume_at(), reader.end.clone())
                     });
                     if queue.is_empty() {
@@ -145,11 +159,20 @@ impl Stream for Subscription {
                 Some(Notice::Commits(span)) if span.start.max(*next) >= span.end => *log = None,
                 Some(Notice::Commits(span)) => {
                     *next = span.start.max(*next);
-                    let open = || wait(keyspace.watch(WatchRequest { from: Some(*next), ..request.clone() }));
+                    let open = || {
+                        let request = WatchRequest { from: Some(*next), ..request.clone() };
+                        match generation {
+                            Some(open) => open(request),
+                            None => wait(keyspace.watch(request)),
+                        }
+                    };
                     let mut watch = log.take().map_or_else(open, Ok)?;
                     let Poll::Ready(Some(event)) = watch.poll_next_unpin(context)? else { continue };
                     if matches!(&event, Event::Commit(commit) if commit.sequence >= span.end) {
                         continue;
+                    }
+                    if request.previous {
+                        *generation = watch.generation();
                     }
                     let passed = log.insert(watch).resume_at();
                     queue.push_front(Notice::Commits(span));

@@ -36,12 +36,21 @@ impl Files for Directory {
         self.store.check_health().map_err(keyspace_error)
     }
 
+    fn lock_for_server(&self) -> Result<Box<dyn Send>> {
+        self.store.lock_for_server().map_err(keyspace_error)
+    }
+
+    fn check_options(&self) -> Result<()> {
+        self.store.check_options().map_err(keyspace_error)
+    }
+
     fn report(&self) -> Report {
         let stats = self.store.stats();
         let checkpoint =
             stats.checkpoint_failure.iter().map(|why| format!("No checkpoint could be written: {why}"));
         let poisoned =
             stats.poisoned.then(|| "The disk has failed, and the store accepts no writes.".to_owned());
+        let overridden = self.check_options().err().map(|why| format!("A setting may not hold: {why}"));
         Report {
             keys: stats.keys,
             disk_bytes: stats.disk_bytes,
@@ -49,7 +58,7 @@ impl Files for Directory {
             dead_bytes: stats.dead_bytes,
             index_bytes: stats.index_bytes,
             namespaces_fault: stats.namespaces_fault,
-            warnings: checkpoint.chain(stats.upkeep_failures).chain(poisoned).collect(),
+            warnings: checkpoint.chain(stats.upkeep_failures).chain(poisoned).chain(overridden).collect(),
         }
     }
 

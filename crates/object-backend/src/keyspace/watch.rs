@@ -3,7 +3,6 @@
 //! Invariants: a watch holds no view between two events. It keeps the deadlines of its keys itself, because the writer
 //! removes expired entries without a commit. It reports an expiry before the first commit at or after the deadline.
 
-use std::collections::{BTreeSet, HashMap};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,9 +10,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
+use pentad_keyspace::expiries::Deadlines;
 use pentad_keyspace::{
-    Bytes, Commit, Consistency, Error, ErrorKind, Event, Items, Lookup, Result, Watch, WatchFilter,
-    WatchRequest,
+    Commit, Consistency, Error, ErrorKind, Event, Items, Lookup, Result, Watch, WatchFilter, WatchRequest,
 };
 
 use super::view::ERRORS_MAX;
@@ -46,6 +45,8 @@ pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dy
         skip_lost,
         next: Arc::clone(&next),
         deadlines: Deadlines::default(),
+        loaded_at: 0,
+        due_ns: None,
         log: LogReader::default(),
     };
     watcher.load_deadlines(&view).await?;
@@ -93,6 +94,10 @@ struct Watcher {
     /// The first commit that was not reported.
     next: Arc<AtomicU64>,
     deadlines: Deadlines,
+    /// The commit whose state the deadlines were read from. Only later commits change them.
+    loaded_at: u64,
+    /// The time up to which keys have expired before the next commit.
+    due_ns: Option<u64>,
     log: LogReader,
 }
 
@@ -101,7 +106,7 @@ impl Watcher {
     async fn event(&mut self) -> Result<Option<Event>> {
         loop {
             let next = self.next.load(Ordering::Relaxed);
-            if let Some((deadline, key)) = self.deadlines.pop_due() {
+            if let Some((deadline, key)) = self.due_ns.and_then(|time| self.deadlines.pop_due(time)) {
                 return Ok(Some(Event::Expired { key, deadline, sequence: next - 1 }));
             }
             let view = self.bucket.root(Consistency::Eventual).await?;
@@ -123,14 +128,14 @@ impl Watcher {
                 self.wait(view).await?;
                 continue;
             };
-            let (time, is_new) = (logged.time_ns, next > self.deadlines.loaded_at);
+            let (time, is_new) = (logged.time_ns, next > self.loaded_at);
             if is_new && self.deadlines.first().is_some_and(|deadline| deadline <= time) {
                 self.expire(view, time).await?;
                 continue;
             }
             let changes = view.changes(logged, self.bucket.space, |key| self.filter.matches(key)).await?;
             if is_new {
-                self.deadlines.due_ns = None;
+                self.due_ns = None;
                 changes.iter().for_each(|change| self.deadlines.set(&change.key, change.deadline));
             }
             self.next.store(next + 1, Ordering::Relaxed);
@@ -165,14 +170,15 @@ impl Watcher {
     /// Makes the deadlines up to `time_ns` due. The keys of a dropped namespace do not expire.
     async fn expire(&mut self, view: View, time_ns: u64) -> Result<()> {
         if view.enter(self.bucket.space).await?.is_dropped() {
-            self.deadlines = Deadlines { loaded_at: u64::MAX, ..Deadlines::default() };
+            self.deadlines = Deadlines::default();
+            self.loaded_at = u64::MAX;
         }
-        self.deadlines.due_ns = Some(time_ns);
+        self.due_ns = Some(time_ns);
         Ok(())
     }
 
     async fn load_deadlines(&mut self, view: &View) -> Result<()> {
-        let mut deadlines = Deadlines { loaded_at: view.state.sequence, ..Deadlines::default() };
+        let mut deadlines = Deadlines::default();
         match &self.filter {
             // The time of a snapshot stands still.
             _ if self.bucket.is_fixed() => {}
@@ -189,42 +195,8 @@ impl Watcher {
             }
         }
         self.deadlines = deadlines;
+        self.loaded_at = view.state.sequence;
+        self.due_ns = None;
         Ok(())
-    }
-}
-
-/// The deadlines of the watched keys.
-#[derive(Default)]
-struct Deadlines {
-    by_key: HashMap<Bytes, u64>,
-    by_time: BTreeSet<(u64, Bytes)>,
-    /// The commit whose state they were read from. Only later commits change them.
-    loaded_at: u64,
-    /// The time up to which keys have expired before the next commit.
-    due_ns: Option<u64>,
-}
-
-impl Deadlines {
-    fn set(&mut self, key: &[u8], deadline: Option<u64>) {
-        if let Some((key, old)) = self.by_key.remove_entry(key) {
-            self.by_time.remove(&(old, key));
-        }
-        if let Some(deadline) = deadline {
-            // A copy, because the key is part of a whole block.
-            let key = Bytes::copy_from_slice(key);
-            self.by_key.insert(key.clone(), deadline);
-            self.by_time.insert((deadline, key));
-        }
-    }
-
-    fn first(&self) -> Option<u64> {
-        self.by_time.first().map(|(deadline, _)| *deadline)
-    }
-
-    fn pop_due(&mut self) -> Option<(u64, Bytes)> {
-        if self.first()? > self.due_ns? {
-            return None;
-        }
-        self.by_time.pop_first().inspect(|(_, key)| _ = self.by_key.remove(key))
     }
 }

@@ -106,7 +106,11 @@ fn start(
                 store => store?,
             };
             tracing::info!("serving a plain store, without replication");
-            Ok((options.start(Arc::new(Directory::new(store.clone()))).map_err(refused)?, Some(store)))
+            match options.start(Arc::new(Directory::new(store.clone()))) {
+                Ok(server) => Ok((server, Some(store))),
+                Err(error) if error.kind() == pentad_keyspace::ErrorKind::Locked => Err(error.into()),
+                Err(error) => Err(refused(error)),
+            }
         }
         Data::Bucket(url) => {
             let role = if arguments.read_only { BucketRole::Reader } else { BucketRole::Writer };

@@ -3,11 +3,13 @@
 #[path = "../../support/replica.rs"]
 mod replica;
 
+mod clock_offset;
 mod maintenance;
 pub(crate) mod processes;
 mod recovery;
 mod scenarios;
 mod secure;
+mod shared_store;
 mod standalone;
 mod views;
 mod writer;

@@ -113,6 +113,18 @@ impl Watch {
         self
     }
 
+    /// Keeps the generation that this watch reads, with its previous values. The result starts a watch at a commit of
+    /// that generation, and returns `None` for a later commit. Only a store that other processes write has generations.
+    #[doc(hidden)]
+    pub fn generation(&self) -> Option<impl Fn(WatchFilter, Sequence) -> Option<Result<Self>> + use<>> {
+        self.state.followed.get()?;
+        let state = Arc::clone(&self.state);
+        let keyspace = self.keyspace;
+        Some(move |filter, from| {
+            (from <= state.published.sequence()).then(|| Self::start(&state, keyspace, filter, Some(from)))
+        })
+    }
+
     /// The commit at which another watch can resume, in this process or a later one: every earlier commit was
     /// reported.
     pub fn resume_at(&self) -> Sequence {
