@@ -111,3 +111,19 @@ fn f17_tokens_of_a_grown_store_expire_on_the_wall_clock() {
         assert_eq!(ran.code, 0, "{ran:?}");
     }
 }
+
+/// A write that exceeds one message reaches the nodes in parts, whose deadlines the leader does not convert.
+#[test]
+fn f17_a_staged_write_keeps_its_deadlines_on_the_wall_clock() {
+    let sandbox = Sandbox::new();
+    let deadline = create_store(&sandbox);
+    sandbox.done(&["cluster", "init"]);
+    let node = start(&sandbox.path("store"));
+    let store = Store::new(node.keyspace());
+    let mut batch = pentad_any::Batch::new();
+    for key in 0..65 {
+        batch.put_expiring([key], vec![key; 1 << 20], Expiry::At(deadline));
+    }
+    store.commit(batch).unwrap();
+    assert_eq!(store.entry_info([0]).unwrap().and_then(|info| info.deadline), Some(deadline));
+}

@@ -13,7 +13,7 @@ use pentad_engine::Batch;
 
 use super::machine::{Machine, Request, Tail, add_entry, at, fatal, is_extended, written};
 use super::{namespaces, previous, uploads};
-use crate::command::batch_of;
+use crate::command::{batch_of, convert_deadlines};
 use crate::error::Result;
 use crate::raft::types::Entry;
 
@@ -30,7 +30,11 @@ impl Machine {
             Some(operation::Kind::StagedWrite(staged)) => Some(staged),
             _ => None,
         };
-        let prepared = staged.map(|staged| self.uploads.write(staged)).transpose().and_then(|joined| {
+        let prepared = staged.map(|staged| self.uploads.write(staged)).transpose().and_then(|mut joined| {
+            // The leader has not seen the operations of a staged write.
+            if let Some(joined) = &mut joined {
+                convert_deadlines(joined, &self.store);
+            }
             let batch = self.prepare(entry, joined.as_ref().unwrap_or(write))?;
             Ok((joined, batch))
         });
