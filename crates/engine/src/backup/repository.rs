@@ -19,6 +19,7 @@ use crate::format::identity::Identity;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{NUMBERS_END, names};
 use crate::log::catalog_file::{read_file, write_file};
+use crate::log::create::sync_name;
 use crate::log::directory::{Directory, inspect};
 use crate::numbers::Timestamp;
 use crate::options::Options;
@@ -358,10 +359,7 @@ fn create(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<()> {
     let path = dir.join(names::REPOSITORY);
     disk.rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
     sync(dir)?;
-    match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync(parent),
-        _ => sync(Path::new(".")),
-    }
+    sync_name(disk, dir)
 }
 
 fn newer(path: &Path, version: u32) -> Error {

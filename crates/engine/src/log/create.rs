@@ -141,15 +141,20 @@ fn create_in_place(environment: &Environment, path: &Path, plan: Plan) -> Result
     sync_dir(disk, path)
 }
 
-/// Syncs the directory around a store, because its creator may have been interrupted before that.
+/// Syncs the directory around a store or a repository, whose creator may not have done that.
 pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
+    use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+
     let Some(parent) = path.parent() else { return Ok(()) };
+    let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
     if planted(Bug::NoDirectorySync) {
         return Ok(());
     }
     match uninterrupted(|| disk.sync_dir(parent)) {
         // The user cannot open the directory, so the user did not create the store there.
-        Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => Ok(()),
+        Err(e) if e.kind() == PermissionDenied => Ok(()),
+        // `path` is a mount point in a read-only file system such as squashfs, which has nothing to sync.
+        Err(e) if matches!(e.kind(), InvalidInput | ReadOnlyFilesystem) => Ok(()),
         synced => synced.map_err(|e| Error::io("sync the directory", parent, &e)),
     }
 }

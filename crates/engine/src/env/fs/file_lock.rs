@@ -8,11 +8,13 @@
 #![expect(unsafe_code, reason = "the standard library cannot register handlers for `fork`")]
 
 use std::cell::Cell;
-use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 
 use crate::env::{Lock, LockMode};
 
@@ -126,7 +128,7 @@ impl<T: AsRawFd> Drop for Uninherited<T> {
 
 /// A held lock.
 #[derive(Debug)]
-pub(super) struct FileLock(Uninherited<fs::File>);
+pub(super) struct FileLock(Uninherited<OwnedFd>);
 
 impl FileLock {
     /// Locks the file that `open` opens, without waiting. Returns `None` if another holder prevents it.
@@ -134,15 +136,16 @@ impl FileLock {
         open: impl FnOnce() -> io::Result<OwnedFd>,
         mode: LockMode,
     ) -> io::Result<Option<Self>> {
-        let file = Uninherited::open(|| open().map(fs::File::from))?;
-        let taken = match mode {
-            LockMode::Shared => file.get()?.try_lock_shared(),
-            LockMode::Exclusive => file.get()?.try_lock(),
+        let file = Uninherited::open(open)?;
+        let operation = match mode {
+            LockMode::Shared => FlockOperation::NonBlockingLockShared,
+            LockMode::Exclusive => FlockOperation::NonBlockingLockExclusive,
         };
-        match taken {
+        // The locks of the standard library do not support Android.
+        match flock(file.get()?, operation) {
             Ok(()) => Ok(Some(Self(file))),
-            Err(fs::TryLockError::WouldBlock) => Ok(None),
-            Err(fs::TryLockError::Error(e)) => Err(e),
+            Err(Errno::WOULDBLOCK) => Ok(None),
+            Err(e) => Err(e.into()),
         }
     }
 }
@@ -151,7 +154,7 @@ impl Drop for FileLock {
     fn drop(&mut self) {
         // `posix_spawn` runs no handlers, so a process that another thread starts has a copy of the descriptor
         // until it executes its program. If the unlock fails, the last close releases the lock.
-        drop(self.0.get().and_then(fs::File::unlock));
+        drop(self.0.get().and_then(|file| Ok(flock(file, FlockOperation::Unlock)?)));
     }
 }
 

@@ -120,6 +120,11 @@ impl At<'_> {
         self.open(OFlags::RDONLY | OFlags::DIRECTORY)
     }
 
+    fn lock(self, flags: OFlags, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
+        let lock = FileLock::take(|| self.open(flags), mode)?;
+        Ok(lock.map(|lock| Box::new(lock) as Box<dyn Lock>))
+    }
+
     fn remove(self, flags: AtFlags) -> io::Result<()> {
         Ok(rustix::fs::unlinkat(self.dir, self.path, flags)?)
     }
@@ -266,14 +271,25 @@ impl Disk for HeldDisk {
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        let lock = FileLock::take(|| self.at(path).open(OFlags::RDONLY), mode)?;
-        Ok(lock.map(|lock| Box::new(lock) as Box<dyn Lock>))
+        let at = self.at(path);
+        if mode == LockMode::Exclusive {
+            // NFS grants an exclusive lock only on a file that is open for writing. A local disk needs no such right.
+            match at.lock(OFlags::RDWR, mode) {
+                Err(e)
+                    if matches!(
+                        Errno::from_io_error(&e),
+                        Some(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::ISDIR)
+                    ) => {}
+                taken => return taken,
+            }
+        }
+        at.lock(OFlags::RDONLY, mode)
     }
 
     fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
         // `NOTSUP` and `OPNOTSUPP` differ on macOS.
         let unsupported = [Errno::BADF, Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS];
-        self.lock(dir, mode).map_err(|e| match Errno::from_io_error(&e) {
+        self.at(dir).lock(OFlags::RDONLY, mode).map_err(|e| match Errno::from_io_error(&e) {
             Some(errno) if unsupported.contains(&errno) => io::Error::new(io::ErrorKind::Unsupported, e),
             _ => e,
         })

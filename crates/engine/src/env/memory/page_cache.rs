@@ -53,6 +53,11 @@ fn requests(addresses: Range<usize>, page_bytes: usize) -> impl Iterator<Item = 
 /// Starts to read the mapped pages at these addresses. Does not wait.
 #[cfg(unix)]
 pub(super) fn request(addresses: Range<usize>) {
+    // A map may exceed its file. Apple's kernel can keep a requested page beyond the end as failed, even after the
+    // file has grown. Newer versions wait for the read, and copy the pages of a private map.
+    if cfg!(target_vendor = "apple") {
+        return;
+    }
     for (start, length) in requests(addresses, page_bytes()) {
         // The advice only affects speed, so errors are ignored.
         // SAFETY: `MADV_WILLNEED` changes no contents and no mapping, so it is sound for any addresses.

@@ -210,3 +210,20 @@ fn f06_second_process_is_refused_until_the_first_is_killed() {
     let store = Store::open(&dir).unwrap();
     assert_eq!(store.get("from").unwrap().as_deref(), Some(&b"child"[..]));
 }
+
+/// Backups to NFS once failed, because NFS grants an exclusive lock only on a file that is open for writing.
+#[test]
+#[cfg(target_os = "linux")]
+#[expect(clippy::disallowed_methods, reason = "the test looks at its own descriptors")]
+fn f06_an_exclusive_lock_has_its_file_open_for_writing() {
+    use pentad_engine::env::{Disk, LockMode, RealDisk};
+
+    let file = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+    let path = file.canonicalize().unwrap();
+    for mode in [LockMode::Shared, LockMode::Exclusive] {
+        let _lock = RealDisk.lock(&path, mode).unwrap().unwrap();
+        let mut links = std::fs::read_dir("/proc/self/fd").unwrap().map(|entry| entry.unwrap().path());
+        let link = links.find(|link| link.read_link().is_ok_and(|target| target == path)).unwrap();
+        assert_eq!(link.symlink_metadata().unwrap().permissions().readonly(), mode == LockMode::Shared);
+    }
+}

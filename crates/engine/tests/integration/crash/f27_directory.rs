@@ -6,11 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use pentad_engine::env::Disk;
+use pentad_engine::env::sim::{Fault, Op};
 use pentad_engine::{Backups, Durability, ErrorKind, Options, RecordLogOptions, Retention, Store, verify};
 use pentad_testkit::read_tree;
+
+use crate::harness::world::World;
 
 fn small() -> Options {
     Options::new().segment_bytes(4096).checkpoint_bytes(0).retention(Retention::Commits(1))
@@ -160,4 +164,29 @@ fn f06_a_store_without_its_lock_file_opens_and_still_has_one_writer() {
     assert!(!lock.exists(), "readers create nothing");
     reader.close().unwrap();
     assert!(Store::open(&data).unwrap().contains_key("key").unwrap() && lock.is_file());
+}
+
+/// A store or a backup at a mount point of a squashfs or erofs root once failed, because those file systems
+/// refuse the sync of a directory with `EINVAL`.
+#[test]
+fn f27_a_mount_point_needs_no_sync_of_its_read_only_parent() {
+    let attempt = |failure: Option<(u64, io::ErrorKind)>| {
+        let world = World::new(1);
+        for dir in ["/store", "/backups"] {
+            world.disk.create_dir(Path::new(dir)).unwrap();
+        }
+        if let Some((nth, kind)) = failure {
+            world.disk.inject(Fault::error(Op::SyncDir, nth, kind));
+        }
+        let store = world.options_on(&world.disk).open("/store");
+        store.and_then(|store| store.backup("/backups", &mut |_| ())).map(|_| world.disk.trace())
+    };
+    let syncs = attempt(None).unwrap().into_iter().filter(|call| call.op == Op::SyncDir);
+    let of_parent = Vec::from_iter((1..).zip(syncs).filter(|(_, call)| call.path == Path::new("/")));
+    assert_eq!(of_parent.len(), 2);
+    for (nth, _) in of_parent {
+        attempt(Some((nth, io::ErrorKind::InvalidInput))).unwrap();
+        attempt(Some((nth, io::ErrorKind::ReadOnlyFilesystem))).unwrap();
+        attempt(Some((nth, io::ErrorKind::Other))).unwrap_err();
+    }
 }
