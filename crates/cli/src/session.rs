@@ -215,17 +215,13 @@ fn warn_of_damage(path: &Path, skipped: &[Skipped]) {
 fn run<T>(store: &Store, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let unread = store.stats().checkpoint_failure;
     if let Some(failure) = &unread {
-        warn(&format!(
-            "a checkpoint could not be read, so opening took longer; nothing is missing: {failure}"
-        ));
+        warn(&format!("a checkpoint could not be read, so opening took longer: {failure}"));
     }
     let result = work();
     let closed = store.close();
     let unwritten = store.stats().checkpoint_failure.filter(|failure| Some(failure) != unread.as_ref());
     if let (Ok(()), Some(failure)) = (&closed, unwritten) {
-        warn(&format!(
-            "the store is intact, but the next open will be slower because the checkpoint failed: {failure}"
-        ));
+        warn(&format!("the next open will be slower because the checkpoint failed: {failure}"));
     }
     match (result, closed) {
         (Ok(value), Ok(())) => Ok(value),

@@ -144,6 +144,7 @@ fn fill(
     let report = copier.report;
     let closed = target.close();
     copied?;
+    source.state().scratch.check()?;
     closed?;
     Ok(report)
 }

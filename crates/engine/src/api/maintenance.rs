@@ -5,12 +5,12 @@ use std::path::Path;
 use super::store::Store;
 use crate::check::locked_store::LockedStore;
 use crate::check::report::VerifyReport;
-use crate::check::verify::{verify_locked, verify_open};
 use crate::error::Result;
 use crate::log::head::Flags;
 use crate::maintenance::compaction::CompactReport;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::open::follow::PinnedStore;
+use crate::open::verify::verify_closed;
 use crate::options::Options;
 use crate::processes::handle::Route;
 use crate::processes::request::Command;
@@ -60,12 +60,15 @@ impl Store {
     /// Reads the whole store and verifies its checksums. Reads and writes continue meanwhile; compaction
     /// waits. `progress` can stop the work with [`ControlFlow::Break`](std::ops::ControlFlow::Break).
     ///
+    /// If the files are sound, it compares both indexes with the log. A store whose indexes are wrong then fails
+    /// all calls, so that no compaction relies on them. The report names the remedy.
+    ///
     /// # Errors
     ///
     /// When a file cannot be read at all; damage that is found is in the report.
     /// [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` stopped the work.
     pub fn verify<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<VerifyReport> {
-        self.handle.with_files(|store| verify_open(&store.state, &mut |done| progress(done).flow()))
+        self.handle.with_files(|store| store.verify(&mut |done| progress(done).flow()))
     }
 
     /// Does the work of the background threads on the calling thread, for stores that run without threads:
@@ -92,7 +95,7 @@ impl Store {
     }
 }
 
-/// Verifies the store at `path` without opening it, which also works if the store refuses to open. Changes
+/// Verifies the store at `path` like [`Store::verify`], which also works if the store refuses to open. Changes
 /// nothing. Beside a writer, it opens the store for reading. Otherwise it keeps writers out.
 ///
 /// # Errors
@@ -108,13 +111,15 @@ pub fn verify<A: Answer>(
     progress: &mut dyn FnMut(Progress) -> A,
 ) -> Result<VerifyReport> {
     let mut flow = |done| progress(done).flow();
+    // With the whole history, an open would ignore the checkpoint.
+    let options = &options.clone().whole_history(false);
     options.while_locked(|| {
         let (dir, options) = LockedStore::hold(path, options)?;
         if let Some(flags) = Flags::open(&*options.environment.disk, &dir, false)?
             && flags.has_writer()?
         {
-            return verify_open(&PinnedStore::open(&dir, &options)?.store.state, &mut flow);
+            return PinnedStore::open(&dir, &options)?.store.verify(&mut flow);
         }
-        verify_locked(LockedStore::lock(dir, options)?, &mut flow)
+        verify_closed(LockedStore::lock(dir, options)?, &mut flow)
     })
 }

@@ -157,7 +157,7 @@ impl Store {
             reserve_bytes: state.log.reserve.bytes(),
             checkpoint_bytes: maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes),
             checkpoint_age_bytes: maintenance.uncovered_bytes(self.tail()),
-            checkpoint_failure: maintenance.checkpoints.failure(),
+            checkpoint_failure: maintenance.checkpoints.failure().map(|error| error.to_string()),
             obsolete_bytes: maintenance.obsolete_bytes.load(Ordering::Relaxed),
             pinned_bytes: state.log.catalog.publisher.get().map_or(0, |publisher| publisher.pinned_bytes()),
             live_bytes,

@@ -4,8 +4,9 @@
 //! callers decide which segments it reads, and how fast. [`verify`] checks a whole store on request; begin
 //! there. [`scrub`] checks an open store slowly in the background.
 //!
-//! [`locked_store`] locks a store that may be too damaged to open.
+//! [`indexes`] compares the indexes with the log. [`locked_store`] locks a store that may be too damaged to open.
 
+pub(crate) mod indexes;
 pub(crate) mod locked_store;
 pub(crate) mod report;
 pub(crate) mod scrub;

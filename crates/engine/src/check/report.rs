@@ -20,7 +20,8 @@ pub struct VerifyReport {
     /// An unfinished write at the end of a store that was not closed. This is normal after a crash: the write
     /// was never acknowledged, and the next open for writing drops it.
     pub torn_tail: Option<TornTail>,
-    /// Acknowledged bytes that are missing or fail their checksum; empty if the store is sound.
+    /// Acknowledged bytes that are missing or fail their checksum, and indexes that disagree with the log; empty
+    /// if the store is sound.
     pub damage: Vec<Damage>,
 }
 

@@ -12,15 +12,16 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::Identity;
 use crate::format::{identity, names};
 use crate::log::catalog_file::read_file;
+use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::{catalog_file, checkpoint};
 use crate::progress::OnProgress;
 use crate::state::store_state::StoreState;
 
 /// Verifies a store that has no writer.
-pub(crate) fn verify_locked(store: LockedStore, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
-    let LockedStore { dir, options, identity, policy, lock: _lock } = store;
+pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
+    let LockedStore { dir, options, identity, policy, .. } = store;
     let disk = &*options.environment.disk;
-    let loaded = catalog_file::load(disk, &dir)?;
+    let loaded = catalog_file::load(disk, dir)?;
     let faults: Vec<_> = loaded.faults().collect();
     let Some(catalog) = loaded.catalog else {
         let text = format!(
@@ -32,7 +33,7 @@ pub(crate) fn verify_locked(store: LockedStore, progress: &mut OnProgress<'_>) -
     };
     let input = VerifyInput {
         disk,
-        dir: &dir,
+        dir,
         store_id: identity.store_id,
         alignment: identity.alignment.bytes(),
         catalog,
@@ -41,13 +42,13 @@ pub(crate) fn verify_locked(store: LockedStore, progress: &mut OnProgress<'_>) -
     };
 
     let mut verifier = Verifier::new(input, progress);
-    for skipped in policy.into_skipped() {
+    for skipped in std::mem::replace(policy, RecoveryPolicy::Refuse).into_skipped() {
         verifier.add_damage(&skipped.file, skipped.offset, None, None, skipped.what);
     }
     for (file, what) in faults {
         verifier.add_damage(&file, 0, None, None, what);
     }
-    for (file, at, what) in checkpoint::reader::faults(disk, &dir, identity.store_id)? {
+    for (file, at, what) in checkpoint::reader::faults(disk, dir, identity.store_id)? {
         verifier.add_damage(&file, at, None, None, what);
     }
     verifier.run()

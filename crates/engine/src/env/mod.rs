@@ -32,13 +32,13 @@ pub(crate) use memory::mapping::{StoreMap, WeakStoreMap, zeroed_words};
 pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, blocks_read, extents};
 pub(crate) use memory::prefetch::{BURST, prefetch, prefetch_all, prefetch_bytes};
 pub use memory::private_map::PrivateMap;
-pub(crate) use memory::private_map::Slab;
 #[cfg(not(loom))]
 pub(crate) use memory::private_map::ZeroedArena;
+pub(crate) use memory::private_map::{Slab, Word};
 pub(crate) use memory::read_ahead::{will_read, will_read_entry, will_read_now, will_read_value};
 pub use memory::region::Region;
-pub(crate) use memory::scratch::Scratch;
 pub use memory::scratch::ScratchMap;
+pub(crate) use memory::scratch::{DamageListener, Scratch};
 #[cfg(not(loom))]
 pub(crate) use memory::simd::matching_fields;
 pub(crate) use memory::spill_vec::SpillVec;

@@ -71,6 +71,14 @@ impl FrozenIndex {
         spaces.into_iter().flatten().map(|run| run.layout().records).sum()
     }
 
+    /// Whether its runs and deadlines are free of damage. Reads those that are in files.
+    pub(crate) fn is_intact(&self) -> bool {
+        let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
+        spaces.into_iter().flatten().all(|run| run.is_intact())
+            && self.live_keys.is_intact()
+            && self.named_live_keys.is_intact()
+    }
+
     /// The state of the hash index, and how many entries it has.
     pub(crate) fn slots(&self) -> (u64, u64) {
         (self.slots.state, self.slots.len)
@@ -125,6 +133,11 @@ impl<E: Entries> Index<E> {
         self.slots.expect_changes(count);
     }
 
+    /// Copies the groups of the hash index that are only in its checkpoint.
+    pub(crate) fn copy_all_slots(&self) {
+        self.slots.expect_changes(usize::MAX);
+    }
+
     /// Lets lookups copy the hash index of the checkpoint, if it is small or takes at most `bytes_max`. Returns
     /// whether the copy is worth a preload task.
     pub(crate) fn copy_slots_within(&self, bytes_max: u64) -> bool {
@@ -169,7 +182,9 @@ impl<E: Entries> Index<E> {
         let mut runs = ordered.current();
         runs.retain(|run| run.is_worth_mapping(self.entries.scratch()));
         for copy in copies {
-            if let Some(run) = runs.iter().find(|run| run.has_records_of(&copy)) {
+            if let Some(run) = runs.iter().find(|run| run.has_records_of(&copy))
+                && copy.is_intact()
+            {
                 ordered.exchange(run, copy);
             }
         }

@@ -273,7 +273,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The version of a key that a view sees when the newest version is too new for the view.
-    fn find_older(&self, space: Space, key: &[u8], view: View) -> Option<Version> {
+    pub(super) fn find_older(&self, space: Space, key: &[u8], view: View) -> Option<Version> {
         let range_deletes = self.range_tombstones();
         let addresses = self.ordered(space).versions(key, &self.keys_of(space));
         self.row((space, key), &addresses, view, &range_deletes)

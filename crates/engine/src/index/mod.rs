@@ -56,6 +56,7 @@ mod sweep_deleted;
 mod system;
 #[cfg(all(test, not(loom)))]
 mod tests;
+mod verify;
 mod version;
 mod versions_page;
 mod visibility;

@@ -86,6 +86,27 @@ impl ScannedEntries {
         self.0[space as usize].push(key, scanned);
     }
 
+    /// Calls `visit` with the newest entry of each key, until it fails. Fails with `unreadable` if a key is.
+    pub(crate) fn each_newest<F>(
+        self,
+        entries: &impl Entries,
+        unreadable: impl Fn() -> F,
+        mut visit: impl FnMut(Space, &[u8], &ScannedEntry) -> Result<(), F>,
+    ) -> Result<(), F> {
+        for (space, scanned) in Space::ALL.into_iter().zip(self.0) {
+            let keys = SpaceKeys { entries, space };
+            let mut current = CurrentKey::default();
+            scanned.finish().merge(
+                |scanned| keys.key(scanned.address, <[u8]>::to_vec).map(Some).map_err(|_| unreadable()),
+                |key, scanned| match current.advance(key, scanned.sequence) {
+                    Some(None) => visit(space, key, &scanned),
+                    _ => Ok(()),
+                },
+            )?;
+        }
+        Ok(())
+    }
+
     /// A run for each space, with the newest entry of each key if that is a value and `keeps` accepts it. Returns
     /// `None` if a key is unreadable.
     pub(crate) fn into_runs(

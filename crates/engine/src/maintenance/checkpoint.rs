@@ -10,6 +10,7 @@
 //! - The file gets its name only when it and all frames that it covers are durable. Then the catalog commits
 //!   the [pending compactions](super::pending), and only then is the previous checkpoint removed.
 //! - No compaction runs meanwhile, because the checkpoint contains addresses.
+//! - Every part of the index that comes from a file is verified at its copy.
 //! - A failure changes nothing, and [`Stats`](crate::Stats) reports it.
 //!
 //! Lock order: the compaction lock for the whole time, then the group leadership for the freeze.
@@ -23,8 +24,8 @@ use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::checkpoint::{CoveredSegment, Head, SectionKind};
-use crate::index::FrozenIndex;
+use crate::format::checkpoint::{CoveredSegment, Head, SectionKind, Table};
+use crate::index::{FrozenIndex, TableHeader};
 use crate::log::checkpoint;
 use crate::log::checkpoint::reader::CheckpointFile;
 use crate::log::checkpoint::writer::{CheckpointWriter, discard_unfinished};
@@ -139,9 +140,9 @@ impl Checkpoints {
         self.state().last.unwrap_or(Summary { bytes: 0, tail: LogOffset(0), records: 0 })
     }
 
-    /// The error of the last attempt, if it failed.
-    pub(crate) fn failure(&self) -> Option<String> {
-        self.state().failure.as_ref().map(ToString::to_string)
+    /// The error of the last attempt to write or read a checkpoint, if it failed.
+    pub(crate) fn failure(&self) -> Option<Error> {
+        self.state().failure.clone()
     }
 }
 
@@ -358,8 +359,9 @@ impl Maintenance {
         let mut writer = CheckpointWriter::new(disk, &state.dir)?;
         let written = self
             .write_sections(frozen, stops_at_close, &mut writer)
+            .and_then(|()| self.verify_sources(&frozen.image))
             .and_then(|()| durable())
-            .and_then(|()| writer.finish(frozen.head.clone()))
+            .and_then(|()| writer.finish(with_written_slots(&frozen.head, &writer.table)))
             .inspect_err(|_| discard_unfinished(&**disk, &state.dir))?;
         let path = writer.name(&frozen.head)?;
         if self.has_pending()
@@ -372,6 +374,14 @@ impl Maintenance {
             return Err(self.committer.note_failure(failure));
         }
         Ok((path, written))
+    }
+
+    /// Verifies the arrays after their copy, so that damage during the copy counts too.
+    fn verify_sources(&self, image: &FrozenIndex) -> Result<()> {
+        if !image.is_intact() {
+            self.state.scratch.report_damage();
+        }
+        self.state.index.verify_garbage()
     }
 
     fn write_sections(
@@ -463,4 +473,13 @@ impl Maintenance {
         }
         Ok(())
     }
+}
+
+/// The head with the number of slots that were written, which an open checks. The index counts too many after
+/// the log has replaced a group, because the replacement omits dead keys.
+fn with_written_slots(head: &Head, table: &Table) -> Head {
+    let (state, len) = head.slots;
+    let slots = table.sections.iter().find(|section| section.kind == SectionKind::Slots);
+    let written = slots.and_then(|slots| TableHeader { state, len }.entries_in(slots.length));
+    Head { slots: (state, written.unwrap_or(len)), ..head.clone() }
 }

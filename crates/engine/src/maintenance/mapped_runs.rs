@@ -8,6 +8,7 @@
 //! stay equal.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::tasks::Maintenance;
 use crate::error::Result;
@@ -47,6 +48,7 @@ impl Maintenance {
         else {
             return Ok(());
         };
+        let file = Arc::new(file);
         for (space, kind) in SPACES {
             state.index.map_runs(space, runs_of_checkpoint(&file, kind).unwrap_or_default());
         }
@@ -55,7 +57,7 @@ impl Maintenance {
 }
 
 /// The runs of a kind, newest first. Their records are not verified.
-pub(crate) fn runs_of_checkpoint(file: &CheckpointFile, kind: SectionKind) -> Option<Vec<Run>> {
+pub(crate) fn runs_of_checkpoint(file: &Arc<CheckpointFile>, kind: SectionKind) -> Option<Vec<Run>> {
     let run = |number: usize| {
         let section = &file.table.sections[number];
         let [records, arena_bytes, prefix_bytes] = section.shape;
@@ -64,7 +66,7 @@ pub(crate) fn runs_of_checkpoint(file: &CheckpointFile, kind: SectionKind) -> Op
             return None;
         }
         let rest = file.bytes(number, shape.read_from()..section.length)?;
-        Run::of_checkpoint(shape, file.private(), section.offset, rest)
+        Run::of_checkpoint(shape, file, number, rest)
     };
     file.of_kind(kind).map(run).collect()
 }

@@ -89,6 +89,7 @@ impl Maintenance {
         self.write_sync_marker_if_due(true)?;
         let is_idle = limit == GarbageLimit::Idle;
         while self.maintain_index(if is_idle { Duration::MAX } else { Duration::ZERO }) {}
+        state.scratch.check()?;
         self.sweep_namespaces();
         self.try_sweep_ranges();
         if state.options.auto_compact && self.compaction_is_due(limit) {

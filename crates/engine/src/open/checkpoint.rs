@@ -21,7 +21,7 @@ use crate::format::catalog::Catalog;
 use crate::format::checkpoint::SectionKind;
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
-use crate::index::{BucketEntry, Index, IndexParts};
+use crate::index::{BucketEntry, Index, IndexParts, TableHeader};
 use crate::log::checkpoint;
 use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
 use crate::log::checkpoint::page_sums::PAGE;
@@ -98,6 +98,11 @@ pub(super) fn find(
         };
         found.checkpointed.durable_watermark =
             found.checkpointed.durable_watermark.max(file.head.durable_watermark);
+        if lacks_slots(&file) {
+            let text = "this checkpoint of the indexes lacks some keys; the log replaces it";
+            found.read_error = Some(Error::damaged(&path, 0, text));
+            continue;
+        }
         if found.file.is_none()
             && let Some(covered) = covered_of(&file, &catalog)
             && (file.length() > short_bytes || file.first_fault().is_none())
@@ -109,12 +114,22 @@ pub(super) fn find(
     Ok(found)
 }
 
+/// Whether the hash index has fewer entries than its writer counted. Earlier releases could lose a damaged sector
+/// in this way.
+fn lacks_slots(file: &CheckpointFile) -> bool {
+    let header = TableHeader { state: file.head.slots.0, len: file.head.slots.1 };
+    let entries = |section: usize| header.entries_in(file.table.sections[section].length);
+    file.of_kind(SectionKind::Slots).filter_map(entries).any(|entries| entries < header.len)
+}
+
 /// The checkpoint that an open would try. Its indexes are not verified.
 pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<Arc<CheckpointFile>>> {
     let disk = &*state.environment.disk;
     for (_, path) in checkpoint::reader::list(disk, &state.dir)? {
         let file = CheckpointFile::open(disk, &path, state.log.identity.store_id)?;
-        if let Some(file) = file.map(Arc::new).filter(|file| covered_of(file, catalog).is_some()) {
+        if let Some(file) =
+            file.map(Arc::new).filter(|file| covered_of(file, catalog).is_some() && !lacks_slots(file))
+        {
             return Ok(Some(file));
         }
     }
@@ -224,18 +239,15 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     let tombstone = |[hash, address]: [u64; 2]| Some((hash, Address::checked(address)?));
     let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
         Some(section) => {
-            let section = &file.table.sections[section];
-            let count = usize::try_from(section.length / 8).ok()?;
-            Slab::<u64>::in_map(file.private(), section.offset, count)?
+            file.words(section, 0, usize::try_from(file.table.sections[section].length / 8).ok()?)?
         }
         None => Slab::default(),
     };
     let (named_live, named_deadlines) = match file.of_kind(SectionKind::NamedDeadlines).next() {
         Some(section) => {
             let live = u64::from_le_bytes(*file.bytes(section, 0..8)?.first_chunk()?);
-            let section = &file.table.sections[section];
-            let count = usize::try_from(section.length / 8).ok()?.checked_sub(2)?;
-            (live, Slab::<u64>::in_map(file.private(), section.offset + 16, count)?)
+            let count = usize::try_from(file.table.sections[section].length / 8).ok()?.checked_sub(2)?;
+            (live, file.words(section, 16, count)?)
         }
         None => (0, Slab::default()),
     };

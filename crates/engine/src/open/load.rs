@@ -100,6 +100,13 @@ impl OpenStore {
         )
     }
 
+    /// Opens a locked store for reading, from its checkpoint.
+    pub(crate) fn open_for_verify(store: LockedStore) -> Result<Self> {
+        let LockedStore { dir, mut options, identity, lock, .. } = store;
+        options.environment.background = false;
+        Self::start(load(dir, identity, &options, Role::Reader(None), RecoveryPolicy::Refuse, lock)?.0)
+    }
+
     /// Opens the store at `path` for reading, and skips its damaged parts.
     pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
         let LockedStore { dir, options, identity, policy, lock } = LockedStore::new(path, options)?;
@@ -287,7 +294,7 @@ pub(super) fn load(
         range_tombstones,
         settings,
     };
-    checkpoint.iter().try_for_each(|source| source.attach(&committer.state))?;
+    committer.state.scratch.attach(Arc::<StoreState>::downgrade(&committer.state))?;
     if file.is_none_or(|file| file.length() <= short_bytes(options)) {
         committer.state.verify_checkpoint()?;
     }
@@ -370,10 +377,8 @@ fn short_bytes(options: &Options) -> u64 {
 
 /// The storage for long arrays. A reader creates no files unless the options set a memory limit.
 fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
-    if read_only && options.index_memory_bytes.is_none() {
-        return Scratch::default();
-    }
-    let least = short_bytes(options);
+    let stays_in_memory = read_only && options.index_memory_bytes.is_none();
+    let least = if stays_in_memory { u64::MAX } else { short_bytes(options) };
     Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
 }
 

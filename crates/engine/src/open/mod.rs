@@ -12,6 +12,8 @@
 //!
 //! A reader beside a writer takes no lock. It must [`observe`] the store first, and a [`replayer`] then keeps it
 //! up to date. [`follow`] has these steps, and the promotion of a reader to the writer.
+//!
+//! [`verify`] is here because it opens a store to check its indexes.
 
 mod checkpoint;
 pub(crate) mod follow;
@@ -23,3 +25,4 @@ mod ranges;
 mod rebuild;
 pub(crate) mod replayer;
 mod tail;
+pub(crate) mod verify;

@@ -17,6 +17,7 @@ use crate::log::frame_writer::{OwnedSubject, OwnedValue, PayloadBytes};
 use crate::log::payload::{Encoding, PayloadRef};
 use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
+use crate::options::VerifyReads;
 use crate::state::store_state::StoreState;
 
 /// The metadata of an entry, without its value.
@@ -220,9 +221,9 @@ impl StoreState {
     }
 
     /// The value of a version, ready to be written under another key. A stream is shared; any other value is
-    /// read from the map.
+    /// read from the map, and verified again because the copy gets a new checksum.
     pub(crate) fn owned_value_at(&self, version: &Version, subject: &OwnedSubject) -> Result<OwnedValue> {
-        let payload = self.payload_at(version, subject)?;
+        let payload = PayloadRef { policy: VerifyReads::Always, ..self.payload_at(version, subject)? };
         if payload.segment.kind == SegmentKind::Stream {
             return Ok(OwnedValue::External {
                 segment: payload.segment.id,

@@ -11,13 +11,17 @@ use std::sync::Arc;
 use arc_swap::Guard;
 
 use crate::env::{Scratch, blocks_read};
+use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, KeyRevision, Layout, Place, Plain};
+use crate::format::segment_header;
 use crate::format::space::Space;
 use crate::index::{
-    CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, VersionKind, View, Visibility,
+    CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, ScannedEntry, VersionKind, View,
+    Visibility,
 };
 use crate::log::frame_lookup::{EnclosingFrame, frame_of, implied_revision};
+use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::log::payload::MappedValue;
 use crate::log::segment::Segment;
 use crate::log::segment_table::{CachedTable, SegmentTable, Table};
@@ -34,6 +38,48 @@ pub(crate) struct LogEntries {
 impl LogEntries {
     pub(crate) fn new(segments: Arc<SegmentTable>, alignment: u64, scratch: Scratch) -> Self {
         Self { segments, alignment, scratch }
+    }
+
+    /// Verifies the frames of a segment up to `end`, and calls `visit` with their entries. `unreadable` describes
+    /// a damaged frame.
+    pub(crate) fn scan(
+        &self,
+        segment: &Segment,
+        end: u64,
+        unreadable: &str,
+        visit: &mut dyn FnMut(Space, &[u8], ScannedEntry),
+    ) -> Result<()> {
+        let map = segment.map()?;
+        let io = |e| Error::io("read", &segment.path, &e);
+        map.fetch(0, end);
+        let mut frames = FrameReader::up_to(segment, &map, self.alignment, end);
+        let mut offset = segment_header::LENGTH;
+        while offset < end {
+            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) =
+                frames.verify(offset, VerifyDepth::Keys).map_err(io)?
+            else {
+                return Err(Error::damaged(&segment.path, offset, unreadable));
+            };
+            let mut position = 0;
+            let visited = frames.entries(offset, &header, &mut |head, layout| {
+                let mut key_buffer = KeyBuffer::default();
+                let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
+                let (sequence, ordinal) =
+                    head.moved.map_or((header.rank_of(head.subject), position), |moved| {
+                        (moved.sequence, moved.ordinal)
+                    });
+                position += 1;
+                let (address, bytes) = (segment.address(layout.start), head.disk_bytes(layout));
+                visit(
+                    space,
+                    key,
+                    ScannedEntry { address, sequence, ordinal, bytes, kind: VersionKind::of(head) },
+                );
+            });
+            visited.map_err(io)?;
+            offset += header.frame_length();
+        }
+        Ok(())
     }
 
     /// Finds the ranks of entries. For ascending addresses it walks each frame only once.

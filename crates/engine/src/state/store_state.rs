@@ -20,8 +20,8 @@ use super::time::ClockOffset;
 use super::time::StoreTime;
 use super::wakeups::Wakeups;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Environment, Scratch, Trigger};
-use crate::error::Result;
+use crate::env::{DamageListener, Environment, Scratch, Trigger};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::Identity;
 use crate::format::keyspace::Keyspace;
 use crate::index::{Extent, Index, View};
@@ -105,6 +105,12 @@ pub(crate) struct LogFiles {
     pub(crate) skipped: Vec<Skipped>,
 }
 
+impl DamageListener for StoreState {
+    fn index_is_damaged(&self, cause: Error) {
+        self.lifecycle.fail(cause);
+    }
+}
+
 impl StoreState {
     /// The right to change files; `None` if this state has ceased to lead a shared store.
     pub(crate) fn permit(&self) -> Result<Option<Permit>> {
@@ -120,6 +126,26 @@ impl StoreState {
     pub(crate) fn verify_checkpoint(&self) -> Result<()> {
         self.checkpoint_verified.get_or_init(|| self.index.verify_checkpoint());
         self.lifecycle.check_open()
+    }
+
+    /// Copies the rest of the hash index into memory, before a compaction removes the segments from which a
+    /// damaged part could be rebuilt. Relocations would copy most of it anyway.
+    pub(crate) fn copy_hash_index(&self) -> Result<()> {
+        self.verify_checkpoint()?;
+        self.index.copy_all_slots();
+        self.lifecycle.check_open()
+    }
+
+    /// Stops the store, because its indexes contradict the log although they match their checksums.
+    pub(crate) fn report_wrong_index(&self, keys: u64) -> Error {
+        let text = format!(
+            "the indexes of {} disagree with the log about {keys} key(s); stop all its users, remove its \
+             `*.checkpoint` files and open the store again, which rebuilds the indexes",
+            self.dir.display()
+        );
+        let error = Error::new(ErrorKind::Damaged, text);
+        self.scratch.report(error.clone());
+        error
     }
 
     /// Loads the runs of a keyspace. Fails if the store is closed or has lost them.

@@ -260,6 +260,8 @@ impl Committer {
             let linking =
                 self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?;
             self.resolve(steps, &mut entries);
+            // A lookup of this group may have met a lost part of the index, and taken a key for absent.
+            state.scratch.check().map_err(WriteFailure::Fatal)?;
             if records_revisions {
                 let group = steps.iter().filter_map(Step::plan).flat_map(GroupEntry::of);
                 let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);

@@ -47,7 +47,7 @@ pub(crate) fn run(global: &Global) -> Result<()> {
     let printed = print(global, None, &report, begun.elapsed());
     match report.damage.len() as u64 {
         0 => printed,
-        places => Err(damaged(path, places)),
+        _ => Err(damaged(path, &report.damage)),
     }
 }
 
@@ -73,11 +73,17 @@ fn verify_node(global: &Global, nodes: &Nodes<'_>, address: &str) -> Result<()> 
     }
 }
 
-fn damaged(path: &Path, places: u64) -> Failure {
+fn damaged(path: &Path, damage: &[Damage]) -> Failure {
+    let is_in_checkpoint = |damage: &Damage| damage.file.extension().is_some_and(|it| it == "checkpoint");
+    let remedy = if damage.iter().all(is_in_checkpoint) {
+        "stop all its users and remove its `*.checkpoint` files; the next open rebuilds the indexes from the log"
+    } else {
+        "`pentad repair` copies the rest into a new store"
+    };
     Failure::Damage(format!(
-        "{} is damaged in {}; nothing was changed; `pentad repair` copies the rest into a new store",
+        "{} is damaged in {}; nothing was changed; {remedy}",
         path.display(),
-        human::counted(places, "region", "regions")
+        human::counted(damage.len() as u64, "region", "regions")
     ))
 }
 

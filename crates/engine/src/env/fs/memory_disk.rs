@@ -56,7 +56,7 @@ fn missing(path: &Path) -> io::Error {
 }
 
 /// An unnamed file: in memory if the system supports that, otherwise in the directory for temporary files.
-fn unnamed_file() -> io::Result<fs::File> {
+pub(in crate::env) fn unnamed_file() -> io::Result<fs::File> {
     #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
     if let Ok(file) = rustix::fs::memfd_create("pentad", rustix::fs::MemfdFlags::CLOEXEC) {
         return Ok(file.into());

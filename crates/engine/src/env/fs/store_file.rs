@@ -41,17 +41,17 @@ pub(super) fn map_ahead(file: &fs::File, length: u64) -> io::Result<Map> {
 }
 
 /// Maps the first `length` bytes of a store's file that is no longer written, copy on write.
-pub(super) fn map_private(file: &fs::File, length: u64) -> io::Result<PrivateMap> {
+pub(in crate::env) fn map_private(file: &fs::File, length: u64) -> io::Result<PrivateMap> {
     // SAFETY: `of_store_file` requires that the file does not change. It was complete before it got its name,
     // and nobody else changes it (first promise in the module documentation).
     unsafe { PrivateMap::of_store_file(file, length) }
 }
 
 /// Maps a whole file that never had a name, for reading and writing.
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", test, feature = "sim"))]
 pub(in crate::env) fn map_unnamed(file: fs::File) -> io::Result<memmap2::MmapMut> {
     // SAFETY: `map_mut` requires that the file changes only through the map. Nobody can open the file, and
-    // its only descriptor is closed here.
+    // its only descriptor is closed here. Only the simulated disk keeps another, to damage the file in a test.
     unsafe { memmap2::MmapMut::map_mut(&file) }
 }
 

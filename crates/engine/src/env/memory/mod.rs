@@ -1,6 +1,7 @@
 //! Memory: maps of files, advice for the page cache, arrays that spill to disk, and vector instructions.
 
 pub(super) mod allocator;
+mod array_sum;
 #[cfg(unix)]
 pub(super) mod bus_error;
 mod copies;

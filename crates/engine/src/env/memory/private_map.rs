@@ -14,11 +14,13 @@ use std::fs;
 use std::io;
 use std::ops::{Deref, Range};
 use std::ptr;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
 
+use super::array_sum::{ArraySum, BlockSums};
+use super::page_cache;
 use super::scratch::Charge;
 use crate::env::lock::Mutex;
 use crate::env::{FileExt, ParentOnly};
@@ -40,7 +42,7 @@ struct Memory {
 
 /// The permitted accesses to the words of a slab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Access {
+pub(crate) enum Access {
     /// Only reads. While such a slab exists, nobody may write.
     Read,
     /// Atomic loads and stores, by any number of threads.
@@ -53,20 +55,33 @@ enum Access {
 ///
 /// The type must have 8 bytes and an alignment of at most 8, and every bit pattern must be valid. It may be
 /// changed through a shared reference only by atomic stores, and only if [`Word::ACCESS`] says so.
-unsafe trait Word {
+pub(crate) unsafe trait Word {
     const ACCESS: Access;
+
+    fn value(&self) -> u64;
 }
 
 // SAFETY: `Word` requires that every bit pattern is valid and that `Read` words have no interior mutability.
 // Both are true for `u64`.
 unsafe impl Word for u64 {
     const ACCESS: Access = Access::Read;
+
+    #[inline]
+    fn value(&self) -> u64 {
+        *self
+    }
 }
 
 // SAFETY: `Word` requires the same size and validity. An `AtomicU64` has the representation of a `u64`, and
 // it changes only by atomic stores.
 unsafe impl Word for AtomicU64 {
     const ACCESS: Access = Access::Atomic;
+
+    #[inline]
+    fn value(&self) -> u64 {
+        // Relaxed: the lock of a checksum orders the changes of its words.
+        self.load(Ordering::Relaxed)
+    }
 }
 
 impl PrivateMap {
@@ -190,8 +205,6 @@ impl ZeroedArena {
 
     /// The next `count` zeroed items; `None` if there are not enough left.
     pub(crate) fn take<T: bytemuck::Zeroable>(&self, count: usize) -> Option<Slab<T>> {
-        use std::sync::atomic::Ordering;
-
         // The memory begins on a page, so the alignment of an offset is the alignment of its address.
         debug_assert!(align_of::<T>() <= 4096, "the alignment exceeds the smallest page");
         let bytes = count.checked_mul(size_of::<T>())?;
@@ -203,7 +216,7 @@ impl ZeroedArena {
         // SAFETY: `add` requires a result in the same allocation or at its end. The end of the range was
         // checked to be inside the map, and so is its start.
         let start = unsafe { self.memory.map.as_ptr().add(place(taken)?) }.cast();
-        Some(Slab { start, length: count, backing: Backing::Mapping(Arc::clone(&self.memory)), charge: None })
+        Some(Slab { start, length: count, backing: Backing::Mapping(Arc::clone(&self.memory)), extras: None })
     }
 }
 
@@ -212,8 +225,16 @@ pub(crate) struct Slab<T> {
     start: *const T,
     length: usize,
     backing: Backing,
-    /// The charge against the memory budget of its store. Boxed, because few slabs have one.
-    charge: Option<Box<Charge>>,
+    /// Boxed, because few slabs have any.
+    extras: Option<Box<Extras>>,
+}
+
+#[derive(Default)]
+struct Extras {
+    /// The charge against the memory budget of its store.
+    charge: Option<Charge>,
+    /// The checksums of words in a file.
+    sums: Option<BlockSums>,
 }
 
 /// The memory of a slab.
@@ -234,27 +255,82 @@ unsafe impl<T: Send> Send for Slab<T> {}
 // its items, so `T: Sync` suffices.
 unsafe impl<T: Sync> Sync for Slab<T> {}
 
-#[expect(private_bounds, reason = "only this module decides which types a map may hold")]
 impl<T: Word> Slab<T> {
     /// The `count` little-endian words at `offset` of a map. Returns `None` if they are not all mapped, are
     /// not aligned, or overlap another slab with a different kind of access.
     pub(crate) fn in_map(map: &PrivateMap, offset: u64, count: usize) -> Option<Self> {
         let start = map.lend(offset, count).filter(|_| cfg!(target_endian = "little"))?;
-        Some(Self { start, length: count, backing: Backing::File(Arc::clone(&map.memory)), charge: None })
+        Some(Self { start, length: count, backing: Backing::File(Arc::clone(&map.memory)), extras: None })
     }
 
-    /// The first words of `memory`, which the slab takes over.
-    pub(super) fn in_mapping(memory: MmapMut, count: usize) -> Self {
+    /// The first words of `memory`, which the slab takes over. Words in a file have a checksum.
+    pub(super) fn in_mapping(memory: MmapMut, count: usize, sum: Option<ArraySum>) -> Self {
         let map = PrivateMap::from(memory);
         let start = map.lend(0, count).expect("the words were written into this memory");
-        Self { start, length: count, backing: Backing::Mapping(map.memory), charge: None }
+        let slab = Self { start, length: count, backing: Backing::Mapping(map.memory), extras: None };
+        match sum {
+            Some(written) => slab.with_sums(BlockSums::new(move |found| found == written)),
+            None => slab,
+        }
+    }
+
+    /// Adds checksums to words in the map of a file. `verify_file` is called once, after they were computed.
+    pub(crate) fn verified_by(self, verify_file: impl FnOnce() -> bool + Send + 'static) -> Self {
+        self.with_sums(BlockSums::new(|_| verify_file()))
+    }
+
+    fn with_sums(mut self, sums: BlockSums) -> Self {
+        self.extras.get_or_insert_default().sums = Some(sums);
+        self
+    }
+
+    /// Whether the words are free of damage. Reads them all if they are in a file, and none otherwise.
+    #[inline]
+    pub(crate) fn is_intact(&self) -> bool {
+        self.sums().is_none_or(|sums| sums.verify(self.length, |words| self.sum(words)))
+    }
+
+    #[inline]
+    fn sums(&self) -> Option<&BlockSums> {
+        self.extras.as_ref()?.sums.as_ref()
+    }
+
+    fn sum(&self, positions: Range<usize>) -> ArraySum {
+        let words = &self[positions.clone()];
+        let Range { start, end } = words.as_ptr_range();
+        page_cache::request(start.addr()..end.addr());
+        let sums = positions.zip(words).map(|(position, word)| ArraySum::of_word(position, word.value()));
+        sums.fold(ArraySum::default(), ArraySum::plus)
+    }
+}
+
+impl Slab<AtomicU64> {
+    /// Computes the checksums, so that the first [`Self::replace`] is quick. Returns `false` if it finds damage.
+    #[inline]
+    pub(crate) fn prepare_changes(&self) -> bool {
+        self.sums().is_none_or(|sums| sums.prepare(self.length, |words| self.sum(words)).is_some())
+    }
+
+    /// Replaces a word if it is `old`, and returns whether it was. Any other change counts as damage.
+    #[inline]
+    pub(crate) fn replace(&self, position: usize, old: u64, new: u64) -> bool {
+        // A damaged array has no checksums, and stays damaged.
+        self.prepare_changes();
+        let sum = self.sums().and_then(|sums| sums.lock_at(position));
+        let is_replaced =
+            self[position].compare_exchange(old, new, Ordering::AcqRel, Ordering::Acquire).is_ok();
+        if is_replaced && let Some(mut sum) = sum {
+            *sum = sum.minus(ArraySum::of_word(position, old)).plus(ArraySum::of_word(position, new));
+        }
+        is_replaced
     }
 }
 
 impl<T> Slab<T> {
     /// The memory of the slab in bytes; 0 if it is in a file.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let is_file = self.is_copy_on_write() || self.charge.as_ref().is_some_and(|charge| charge.is_file);
+        let charge = self.extras.as_ref().and_then(|extras| extras.charge.as_ref());
+        let is_file = self.is_copy_on_write() || charge.is_some_and(|charge| charge.is_file);
         if is_file { 0 } else { self.length * size_of::<T>() }
     }
 
@@ -265,7 +341,9 @@ impl<T> Slab<T> {
 
     /// The same slab, which holds `charge` as long as it lives.
     pub(super) fn counted(mut self, charge: Option<Charge>) -> Self {
-        self.charge = charge.map(Box::new);
+        if charge.is_some() {
+            self.extras.get_or_insert_default().charge = charge;
+        }
         self
     }
 }
@@ -274,7 +352,7 @@ impl<T> From<Vec<T>> for Slab<T> {
     fn from(items: Vec<T>) -> Self {
         let boxed = items.into_boxed_slice();
         let length = boxed.len();
-        Self { start: Box::into_raw(boxed).cast_const().cast(), length, backing: Backing::Heap, charge: None }
+        Self { start: Box::into_raw(boxed).cast_const().cast(), length, backing: Backing::Heap, extras: None }
     }
 }
 
@@ -348,6 +426,24 @@ mod tests {
         // SAFETY: `of_store_file` requires that the file does not change. It has no name, and nobody writes
         // to it.
         assert_eq!(unsafe { PrivateMap::of_store_file(&file, 8 << 40) }.unwrap().length(), 8 << 40);
+    }
+
+    /// A change copies its page into memory, with any damage. The file may read well again afterwards.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn f34_damage_is_found_in_a_page_that_was_copied_on_write() {
+        use std::os::unix::fs::FileExt as _;
+
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(1 << 18).unwrap();
+        let map = crate::env::fs::store_file::map_private(&file, 1 << 18).unwrap();
+        let cells = Slab::<AtomicU64>::in_map(&map, 0, 1 << 15).unwrap().verified_by(|| true);
+        assert!(cells.replace(30_000, 0, 7));
+        assert!(cells.is_intact());
+        file.write_all_at(&[1], 0).unwrap();
+        assert!(cells.replace(0, 1, 7));
+        file.write_all_at(&[0], 0).unwrap();
+        assert!(!cells.is_intact());
     }
 
     /// Words that one slab reads could once be changed through another one.

@@ -3,19 +3,22 @@
 //! Invariant: an array gets memory only if it takes at most half of the rest of the limit. So the longest
 //! arrays go to files, and short-lived ones find free memory. If the disk gives no file, the array gets memory
 //! beyond the limit, and [`Scratch::failure`] says why.
+//!
+//! A file can go bad under its map. The owner of such an array [reports](Scratch::report_damage) that here, and the
+//! store stops.
 
 use std::io;
 #[cfg(unix)]
 use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, Weak};
 
 use memmap2::MmapMut;
 
-use crate::env::lock::Mutex;
+use crate::env::lock::{Mutex, OnceLock};
 use crate::env::{Disk, memory_limit, uninterrupted};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind, Result};
 
 /// The default limit: this many bytes, and at most this fraction of the memory.
 const MEMORY_BYTES: u64 = 512 << 20;
@@ -37,6 +40,15 @@ struct Budget {
     memory_bytes: AtomicU64,
     file_bytes: AtomicU64,
     failure: Mutex<Option<Error>>,
+    /// The first damage in the indexes.
+    damage: OnceLock<Error>,
+    listener: OnceLock<Weak<dyn DamageListener>>,
+}
+
+/// A store, as its indexes see it.
+pub(crate) trait DamageListener: Send + Sync {
+    /// Ends all reads and writes. The caller may hold any lock of the index.
+    fn index_is_damaged(&self, cause: Error);
 }
 
 /// The bytes of one array in the budget. Dropping the charge releases them.
@@ -61,8 +73,52 @@ impl Scratch {
 
     /// Arrays of at least `bytes_min` bytes take `limit` bytes of memory together, and files in `dir` beyond it.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, limit: Option<u64>, bytes_min: u64) -> Self {
-        let (memory_bytes, file_bytes, failure) = Default::default();
-        Self(Some(Arc::new(Budget { disk, dir, limit, bytes_min, memory_bytes, file_bytes, failure })))
+        Self(Some(Arc::new(Budget {
+            disk,
+            dir,
+            limit,
+            bytes_min,
+            memory_bytes: AtomicU64::new(0),
+            file_bytes: AtomicU64::new(0),
+            failure: Mutex::default(),
+            damage: OnceLock::new(),
+            listener: OnceLock::new(),
+        })))
+    }
+
+    /// Passes later damage to `listener`. Fails if there was some already.
+    pub(crate) fn attach(&self, listener: Weak<dyn DamageListener>) -> Result<()> {
+        if let Some(budget) = &self.0 {
+            budget.listener.get_or_init(|| listener);
+        }
+        self.check()
+    }
+
+    /// Stops the store, because a part of its indexes is lost or wrong.
+    #[cold]
+    pub(crate) fn report(&self, cause: Error) {
+        let budget = self.0.as_ref().expect("only the arrays of a store are in files");
+        let cause = budget.damage.get_or_init(|| cause);
+        if let Some(listener) = budget.listener.get().and_then(Weak::upgrade) {
+            listener.index_is_damaged(cause.clone());
+        }
+    }
+
+    /// Stops the store, because an array fails its checksum.
+    #[cold]
+    pub(crate) fn report_damage(&self) {
+        let budget = self.0.as_ref().expect("only the arrays of a store are in files");
+        let text = format!(
+            "a part of the indexes of {} has changed on the disk; check the disk and open the store again, \
+             which rebuilds that part from the log",
+            budget.dir.display()
+        );
+        self.report(Error::new(ErrorKind::Damaged, text));
+    }
+
+    /// Fails if damage was reported.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.0.as_ref().and_then(|budget| budget.damage.get()).cloned().map_or(Ok(()), Err)
     }
 
     /// Counts an array of `bytes`. Maps a file for it if the `whole`, of which it is a part, would get no memory.
@@ -147,7 +203,7 @@ impl Budget {
 /// The file never has a name, so no crash leaves it behind and no open reads it. Its blocks are reserved before
 /// it is mapped, because a write through a map cannot report a full disk.
 #[derive(Debug)]
-pub struct ScratchMap(MmapMut);
+pub struct ScratchMap(pub(in crate::env) MmapMut);
 
 impl ScratchMap {
     /// Ordinary memory in place of a file, for simulated disks.

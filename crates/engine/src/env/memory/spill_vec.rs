@@ -1,20 +1,26 @@
 //! An array that may become longer than the memory. Short arrays are on the heap, long ones in a mapping of
 //! their own, which [`Scratch`] may put into a file.
 //!
-//! Invariant: the array has the pushed items, wherever they were stored meanwhile.
+//! Invariant: the array has the pushed items, wherever they were stored meanwhile. An array in a file has a
+//! checksum, and its drop verifies it. So its reader must drop or verify it before the results become durable.
 
-use std::ops::{Deref, DerefMut};
+use std::mem::take;
+use std::ops::{Deref, Range};
 use std::sync::atomic::AtomicU64;
 
 use bytemuck::Pod;
 use memmap2::MmapMut;
 
+use super::array_sum::ArraySum;
 use super::private_map::{Slab, large_memory};
+use super::read_ahead::will_read_now;
 use super::scratch::{Charge, Scratch};
 use crate::planted::{NewerBug, planted};
 
 /// Arrays of at least this many bytes get a mapping of their own, because the heap would keep their memory.
 const MAPPED_BYTES: usize = 128 << 10;
+/// A verification asks the disk for this many bytes at a time.
+const STEP_BYTES: usize = 256 << 10;
 
 /// An array under construction.
 #[derive(Debug)]
@@ -25,6 +31,8 @@ pub(crate) struct SpillVec<T = u64> {
     length: usize,
     capacity: usize,
     charge: Option<Charge>,
+    /// The checksum of an array in a file.
+    sum: Option<ArraySum>,
     scratch: Scratch,
 }
 
@@ -44,10 +52,11 @@ impl<T: Pod> SpillVec<T> {
     pub(crate) fn part_of(whole: usize, capacity: usize, scratch: &Scratch) -> Self {
         let [whole, bytes] = [whole, capacity].map(|items| items.saturating_mul(size_of::<T>()));
         let (charge, file) = scratch.place(bytes as u64, whole as u64);
+        let sum = file.is_some().then(ArraySum::default);
         // If the mapping fails, the items go to the heap.
         let mapping = file.or_else(|| (bytes >= MAPPED_BYTES).then(|| large_memory(bytes).ok())?);
         let heap = Vec::with_capacity(if mapping.is_some() { 0 } else { capacity });
-        Self { heap, mapping, length: 0, capacity, charge, scratch: scratch.clone() }
+        Self { heap, mapping, length: 0, capacity, charge, sum, scratch: scratch.clone() }
     }
 
     /// Appends an item.
@@ -63,11 +72,43 @@ impl<T: Pod> SpillVec<T> {
             self.grow(items.len());
         }
         match &mut self.mapping {
-            Some(mapping) => mapping[self.length * size_of::<T>()..][..size_of_val(items)]
-                .copy_from_slice(bytemuck::cast_slice(items)),
+            Some(mapping) => {
+                let offset = self.length * size_of::<T>();
+                let bytes = bytemuck::cast_slice(items);
+                mapping[offset..][..bytes.len()].copy_from_slice(bytes);
+                if let Some(sum) = &mut self.sum {
+                    *sum = sum.plus(ArraySum::of_bytes(offset, bytes));
+                }
+            }
             None => self.heap.extend_from_slice(items),
         }
         self.length += items.len();
+    }
+
+    /// Replaces the items from `position` on.
+    pub(crate) fn overwrite(&mut self, position: usize, items: &[T]) {
+        self.change(position..position + items.len(), |old| old.copy_from_slice(items));
+    }
+
+    /// Sorts the items. The checksum misses damage that arrives meanwhile.
+    pub(crate) fn sort(&mut self)
+    where
+        T: Ord,
+    {
+        self.change(0..self.length, <[T]>::sort_unstable);
+    }
+
+    fn change(&mut self, positions: Range<usize>, change: impl FnOnce(&mut [T])) {
+        let offset = positions.start * size_of::<T>();
+        let sum_of = |items: &[T]| ArraySum::of_bytes(offset, bytemuck::cast_slice(items));
+        let all: &mut [T] = match &mut self.mapping {
+            Some(mapping) => bytemuck::cast_slice_mut(&mut mapping[..self.length * size_of::<T>()]),
+            None => &mut self.heap,
+        };
+        let items = &mut all[positions];
+        let of_others = self.sum.map(|sum| sum.minus(sum_of(items)));
+        change(items);
+        self.sum = of_others.map(|sum| sum.plus(sum_of(items)));
     }
 
     #[cold]
@@ -117,42 +158,84 @@ impl<T: Pod> Deref for SpillVec<T> {
     }
 }
 
-impl<T: Pod> DerefMut for SpillVec<T> {
-    fn deref_mut(&mut self) -> &mut [T] {
-        match &mut self.mapping {
-            Some(mapping) => bytemuck::cast_slice_mut(&mut mapping[..self.length * size_of::<T>()]),
-            None => &mut self.heap,
+impl<T> SpillVec<T> {
+    /// Reads an array in a file, and reports damage to its [`Scratch`].
+    pub(crate) fn verify(&self) {
+        let (Some(expected), Some(mapping)) = (self.sum, &self.mapping) else { return };
+        let mut sum = ArraySum::default();
+        for (number, step) in mapping[..self.length * size_of::<T>()].chunks(STEP_BYTES).enumerate() {
+            will_read_now(step);
+            sum = sum.plus(ArraySum::of_bytes(number * STEP_BYTES, step));
         }
+        if sum != expected {
+            self.scratch.report_damage();
+        }
+    }
+}
+
+impl<T> Drop for SpillVec<T> {
+    fn drop(&mut self) {
+        self.verify();
     }
 }
 
 impl SpillVec {
     /// The finished array.
-    pub(crate) fn into_words(self) -> Slab<u64> {
-        let slab = match self.mapping {
-            Some(mapping) => Slab::in_mapping(mapping, self.length),
-            None => self.heap.into(),
+    pub(crate) fn into_words(mut self) -> Slab<u64> {
+        let slab = match self.mapping.take() {
+            Some(mapping) => Slab::in_mapping(mapping, self.length, self.sum),
+            None => take(&mut self.heap).into(),
         };
-        slab.counted(self.charge)
+        slab.counted(self.charge.take())
     }
 
     /// The finished array as atomic words.
-    pub(crate) fn into_cells(self) -> Slab<AtomicU64> {
-        let slab = match self.mapping {
-            Some(mapping) => Slab::in_mapping(mapping, self.length),
-            None => self.heap.into_iter().map(AtomicU64::new).collect::<Vec<_>>().into(),
+    pub(crate) fn into_cells(mut self) -> Slab<AtomicU64> {
+        let slab = match self.mapping.take() {
+            Some(mapping) => Slab::in_mapping(mapping, self.length, self.sum),
+            None => take(&mut self.heap).into_iter().map(AtomicU64::new).collect::<Vec<_>>().into(),
         };
-        slab.counted(self.charge)
+        slab.counted(self.charge.take())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::Ordering;
 
     use super::{MAPPED_BYTES, Scratch, SpillVec};
+    use crate::env::sim::SimDisk;
 
     const MANY: usize = MAPPED_BYTES / 8;
+
+    /// Sorts, the garbage queue and the lists of opens and compactions once trusted their files.
+    #[test]
+    fn f34_no_use_of_a_spilled_array_hides_its_damage() {
+        let uses: [fn(&mut SpillVec<u8>); 4] = [
+            |_| (),
+            |array| array.extend_from_slice(&[1; 100]),
+            |array| array.overwrite(5, &[9; 20]),
+            SpillVec::sort,
+        ];
+        for (number, work) in uses.into_iter().enumerate() {
+            for is_damaged in [false, true] {
+                let disk = SimDisk::new(1);
+                disk.allow_late_damage();
+                let scratch = Scratch::new(Arc::new(disk.clone()), "/".into(), Some(0), 1);
+                let mut array = SpillVec::with_capacity(64, &scratch);
+                for piece in ["pieces", "that begin and end within words"] {
+                    array.extend_from_slice(piece.as_bytes());
+                }
+                if is_damaged {
+                    disk.damage_scratch(7, &[0]).unwrap();
+                }
+                work(&mut array);
+                drop(array);
+                assert_eq!(scratch.check().is_err(), is_damaged, "use {number}");
+            }
+        }
+    }
 
     #[test]
     fn an_array_keeps_its_words_below_and_beyond_its_capacity() {

@@ -335,7 +335,10 @@ impl Disk for SimDisk {
     }
 
     fn scratch(&self, dir: &Path, length: u64) -> io::Result<ScratchMap> {
-        self.on_path(Op::Map, dir, |_| ScratchMap::in_memory(length))
+        self.on_path(Op::Map, dir, |state| match &mut state.backing_files {
+            Some(files) => files.map_scratch(length),
+            None => ScratchMap::in_memory(length),
+        })
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::env::{File, Lock, Map};
+use crate::env::{File, Lock, Map, PrivateMap, uninterrupted};
 
-use super::content::PAGE;
+use super::content::{PAGE, size};
 use super::directory::NodeId;
 use super::disk::{SimDisk, record};
 use super::fault::Op;
@@ -169,6 +169,17 @@ impl File for SimFile {
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
             }
             map_of(file, length)
+        })
+    }
+
+    fn map_private(&self, length: u64) -> io::Result<PrivateMap> {
+        if self.disk.state().backing_files.is_none() {
+            return PrivateMap::read(length, |buffer, offset| uninterrupted(|| self.read_at(buffer, offset)));
+        }
+        self.perform(Op::Map, (0, length), 0, |state, _| {
+            let contents = state.file(self.node, &self.path)?.live.to_vec();
+            let contents = contents.get(..size(length)).ok_or(io::ErrorKind::UnexpectedEof)?;
+            state.backing_files.get_or_insert_default().map_private(self.node, contents)
         })
     }
 

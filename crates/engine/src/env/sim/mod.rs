@@ -16,6 +16,7 @@ mod fault;
 mod file;
 mod handle;
 mod hooked;
+mod late_damage;
 mod random;
 mod state;
 pub mod steps;

@@ -13,6 +13,7 @@ use super::content::Content;
 use super::directory::{DirNode, NameChange, Names, NodeId};
 use super::fault::{Effect, Faults, Op};
 use super::file::FileNode;
+use super::late_damage::BackingFiles;
 use super::random::Rng;
 use super::trace::Traced;
 
@@ -49,6 +50,8 @@ pub(super) struct State {
     pub(super) links: bool,
     /// Whether the rules of Windows apply.
     pub(super) windows: bool,
+    /// Set if damage can reach private maps and scratch files.
+    pub(super) backing_files: Option<BackingFiles>,
     pub(super) trace: Vec<Traced>,
     /// Pages of removed files with their offsets, as possible contents of reused blocks.
     pub(super) recycled: Vec<(u64, Vec<u8>)>,
@@ -67,6 +70,7 @@ impl State {
             reserves: true,
             links: false,
             windows: std::env::var_os("PENTAD_SIM_WINDOWS").is_some(),
+            backing_files: None,
             trace: Vec::new(),
             recycled: Vec::new(),
         }

@@ -81,6 +81,11 @@ pub(crate) struct FrozenLiveKeys {
 }
 
 impl FrozenLiveKeys {
+    /// See [`Slab::is_intact`].
+    pub(crate) fn is_intact(&self) -> bool {
+        self.deadlines.is_intact() && self.expired.is_intact()
+    }
+
     /// Pairs of a deadline and a hash, ascending.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = [u64; 2]> {
         let expired = self.expired.iter().map(|[at, hash, _]| [at, hash]);

@@ -83,7 +83,7 @@ impl<const N: usize> Multiset<N> {
             return true;
         }
         let is_found = self.runs.iter_mut().any(|run| run.remove(item));
-        self.runs.retain(|run| run.left > 0);
+        self.drop_empty_runs();
         is_found
     }
 
@@ -97,7 +97,7 @@ impl<const N: usize> Multiset<N> {
         let first = self.first().filter(|first| first[0] <= bound)?;
         if let Some(run) = self.runs.iter_mut().find(|run| run.first() == Some(first)) {
             run.mark(run.front);
-            self.runs.retain(|run| run.left > 0);
+            self.drop_empty_runs();
         } else {
             self.remove_from_tree(first);
         }
@@ -129,6 +129,14 @@ impl<const N: usize> Multiset<N> {
     pub(crate) fn memory_bytes(&self) -> u64 {
         let runs = self.runs.iter().map(|run| run.words.heap_bytes() + size_of_val(&*run.removed)).sum();
         bytes_of(runs, 1) + tree_bytes(self.tree.len(), size_of::<([u64; N], usize)>())
+    }
+
+    /// Verifies them first, because their items have changed the count of live keys.
+    fn drop_empty_runs(&mut self) {
+        if self.runs.iter().any(|run| run.left == 0 && !run.words.is_intact()) {
+            self.scratch.report_damage();
+        }
+        self.runs.retain(|run| run.left > 0);
     }
 
     fn remove_from_tree(&mut self, item: [u64; N]) -> bool {
@@ -187,10 +195,18 @@ impl<const N: usize> Snapshot<N> {
         ascending(self.0.iter().map(Run::iter).collect())
     }
 
+    /// See [`Slab::is_intact`].
+    pub(crate) fn is_intact(&self) -> bool {
+        self.0.iter().all(|run| run.words.is_intact())
+    }
+
     /// Writes the items into one run.
     pub(crate) fn merge(self, scratch: &Scratch) -> Merge<N> {
         let mut words = SpillVec::with_capacity(self.len() * N, scratch);
         self.iter().for_each(|item| words.extend_from_slice(&item));
+        if !self.is_intact() {
+            scratch.report_damage();
+        }
         words.advise_random();
         Merge { inputs: self, output: Run::new(words.into_words()) }
     }

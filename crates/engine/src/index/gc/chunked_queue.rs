@@ -76,12 +76,26 @@ impl<const N: usize> ChunkedQueue<N> {
     }
 
     /// The item at a position, unless it was discarded.
-    pub(crate) fn at(&mut self, position: u64) -> Option<&mut [u64; N]> {
+    pub(crate) fn at(&self, position: u64) -> Option<&[u64; N]> {
         let at = self.skipped + usize::try_from(position.checked_sub(self.start)?).ok()?;
         match at.checked_sub(self.chunks.len() * CHUNK_ITEMS) {
-            Some(at) => self.newest.get_mut(at),
-            None => self.chunks[at / CHUNK_ITEMS].as_chunks_mut().0.get_mut(at % CHUNK_ITEMS),
+            Some(at) => self.newest.get(at),
+            None => self.chunks[at / CHUNK_ITEMS].as_chunks().0.get(at % CHUNK_ITEMS),
         }
+    }
+
+    /// Replaces one word of an item that exists.
+    pub(super) fn set(&mut self, position: u64, word: usize, value: u64) {
+        let at = self.skipped + usize::try_from(position - self.start).expect("it is below the length");
+        match at.checked_sub(self.chunks.len() * CHUNK_ITEMS) {
+            Some(at) => self.newest[at][word] = value,
+            None => self.chunks[at / CHUNK_ITEMS].overwrite(at % CHUNK_ITEMS * N + word, &[value]),
+        }
+    }
+
+    /// The full chunks, oldest first.
+    pub(super) fn chunks(&self) -> &VecDeque<SpillVec> {
+        &self.chunks
     }
 
     /// The items from a position on, each with its position.
@@ -113,7 +127,7 @@ mod tests {
         for round in 0..200 {
             for _ in 0..round * 7 % 31 {
                 queue.push([end, 0]);
-                queue.at(end.midpoint(start)).unwrap()[1] = end.midpoint(start);
+                queue.set(end.midpoint(start), 1, end.midpoint(start));
                 end += 1;
             }
             let count = (round * 11 % 37).min(end - start);

@@ -78,7 +78,7 @@ pub(crate) struct AddressIndex {
 impl AddressIndex {
     /// Call this after the last [`GarbageQueue::list`]. It needs no lock.
     pub(crate) fn sort(&mut self) {
-        self.sorted.iter_mut().for_each(|pairs| pairs.sort_unstable());
+        self.sorted.iter_mut().for_each(SpillVec::sort);
     }
 
     fn find(&self, address: Address) -> Option<Locator> {
@@ -215,8 +215,14 @@ impl GarbageQueue {
     /// Updates the address and the size of a queued version.
     pub(crate) fn relocate(&mut self, from: Address, to: Extent) {
         let Some((locator, words)) = self.find(from) else { return };
-        words[ADDRESS] = to.address.get();
-        let before = std::mem::replace(&mut words[BYTES], to.bytes);
+        let before = words[BYTES];
+        for (word, value) in [(ADDRESS, to.address.get()), (BYTES, to.bytes)] {
+            if locator % 2 == 0 {
+                self.older.set(locator / 2, word, value);
+            } else {
+                self.tombstones.set(locator / 2, word, value);
+            }
+        }
         self.bytes = self.bytes - before + to.bytes;
         self.moves += 1;
         if self.address_index.segment_slots.contains(&to.address.segment_slot()) {
@@ -226,7 +232,7 @@ impl GarbageQueue {
 
     /// The queued version at this address. Reads the whole queue if the address index does not cover its
     /// segment.
-    fn find(&mut self, address: Address) -> Option<(Locator, &mut [u64])> {
+    fn find(&mut self, address: Address) -> Option<(Locator, &[u64])> {
         let Self { address_index, older, tombstones, .. } = self;
         let is_stale = address_index.later.len() > 2 * (older.len() + tombstones.len());
         if address_index.segment_slots.insert(address.segment_slot()) || is_stale {
@@ -243,9 +249,25 @@ impl GarbageQueue {
             *ends = [older.end(), tombstones.end()];
         }
         let locator = address_index.find(address)?;
-        let words: &mut [u64] =
+        let words: &[u64] =
             if locator % 2 == 0 { older.at(locator / 2)? } else { tombstones.at(locator / 2)? };
         (words[ADDRESS] == address.get()).then_some((locator, words))
+    }
+
+    /// The number of chunks in the longer queue.
+    pub(crate) fn chunk_count(&self) -> usize {
+        self.older.chunks().len().max(self.tombstones.chunks().len())
+    }
+
+    /// Verifies one chunk of each queue; see [`SpillVec::verify`].
+    pub(crate) fn verify_chunk(&self, number: usize) {
+        for chunks in [self.older.chunks(), self.tombstones.chunks()] {
+            chunks.get(number).into_iter().for_each(SpillVec::verify);
+        }
+    }
+
+    pub(crate) fn verify_address_index(&self) {
+        self.address_index.sorted.iter().for_each(SpillVec::verify);
     }
 
     /// Frees the address index.

@@ -62,7 +62,7 @@ pub(super) struct Directory {
     helpers: Helpers,
     /// Whether lookups copy their groups too. Relaxed, because both ways give the same answers.
     lookups_copy: AtomicBool,
-    /// The number of loaded groups. Relaxed, because it only decides when the preload begins.
+    /// The number of loaded groups. Relaxed, because it only decides when more are copied.
     read_groups: AtomicU64,
     /// Wakes the task that calls [`Directory::preload`].
     pub(super) in_demand: Trigger,
@@ -148,7 +148,7 @@ impl Directory {
     /// Copies all pages of the checkpoint, if this many changes would need most of them anyway.
     pub(super) fn expect_changes(&self, count: usize) {
         let end = self.source_groups();
-        if length_u64(count) >= end {
+        if length_u64(count) >= end && self.read_groups.load(Ordering::Relaxed) < end {
             self.helpers.each(&Vec::from_iter((0..end).step_by(GROUPS_AT_ONCE)), |first| {
                 for group in (*first..end).take(GROUPS_AT_ONCE) {
                     self.make(group * BLOCK_PAGES as u64);

@@ -4,8 +4,8 @@
 //! that holds an entry; a bit for each line whose last slot is marked as deleted; and the entries, 8 bytes
 //! each. A group is the pages of one block of the directory.
 //!
-//! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before their
-//! first use. Forged bytes can produce entries that lead nowhere, but no extra pages.
+//! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before each
+//! copy. Forged bytes can produce entries that lead nowhere, but no extra pages.
 
 use super::directory::BLOCK_PAGES;
 use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
@@ -35,6 +35,11 @@ impl TableHeader {
         Some(self.pages()?.div_ceil(BLOCK_PAGES as u64))
     }
 
+    /// The number of entries in a table whose encoded pages take `bytes`.
+    pub(crate) fn entries_in(self, bytes: u64) -> Option<u64> {
+        Some(bytes.checked_sub(self.pages()? * (HELD_BYTES + DELETED_BYTES) as u64)? / 8)
+    }
+
     /// Whether the bytes are exactly the pages of a group.
     pub(crate) fn is_group(self, group: u64, bytes: &[u8]) -> bool {
         self.pages().is_some_and(|pages| is_whole(bytes, pages_of(group, pages)))
@@ -47,6 +52,8 @@ pub(super) fn pages_of(group: u64, pages: u64) -> usize {
     usize::try_from(pages.saturating_sub(first)).map_or(BLOCK_PAGES, |rest| rest.min(BLOCK_PAGES))
 }
 
+/// The slots in the smallest sector of a disk.
+const SECTOR_SLOTS: usize = 64;
 /// The size of the bitmap of occupied slots.
 pub(super) const HELD_BYTES: usize = LINES;
 /// The size of the bitmap of deleted last slots.
@@ -68,7 +75,8 @@ pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
     entries.for_each(|word| out.extend_from_slice(&word.0.to_le_bytes()));
 }
 
-/// Whether the bytes are exactly this number of pages.
+/// Whether the bytes are exactly this number of pages, without a zeroed sector among their entries. Earlier
+/// releases could give such a sector a valid checksum.
 fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
     for _ in 0..pages {
         let Some(held) = bytes.get(..HELD_BYTES) else { return false };
@@ -77,6 +85,10 @@ fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
         let entries: usize =
             words.chain(odd.iter().copied().map(u64::from)).map(|bits| bits.count_ones() as usize).sum();
         let Some(rest) = bytes.get(HELD_BYTES + DELETED_BYTES + 8 * entries..) else { return false };
+        let slots = &bytes[HELD_BYTES + DELETED_BYTES..].as_chunks().0[..entries];
+        if slots.iter().step_by(SECTOR_SLOTS).chain(slots.last()).any(|slot| *slot == [0; 8]) {
+            return false;
+        }
         bytes = rest;
     }
     bytes.is_empty()

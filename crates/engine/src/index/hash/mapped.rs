@@ -26,7 +26,7 @@ static MASKS: [[u64; LINE_SLOTS]; 2] = [[u64::MAX; LINE_SLOTS], [0; LINE_SLOTS]]
 
 /// The groups of pages that a checkpoint holds.
 pub(crate) trait Groups: Debug + Send + Sync {
-    /// The verified bytes of a group. `None` if the group is lost; the store then answers no further call.
+    /// The bytes of a group, verified now. `None` if the group is lost; the store then answers no further call.
     fn group(&self, number: u64) -> Option<Bytes>;
 
     /// Asks the disk for a group.

@@ -219,10 +219,14 @@ impl OrderedIndex {
         !self.runs.has_damaged_runs()
     }
 
-    /// Rewrites the runs of a checkpoint if relocations in them could take more memory than is left.
+    /// Rewrites the runs of a checkpoint if relocations in them could take more memory than is left. Computes
+    /// the checksums that relocations update.
     pub(crate) fn prepare_moves(&self, keys: &impl Keys, filter: &impl MergeFilter) {
         if !keys.scratch().has_memory_for(self.runs.copy_on_write_bytes()) {
             self.runs.maintain(keys, filter, Effort::Rewrite);
+        }
+        if !self.all().iter().all(|run| run.pointers.prepare_changes()) {
+            keys.scratch().report_damage();
         }
     }
 

@@ -1,17 +1,16 @@
 //! Finds and reads checkpoints.
 //!
-//! Invariant: no byte of a chunk is returned before the chunk has been verified since the store was opened.
+//! Invariant: a chunk is verified each time that it is returned, because the file may go bad under its map.
 //! Readers of the private map verify their section first, or compare what they read with the original.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
 use crate::env::lock::OnceLock;
-use crate::env::{Access, Disk, EXTENT_BYTES, File, Helpers, PrivateMap, StoreMap, memory_limit};
+use crate::env::{Access, Disk, EXTENT_BYTES, File, Helpers, PrivateMap, Slab, StoreMap, Word, memory_limit};
 use crate::error::{Error, Result};
 use crate::format::bytes::{is_zero, length_u64};
 use crate::format::checkpoint::{Chunk, HEAD_BYTES, Head, Section, SectionKind, Table};
@@ -23,7 +22,7 @@ use crate::planted::{Bug, planted};
 const TABLE_MAX: u64 = 1 << 30;
 /// A checkpoint is read into huge pages if it takes at most one part in this many of the memory.
 const LOADED_SHARE: u64 = 8;
-/// The chunks of a section are tracked in spans of this many, one bit of a word for each.
+/// The chunks of a section are located and read in spans of this many.
 const SPAN_CHUNKS: usize = 64;
 
 /// A checkpoint whose head and table are valid.
@@ -35,18 +34,10 @@ pub(crate) struct CheckpointFile {
     /// The map for reading. Verified bytes are the mapped ones.
     map: StoreMap,
     private: PrivateMap,
-    /// The spans of each section.
-    spans: Vec<Box<[Span]>>,
+    /// The offsets of the spans of each section.
+    spans: Vec<Box<[u64]>>,
     /// The first damage that a read has found.
     pub(crate) damage: Arc<OnceLock<Error>>,
-}
-
-/// Consecutive chunks of a section.
-#[derive(Debug)]
-struct Span {
-    offset: u64,
-    /// One bit for each chunk. Relaxed: a bit protects no other memory, because verified bytes never change.
-    verified: AtomicU64,
 }
 
 fn length_of(chunks: &[Chunk]) -> u64 {
@@ -122,9 +113,7 @@ impl CheckpointFile {
         let opened = open().map_err(|e| Error::io("read", path, &e))?;
         Ok(opened.map(|(head, table, map, private)| {
             let spans_of = |section: &Section| {
-                let span = |at: &mut u64, chunks| {
-                    Some(Span { offset: std::mem::replace(at, *at + length_of(chunks)), verified: 0.into() })
-                };
+                let span = |at: &mut u64, chunks| Some(std::mem::replace(at, *at + length_of(chunks)));
                 section.chunks.chunks(SPAN_CHUNKS).scan(section.offset, span).collect()
             };
             let spans = table.sections.iter().map(spans_of).collect();
@@ -132,10 +121,17 @@ impl CheckpointFile {
         }))
     }
 
-    /// A copy-on-write map, in which windows and addresses are changed. Only verified chunks may be read
-    /// there.
-    pub(crate) fn private(&self) -> &PrivateMap {
-        &self.private
+    /// Maps `count` words from `start` of a section on, copy on write. [`Slab::is_intact`] verifies them.
+    pub(crate) fn words<T: Word>(
+        self: &Arc<Self>,
+        section: usize,
+        start: u64,
+        count: usize,
+    ) -> Option<Slab<T>> {
+        let slab =
+            Slab::in_map(&self.private, self.table.sections[section].offset.checked_add(start)?, count)?;
+        let file = Arc::clone(self);
+        Some(slab.verified_by(move || file.bytes(section, start..start + 8 * length_u64(count)).is_some()))
     }
 
     /// The numbers of all sections of a kind, in order.
@@ -147,7 +143,7 @@ impl CheckpointFile {
     fn locate(&self, section: usize, chunk: usize) -> Option<(u64, u64)> {
         let chunks = &self.table.sections.get(section)?.chunks;
         let (last, earlier) = chunks.get(chunk / SPAN_CHUNKS * SPAN_CHUNKS..=chunk)?.split_last()?;
-        Some((self.spans[section][chunk / SPAN_CHUNKS].offset + length_of(earlier), last.length()))
+        Some((self.spans[section][chunk / SPAN_CHUNKS] + length_of(earlier), last.length()))
     }
 
     /// Asks the disk for a chunk, if it exists.
@@ -164,18 +160,13 @@ impl CheckpointFile {
 
     fn verify_chunk(&self, section: usize, chunk: usize) -> bool {
         let Some((offset, length)) = self.locate(section, chunk) else { return false };
-        let (word, bit) = (&self.spans[section][chunk / SPAN_CHUNKS].verified, 1 << (chunk % SPAN_CHUNKS));
-        if word.load(Ordering::Relaxed) & bit == 0 {
-            let sum = self.map.slice(offset, length).map(checksum::plain);
-            if sum != Some(self.table.sections[section].chunks[chunk].sum())
-                && !planted(Bug::ChunkSumsIgnored)
-            {
-                self.note_damage(offset);
-                return false;
-            }
-            word.fetch_or(bit, Ordering::Relaxed);
+        let sum = self.map.slice(offset, length).map(checksum::plain);
+        let is_valid =
+            sum == Some(self.table.sections[section].chunks[chunk].sum()) || planted(Bug::ChunkSumsIgnored);
+        if !is_valid {
+            self.note_damage(offset);
         }
-        true
+        is_valid
     }
 
     /// Records that the bytes at `offset` are unusable.
@@ -188,17 +179,24 @@ impl CheckpointFile {
     pub(crate) fn verify(&self, section: usize, helpers: Helpers) -> bool {
         let spans = self.table.sections[section].chunks.chunks(SPAN_CHUNKS).zip(&self.spans[section]);
         helpers.all(&Vec::from_iter(spans.enumerate()), |(number, (chunks, span))| {
+            let offset = **span;
             let length = length_of(chunks);
             if length >= EXTENT_BYTES && self.head.length <= memory_limit() / LOADED_SHARE {
                 // Page faults would map it in much smaller steps.
-                for extent in span.offset / EXTENT_BYTES..(span.offset + length).div_ceil(EXTENT_BYTES) {
+                for extent in offset / EXTENT_BYTES..(offset + length).div_ceil(EXTENT_BYTES) {
                     self.map.load(extent * EXTENT_BYTES..self.head.length.min((extent + 1) * EXTENT_BYTES));
                 }
             } else {
-                self.map.fetch(span.offset, length);
+                self.map.fetch(offset, length);
             }
             (0..chunks.len()).all(|chunk| self.verify_chunk(section, number * SPAN_CHUNKS + chunk))
         })
+    }
+
+    /// A whole section; `None` if it is damaged.
+    pub(crate) fn section(&self, section: usize, helpers: Helpers) -> Option<&[u8]> {
+        let Section { offset, length, .. } = self.table.sections[section];
+        self.verify(section, helpers).then(|| self.map.slice(offset, length))?
     }
 
     /// Some bytes of a section; `None` if they exceed it, or if one of their chunks is damaged.

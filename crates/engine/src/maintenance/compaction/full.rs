@@ -15,7 +15,7 @@ use crate::format::entry::Moved;
 use crate::format::keyspace::Bounds;
 use crate::format::segment_header;
 use crate::format::space::Space;
-use crate::index::{IndexKey, KeyBuffer};
+use crate::index::{IndexKey, KeyBuffer, Version};
 use crate::log::frame_writer::OwnedEntry;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -26,7 +26,7 @@ use crate::planted::{Bug, planted};
 /// Helpers take ranges of about this many versions.
 const RANGE_VERSIONS: u64 = if cfg!(test) { 16 } else { 1024 };
 /// Helpers read this many ranges or segments before the caller continues.
-const ROUND: usize = 16;
+pub(super) const ROUND: usize = 16;
 
 /// The entries that hide older ones, by subject. Compaction keeps them only if it skips segments.
 type Tombstones = BTreeMap<(Space, Vec<u8>), (u64, Moved)>;
@@ -42,6 +42,8 @@ impl Maintenance {
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
+        // The choice of the method and the walk both read the runs.
+        self.state.index.verify_runs()?;
         if damaged.is_empty() && self.sort_is_faster(inputs) {
             return self.sort(inputs, self.has_other_compacted(inputs), damaged, limiter);
         }
@@ -50,13 +52,21 @@ impl Maintenance {
         let mut tombstones =
             if damaged.is_empty() { Tombstones::new() } else { self.needed_tombstones(inputs, damaged)? };
         self.write(inputs, damaged, limiter, |output, damaged| {
-            self.write_indexed(&sources, &mut tombstones, output, damaged, limiter)
+            let live_bytes: u64 = inputs.iter().map(|input| input.live_bytes()).sum();
+            let copied_bytes = self.write_indexed(&sources, &mut tombstones, output, damaged, limiter)?;
+            self.verify_inputs(&sources, damaged, limiter)?;
+            self.state.index.verify_runs()?;
+            if copied_bytes != live_bytes {
+                output.finish()?;
+                self.verify_omissions(&sources, output, limiter)?;
+            }
+            Ok(())
         })
     }
 
     /// Whether other threads help. Background work must leave the processors to others, and reading ahead needs
     /// memory.
-    fn uses_helpers(&self, limiter: &RateLimiter<'_>) -> bool {
+    pub(super) fn uses_helpers(&self, limiter: &RateLimiter<'_>) -> bool {
         limiter.never_pauses()
             && self.state.index.current_records() >= 4 * RANGE_VERSIONS
             && self.state.log.segments.now().fits_in_memory()
@@ -95,7 +105,7 @@ impl Maintenance {
         lowers.zip(dividers.iter().cloned().map(Bound::Excluded).chain([Bound::Unbounded])).collect()
     }
 
-    /// Copies every version in the inputs that the index holds, in key order.
+    /// Copies every version in the inputs that the index holds, in key order. Returns their size in the inputs.
     fn write_indexed(
         &self,
         inputs: &Sources,
@@ -103,8 +113,9 @@ impl Maintenance {
         output: &mut Output<'_>,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         let state = &self.state;
+        let mut copied_bytes = 0;
         // All pages use the same view: the oldest snapshot at the last garbage collection.
         let oldest_snapshot = state.index.oldest_snapshot();
         let divides = damaged.is_empty() && self.uses_helpers(limiter);
@@ -114,7 +125,7 @@ impl Maintenance {
                 self.write_tombstones_before(Some((space, key)), tombstones, output, limiter)?;
                 let is_dropped =
                     state.namespaces.is_unreachable(space.keyspace(key), oldest_snapshot.sequence);
-                for (age, address) in versions.iter().map(|version| version.address).enumerate() {
+                for (age, &Version { address, bytes, .. }) in versions.iter().enumerate() {
                     let subject = space.subject(key);
                     let copy = match next_copy(subject) {
                         _ if is_dropped || (age > 0 && planted(Bug::CompactionDropsPinned)) => continue,
@@ -126,6 +137,7 @@ impl Maintenance {
                         None => self.copy_entry(address, false, Some(subject), inputs, damaged)?,
                     };
                     output.add(copy, Origin::Indexed(address), limiter)?;
+                    copied_bytes += bytes;
                 }
             }
             Ok(())
@@ -146,7 +158,8 @@ impl Maintenance {
                 }
             }
         }
-        self.write_tombstones_before(None, tombstones, output, limiter)
+        self.write_tombstones_before(None, tombstones, output, limiter)?;
+        Ok(copied_bytes)
     }
 
     fn write_tombstones_before(

@@ -29,6 +29,7 @@ mod sorted_run;
 mod source;
 mod streams;
 mod swap;
+mod verify;
 
 pub(crate) use picker::{CompactionState, GarbageLimit};
 pub use rewrite::CompactReport;

@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! - Compaction keeps every version that the index holds in the inputs, so no view in use loses data.
+//! - The inputs and the index are verified after the copy, because damage may arrive during it.
 //! - Compaction skips a damaged segment, and the log segments after it. It then keeps the tombstones that
 //!   hide older entries in the skipped segments.
 
@@ -96,7 +97,7 @@ impl Maintenance {
         let _compacting = state.exclude_compaction();
         let mut compaction_state = self.compaction_state();
         state.lifecycle.check_writable()?;
-        state.verify_checkpoint()?;
+        state.copy_hash_index()?;
         self.release_old_versions();
         self.sweep_namespaces();
         self.sweep_ranges();
@@ -278,6 +279,9 @@ impl Maintenance {
                 let copy = self.copy_entry(kept.address, kept.as_tombstone, None, &scan.sources, damaged)?;
                 output.add(copy, kept.origin(), limiter)?;
             }
+        }
+        if scan.len() > 0 {
+            self.verify_inputs(&scan.sources, damaged, limiter)?;
         }
         Ok(())
     }

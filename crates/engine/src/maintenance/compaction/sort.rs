@@ -71,7 +71,9 @@ impl Maintenance {
         let sorts = &mut compaction_state.sorts;
         let inputs = self.choose_sort(sorts)?;
         let known = sorts.damaged.len();
-        let sorted = self.sort(&inputs, true, &mut sorts.damaged, &RateLimiter::new(state, wait));
+        let limiter = RateLimiter::new(state, wait);
+        let sorted =
+            state.copy_hash_index().and_then(|()| self.sort(&inputs, true, &mut sorts.damaged, &limiter));
         state.counters.compaction_ended();
         let sorted = sorted.and_then(|_| self.commit_pending());
         state.log.reserve.replenish();

@@ -20,9 +20,9 @@ use crate::state::log_entries::any_head;
 use crate::state::store_state::StoreState;
 
 /// The read-ahead in an input.
-const FETCH_BYTES: u64 = 1 << 20;
+pub(super) const FETCH_BYTES: u64 = 1 << 20;
 /// The processor does not prefetch across pages by itself.
-const PREFETCH_BYTES: u64 = 2 << 10;
+pub(super) const PREFETCH_BYTES: u64 = 2 << 10;
 /// About this many entries share a [`Bucket`]. Their starts fill a cache line.
 const BUCKET_ENTRIES: u64 = 16;
 
@@ -78,6 +78,10 @@ impl Sources {
         let at = self.slots.partition_point(|other| *other < slot);
         self.slots.insert(at, slot);
         self.sources.insert(at, source);
+    }
+
+    pub(super) fn segments(&self) -> impl Iterator<Item = &Segment> {
+        self.sources.iter().map(|source| &*source.segment)
     }
 
     /// The input that holds an address.

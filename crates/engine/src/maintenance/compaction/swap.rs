@@ -50,10 +50,12 @@ impl Maintenance {
         let retention_watermark = state.batches.oldest_or_next();
         let removed: Vec<Arc<Segment>> = inputs.iter().cloned().chain(unused).collect();
         let removed_ids: Vec<SegmentId> = removed.iter().map(|segment| segment.id).collect();
+        output.moved.verify();
+        let verified = state.index.verify_garbage();
         // The entries that hide the omitted versions may be at level `Os`. They must be durable before those
         // versions are removed, or a power cut would lose both. The time by which entries have expired must
         // be durable too.
-        if let Err(error) = self.committer.run(Job::Sync) {
+        if let Err(error) = verified.and_then(|()| self.committer.run(Job::Sync)) {
             output.discard();
             return Err(error);
         }

@@ -7,25 +7,21 @@
 //! - Every view since the checkpoint gets the same answers from a replacement as from the original.
 //! - A new group has no entry that the original lacked. A new run has every value of the original hash index,
 //!   because sweeps find their keys in the runs.
-//! - The covered segments exist, because a store verifies its checkpoint before its first compaction.
+//! - The covered segments exist, because a store loads all runs and copies all groups before its first
+//!   compaction.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 
 use bytes::Bytes;
 
 use super::live_ranges_of;
-use crate::env::lock::Mutex;
 use crate::error::{Error, Result};
-use crate::format::checkpoint::{CoveredSegment, SectionKind};
+use crate::format::checkpoint::SectionKind;
 use crate::format::range::RangeKey;
 use crate::format::segment_header;
 use crate::format::space::Space;
-use crate::index::{
-    Entries, GroupBuilder, IndexKey, KeyBuffer, Run, ScannedEntries, ScannedEntry, VersionKind,
-};
+use crate::index::{Entries, GroupBuilder, Run, ScannedEntries, VersionKind};
 use crate::log::checkpoint::reader::CheckpointFile;
-use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::state::log_entries::LogEntries;
 use crate::state::namespaces::DROPPED;
 
@@ -33,7 +29,7 @@ use crate::state::namespaces::DROPPED;
 #[derive(Debug)]
 pub(super) struct Replacement {
     groups: BTreeMap<u64, Bytes>,
-    runs: Mutex<Vec<Run>>,
+    runs: Vec<Run>,
 }
 
 impl Replacement {
@@ -48,7 +44,10 @@ impl Replacement {
         let (mut scanned, mut swept, mut dropped) =
             (ScannedEntries::new(entries.scratch()), Vec::new(), BTreeSet::new());
         for covered in file.table.segments.iter().filter(|covered| covered.end > segment_header::LENGTH) {
-            scan(file, covered, entries, &mut |space, key, entry| {
+            let gone = || Error::damaged(&file.path, 0, "the file has changed; open the store again");
+            let segment = entries.segments.get(covered.id).ok_or_else(gone)?;
+            let unreadable = "this frame cannot be read, and the checkpoint that covers it is damaged too";
+            entries.scan(&segment, covered.end, unreadable, &mut |space, key, entry| {
                 if space == Space::System && entry.kind != VersionKind::Tombstone {
                     swept.extend(RangeKey::decode(key).filter(|range| !live_ranges.contains(&range.id)));
                     dropped.extend(key.strip_prefix(DROPPED).and_then(<[u8]>::first_chunk::<4>).copied());
@@ -76,55 +75,18 @@ impl Replacement {
             }
             true
         });
-        Ok(Self { runs: Mutex::new(runs.filter(|_| all_fit).ok_or_else(mismatch)?), groups: groups.finish() })
+        Ok(Self { runs: runs.filter(|_| all_fit).ok_or_else(mismatch)?, groups: groups.finish() })
     }
 
     pub(super) fn group(&self, number: u64) -> Option<Bytes> {
         self.groups.get(&number).cloned()
     }
 
-    pub(super) fn take_run(&self, space: Space) -> Option<Run> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner).get_mut(space as usize).map(std::mem::take)
+    pub(super) fn take_run(&mut self, space: Space) -> Option<Run> {
+        self.runs.get_mut(space as usize).map(std::mem::take)
     }
-}
 
-/// Verifies the covered frames of a segment, and calls `visit` with their entries.
-fn scan(
-    file: &CheckpointFile,
-    covered: &CoveredSegment,
-    entries: &LogEntries,
-    visit: &mut dyn FnMut(Space, &[u8], ScannedEntry),
-) -> Result<()> {
-    let gone = || Error::damaged(&file.path, 0, "the file has changed; open the store again");
-    let segment = entries.segments.get(covered.id).ok_or_else(gone)?;
-    let (map, io) = (segment.map()?, |e| Error::io("read", &segment.path, &e));
-    map.fetch(0, covered.end);
-    let mut frames = FrameReader::up_to(&segment, &map, entries.alignment, covered.end);
-    let mut offset = segment_header::LENGTH;
-    while offset < covered.end {
-        let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) =
-            frames.verify(offset, VerifyDepth::Keys).map_err(io)?
-        else {
-            let text = "this frame cannot be read, and the checkpoint that covers it is damaged too";
-            return Err(Error::damaged(&segment.path, offset, text));
-        };
-        let mut position = 0;
-        let visited = frames.entries(offset, &header, &mut |head, layout| {
-            let mut key_buffer = KeyBuffer::default();
-            let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
-            let (sequence, ordinal) = head
-                .moved
-                .map_or((header.rank_of(head.subject), position), |moved| (moved.sequence, moved.ordinal));
-            position += 1;
-            let (address, bytes) = (segment.address(layout.start), head.disk_bytes(layout));
-            visit(
-                space,
-                key,
-                ScannedEntry { address, sequence, ordinal, bytes, kind: VersionKind::of(head) },
-            );
-        });
-        visited.map_err(io)?;
-        offset += header.frame_length();
+    pub(super) fn free_runs(&mut self) {
+        self.runs.clear();
     }
-    Ok(())
 }

@@ -1,24 +1,24 @@
-//! Serves the large sections of a checkpoint to the index, and verifies each part at its first use.
+//! Serves the large sections of a checkpoint to the index, and verifies each part as it hands it out.
 //!
 //! Invariant: the index gets no damaged byte. A [replacement](super::replacement) from the log takes the place
 //! of a damaged part. If the log is damaged too, the store fails before the index learns of the loss.
 
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 
 use super::replacement::Replacement;
 use crate::env::Helpers;
-use crate::env::lock::OnceLock;
-use crate::error::{Error, Result};
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::error::Error;
 use crate::format::checkpoint::SectionKind;
 use crate::format::space::Space;
-use crate::index::{GroupBuilder, Groups, Run, Runs, TableHeader};
+use crate::index::{Entries, GroupBuilder, Groups, Run, Runs, TableHeader};
 use crate::log::checkpoint::reader::CheckpointFile;
 use crate::maintenance::mapped_runs::{SPACES, runs_of_checkpoint};
 use crate::open::load::with_advice;
 use crate::state::log_entries::LogEntries;
-use crate::state::store_state::StoreState;
 
 /// The hash index and the runs in a checkpoint.
 #[derive(Debug)]
@@ -30,8 +30,9 @@ pub(in crate::open) struct IndexSource {
     pub(super) secret: u64,
     pub(super) entries: LogEntries,
     pub(super) helpers: Helpers,
-    replacement: OnceLock<Result<Replacement>>,
-    store: OnceLock<Weak<StoreState>>,
+    replacement: Mutex<Option<Replacement>>,
+    /// Whether the index has all its runs. The lock of `replacement` orders its accesses.
+    are_runs_loaded: AtomicBool,
 }
 
 impl IndexSource {
@@ -46,14 +47,20 @@ impl IndexSource {
         let (slots, sections) = (file.of_kind(SectionKind::Slots).next()?, &file.table.sections);
         let is_consistent = header.groups()? == sections[slots].chunks.len() as u64
             && sections.iter().all(|section| section.shape[0] <= section.length);
-        let (replacement, store) = (OnceLock::new(), OnceLock::new());
-        is_consistent.then_some(Self { file, header, slots, secret, entries, helpers, replacement, store })
+        is_consistent.then_some(Self {
+            file,
+            header,
+            slots,
+            secret,
+            entries,
+            helpers,
+            replacement: Mutex::default(),
+            are_runs_loaded: AtomicBool::new(false),
+        })
     }
 
-    /// Reports later losses to this store. Fails if the open has met one.
-    pub(in crate::open) fn attach(&self, store: &Arc<StoreState>) -> Result<()> {
-        self.store.get_or_init(|| Arc::downgrade(store));
-        self.replacement.get().and_then(|built| built.as_ref().err()).cloned().map_or(Ok(()), Err)
+    fn replacement(&self) -> MutexGuard<'_, Option<Replacement>> {
+        self.replacement.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn intact_group(&self, number: u64) -> Option<Bytes> {
@@ -67,35 +74,46 @@ impl IndexSource {
             .filter(|group| self.intact_group(*group).is_none())
     }
 
-    /// Takes a part of the replacement, which the first caller builds. Without that part, the store fails.
+    /// Takes a part of the replacement. Builds a new one if it lacks the part, because damage can spread. If that
+    /// fails, the store fails.
     #[cold]
-    fn replace<T>(&self, part: impl FnOnce(&Replacement) -> Option<T>) -> Option<T> {
+    fn replace<T>(&self, part: impl Fn(&mut Replacement) -> Option<T>) -> Option<T> {
         self.file.note_damage(0);
-        let built = self.replacement.get_or_init(|| {
-            let groups = GroupBuilder::new(self.secret, self.header, self.damaged_groups());
-            Replacement::build(&self.file, &self.entries, groups).map_err(with_advice)
-        });
-        let part = built.as_ref().ok().and_then(part);
-        if part.is_none()
-            && let Some(store) = self.store.get().and_then(Weak::upgrade)
-        {
-            let changed = || Error::damaged(&self.file.path, 0, "the file has changed; open the store again");
-            store.lifecycle.fail(built.as_ref().err().cloned().unwrap_or_else(changed));
+        let scratch = self.entries.scratch();
+        let mut replacement = self.replacement();
+        scratch.check().ok()?;
+        if let Some(part) = replacement.as_mut().and_then(&part) {
+            return Some(part);
         }
-        part
+        let groups = GroupBuilder::new(self.secret, self.header, self.damaged_groups());
+        let built = Replacement::build(&self.file, &self.entries, groups).map_err(with_advice);
+        let taken = built.and_then(|mut built| {
+            if self.are_runs_loaded.load(Ordering::Relaxed) {
+                built.free_runs();
+            }
+            let changed = || Error::damaged(&self.file.path, 0, "the file has changed; open the store again");
+            part(replacement.insert(built)).ok_or_else(changed)
+        });
+        taken.map_err(|error| scratch.report(error)).ok()
     }
 
-    /// Frees the new run of a space whose runs are loaded.
-    fn free_replacement(&self, space: Space) {
-        if let Some(Ok(replacement)) = self.replacement.get() {
-            replacement.take_run(space);
-        }
+    /// Whether all groups are valid. Reads them in long requests.
+    fn are_groups_intact(&self) -> bool {
+        let Some(mut rest) = self.file.section(self.slots, self.helpers) else { return false };
+        (0..).zip(self.file.table.sections[self.slots].chunks.iter()).all(|(number, chunk)| {
+            let group = usize::try_from(chunk.length()).ok().and_then(|length| rest.split_off(..length));
+            group.is_some_and(|bytes| self.header.is_group(number, bytes))
+        })
     }
 
     fn intact_runs(&self, space: Space) -> Option<Vec<Run>> {
         let (file, kind) = (&self.file, kind_of(space));
-        let is_intact = file.of_kind(kind).all(|section| file.verify(section, self.helpers));
-        let runs = is_intact.then(|| runs_of_checkpoint(file, kind))??;
+        let sections: Vec<_> =
+            file.of_kind(kind).map(|section| file.section(section, self.helpers)).collect::<Option<_>>()?;
+        let runs = runs_of_checkpoint(file, kind)?;
+        if runs.iter().zip(sections).any(|(run, bytes)| run.layout().has_zeroed_sector(bytes)) {
+            return None;
+        }
         // Records from older releases lack the flag for values without a deadline. If no key has a deadline,
         // merges need not read the log to find out.
         let pairs =
@@ -121,10 +139,12 @@ impl Groups for IndexSource {
     }
 
     fn verify(&self) {
-        if !self.file.verify(self.slots, self.helpers) || self.damaged_groups().next().is_some() {
+        if !self.are_groups_intact() {
             self.replace(|_| Some(()));
         }
-        Space::ALL.into_iter().for_each(|space| self.free_replacement(space));
+        let mut replacement = self.replacement();
+        self.are_runs_loaded.store(true, Ordering::Relaxed);
+        replacement.iter_mut().for_each(Replacement::free_runs);
     }
 }
 
@@ -139,7 +159,9 @@ impl Runs for IndexSource {
         let Some(runs) = self.intact_runs(space) else {
             return Vec::from_iter(self.replace(|replacement| replacement.take_run(space)));
         };
-        self.free_replacement(space);
+        if let Some(replacement) = &mut *self.replacement() {
+            drop(replacement.take_run(space));
+        }
         runs
     }
 }

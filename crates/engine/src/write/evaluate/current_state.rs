@@ -9,7 +9,9 @@ use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::entry::Subject;
 use crate::index::{IndexKey, KeyBuffer, Version};
 use crate::log::frame_writer::OwnedSubject;
+use crate::log::payload::PayloadRef;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
+use crate::options::VerifyReads;
 use crate::value::Value;
 use crate::write::batch::{Contents, Expect, Operation};
 use crate::write::item::ItemValue;
@@ -223,7 +225,8 @@ impl<'g> Evaluation<'g> {
                     self.state.payload_at(version, subject)
                 })?;
                 self.count_read(payload.length())?;
-                read(&payload.value()?)
+                // The result may be written under a new checksum.
+                read(&PayloadRef { policy: VerifyReads::Always, ..payload }.value()?)
             }
         })
     }

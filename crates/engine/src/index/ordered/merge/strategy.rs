@@ -36,12 +36,33 @@ pub(crate) enum Abort {
     TooManyReads,
     /// The order depends on a damaged entry in the run with this number.
     Damaged(usize),
-    /// See [`MergeFilter::is_stopped`].
+    /// See [`MergeFilter::is_stopped`]. A damaged run stops the merge too, and the store with it.
     Stopped,
 }
 
 /// Merges runs, newest first. Fails only with [`Abort::Damaged`] or [`Abort::Stopped`].
 pub(crate) fn merge(
+    runs: &[Arc<Run>],
+    keys: &impl Keys,
+    filter: &impl MergeFilter,
+    scope: Scope,
+) -> Result<Merged, Abort> {
+    // The methods rely on sorted inputs, and damage may also arrive while they run.
+    verify(runs, keys)?;
+    let merged = by_best_method(runs, keys, filter, scope)?;
+    verify(runs, keys)?;
+    Ok(merged)
+}
+
+fn verify(runs: &[Arc<Run>], keys: &impl Keys) -> Result<(), Abort> {
+    if runs.iter().all(|run| run.is_intact()) {
+        return Ok(());
+    }
+    keys.scratch().report_damage();
+    Err(Abort::Stopped)
+}
+
+fn by_best_method(
     runs: &[Arc<Run>],
     keys: &impl Keys,
     filter: &impl MergeFilter,

@@ -8,18 +8,22 @@
 //! Invariant: [`RunLayout`] locates every array, and the loader reads no array outside the run. The loader
 //! also checks the arrays against each other, so a run from a file cannot point outside itself.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::sorted_run::{BLOCK, Block, Run};
-use crate::env::{PrivateMap, Scratch, Slab};
+use crate::env::Scratch;
 use crate::format::align_up;
 use crate::format::bytes::length_u64;
+use crate::log::checkpoint::reader::CheckpointFile;
 
 /// Arrays begin on a cache line.
 const ALIGN: u64 = ALIGN_BYTES as u64;
 const ALIGN_BYTES: usize = 64;
 /// The number of words that are written at a time.
 const WORDS_AT_ONCE: usize = 4096;
+/// The smallest sector of a disk.
+const SECTOR_BYTES: usize = 512;
 
 /// The lengths of the arrays of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +65,13 @@ impl RunLayout {
         let is_possible =
             self.records <= 1 << 40 && self.arena_bytes <= 1 << 32 && self.prefix_bytes <= 1 << 16;
         is_possible.then(|| self.offsets().end)
+    }
+
+    /// Whether a sector among the entry pointers of a run is zero. Earlier releases could give it a valid checksum.
+    pub(crate) fn has_zeroed_sector(self, run: &[u8]) -> bool {
+        let start = self.offsets().pointers;
+        let word = |offset| run.get(usize::try_from(offset).ok()?..)?.first_chunk();
+        (start..start + 8 * self.records).step_by(SECTOR_BYTES).any(|offset| word(offset) == Some(&[0; 8]))
     }
 
     /// The offset from which the run is read into memory. The bytes before it are mapped.
@@ -109,12 +120,12 @@ impl Run {
         Ok(())
     }
 
-    /// Loads the run that starts at `offset` of `map`. `rest` has its bytes from [`RunLayout::read_from`] on.
-    /// Returns `None` if the arrays are inconsistent.
+    /// Loads the run in a section. `rest` has its bytes from [`RunLayout::read_from`] on. Returns `None` if the
+    /// arrays are inconsistent.
     pub(crate) fn of_checkpoint(
         layout: RunLayout,
-        map: &PrivateMap,
-        offset: u64,
+        file: &Arc<CheckpointFile>,
+        section: usize,
         rest: &[u8],
     ) -> Option<Self> {
         let records = usize::try_from(layout.records).ok()?;
@@ -127,8 +138,8 @@ impl Run {
             Some(part(from, 8 * count)?.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)))
         };
         let run = Self {
-            key_words: Slab::<u64>::in_map(map, offset, records)?,
-            pointers: Slab::<AtomicU64>::in_map(map, offset.checked_add(offsets.pointers)?, records)?,
+            key_words: file.words(section, 0, records)?,
+            pointers: file.words(section, offsets.pointers, records)?,
             fences: words(offsets.fences, layout.blocks())?.collect(),
             blocks: words(offsets.blocks, layout.blocks())?.map(Block::of_word).collect(),
             samples: words(offsets.samples, layout.blocks().div_ceil(BLOCK as u64))?.collect(),

@@ -11,7 +11,6 @@
 use std::cell::Cell as Flag;
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};
-use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
 use super::key_source::{Keys, Missing};
 use super::partial_key::PartialKey;
@@ -340,6 +339,19 @@ impl Run {
             .find_map(|block| self.exchange(self.candidates(block, rest), from, to))
     }
 
+    /// The record with this address and the partial key of `key`. Does not read the log, and so may miss it among
+    /// blocks with equal or inexact fences.
+    pub(crate) fn locate(&self, key: &[u8], address: Address) -> Option<usize> {
+        let rest = key.strip_prefix(&*self.prefix)?;
+        let below = self.fences_below(rest);
+        (below.saturating_sub(1)..self.blocks.len().min(below + 1)).find_map(|block| {
+            let record =
+                self.candidates(block, rest).find(|record| self.pointer(*record).address() == address)?;
+            let partial_key = PartialKey::of(rest.strip_prefix(self.prefix_of_block(block))?);
+            (self.partial_key(record) == partial_key).then_some(record)
+        })
+    }
+
     /// Like [`Self::relocate`], but searches only a few records from `first` on.
     #[inline]
     pub(crate) fn relocate_near(&self, first: usize, from: Address, to: Address) -> Option<usize> {
@@ -363,14 +375,9 @@ impl Run {
 
     fn exchange(&self, candidates: Range<usize>, from: Address, to: Address) -> Option<usize> {
         debug_assert!(candidates.len() <= BLOCK, "at most one block");
-        candidates.into_iter().find(|&record| {
-            let pointer = self.pointer(record);
-            // Relocations hold the lock of the list, so the pointer cannot change in between. The
-            // compare-exchange would fail if it did.
-            pointer.address() == from
-                && self.pointers[record]
-                    .compare_exchange(pointer.bits(), pointer.moved(to).bits(), AcqRel, Acquire)
-                    .is_ok()
-        })
+        let record = candidates.into_iter().find(|record| self.pointer(*record).address() == from)?;
+        // Relocations hold the lock of the list, so the pointer cannot change in between.
+        let pointer = self.pointer(record);
+        self.pointers.replace(record, pointer.bits(), pointer.moved(to).bits()).then_some(record)
     }
 }

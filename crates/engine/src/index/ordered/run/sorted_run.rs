@@ -120,6 +120,12 @@ impl Run {
         (0..self.len()).map(|record| self.pointer(record).address())
     }
 
+    /// See [`Slab::is_intact`].
+    #[inline]
+    pub(crate) fn is_intact(&self) -> bool {
+        self.key_words.is_intact() && self.pointers.is_intact()
+    }
+
     /// Declares that no value in the run has a deadline.
     pub(crate) fn without_deadlines(self) -> Self {
         Self { is_permanent: true, ..self }

@@ -1,0 +1,80 @@
+//! Verifies the arrays of the index that are in files, and compares single keys with the log.
+//!
+//! Invariant: damage in an array is reported to the [`Scratch`](crate::env::Scratch), which stops the store.
+
+use super::entries::Entries;
+use super::ordered::{RecordKind, record_kind};
+use super::rebuild::ScannedEntry;
+use super::state::Index;
+use super::version::View;
+use crate::error::Result;
+use crate::format::space::Space;
+
+impl<E: Entries> Index<E> {
+    /// Verifies all runs. Also fails after any earlier damage, like the next two methods.
+    pub(crate) fn verify_runs(&self) -> Result<()> {
+        let is_intact = |space| self.ordered(space).all().iter().all(|run| run.is_intact());
+        if !Space::ALL.into_iter().all(is_intact) {
+            self.entries.scratch().report_damage();
+        }
+        self.entries.scratch().check()
+    }
+
+    pub(crate) fn verify_deadlines(&self) -> Result<()> {
+        for live_keys in [Self::live_keys, Self::named_live_keys] {
+            let frozen = live_keys(self).freeze(std::iter::empty());
+            if !frozen.is_intact() {
+                self.entries.scratch().report_damage();
+            }
+        }
+        self.entries.scratch().check()
+    }
+
+    /// Verifies the garbage queue. Commits continue between its chunks.
+    pub(crate) fn verify_garbage(&self) -> Result<()> {
+        let count = self.writer().chunk_count();
+        // Backwards, because a collection moves the chunks to the front.
+        for number in (0..count).rev() {
+            self.writer().verify_chunk(number);
+        }
+        self.writer().verify_address_index();
+        self.entries.scratch().check()
+    }
+
+    /// Whether both indexes give `expected` as the live entry of a key, or none. The view must be pinned, and no
+    /// entry may move. Seldom reads the log for a live key.
+    pub(crate) fn agrees_on(
+        &self,
+        space: Space,
+        key: &[u8],
+        expected: Option<&ScannedEntry>,
+        view: View,
+    ) -> bool {
+        let hash = space.hash(key);
+        let Some(entry) = expected else {
+            return match space {
+                Space::System => self.get_system(key, hash).is_none(),
+                _ => {
+                    self.find(space, key, hash, view).is_none() && self.find_older(space, key, view).is_none()
+                }
+            };
+        };
+        let is_hashed = self.is_newest(space, key, hash, entry.address)
+            || self.find(space, key, hash, view).is_some_and(|found| found.address == entry.address);
+        is_hashed && self.is_in_runs(space, key, entry, view)
+    }
+
+    /// Whether the runs have the record of a value, with the right flags.
+    fn is_in_runs(&self, space: Space, key: &[u8], entry: &ScannedEntry, view: View) -> bool {
+        let ordered = self.ordered(space);
+        let kinds = [RecordKind::Expiring, record_kind(entry.kind)];
+        match ordered.all().iter().find_map(|run| Some(run.pointer(run.locate(key, entry.address)?))) {
+            Some(pointer) if !kinds.contains(&pointer.record_kind()) => false,
+            Some(pointer) if !pointer.same_as_before() => true,
+            _ if space == Space::System => {
+                ordered.versions(key, &self.keys_of(space)).contains(&entry.address)
+            }
+            _ => self.find_older(space, key, view).is_some_and(|found| found.address == entry.address),
+        }
+    }
+}
