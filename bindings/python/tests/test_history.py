@@ -42,6 +42,19 @@ def test_snapshots_and_transactions_show_no_expired_key(db: pentad.Store) -> Non
     assert db["gone"] == b"anew"
 
 
+def test_a_watch_reports_the_expiries_since_its_snapshot(db: pentad.Store) -> None:
+    """A copy that was listed and then watched kept a key that expired in between."""
+    for ttl in (0.5, 4, 30):
+        db.put("pass", b"1", ttl=ttl)
+        snapshot = db.snapshot()
+        if "pass" in snapshot:
+            break
+    until("the key expires", lambda: "pass" not in db)
+    event = db.watch(start=snapshot.sequence + 1).poll(60)
+    assert event is not None
+    assert [(change.key, change.kind) for change in event.changes] == [(b"pass", "expire")]
+
+
 def test_a_new_or_restarted_node_serves_snapshots_and_transactions(tmp_path: Path) -> None:
     """A node without a history refused to read its newest commit, until someone wrote."""
     command, address = the_command(), f"127.0.0.1:{free_port()}"

@@ -121,8 +121,8 @@ impl AsyncStore {
 
     /// The changes to some keys, from a retained commit on, or from now on.
     ///
-    /// If `from` is the commit after an open snapshot of this store, the watch reports every expiry since that
-    /// snapshot. For this it first reads the deadlines of its keys, and keeps them in memory.
+    /// If `from` is the commit after an open snapshot of this store, the watch also reports the keys that have
+    /// expired since, unless a later commit writes them. It first reads their deadlines, and keeps them in memory.
     pub async fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<AsyncWatch> {
         self.watch_with(WatchRequest { filter, from: from.into(), ..WatchRequest::default() }).await
     }
@@ -166,8 +166,8 @@ impl Store {
 
     /// The changes to some keys, from a retained commit on, or from now on.
     ///
-    /// If `from` is the commit after an open snapshot of this store, the watch reports every expiry since that
-    /// snapshot. For this it first reads the deadlines of its keys, and keeps them in memory.
+    /// If `from` is the commit after an open snapshot of this store, the watch also reports the keys that have
+    /// expired since, unless a later commit writes them. It first reads their deadlines, and keeps them in memory.
     pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<Watch> {
         Ok(wait(self.0.watch(filter, from))?.0)
     }

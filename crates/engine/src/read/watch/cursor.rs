@@ -237,10 +237,11 @@ impl Watch {
         (self.next, self.expiries) = position;
         loop {
             self.state.lifecycle.check_open()?;
+            // Read first, or a commit could overtake an expiry that is logged between the two reads.
+            let newest = self.state.published.sequence();
             if let Some(expired) = self.take_expired()? {
                 return Ok(Some(expired));
             }
-            let newest = self.state.published.sequence();
             if let Some(by) = self.state.namespaces.dropped_by(self.keyspace)
                 && by <= self.next.min(newest)
             {
