@@ -113,6 +113,13 @@ impl Group {
                 }
             }
             let id = NodeId(me.now().node_id);
+            let seconds = view.store().clock_offset().as_secs();
+            if seconds > 0 {
+                tracing::warn!(
+                    seconds,
+                    "the time of this cluster stays ahead of the wall clock; if you set that clock forward, keys expire early"
+                );
+            }
             let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
             let lost_entries = LostEntries::load(log.clone())
                 .map_err(|error| Error::new(kind_of(&error), format!("cannot read the Raft log: {error}")))?;
