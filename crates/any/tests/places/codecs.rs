@@ -46,7 +46,7 @@ fn json_takes_exactly_the_depth_that_it_can_read() {
 fn keys_keep_their_types_inside_tagged_enums_and_flattened_fields() {
     #[derive(Clone, Debug, Deserialize, Serialize)]
     struct Maps {
-        numbers: BTreeMap<i32, f64>,
+        numbers: BTreeMap<i32, f32>,
         flags: BTreeMap<bool, Option<char>>,
         texts: BTreeMap<String, u8>,
     }
@@ -62,7 +62,7 @@ fn keys_keep_their_types_inside_tagged_enums_and_flattened_fields() {
     }
     for texts in [&["tea"][..], &["7", "007", "true", "1e3", "", "7\n", "\"7\""]] {
         let maps = Maps {
-            numbers: [(-1, 0.1), (7, 2.0)].into(),
+            numbers: [(-1, 0.1), (7, 7.038531e-26)].into(),
             flags: [(false, None), (true, Some('7'))].into(),
             texts: texts.iter().map(|text| (text.to_string(), 1)).collect(),
         };

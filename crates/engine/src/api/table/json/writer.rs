@@ -3,14 +3,16 @@
 use std::io::{self, Write};
 
 use serde::Serialize;
-use serde_json::ser::{Formatter, Serializer};
+use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 
 use super::reader::is_scalar;
 
 /// The limit of `serde_json`'s parser.
 const DEPTH_MAX: u32 = 127;
+/// Inside a tagged enum, serde reads an `f32` by way of `f64`. The shortest text of this number then rounds to its neighbour.
+const ROUNDS_TWICE: f32 = 7.038531e-26;
 
-/// Returns the bytes of `serde_json::to_vec`, with one exception. JSON quotes every key, so if a value has keys such
+/// Writes compact JSON. JSON quotes every key, so if a value has keys such
 /// as `7` beside keys such as `"7"`, the texts get an escape: `"\u0037"`.
 pub(crate) fn write<V: Serialize>(value: &V) -> serde_json::Result<Vec<u8>> {
     let mut format = Format::default();
@@ -52,6 +54,13 @@ impl Format {
 }
 
 impl Formatter for &mut Format {
+    fn write_f32<W: Write + ?Sized>(&mut self, out: &mut W, number: f32) -> io::Result<()> {
+        if number.abs() == ROUNDS_TWICE {
+            return CompactFormatter.write_f64(out, number.into());
+        }
+        CompactFormatter.write_f32(out, number)
+    }
+
     fn begin_array<W: Write + ?Sized>(&mut self, out: &mut W) -> io::Result<()> {
         self.open(out, b'[')
     }
