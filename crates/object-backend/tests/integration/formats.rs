@@ -108,6 +108,17 @@ fn every_format_opens_whole_and_compact_upgrades_it() {
     }
 }
 
+/// The command wrote this image in the layout of `2ee27d15`: a key that has expired, and then one for 100 years.
+#[test]
+fn an_image_with_a_sweep_watermark_opens_whole() {
+    let (directory, url) = place();
+    copy_tree(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v3-swept"), directory.path());
+    assert_eq!(options().verify(&url).unwrap().sequence, 2);
+    let store = options().open(&url).unwrap();
+    assert_eq!(["gone", "lasting"].map(|key| get(&*store.keyspace(), key)), [None, Some("2".into())]);
+    assert_eq!(store.put_batch(&pairs("next")).unwrap(), 3);
+}
+
 #[test]
 fn a_new_store_has_the_contents_of_the_newest_image() {
     let (directory, url) = place();
