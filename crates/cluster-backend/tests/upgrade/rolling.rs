@@ -222,6 +222,13 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
 
     drop(nodes);
     let mut command = Command::new(old.program);
-    let refused = command.arg("--store").arg(directory.join("1")).args(["get", "last"]).output().unwrap();
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("newer"), "{refused:?}");
+    let read = command.arg("--store").arg(directory.join("1")).args(["get", "last"]).output().unwrap();
+    let version = Command::new(old.program).arg("--version").output().unwrap().stdout;
+    let version = String::from_utf8_lossy(&version);
+    let predates_bundles = version.contains("0.1.0") || version.contains("2dd466f");
+    if predates_bundles {
+        assert!(String::from_utf8_lossy(&read.stderr).contains("newer"), "{read:?}");
+    } else {
+        assert_eq!(read.stdout, b"write", "{read:?}");
+    }
 }
