@@ -118,7 +118,7 @@ const ALL: Suite = Suite {
         &[BUILD_ALL],
         OWN_PROGRAMS,
     ],
-    duration: "about 45 minutes",
+    duration: "about an hour",
 };
 
 const SLOW: Suite = Suite { stages: &[&[FETCH], &[BUILD_ALL], OTHER_PROGRAMS], duration: "about an hour" };
