@@ -145,11 +145,6 @@ const OWN_PROGRAMS: &[Step] = &[
         remedy: "a file is outside its crate, only tests use some code, or a new release of a dependency needs a pin",
         check: packages::check,
     },
-    Step {
-        name: "soak",
-        remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
-        check: soak::check,
-    },
     LOOM,
     Step {
         name: "cargo-add",
@@ -168,6 +163,12 @@ const OWN_PROGRAMS: &[Step] = &[
         check: examples::check,
     },
     Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
+    // Last, because its large batch times out on a busy machine.
+    Step {
+        name: "soak",
+        remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
+        check: soak::check,
+    },
 ];
 
 const OTHER_PROGRAMS: &[Step] = &[
