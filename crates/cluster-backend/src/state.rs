@@ -32,6 +32,8 @@ pub(crate) struct NodeState {
     pub(crate) limits: Limits,
     /// Set when the node belongs to a cluster.
     pub(crate) group: watch::Sender<Option<Group>>,
+    /// Held while the group starts. An invitation may arrive during the start of the node.
+    pub(crate) starting: tokio::sync::Mutex<()>,
     /// The time that the disk needed for appends to the Raft log.
     pub(crate) appends: Arc<Durations>,
 }
@@ -58,8 +60,12 @@ impl NodeState {
         Ok(peers::channel(address, |address| self.host.peers.channel(address))?)
     }
 
-    /// Starts the Raft group with the present id of the node.
+    /// Starts the Raft group with the present id of the node, unless it runs already.
     pub(crate) async fn start_group(&self) -> Result<Group> {
+        let _starting = self.starting.lock().await;
+        if self.group.borrow().is_some() {
+            return self.group();
+        }
         let must_have_log = self.me.now().stage == Stage::Member;
         let (directory, me) = (Arc::clone(&self.directory), Arc::clone(&self.me));
         let appends = Arc::clone(&self.appends);

@@ -66,7 +66,7 @@ impl Membership {
     pub(crate) async fn become_member(&self) -> Result<()> {
         // Any other node has synced the vote of its leader by now.
         if self.node.me.now().stage == Stage::Founding {
-            self.own_group().await?.sync_first_entry().await?;
+            self.node.start_group().await?.sync_first_entry().await?;
         }
         self.node.me.change(|me| {
             me.stage = Stage::Member;
@@ -128,9 +128,7 @@ impl Membership {
             }
             Ok(())
         })?;
-        if self.node.group.borrow().is_none() {
-            self.node.start_group().await?;
-        }
+        self.node.start_group().await?;
         if is_new {
             tracing::info!(node = me.node_id, "the node has joined the cluster");
         }
@@ -191,7 +189,7 @@ impl Membership {
         }
         if me.stage == Stage::Founding && me.founders == addresses {
             // An earlier attempt may have finished except for this last step.
-            let group = self.own_group().await?;
+            let group = self.node.start_group().await?;
             if group.is_used().await? {
                 return self.become_member().await;
             }
@@ -233,7 +231,7 @@ impl Membership {
                 becomes_voter: true,
             });
         }
-        let group = self.own_group().await?;
+        let group = self.node.start_group().await?;
         if !group.is_used().await? {
             group.initialize(members).await?;
         }
@@ -252,14 +250,6 @@ impl Membership {
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
         Ok(())
-    }
-
-    /// The Raft group; starts it if necessary.
-    async fn own_group(&self) -> Result<Group> {
-        match self.node.group() {
-            Ok(group) => Ok(group),
-            Err(_) => self.node.start_group().await,
-        }
     }
 
     /// Invites the node at `address` as member `id` of this cluster. Returns its identity.

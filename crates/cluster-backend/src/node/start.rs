@@ -72,11 +72,21 @@ impl NodeBuilder {
         directory: Arc<GroupDirectory>,
         me: Arc<LocalNode>,
     ) -> Result<Arc<RaftBackend>> {
-        let (timing, mut limits, (group, appends)) = (self.timing, self.limits, Default::default());
+        let (timing, mut limits) = (self.timing, self.limits);
+        let (group, starting, appends) = Default::default();
         // A store that compresses writes other bytes than the log has.
         limits.log.one_copy &= self.compression == Compression::None;
         me.peers.get_or_init(|| Arc::clone(&host.peers));
-        RaftBackend::start(Arc::new(NodeState { host, me, directory, timing, limits, group, appends }))
+        RaftBackend::start(Arc::new(NodeState {
+            host,
+            me,
+            directory,
+            timing,
+            limits,
+            group,
+            starting,
+            appends,
+        }))
     }
 
     /// Founds, joins or resumes a cluster, and starts the background tasks.
