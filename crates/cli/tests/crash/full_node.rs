@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use pentad_testkit::{Process, until};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 use crate::disk::{ELSEWHERE, free_bytes, import_without_end, on_a_small_disk};
 use crate::support::Sandbox;
@@ -32,6 +33,15 @@ fn fill_up(sandbox: &Sandbox) -> PathBuf {
     let mut file = File::options().create(true).append(true).open(&filler).unwrap();
     while file.write_all(&[7; 4096]).is_ok() {}
     filler
+}
+
+/// As [`fill_up`], while `node` is paused. The file could otherwise take the reserves that the node releases.
+fn fill_up_beside(node: &Process, sandbox: &Sandbox) {
+    let pid = Pid::from_child(node);
+    kill_process(pid, Signal::STOP).unwrap();
+    waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
+    fill_up(sandbox);
+    kill_process(pid, Signal::CONT).unwrap();
 }
 
 /// Starts a node on the disk. Returns its process and its address.
@@ -68,7 +78,7 @@ fn fill_a_node() {
     };
     assert!(ask(&address, &["get", "round0/000000"]).0, "reads go on");
 
-    fill_up(&sandbox);
+    fill_up_beside(&node, &sandbox);
     thread::sleep(Duration::from_millis(100));
     assert!(node.try_wait().unwrap().is_none(), "it runs on");
     node.kill();
@@ -95,7 +105,7 @@ fn fill_a_node() {
 fn purge_on_a_full_disk() {
     let Some(elsewhere) = env::var_os(ELSEWHERE) else { return };
     let sandbox = Sandbox::new();
-    let (_node, address) = start(&sandbox);
+    let (node, address) = start(&sandbox);
     // The last segment of the store becomes longer than the ballast.
     let rows = PathBuf::from(elsewhere).join("rows.tsv");
     fs::write(&rows, (0..1_800).map(|row| format!("{row}\t{row:01000}\n")).collect::<String>()).unwrap();
@@ -105,7 +115,7 @@ fn purge_on_a_full_disk() {
         serde_json::from_slice::<serde_json::Value>(&status).unwrap()["purged"].as_u64() > Some(10)
     };
     assert!(!is_purged(), "there was free space so far");
-    fill_up(&sandbox);
+    fill_up_beside(&node, &sandbox);
     until("the log is purged", is_purged);
     println!("\nfinished: a node purged its log on a full disk");
 }

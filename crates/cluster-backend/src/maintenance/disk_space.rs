@@ -37,6 +37,7 @@ struct SpaceManager {
     reclaimed_at: Option<Instant>,
     /// The total bytes reclaimed by compaction at the last snapshot that was taken to free space.
     reclaimed_bytes: u64,
+    has_reclaim_failed: bool,
     was_low: bool,
     was_majority_low: bool,
 }
@@ -50,6 +51,7 @@ pub(crate) async fn run(membership: Arc<Membership>) {
         transferred_at: None,
         reclaimed_at: None,
         reclaimed_bytes: 0,
+        has_reclaim_failed: false,
         was_low: false,
         was_majority_low: false,
     };
@@ -115,10 +117,14 @@ impl SpaceManager {
 
     async fn reclaim(&mut self, group: &Group) {
         let space = group.space();
-        let frees_space = self.snapshot_and_purge(group).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot free disk space");
-            false
-        });
+        let reclaimed = self.snapshot_and_purge(group).await;
+        if let Err(error) = &reclaimed
+            && !self.has_reclaim_failed
+        {
+            tracing::warn!(%error, "cannot free disk space; retrying");
+        }
+        self.has_reclaim_failed = reclaimed.is_err();
+        let frees_space = reclaimed.unwrap_or(false);
         // Files disappear a little later than their last use.
         let deadline = env::now() + REMOVAL_MAX;
         while space.measure().is_ok() && space.is_low() && frees_space && env::now() < deadline {
