@@ -3,24 +3,28 @@
 //! Invariants:
 //! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the
 //!   [budget](super::call_budget). HTTP/2 flow control holds back the sender of further calls.
-//! - Replies that are ready at the same time share a message of up to 1 MiB. No message is built before the
-//!   transport asks for it, so a client that does not read occupies the memory of one message at most.
-//! - A call that has reached its deadline is dropped, even if nobody reads the replies.
+//! - Replies that are ready at the same time share a message of up to 1 MiB. One message at most waits
+//!   for the transport. Meanwhile no call starts and no read continues, so unread replies do not pile up.
+//! - Writes and turns continue even then, because other clients may wait for them.
+//! - All calls are dropped when the stream ends, or when a message stays unread for [`UNREAD_MAX`].
 //! - A reply that is too long for a message becomes a failure of its own call only.
 
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{Stream, StreamExt as _};
+use futures_util::stream::{BoxStream, FuturesUnordered};
 use pentad_client::wire::complete::{Call, Calls, Replies, Reply, call, reply};
 use pentad_client::{Failure, FailureKind, MESSAGE_BYTES_MAX};
 use prost::Message as _;
-use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 
 use super::call_budget::{Reservation, StreamBudget};
 use crate::host::spawn;
@@ -28,14 +32,16 @@ use crate::host::spawn;
 /// Maximum number of calls in progress on one stream.
 const CALLS_MAX: usize = 4_096;
 
+/// After starting this many calls, a stream lets the other streams run.
+const STARTS_PER_YIELD: usize = 256;
+
 /// Maximum bytes of replies in one message, if it has more than one reply.
 const SEND_BYTES_MAX: usize = 1 << 20;
 
 /// Longest reply. Its field header needs the rest of the message.
 const REPLY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
-/// How long replies may stay unread before the calls of a stream are dropped. Every call finishes in less
-/// time.
+/// How long replies may stay unread before the calls of a stream are dropped.
 const UNREAD_MAX: Duration = Duration::from_secs(15);
 
 /// Answers the calls of one stream.
@@ -47,14 +53,17 @@ pub(super) trait Handler: Send {
 }
 
 /// The stream of replies.
-pub(super) struct Exchange {
-    work: Arc<Mutex<Work>>,
-}
+pub(super) type Exchange = ReceiverStream<Result<Replies, Status>>;
+
+type Incoming = BoxStream<'static, Result<Calls, Status>>;
+type Outgoing = mpsc::Sender<Result<Replies, Status>>;
+type Running = FuturesUnordered<BoxFuture<'static, Reply>>;
 
 /// The state of a stream.
 struct Work {
     handler: Box<dyn Handler>,
-    incoming: Incoming,
+    /// `None` after the last message.
+    incoming: Option<Incoming>,
     budget: StreamBudget,
     /// The last message, while it waits for budget.
     entering: Option<Entering>,
@@ -62,19 +71,14 @@ struct Work {
     /// share.
     waiting: Vec<Call>,
     held: Option<Arc<Reservation>>,
-    running: FuturesUnordered<Pin<Box<dyn Future<Output = Reply> + Send>>>,
-    /// A reply that did not fit into the previous message.
-    kept: Option<Reply>,
+    reads: Running,
+    /// Writes, and requests for turns.
+    writes: Running,
+    /// The replies for the next messages.
+    finished: VecDeque<Reply>,
     is_first: bool,
     /// The final status of the stream, sent after all replies.
     end: Option<Status>,
-    /// When the transport last asked for replies.
-    asked: Instant,
-}
-
-enum Incoming {
-    Open(Box<Streaming<Calls>>),
-    Ended,
 }
 
 struct Entering {
@@ -82,31 +86,70 @@ struct Entering {
     budget: Pin<Box<dyn Future<Output = Reservation> + Send>>,
 }
 
-impl Exchange {
-    /// Creates the exchange for a stream. Call this within a Tokio runtime.
-    pub(super) fn new(handler: Box<dyn Handler>, incoming: Streaming<Calls>, budget: StreamBudget) -> Self {
-        let work = Arc::new(Mutex::new(Work {
-            handler,
-            incoming: Incoming::Open(Box::new(incoming)),
-            budget,
-            entering: None,
-            waiting: Vec::new(),
-            held: None,
-            running: FuturesUnordered::new(),
-            kept: None,
-            is_first: true,
-            end: None,
-            asked: Instant::now(),
-        }));
-        spawn(watch_for_unread(Arc::downgrade(&work), UNREAD_MAX));
-        Self { work }
-    }
+/// Starts the task of a stream. Call this within a Tokio runtime.
+pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming, budget: StreamBudget) -> Exchange {
+    let (outgoing, replies) = mpsc::channel(1);
+    let work = Work {
+        handler,
+        incoming: Some(incoming),
+        budget,
+        entering: None,
+        waiting: Vec::new(),
+        held: None,
+        reads: Running::new(),
+        writes: Running::new(),
+        finished: VecDeque::new(),
+        is_first: true,
+        end: None,
+    };
+    spawn(async move {
+        let end = tokio::select! {
+            biased;
+            () = outgoing.closed() => None,
+            end = work.serve(&outgoing) => end,
+        };
+        if let Some(status) = end {
+            // This fails only if the client has left.
+            drop(outgoing.send(Err(status)).await);
+        }
+    });
+    ReceiverStream::new(replies)
 }
 
 impl Work {
+    /// Answers all calls. Returns the final status of the stream.
+    async fn serve(mut self, outgoing: &Outgoing) -> Option<Status> {
+        loop {
+            let slot = tokio::select! {
+                biased;
+                slot = outgoing.reserve() => slot.ok()?,
+                () = self.continue_writes() => return Some(unread()),
+            };
+            match poll_fn(|context| self.poll_message(context)).await {
+                Some(replies) => slot.send(Ok(replies)),
+                None => return self.end,
+            }
+        }
+    }
+
+    /// Drives the writes for [`UNREAD_MAX`].
+    async fn continue_writes(&mut self) {
+        let mut overdue = std::pin::pin!(tokio::time::sleep(UNREAD_MAX));
+        loop {
+            tokio::select! {
+                biased;
+                Some(reply) = self.writes.next() => self.finished.push_back(reply),
+                () = &mut overdue => return,
+            }
+        }
+    }
+
     /// Starts calls as long as there are any and the limits allow it.
     fn begin(&mut self, context: &mut Context<'_>) {
-        while self.running.len() < CALLS_MAX {
+        for _ in 0..STARTS_PER_YIELD {
+            if self.calls() >= CALLS_MAX {
+                return;
+            }
             if let Some(call) = self.waiting.pop() {
                 self.run(call);
                 continue;
@@ -118,7 +161,7 @@ impl Work {
             if !self.waiting.is_empty() {
                 continue;
             }
-            let Incoming::Open(incoming) = &mut self.incoming else { return };
+            let Some(incoming) = &mut self.incoming else { return };
             match incoming.poll_next_unpin(context) {
                 Poll::Pending => return,
                 Poll::Ready(Some(Ok(calls))) => self.take(calls),
@@ -126,12 +169,15 @@ impl Work {
                 Poll::Ready(None) => self.end(None),
             }
         }
+        context.waker().wake_by_ref();
     }
 
     fn run(&mut self, call: Call) {
         let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
+        let is_turn = matches!(call.kind, Some(call::Kind::Turn(_)));
+        let running = if is_write || is_turn { &self.writes } else { &self.reads };
         let (answer, held) = (self.handler.call(call), self.held.clone());
-        self.running.push(Box::pin(async move {
+        running.push(Box::pin(async move {
             let reply = fit_into_message(answer.await, is_write);
             drop(held);
             reply
@@ -172,7 +218,7 @@ impl Work {
     }
 
     fn end(&mut self, status: Option<Status>) {
-        self.incoming = Incoming::Ended;
+        self.incoming = None;
         self.end = status;
     }
 
@@ -180,14 +226,10 @@ impl Work {
     fn ready(&mut self, context: &mut Context<'_>) -> Vec<Reply> {
         let (mut replies, mut bytes) = (Vec::new(), 0);
         while bytes < SEND_BYTES_MAX {
-            let next = match self.kept.take() {
-                Some(kept) => Poll::Ready(Some(kept)),
-                None => self.running.poll_next_unpin(context),
-            };
-            let Poll::Ready(Some(reply)) = next else { break };
+            let Some(reply) = self.next_reply(context) else { break };
             let length = reply.encoded_len();
             if !replies.is_empty() && bytes + length > SEND_BYTES_MAX {
-                self.kept = Some(reply);
+                self.finished.push_front(reply);
                 break;
             }
             bytes += length;
@@ -196,59 +238,33 @@ impl Work {
         replies
     }
 
-    fn is_idle(&self) -> bool {
-        self.running.is_empty() && self.waiting.is_empty() && self.entering.is_none() && self.kept.is_none()
+    fn next_reply(&mut self, context: &mut Context<'_>) -> Option<Reply> {
+        let mut next_of = |running: &mut Running| match running.poll_next_unpin(context) {
+            Poll::Ready(reply) => reply,
+            Poll::Pending => None,
+        };
+        self.finished.pop_front().or_else(|| next_of(&mut self.writes)).or_else(|| next_of(&mut self.reads))
     }
 
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Replies, Status>>> {
-        self.asked = Instant::now();
+    /// The number of started calls whose reply has not left.
+    fn calls(&self) -> usize {
+        self.reads.len() + self.writes.len() + self.finished.len()
+    }
+
+    /// The next message; `None` after the last one.
+    fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Replies>> {
         self.begin(context);
         let replies = self.ready(context);
         if !replies.is_empty() {
-            return Poll::Ready(Some(Ok(Replies { replies })));
+            return Poll::Ready(Some(Replies { replies }));
         }
-        if matches!(self.incoming, Incoming::Ended) && self.is_idle() {
-            return Poll::Ready(self.end.take().map(Err));
-        }
-        Poll::Pending
-    }
-
-    /// Drops all calls if no reply was read for longer than any call lasts.
-    fn abort_if_unread(&mut self, unread_max: Duration) {
-        if self.is_idle() || self.asked.elapsed() <= unread_max {
-            return;
-        }
-        (self.waiting, self.held, self.entering, self.kept) = (Vec::new(), None, None, None);
-        self.running = FuturesUnordered::new();
-        let text = format!(
-            "the stream made no progress for {} seconds: its answers were not read, or the node was at its \
-             limit of calls",
-            unread_max.as_secs()
-        );
-        self.end(Some(Failure::new(FailureKind::Overloaded, text).into()));
+        if self.incoming.is_none() && self.calls() == 0 { Poll::Ready(None) } else { Poll::Pending }
     }
 }
 
-impl Stream for Exchange {
-    type Item = Result<Replies, Status>;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        locked(&self.work).poll_next(context)
-    }
-}
-
-/// Checks regularly whether the replies of a stream are read, as long as the stream exists.
-async fn watch_for_unread(work: Weak<Mutex<Work>>, unread_max: Duration) {
-    loop {
-        tokio::time::sleep(unread_max / 3).await;
-        let Some(work) = work.upgrade() else { return };
-        locked(&work).abort_if_unread(unread_max);
-    }
-}
-
-/// After a panic in a call the state is still consistent: only that call is lost.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn unread() -> Status {
+    let text = format!("the answers of the stream were not read for {} seconds", UNREAD_MAX.as_secs());
+    Failure::new(FailureKind::Overloaded, text).into()
 }
 
 /// The reply, or a failure if it is too long for a message.

@@ -23,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::call_budget::CallBudget;
-use super::exchange::{Exchange, Handler};
+use super::exchange::{Exchange, Handler, exchange};
 use super::long_changes::fit_into_messages;
 use crate::error::failure;
 use crate::guest::{Guest, HeldViews, ViewLimits};
@@ -271,7 +271,7 @@ impl Keys for KeysService {
         request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let handler = self.session(&request);
-        Ok(Response::new(Exchange::new(handler, request.into_inner(), self.budget.of_stream())))
+        Ok(Response::new(exchange(handler, request.into_inner().boxed(), self.budget.of_stream())))
     }
 }
 

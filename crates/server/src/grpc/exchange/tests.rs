@@ -1,81 +1,102 @@
 //! Tests of an exchange without a network: its memory, and for how long it is held.
 
-use std::task::Waker;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures_util::stream;
 use pentad_client::wire::GetRequest;
+use tokio::time::sleep;
 
 use super::*;
 use crate::grpc::call_budget::CallBudget;
 
-/// Never replies.
-#[derive(Clone)]
-struct Stuck;
+const SECOND: Duration = Duration::from_secs(1);
+const MESSAGE: usize = 40 << 20;
 
-impl Handler for Stuck {
+/// Answers each call after as many seconds as its number says, and counts the answers.
+struct Delayed(Arc<AtomicUsize>);
+
+impl Handler for Delayed {
     fn check(&self, _: &Calls) -> Result<(), Failure> {
         Ok(())
     }
 
-    fn call(&self, _: Call) -> BoxFuture<'static, Reply> {
-        Box::pin(std::future::pending())
+    fn call(&self, Call { number, .. }: Call) -> BoxFuture<'static, Reply> {
+        let answers = Arc::clone(&self.0);
+        Box::pin(async move {
+            sleep(Duration::from_secs(number)).await;
+            answers.fetch_add(1, Ordering::Relaxed);
+            Reply { number, kind: None }
+        })
     }
 }
 
-fn work(budget: StreamBudget) -> Work {
-    Work {
-        handler: Box::new(Stuck),
-        incoming: Incoming::Ended,
-        budget,
-        entering: None,
-        waiting: Vec::new(),
-        held: None,
-        running: FuturesUnordered::new(),
-        kept: None,
-        is_first: true,
-        end: None,
-        asked: Instant::now(),
-    }
+/// An open stream that has received `calls`, and the count of its answers.
+fn start(calls: Vec<Call>, budget: &StreamBudget) -> (Exchange, Arc<AtomicUsize>) {
+    let incoming = stream::iter([Ok(Calls { calls, ..Calls::default() })]).chain(stream::pending());
+    let answers = Arc::default();
+    (exchange(Box::new(Delayed(Arc::clone(&answers))), incoming.boxed(), budget.clone()), answers)
 }
 
-fn message(bytes: usize) -> Calls {
+fn get(number: u64, bytes: usize) -> Call {
     let get = GetRequest { key: vec![0; bytes].into(), ..GetRequest::default() };
-    Calls {
-        calls: vec![Call { number: 1, timeout_ms: 0, kind: Some(call::Kind::Get(get)) }],
-        ..Calls::default()
-    }
+    Call { number, timeout_ms: 0, kind: Some(call::Kind::Get(get)) }
 }
 
-const MESSAGE: usize = 40 << 20;
+fn write(number: u64) -> Call {
+    Call { number, timeout_ms: 0, kind: Some(call::Kind::Write(Default::default())) }
+}
 
-#[tokio::test]
+fn budget() -> StreamBudget {
+    CallBudget::new(u32::MAX).of_stream()
+}
+
+#[tokio::test(start_paused = true)]
 async fn f24_a_message_waits_until_the_budget_allows_it() {
-    let budget = CallBudget::new(u32::MAX).of_stream();
+    let budget = budget();
     let held = budget.try_take(MESSAGE).unwrap();
-    let mut work = work(budget);
-    let mut context = Context::from_waker(Waker::noop());
-    work.take(message(MESSAGE));
-    assert!(work.poll_next(&mut context).is_pending() && work.running.is_empty(), "the budget is used up");
+    let (mut replies, answers) = start(vec![get(2, MESSAGE)], &budget);
+    sleep(3 * SECOND).await;
+    assert_eq!(answers.load(Ordering::Relaxed), 0, "the budget is used up");
     drop(held);
-    assert!(work.poll_next(&mut context).is_pending() && work.running.len() == 1);
-    assert!(work.budget.try_take(MESSAGE).is_none(), "the call holds what it takes");
+    sleep(SECOND).await;
+    assert!(budget.try_take(MESSAGE).is_none(), "the call holds its bytes");
+    replies.next().await.unwrap().unwrap();
 }
 
 /// Regression: a client that sent calls and never read the replies held its budget for ever, and blocked
 /// everybody else.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn f24_calls_with_unread_answers_release_their_budget() {
-    let mut work = work(CallBudget::new(u32::MAX).of_stream());
-    let mut context = Context::from_waker(Waker::noop());
-    work.take(message(MESSAGE));
-    assert!(work.poll_next(&mut context).is_pending());
-    work.abort_if_unread(UNREAD_MAX);
-    assert!(work.budget.try_take(MESSAGE).is_none(), "their time is not over");
-    std::thread::sleep(Duration::from_millis(2));
-    work.abort_if_unread(Duration::ZERO);
-    assert!(work.budget.try_take(MESSAGE).is_some());
-    let Poll::Ready(Some(Err(status))) = work.poll_next(&mut context) else { panic!("it goes on") };
+    let budget = budget();
+    let (mut replies, _) = start(vec![get(1, 0), get(2, MESSAGE)], &budget);
+    sleep(UNREAD_MAX).await;
+    assert!(budget.try_take(MESSAGE).is_none(), "their time is not over");
+    sleep(2 * SECOND).await;
+    assert!(budget.try_take(MESSAGE).is_some());
+    replies.next().await.unwrap().unwrap();
+    let status = replies.next().await.unwrap().unwrap_err();
     assert_eq!(Failure::from(status).kind(), FailureKind::Overloaded);
-    assert!(matches!(work.poll_next(&mut context), Poll::Ready(None)));
+    assert!(replies.next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn f35_only_the_writes_of_a_client_that_does_not_read_continue() {
+    let (mut replies, answers) = start(vec![get(1, 0), get(2, 0), write(3), write(4)], &budget());
+    sleep(5 * SECOND).await;
+    assert_eq!(answers.load(Ordering::Relaxed), 3);
+    for numbers in [&[1][..], &[3, 4, 2]] {
+        let message = replies.next().await.unwrap().unwrap();
+        assert_eq!(Vec::from_iter(message.replies.iter().map(|reply| reply.number)), numbers);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn f35_a_call_ends_with_its_stream_and_not_before() {
+    let (mut replies, answers) = start(vec![write(100), write(200)], &budget());
+    replies.next().await.unwrap().unwrap();
+    drop(replies);
+    sleep(SECOND).await;
+    assert_eq!(Arc::strong_count(&answers), 1);
 }
 
 #[test]
