@@ -16,7 +16,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;
 use crate::identity::{Identity, Stage};
 use crate::peers::VERSIONS;
-use crate::raft::{Group, LEVEL};
+use crate::raft::LEVEL;
 use crate::state::NodeState;
 use crate::{env, peers, random};
 
