@@ -105,7 +105,7 @@ async fn write_staged(
         if !fits(&write) {
             // The leader has to see a fence, and it does not read the parts.
             let conditions = write.take_fences();
-            let steps = parts(write).into_iter().map(|part| Step::Part(part.encode_to_vec().into()));
+            let steps = write.into_parts().into_iter().map(|part| Step::Part(part.encode_to_vec().into()));
             write =
                 Write { conditions, ..alone(Kind::StagedWrite(stage(caller, steps, &mut uploads).await?)) };
         }
@@ -212,16 +212,19 @@ async fn stage_values(
     Ok(())
 }
 
-/// Splits a write into parts of about [`PIECE_BYTES`].
-fn parts(mut write: Write) -> Vec<Write> {
-    let conditions =
-        split(std::mem::take(&mut write.conditions), |it| matches!(it.expect, Some(Expect::Within(_))));
-    let operations =
-        split(std::mem::take(&mut write.operations), |it| matches!(it.kind, Some(Kind::Within(_))));
-    let of_conditions = conditions.into_iter().map(|conditions| Write { conditions, ..write.clone() });
-    of_conditions
-        .chain(operations.into_iter().map(|operations| Write { operations, ..write.clone() }))
-        .collect()
+impl Write {
+    /// Splits the write into the parts of a staged write, of about 2 MiB each.
+    #[doc(hidden)]
+    pub fn into_parts(mut self) -> Vec<Self> {
+        let conditions =
+            split(std::mem::take(&mut self.conditions), |it| matches!(it.expect, Some(Expect::Within(_))));
+        let operations =
+            split(std::mem::take(&mut self.operations), |it| matches!(it.kind, Some(Kind::Within(_))));
+        let of_conditions = conditions.into_iter().map(|conditions| Self { conditions, ..self.clone() });
+        of_conditions
+            .chain(operations.into_iter().map(|operations| Self { operations, ..self.clone() }))
+            .collect()
+    }
 }
 
 /// Each part begins in the default keyspace, so it repeats the last item that `selects` a namespace.

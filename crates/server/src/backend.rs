@@ -21,8 +21,10 @@ use crate::host::blocking;
 use crate::peers::VERSIONS;
 use crate::telemetry::Exposition;
 
-/// The maximum duration of a call, whatever its own timeout. It limits how long a call can hold resources.
+/// The maximum duration of a call that names no timeout.
 pub const CALL_MAX: Duration = Duration::from_secs(10);
+/// The longest timeout that a call can name. It limits how long a call can hold resources.
+pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// Identifies an open store that another can replace, as a snapshot from the leader does.
 pub type Generation = Option<Arc<dyn Any + Send + Sync>>;
@@ -203,7 +205,7 @@ pub async fn reply_to<F: Future<Output = Result<reply::Kind>>>(
 ) -> wire::Reply {
     let limit = match call.timeout_ms {
         0 => CALL_MAX,
-        ms => Duration::from_millis(ms.into()).min(CALL_MAX),
+        ms => Duration::from_millis(ms.into()).min(TIMEOUT_MAX),
     };
     let unknown = "the call is of a kind that this node does not know; is the client newer?";
     let answer = match call.kind {
@@ -284,7 +286,12 @@ mod tests {
     /// Regression: a client could make the node hold a call for 49 days.
     #[test]
     fn f24_no_call_lasts_longer_than_the_node_lets_it() {
-        for (timeout_ms, wanted) in [(0, CALL_MAX), (150, Duration::from_millis(150)), (u32::MAX, CALL_MAX)] {
+        for (timeout_ms, wanted) in [
+            (0, CALL_MAX),
+            (150, Duration::from_millis(150)),
+            (60_000, Duration::from_secs(60)),
+            (u32::MAX, TIMEOUT_MAX),
+        ] {
             let (kind, mut given) = (Some(call::Kind::Get(Default::default())), None);
             wait(reply_to(wire::Call { number: 0, timeout_ms, kind }, |_, limit| {
                 given = Some(limit);

@@ -51,7 +51,8 @@ impl ClientBuilder {
         self
     }
 
-    /// The time that one node has to respond before the client tries another. Default: 3 seconds.
+    /// The time that one node has to respond before the client tries another. Default: 3 seconds. A leader
+    /// that still reports its status keeps the call until the deadline, and so does an only node.
     pub fn attempt(mut self, attempt: Duration) -> Self {
         self.attempt = attempt;
         self

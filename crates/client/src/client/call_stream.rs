@@ -5,16 +5,18 @@
 //!   for more.
 //! - Every accepted call gets one reply, or the error that the stream was lost.
 //! - The permits that calls bring with them bound the bytes in flight.
+//! - At most [`IN_FLIGHT_MAX`] calls are in flight. The others wait here, where they can fail with a known outcome.
 
 use std::collections::HashMap;
 use std::mem;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
@@ -28,11 +30,15 @@ use crate::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, re
 /// Maximum bytes of calls in one message, if it has more than one call.
 const SEND_BYTES_MAX: usize = 1 << 20;
 
+/// A node runs this many calls of a stream at once. Further ones would age in its buffers.
+const IN_FLIGHT_MAX: usize = 4_096;
+
 /// A call waiting to be sent.
 #[derive(Debug)]
 pub(super) struct Outbound {
     pub(super) kind: call::Kind,
-    pub(super) timeout: Duration,
+    /// When the node has to answer.
+    pub(super) due: Instant,
     /// The encoded length.
     pub(super) bytes: usize,
     pub(super) permit: OwnedSemaphorePermit,
@@ -41,13 +47,15 @@ pub(super) struct Outbound {
 /// The result of a call. The reply is `None` if its kind is unknown to this version of the client.
 pub(super) type Answer = Result<Option<reply::Kind>, Lost>;
 
-/// The reason why the stream was lost.
+/// The reason why a call gets no reply.
 #[derive(Clone, Debug)]
 pub(super) enum Lost {
     /// The node refused the stream and executed none of its calls.
     Refused(Failure),
     /// Each call may or may not have arrived.
     Broken(String),
+    /// The call was not sent, because it had spent most of its time in the queue.
+    Late,
 }
 
 impl Lost {
@@ -67,12 +75,23 @@ impl Lost {
 #[derive(Debug)]
 pub(super) struct CallStream {
     queue: mpsc::UnboundedSender<Queued>,
+    waiting: Arc<Waiting>,
 }
 
 #[derive(Debug)]
 struct Queued {
     call: Outbound,
     answer: oneshot::Sender<Answer>,
+    /// After this time, the node would have too little time for the call.
+    send_by: Instant,
+    /// The stream sets it to send the call, or the caller to withdraw it. The first one wins.
+    is_taken: Arc<AtomicBool>,
+}
+
+/// The caller's side of a queued call.
+pub(super) struct Pending {
+    pub(super) answer: oneshot::Receiver<Answer>,
+    is_taken: Arc<AtomicBool>,
 }
 
 impl CallStream {
@@ -87,8 +106,8 @@ impl CallStream {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let replies = client.exchange(outgoing).await.map_err(failure_of_request)?.into_inner();
-        tokio::spawn(read(replies, waiting));
-        Ok(Self { queue })
+        tokio::spawn(read(replies, Arc::clone(&waiting)));
+        Ok(Self { queue, waiting })
     }
 
     /// Whether calls can still be sent.
@@ -96,13 +115,28 @@ impl CallStream {
         !self.queue.is_closed()
     }
 
-    /// Queues a call and returns the receiver of its result. If the stream is closed, returns the call.
-    pub(super) fn send(&self, call: Outbound) -> Result<oneshot::Receiver<Answer>, Box<Outbound>> {
+    /// Queues a call. If the stream is closed, returns the call.
+    pub(super) fn send(&self, call: Outbound) -> Result<Pending, Box<Outbound>> {
         let (answer, answered) = oneshot::channel();
-        match self.queue.send(Queued { call, answer }) {
-            Ok(()) => Ok(answered),
+        let is_taken = Arc::default();
+        let send_by = call.due - (call.due - Instant::now()) / 4;
+        match self.queue.send(Queued { call, answer, send_by, is_taken: Arc::clone(&is_taken) }) {
+            Ok(()) => Ok(Pending { answer: answered, is_taken }),
             Err(refused) => Err(Box::new(refused.0.call)),
         }
+    }
+
+    /// Stops waiting for a call. Returns whether it was sent.
+    pub(super) fn abandon(&self, Pending { answer, is_taken }: Pending) -> bool {
+        drop(answer);
+        let was_sent = is_taken.swap(true, Ordering::AcqRel);
+        if was_sent {
+            // The next attempt needs the permit.
+            let mut state = self.waiting.state();
+            state.calls.retain(|_, (answer, _)| !answer.is_closed());
+            state.wake_sender();
+        }
+        was_sent
     }
 }
 
@@ -116,6 +150,14 @@ struct Waiting {
 struct WaitingState {
     calls: HashMap<u64, (oneshot::Sender<Answer>, OwnedSemaphorePermit)>,
     lost: Option<Lost>,
+    /// Set while the stream waits because too many calls are in flight.
+    sender: Option<Waker>,
+}
+
+impl WaitingState {
+    fn wake_sender(&mut self) {
+        self.sender.take().into_iter().for_each(Waker::wake);
+    }
 }
 
 impl Waiting {
@@ -131,6 +173,7 @@ impl Waiting {
             let Some((answer, _permit)) = state.calls.remove(&reply.number) else { continue };
             let _not_waited_for = answer.send(Ok(reply.kind));
         }
+        state.wake_sender();
     }
 
     /// Fails all waiting calls, because no more replies will come.
@@ -138,6 +181,7 @@ impl Waiting {
         let calls = {
             let mut state = self.state();
             state.lost = Some(lost.clone());
+            state.wake_sender();
             mem::take(&mut state.calls)
         };
         for (answer, _permit) in calls.into_values() {
@@ -165,7 +209,13 @@ impl Stream for Outgoing {
         let this = &mut *self;
         let (mut calls, mut bytes) = (this.first.clone().unwrap_or_default(), 0);
         let waiting = Arc::clone(&this.waiting);
+        let now = Instant::now();
         loop {
+            let mut state = waiting.state();
+            if state.calls.len() >= IN_FLIGHT_MAX {
+                state.sender = Some(context.waker().clone());
+                break;
+            }
             let next = match this.held.take() {
                 Some(held) => Poll::Ready(Some(held)),
                 None => this.queued.poll_recv(context),
@@ -175,26 +225,29 @@ impl Stream for Outgoing {
                     this.held = Some(next);
                     break;
                 }
-                Poll::Ready(Some(Queued { call, answer })) => {
-                    if answer.is_closed() && !is_release(&call.kind) {
-                        // The caller has given up, so the call need not be sent.
+                Poll::Ready(Some(Queued { call, answer, send_by, is_taken })) => {
+                    let is_wanted =
+                        || !answer.is_closed() && now <= send_by && !is_taken.swap(true, Ordering::AcqRel);
+                    if !is_release(&call.kind) && !is_wanted() {
+                        let _not_waited_for = answer.send(Err(Lost::Late));
                         continue;
                     }
                     this.number += 1;
-                    let mut state = waiting.state();
                     if let Some(lost) = &state.lost {
                         let _not_waited_for = answer.send(Err(lost.clone()));
                         return Poll::Ready(None);
                     }
                     state.calls.insert(this.number, (answer, call.permit));
                     bytes += call.bytes;
-                    let timeout_ms = u32::try_from(call.timeout.as_millis().max(1)).unwrap_or(u32::MAX);
+                    let timeout_ms = u32::try_from((call.due - now).as_millis().max(1)).unwrap_or(u32::MAX);
                     calls.calls.push(Call { number: this.number, timeout_ms, kind: Some(call.kind) });
                 }
                 Poll::Ready(None) if calls.calls.is_empty() => return Poll::Ready(None),
-                Poll::Pending if calls.calls.is_empty() => return Poll::Pending,
                 Poll::Ready(None) | Poll::Pending => break,
             }
+        }
+        if calls.calls.is_empty() {
+            return Poll::Pending;
         }
         this.first = None;
         Poll::Ready(Some(calls))

@@ -5,9 +5,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::call_stream::Outbound;
 use super::handle::Client;
@@ -77,7 +77,7 @@ impl Drop for Hold {
             let request = Some(ViewRequest { id: self.id, kind: release, ..ViewRequest::default() });
             let kind = call::Kind::View(ViewCall { request, ..ViewCall::default() });
             let _closed_or_not_waited_for =
-                line.send(Outbound { kind, timeout: Duration::ZERO, bytes: RELEASE_BYTES, permit });
+                line.send(Outbound { kind, due: Instant::now(), bytes: RELEASE_BYTES, permit });
         }
     }
 }

@@ -5,6 +5,7 @@
 //! - A node that has not answered counts as silent until it answers a call, or a probe in the background.
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use super::address::{Dialer, Route};
 use super::backoff::Backoff;
 use super::call_stream::{CallStream, Lost, Outbound};
 use super::discovery::{is_silence, status};
+use super::failover::Standing;
 use super::stream_pool::StreamPool;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::wire::complete::cluster_client::ClusterClient;
@@ -36,6 +38,7 @@ pub(super) struct Link {
     opening: tokio::sync::Mutex<()>,
     health: Mutex<Health>,
     pub(super) stream_pool: StreamPool,
+    pub(super) standing: Standing,
 }
 
 #[derive(Debug, Default)]
@@ -92,6 +95,7 @@ impl Link {
             opening: tokio::sync::Mutex::default(),
             health: Mutex::default(),
             stream_pool: StreamPool::new(),
+            standing: Standing::default(),
         })
     }
 
@@ -140,16 +144,21 @@ impl Link {
         KeysClient::new(self.route.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Sends a call and waits for the reply until the call's timeout.
+    /// Sends a call and waits for the reply until `patience` ends.
     pub(super) async fn call(
         self: &Arc<Self>,
         call: Outbound,
         cluster_id: Bytes,
+        mut patience: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<reply::Kind, Unanswered> {
-        let until = Instant::now() + call.timeout;
         let mut call = call;
-        let answered = loop {
-            let stream = self.stream(cluster_id.clone(), until).await.map_err(|failure| {
+        let (stream, mut pending) = loop {
+            let opened = tokio::select! {
+                biased;
+                opened = self.stream(cluster_id.clone(), call.due) => opened,
+                () = &mut patience => Err(self.not_accepting()),
+            };
+            let stream = opened.map_err(|failure| {
                 self.rest();
                 match failure.kind() {
                     // The certificates do not match this node, but may match another one.
@@ -158,29 +167,50 @@ impl Link {
                 }
             })?;
             match stream.send(call) {
-                Ok(answered) => break answered,
+                Ok(pending) => break (stream, pending),
                 // The stream was lost in this moment; the loop opens a new one.
                 Err(refused) => call = *refused,
             }
         };
-        match tokio::time::timeout_at(until, answered).await {
-            Ok(Ok(Ok(Some(reply)))) => {
+        let answer = tokio::select! {
+            biased;
+            answer = &mut pending.answer => Some(answer),
+            () = patience => None,
+        };
+        let Some(answer) = answer else {
+            let was_sent = stream.abandon(pending);
+            return Err(if was_sent {
+                self.lost(FailureKind::TimedOut, "no answer in time")
+            } else {
+                self.late()
+            });
+        };
+        match answer {
+            Ok(Ok(Some(reply))) => {
                 self.answered();
                 Ok(reply)
             }
-            Ok(Ok(Ok(None))) => {
+            Ok(Ok(None)) => {
                 let text = "it answered with a kind of reply that is not known; is the node newer?";
                 Err(Unanswered::NotUnderstood(Failure::malformed(format!("{}: {text}", self.address))))
             }
-            Ok(Ok(Err(Lost::Refused(failure)))) => {
+            Ok(Err(Lost::Refused(failure))) => {
                 self.rest();
                 let message = format!("{}: {}", self.address, failure.message);
                 Err(Unanswered::NotOurs(Failure { message, ..failure }))
             }
-            Ok(Ok(Err(Lost::Broken(why)))) => Err(self.lost(FailureKind::Unavailable, &why)),
-            Ok(Err(_)) => Err(self.lost(FailureKind::Unavailable, "the connection was lost")),
-            Err(_) => Err(self.lost(FailureKind::TimedOut, "no answer in time")),
+            Ok(Err(Lost::Late)) => Err(self.late()),
+            Ok(Err(Lost::Broken(why))) => Err(self.lost(FailureKind::Unavailable, &why)),
+            Err(_) => Err(self.lost(FailureKind::Unavailable, "the connection was lost")),
         }
+    }
+
+    fn late(&self) -> Unanswered {
+        Unanswered::NotSent(self.failure(FailureKind::Overloaded, "the call could not be sent in time"))
+    }
+
+    fn not_accepting(&self) -> Failure {
+        self.failure(FailureKind::Unavailable, "it does not accept connections")
     }
 
     /// Records a call that was sent and got no reply.
@@ -225,7 +255,7 @@ impl Link {
                 let text = format!("{}: {}", self.address, failure.message);
                 Err(Failure { message: text, ..failure })
             }
-            Err(_) => Err(self.failure(FailureKind::Unavailable, "it does not accept connections")),
+            Err(_) => Err(self.not_accepting()),
         }
     }
 

@@ -5,6 +5,7 @@
 //! | `handle`, `builder`, `interfaces` | the [`Client`], its options, and its five traits |
 //! | `discovery`, `known_nodes` | finds the nodes and the probable leader, and remembers them |
 //! | `retry`, `backoff` | executes one call, node by node, until its deadline |
+//! | `failover` | decides when a call without a reply moves to another node |
 //! | `attempts` | derives the outcome of a write from its attempts |
 //! | `session` | numbers the writes, so that they can be repeated safely |
 //! | `address`, `link`, `call_stream` | the connection to one node, and the stream of calls on it |
@@ -23,6 +24,7 @@ mod builder;
 mod call_stream;
 mod cluster;
 mod discovery;
+mod failover;
 mod handle;
 mod hold;
 mod interfaces;

@@ -3,15 +3,17 @@
 //! Invariant: a read may be repeated freely. A write is repeated only under its number, which makes nodes
 //! apply it once. `attempts.rs` derives the outcome from the attempts.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::attempts::{Attempts, is_retryable};
 use super::backoff::Backoff;
 use super::call_stream::Outbound;
+use super::failover::until_failover;
 use super::handle::Client;
 use super::hold::{Hold, is_slow, view_request};
 use super::link::{Link, Unanswered};
@@ -24,6 +26,10 @@ use crate::wire::complete::{
 
 /// Longest pause that a node can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);
+/// The longest part of a deadline that is kept for the way back.
+const RETURN_MAX: Duration = Duration::from_millis(250);
+/// With more time than this, a write can be repeated after an older node has held it for 10 seconds.
+const REPEAT_MIN: Duration = Duration::from_secs(15);
 
 impl Client {
     /// Executes a call until it has a reply or a final failure.
@@ -85,7 +91,7 @@ impl Client {
                 };
             }
             let pause = self.learn(&mut attempts, &link);
-            if Instant::now() + pause >= until {
+            if Instant::now() + pause >= self.due(until) {
                 return Err(attempts.give_up(self.deadline));
             }
             sleep(pause).await;
@@ -162,18 +168,33 @@ impl Client {
             let text = "the client is at its limit of bytes in flight; the nodes do not keep up";
             return Err(Unanswered::NotSent(Failure::new(FailureKind::Overloaded, text)));
         };
-        let left = until.saturating_duration_since(Instant::now());
-        let timeout = if is_slow(kind) { left } else { left.min(self.inner.settings.attempt) };
-        let mut call = Outbound { kind: kind.clone(), timeout, bytes, permit };
+        let mut call = Outbound { kind: kind.clone(), due: self.due(until), bytes, permit };
         if let call::Kind::Write(write) = &mut call.kind {
-            write.can_wait = left - timeout > timeout / 2;
+            write.can_wait = until - Instant::now() > REPEAT_MIN;
         }
         holds.iter().for_each(|hold| hold.asks(link));
-        let reply = link.call(call, self.inner.known_nodes.cluster_id()).await?;
+        let patience = pin!(self.patience(link, kind, until));
+        let reply = link.call(call, self.inner.known_nodes.cluster_id(), patience).await?;
         if matches!(reply, reply::Kind::View(_)) {
             holds.iter().for_each(|hold| hold.answered(link));
         }
         Ok(reply)
+    }
+
+    /// When a node has to answer, so that its refusal arrives before the deadline `until`.
+    fn due(&self, until: Instant) -> Instant {
+        until - (self.deadline / 16).min(RETURN_MAX)
+    }
+
+    /// Ends when an attempt is no longer worth the wait.
+    async fn patience(&self, link: &Arc<Link>, kind: &call::Kind, until: Instant) {
+        let attempt = self.inner.settings.attempt;
+        if is_slow(kind) || attempt >= until - Instant::now() {
+            return sleep_until(until).await;
+        }
+        // Most calls end during this sleep, and need no second timer.
+        sleep(attempt / 2).await;
+        drop(Box::pin(timeout_at(until, until_failover(&self.inner.known_nodes, link, attempt))).await);
     }
 
     /// Learns from a failed attempt, and returns the pause before the next one.

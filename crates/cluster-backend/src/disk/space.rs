@@ -128,6 +128,11 @@ impl DiskSpace {
         self.free_bytes() < self.kept_bytes() * 2
     }
 
+    /// Whether the disk could take a write of `bytes` twice, without becoming scarce.
+    pub(crate) fn has_plenty_for(&self, bytes: u64) -> bool {
+        self.refusal(2 * (self.kept_bytes() + bytes * WRITTEN_TIMES)).is_none()
+    }
+
     /// Measures the free space.
     pub(crate) fn measure(&self) -> Result<()> {
         self.unmeasured_bytes.store(0, Ordering::Relaxed);
@@ -179,7 +184,7 @@ impl DiskSpace {
     }
 
     /// The same, but waits while the node may still free space. `limit` counts from the first write that
-    /// found no space, because a client gives up each attempt sooner and repeats it.
+    /// found no space, because a client may give up an attempt sooner and repeat it.
     pub(crate) async fn admit_or_wait(&self, bytes: u64, limit: Duration) -> Result<Admission<'_>> {
         let short_since = || self.short_since.lock().unwrap_or_else(PoisonError::into_inner);
         let mut deadline = None;

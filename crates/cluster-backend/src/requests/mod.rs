@@ -4,13 +4,16 @@
 //! | --- | --- |
 //! | `read` | waits until the replica satisfies the consistency of a read |
 //! | `read_index` | asks the leader for a read index, once for many readers |
-//! | `write` | proposes a write, or forwards it to the leader |
+//! | `write` | takes a write to the leader, and repeats it |
+//! | `propose` | turns a write into entries of the log |
 //! | `turns` | lets a transaction that has lost a conflict commit next |
 
+mod propose;
 mod read;
 mod read_index;
 mod turns;
 mod write;
 
+pub(crate) use propose::propose;
 pub(crate) use read::Reads;
-pub(crate) use write::{Writes, propose};
+pub(crate) use write::Writes;

@@ -5,10 +5,11 @@
 
 use futures_util::TryFutureExt as _;
 use pentad_client::wire::complete::{Nothing, TurnRequest, TurnResponse, call, command, reply};
-use pentad_server::backend::CALL_MAX;
+use pentad_server::backend::TIMEOUT_MAX;
 use tokio::time::Instant;
 
-use super::write::{Change, Writes, propose};
+use super::propose::propose;
+use super::write::{Change, Writes};
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::Group;
@@ -70,7 +71,7 @@ impl Writes {
 async fn in_term<T>(group: &Group, term: u64, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         biased;
-        _ = group.wait_for(2 * CALL_MAX, |state| state.term != term) => {
+        _ = group.wait_for(2 * TIMEOUT_MAX, |state| state.term != term) => {
             Err(Error::new(ErrorKind::Unavailable, "the leader changed during the write").with_unknown_outcome())
         }
         result = work => result,

@@ -3,27 +3,23 @@
 //! Invariants: only the leader proposes a write, whichever node receives it. A node repeats a write only
 //! under its request id. An error says whether the write may have been applied.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
 use pentad_client::wire::complete as wire;
-use pentad_client::wire::complete::{call, command, command_result, operation, reply};
+use pentad_client::wire::complete::{call, command, reply};
 use pentad_server::error::timed_out;
 use pentad_server::peers::{AGAIN, forward};
-use pentad_server::writes::{RequestIds, Turns, check_write};
-use prost::Message as _;
+use pentad_server::writes::{RequestIds, Turns, check_write, is_long, off_worker_if};
 use tokio::time::Instant;
 
-use crate::command::{convert_deadlines, fix_times, may_delete_many};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::{Group, State};
 use crate::state::NodeState;
 use crate::{env, peers, random};
-
-/// How long a write waits for disk space. It is refused before its call ends, so the client learns the cause.
-const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 
 pub(crate) struct Writes {
     pub(super) node: Arc<NodeState>,
@@ -43,9 +39,10 @@ impl Writes {
     /// Executes a write, a prune or the request for a turn.
     pub(crate) async fn answer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         self.node.check_not_removed()?;
+        let deadline = env::now() + limit;
         match kind {
-            call::Kind::Turn(request) => Box::pin(self.turn(request, env::now() + limit)).await,
-            kind => self.command(Change::of(kind)?, env::now() + limit).await,
+            call::Kind::Turn(request) => Box::pin(self.turn(request, deadline)).await,
+            kind => self.command(Change::of(kind, deadline)?, deadline).await,
         }
     }
 
@@ -55,10 +52,12 @@ impl Writes {
         if let call::Kind::Turn(request) = kind {
             return Box::pin(self.turn_as_leader(request, deadline)).await;
         }
-        let (change, group) = (Change::of(kind)?, self.node.group()?);
-        env::timeout_at(deadline, self.propose_in_order(&group, change, deadline))
-            .await
-            .map_err(|_| out_of_time())?
+        let is_long = is_long(&kind);
+        let proposed = async {
+            let (change, group) = (Change::of(kind, deadline)?, self.node.group()?);
+            self.propose_in_order(&group, change, deadline).await
+        };
+        env::timeout_at(deadline, off_worker_if(is_long, pin!(proposed))).await.map_err(|_| out_of_time())?
     }
 
     /// Has a command applied, by this node or by the leader.
@@ -132,22 +131,30 @@ pub(crate) struct Change {
     pub(crate) turn: Option<u64>,
     /// Whether the caller repeats a write that a turn has held back.
     pub(crate) can_wait: bool,
+    /// The deadline of a client's write. The node's own changes have none.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl From<command::Kind> for Change {
     fn from(kind: command::Kind) -> Self {
-        Self { kind, request: None, turn: None, can_wait: false }
+        Self { kind, request: None, turn: None, can_wait: false, deadline: None }
     }
 }
 
 impl Change {
     /// Refuses unknown operations and oversized writes before they enter any log.
-    pub(crate) fn of(kind: call::Kind) -> Result<Self> {
+    pub(crate) fn of(kind: call::Kind, deadline: Instant) -> Result<Self> {
         match kind {
             call::Kind::Write(wire::WriteRequest { write, request, turn, can_wait }) => {
                 let write = write.unwrap_or_default();
                 check_write(&write)?;
-                Ok(Self { kind: command::Kind::Write(write), request, turn, can_wait })
+                Ok(Self {
+                    kind: command::Kind::Write(write),
+                    request,
+                    turn,
+                    can_wait,
+                    deadline: Some(deadline),
+                })
             }
             call::Kind::PruneBatches(wire::PruneBatchesRequest { prune, request }) => {
                 Ok(Self { request, ..command::Kind::PruneBatches(prune.unwrap_or_default()).into() })
@@ -157,7 +164,7 @@ impl Change {
     }
 
     fn into_call(self) -> call::Kind {
-        let Self { kind, request, turn, can_wait } = self;
+        let Self { kind, request, turn, can_wait, .. } = self;
         let write = match kind {
             command::Kind::PruneBatches(prune) => {
                 return call::Kind::PruneBatches(wire::PruneBatchesRequest { prune: Some(prune), request });
@@ -168,79 +175,6 @@ impl Change {
             command::Kind::Clock(_) | command::Kind::Commands(_) => wire::Write::default(),
         };
         call::Kind::Write(wire::WriteRequest { write: Some(write), request, turn, can_wait })
-    }
-}
-
-/// Proposes a change on this node, after replacing all durations by times.
-pub(crate) async fn propose(group: &Group, change: Change) -> Result<reply::Kind> {
-    let Change { mut kind, request, .. } = change;
-    let level = if let command::Kind::Write(write) = &kind { write.level() } else { 0 };
-    if level > 0 {
-        Box::pin(group.require_level(level)).await?;
-    }
-    // A node that is not the leader refuses the change for that reason, so it needs no space.
-    let _admission = match group.is_leader() && needs_space(&kind) {
-        true => Some(group.space().admit_or_wait(bytes_of(&kind) as u64, SPACE_WAIT_MAX).await?),
-        false => None,
-    };
-    let time_ns = group.time_now();
-    if let command::Kind::Write(write) = &mut kind {
-        if planted(Bug::FirstConditionOnly) {
-            write.conditions.truncate(1);
-        }
-        let store = group.view().store();
-        convert_deadlines(write, &store);
-        fix_times(write, time_ns);
-        if level > 0 {
-            kind = command::Kind::ExtendedWrite(std::mem::take(write));
-        } else if may_delete_many(&store, write) {
-            kind = command::Kind::LargeWrite(std::mem::take(write));
-        }
-    }
-    let result =
-        group.propose(wire::Command { time_ns, request, kind: Some(kind), known_level: None }).await?;
-    match result {
-        Some(command_result::Result::Write(write)) => Ok(reply::Kind::Write(write)),
-        Some(command_result::Result::PruneBatches(pruned)) => Ok(reply::Kind::PruneBatches(pruned)),
-        Some(command_result::Result::Clock(_)) => Ok(reply::Kind::Write(wire::WriteResult::default())),
-        Some(command_result::Result::Failure(failure)) => Err(failure.into()),
-        // The command was applied, with an unknown result.
-        None => Err(Error::new(ErrorKind::Unsupported, "the command got no result").with_unknown_outcome()),
-    }
-}
-
-/// Whether a change needs disk space beyond its log entry. Deletes, prunes and clock entries do not.
-fn needs_space(kind: &command::Kind) -> bool {
-    use operation::Kind;
-    let frees_space = |operation: &wire::Operation| {
-        matches!(
-            operation.kind,
-            Some(
-                Kind::Delete(_)
-                    | Kind::DeleteWithHashed(_)
-                    | Kind::DeleteHashed(_)
-                    | Kind::DeleteRange(_)
-                    | Kind::DropNamespace(_)
-                    | Kind::Within(_)
-                    | Kind::Tail(_)
-                    | Kind::Stage(wire::Stage { step: Some(wire::stage::Step::Discard(_)), .. })
-            )
-        )
-    };
-    match kind {
-        command::Kind::Write(write)
-        | command::Kind::LargeWrite(write)
-        | command::Kind::ExtendedWrite(write) => !write.operations.iter().all(frees_space),
-        command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => false,
-    }
-}
-
-fn bytes_of(kind: &command::Kind) -> usize {
-    match kind {
-        command::Kind::Write(write)
-        | command::Kind::LargeWrite(write)
-        | command::Kind::ExtendedWrite(write) => write.encoded_len(),
-        command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => 0,
     }
 }
 

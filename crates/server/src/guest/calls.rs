@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::backend::{CALL_MAX, Read, Source, offset_of_commits, reply_to, within
 use crate::error::{Failure, FailureKind, failure_of, stopped};
 use crate::reads::{self, check_answer, consistency_of};
 use crate::telemetry::Timer;
+use crate::writes::{is_long, off_worker_if};
 
 /// After this many reads that have not waited, a thread lets its other tasks run.
 const READS_PER_YIELD: u32 = 128;
@@ -46,7 +48,15 @@ impl Guest {
         answer.unwrap_or_else(|| Err(Failure { outcome_unknown, ..stopped() }))
     }
 
-    async fn execute(&self, mut kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
+    async fn execute(&self, kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
+        off_worker_if(is_long(&kind), pin!(self.check_and_dispatch(kind, limit))).await
+    }
+
+    async fn check_and_dispatch(
+        &self,
+        mut kind: call::Kind,
+        limit: Option<Duration>,
+    ) -> Result<reply::Kind, Failure> {
         self.access.narrow_deletes(&mut kind)?;
         self.access.check(&kind)?;
         self.access.count()?;

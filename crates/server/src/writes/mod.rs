@@ -4,18 +4,24 @@
 //! | --- | --- |
 //! | `check` | refuses invalid writes |
 //! | `turns` | lets a transaction that has lost a conflict commit next |
+//! | `admission` | bounds the writes in progress, and refuses an overload early |
+//! | `long` | keeps long writes off the workers |
 //! | `request_ids` | ids for the writes that a server repeats itself |
 //! | `writer` | commits writes to a keyspace; a cluster proposes them instead |
 //! | `batch`, `uploads` | converts a write for that, and keeps its long values |
 
+mod admission;
 mod batch;
 mod check;
+mod long;
 mod request_ids;
 mod turns;
 mod uploads;
 mod writer;
 
+pub use admission::{Admission, Admitted};
 pub use check::{check_write, decode_part, join_parts, not_alone, unknown};
+pub use long::{is_long, off_worker_if};
 pub use request_ids::{OpenRequest, RequestIds};
 pub use turns::Turns;
 pub(crate) use writer::Writer;

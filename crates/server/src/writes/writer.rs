@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, call, operation::Kind, reply};
 use pentad_keyspace::{Durability, Error, ErrorKind, Keyspace, Outcome, Result};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::admission::Admission;
 use super::batch::Plan;
 use super::check::check_write;
 use super::turns::Turns;
@@ -24,13 +25,20 @@ pub(crate) struct Writer {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     uploads: Arc<Uploads>,
     turns: Turns,
+    admission: Admission,
     /// The newest commit whose tail a client has asked for, and that tail.
     tail: Mutex<Option<(u64, u64)>>,
 }
 
 impl Writer {
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>) -> Self {
-        Self { keyspace, uploads: Arc::default(), turns: Turns::default(), tail: Mutex::default() }
+        Self {
+            keyspace,
+            uploads: Arc::default(),
+            turns: Turns::default(),
+            admission: Admission::default(),
+            tail: Mutex::default(),
+        }
     }
 
     pub(crate) async fn expire_uploads(&self) {
@@ -57,7 +65,7 @@ impl Writer {
                     Box::pin(self.turns.wait(&ticket, request.can_wait, deadline)).await?;
                 }
                 request.turn = turn.as_ref().and_then(|turn| Some(turn.get()?.0.as_ref()?.id));
-                let reply = reply::Kind::Write(self.commit(request).await?);
+                let reply = reply::Kind::Write(self.commit(request, deadline).await?);
                 check_answer("the write was committed, but its answer", reply.encoded_len())
                     .map_err(|failure| Failure { outcome_unknown: true, ..failure })?;
                 reply
@@ -78,7 +86,7 @@ impl Writer {
         })
     }
 
-    async fn commit(&self, request: wire::WriteRequest) -> Result<wire::WriteResult> {
+    async fn commit(&self, request: wire::WriteRequest, deadline: Instant) -> Result<wire::WriteResult> {
         let keyspace = &self.keyspace;
         let (write, uploads) = (request.write.unwrap_or_default(), Arc::clone(&self.uploads));
         if let [wire::Operation { kind: Some(Kind::Stage(stage)) }] = &write.operations[..] {
@@ -86,6 +94,12 @@ impl Writer {
             blocking(move || uploads.step(&keyspace, stage)).await?;
             return Ok(wire::WriteResult { applied: true, ..Default::default() });
         }
+        let patience = async { sleep((deadline - Instant::now()) / 2).await };
+        // Others wait for the write of a turn, so it passes the backlog.
+        let _admitted = match request.turn {
+            None => Some(self.admission.admit(&write, request.request.as_ref(), patience).await?),
+            Some(_) => None,
+        };
         let id = request.request.map(id_of).transpose()?;
         let may_block = write.kinds().any(has_upload);
         let mut plan = match may_block {

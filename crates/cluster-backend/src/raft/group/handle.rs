@@ -12,6 +12,7 @@ use openraft::Raft;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use pentad_client::wire::complete as wire;
 use pentad_server::telemetry::Warnings;
+use pentad_server::writes::Admission;
 use tokio::time::Instant;
 
 use super::lag::Lag;
@@ -58,6 +59,7 @@ impl Deref for Group {
 pub(crate) struct Parts {
     pub(in crate::raft) raft: RaftHandle,
     pub(super) proposals: Proposals<Box<WriteError>>,
+    pub(crate) admission: Admission,
     pub(super) bundling: Arc<Bundling>,
     pub(in crate::raft) tasks: Option<TaskSet>,
     pub(super) permits: Option<DiskPermits>,

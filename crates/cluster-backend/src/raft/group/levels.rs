@@ -79,6 +79,12 @@ impl Group {
             .into())
     }
 
+    /// Whether every member is known to understand commands of `level`.
+    pub(crate) fn all_know(&self, level: u32) -> Result<bool> {
+        let known = known_level(&self.view.store())?;
+        Ok(self.state().members.iter().all(|member| level_of(member, known) >= Some(level)))
+    }
+
     /// The record that the leader has to propose, if the present one is out of date.
     pub(crate) fn level_to_record(&self, state: &State) -> Result<Option<KnownLevel>> {
         let known = known_level(&self.view.store())?;

@@ -159,6 +159,7 @@ impl Group {
             Ok(Self(Arc::new(Parts {
                 raft,
                 proposals,
+                admission: Default::default(),
                 bundling,
                 tasks,
                 permits,

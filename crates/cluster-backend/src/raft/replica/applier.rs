@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use pentad_client::wire::complete::{command, operation};
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 
@@ -27,12 +28,16 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::cause::kind_of;
 use crate::raft::log_store::LogStore;
-use crate::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, is_bundle};
+use crate::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 
 /// Maximum number of entries in a job.
 const ENTRIES_MAX: usize = 256;
 /// Maximum number of waiting jobs; beyond it openraft has to wait.
 const JOBS_MAX: usize = 8;
+
+/// The most operations and conditions, and the most bytes, of a write that a worker applies itself.
+const QUICK_ITEMS_MAX: usize = 256;
+const QUICK_BYTES_MAX: usize = 256 << 10;
 
 /// The pause before a retry on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
@@ -161,7 +166,7 @@ impl RaftStateMachine<Types> for Applier {
             }
             let (done, answer) = oneshot::channel();
             // Only the entries of a leader have a responder.
-            if answers.is_empty() && matches!(&chunk[..], [(entry, Some(_))] if !is_bundle(entry)) {
+            if answers.is_empty() && matches!(&chunk[..], [(entry, Some(_))] if is_quick(entry)) {
                 self.run_or_send(Job::Apply(chunk, done)).await?;
                 answer.await.map_err(|_| stopped())??;
             } else {
@@ -196,6 +201,25 @@ impl RaftStateMachine<Types> for Applier {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self.snapshotter.newest().map(as_snapshot))
+    }
+}
+
+/// Whether a worker may apply `entry` itself. Another task may have to wait for that worker.
+fn is_quick(entry: &Entry) -> bool {
+    use operation::Kind::{DeleteRange, DropNamespace, PutStaged, Stage, StagedWrite};
+    let EntryPayload::Normal(command) = &entry.payload else { return true };
+    match &command.0.kind {
+        Some(command::Kind::Write(write) | command::Kind::ExtendedWrite(write)) => {
+            write.operations.len() + write.conditions.len() <= QUICK_ITEMS_MAX
+                && write.encoded_len() <= QUICK_BYTES_MAX
+                && !write.kinds().any(|kind| {
+                    matches!(
+                        kind,
+                        DeleteRange(_) | DropNamespace(_) | PutStaged(_) | Stage(_) | StagedWrite(_)
+                    )
+                })
+        }
+        kind => matches!(kind, Some(command::Kind::Clock(_))),
     }
 }
 

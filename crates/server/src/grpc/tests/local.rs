@@ -26,8 +26,10 @@ pub(super) struct Local {
 pub(super) struct Behavior {
     /// Never replies.
     pub(super) is_silent: bool,
-    /// How many writes are applied without a reply in time.
+    /// How many writes are applied, and then reported as timed out.
     pub(super) swallows: AtomicU32,
+    /// Writes wait while a test holds this for writing.
+    pub(super) gate: tokio::sync::RwLock<()>,
     /// How many writes are refused as if by a follower.
     pub(super) refuses: AtomicU32,
     /// How many reads are refused as if the replica lagged behind.
@@ -70,8 +72,9 @@ impl Backend for Local {
             return Err(Failure::new(FailureKind::NotLeader, "this node does not lead"));
         }
         self.behavior.writes.fetch_add(1, Ordering::Relaxed);
+        drop(self.behavior.gate.read().await);
         let reply = self.backend.write(kind, pentad_testkit::PATIENCE).await?;
-        if takes_one(&self.behavior.swallows) { pending().await } else { Ok(reply) }
+        if takes_one(&self.behavior.swallows) { Err(crate::error::timed_out(true)) } else { Ok(reply) }
     }
 
     fn sequence(&self) -> u64 {

@@ -17,13 +17,34 @@ fn swallowing(count: u32) -> Behavior {
 async fn f19_a_write_whose_answer_is_lost_is_repeated_and_applied_once() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("store"), swallowing(2)).await;
-    let builder = Client::builder().attempt(Duration::from_millis(100));
-    let client = builder.connect([server.address.clone()]).await.unwrap();
+    let client = server.client().await;
     assert_eq!(client.increment("n", 1).await.unwrap(), 1);
     assert_eq!(client.increment("n", 1).await.unwrap(), 2);
     // A slow answer adds an attempt.
     assert!(server.local.behavior.writes.load(Ordering::Relaxed) >= 4);
     assert_eq!(server.local.store.sequence().0, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f35_a_slow_server_gets_each_write_once_and_the_backlog_fails_with_a_known_outcome() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
+    let builder = Client::builder().deadline(PATIENCE).attempt(Duration::from_millis(200));
+    let client = builder.connect([server.address.clone()]).await.unwrap();
+    let put = async |client: Client| {
+        let mut batch = Batch::new();
+        batch.put("k", "v");
+        client.keys().commit(batch).await
+    };
+    let Behavior { gate, writes, .. } = &server.local.behavior;
+    let closed = gate.write().await;
+    let puts = tokio::task::JoinSet::from_iter((0..4_096).map(|_| put(client.clone())));
+    eventually("the stream is full", async || writes.load(Ordering::Relaxed) >= 4_096).await;
+    let failure = put(client.with_deadline(Duration::from_millis(500))).await.unwrap_err();
+    assert_eq!((failure.kind(), failure.outcome_unknown), (FailureKind::Overloaded, false), "{failure}");
+    drop(closed);
+    assert!(puts.join_all().await.iter().all(Result::is_ok));
+    assert_eq!(writes.load(Ordering::Relaxed), 4_096);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,106 @@
+//! `Admission`: bounds the writes that are on their way to the disk.
+//!
+//! A write that times out in a log has an unknown outcome, and its work is wasted. So the backlog waits here instead,
+//! where a refusal costs nothing and has a known outcome.
+//!
+//! Invariant: one client takes at most a quarter of the slots, so the writes of others pass its backlog.
+
+use pentad_client::wire::complete::{RequestId, Write};
+use prost::Message as _;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::error::{Failure, FailureKind, Result};
+
+const CLIENT_SLOTS: u32 = 1_024;
+const SERVER_SLOTS: u32 = 4 * CLIENT_SLOTS;
+/// A write takes one slot, and a further one for this many operations or bytes.
+const OPERATIONS_PER_SLOT: usize = 16;
+const BYTES_PER_SLOT: usize = 64 << 10;
+
+#[derive(Debug)]
+pub struct Admission {
+    server: Semaphore,
+    /// By the first byte of a client's random id, as in stochastic fair queueing.
+    clients: Vec<Semaphore>,
+}
+
+/// The slots of one write. Keep them until it has its result.
+#[derive(Debug)]
+pub struct Admitted<'a> {
+    _slots: [SemaphorePermit<'a>; 2],
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        let clients = (0..=u8::MAX).map(|_| Semaphore::new(CLIENT_SLOTS as usize)).collect();
+        Self { server: Semaphore::new(SERVER_SLOTS as usize), clients }
+    }
+}
+
+impl Admission {
+    /// Waits for the slots of `write`, and refuses it when `patience` ends first.
+    pub async fn admit(
+        &self,
+        write: &Write,
+        request: Option<&RequestId>,
+        patience: impl Future<Output = ()>,
+    ) -> Result<Admitted<'_>> {
+        let client = request.and_then(|request| request.client.first()).copied().unwrap_or(0);
+        let (client, count) = (&self.clients[usize::from(client)], slots_of(write));
+        if let Ok(own) = client.try_acquire_many(count)
+            && let Ok(shared) = self.server.try_acquire_many(count)
+        {
+            return Ok(Admitted { _slots: [own, shared] });
+        }
+        let slots = async {
+            Some([client.acquire_many(count).await.ok()?, self.server.acquire_many(count).await.ok()?])
+        };
+        // Boxed, because the future of every write is as large as its largest path.
+        let slots = tokio::select! {
+            biased;
+            slots = Box::pin(slots) => slots,
+            () = Box::pin(patience) => None,
+        };
+        let text = "the server has more writes than it can commit in time; nothing was written";
+        slots.map(|_slots| Admitted { _slots }).ok_or_else(|| Failure::new(FailureKind::Overloaded, text))
+    }
+}
+
+fn slots_of(write: &Write) -> u32 {
+    let slots = 1 + write.operations.len() / OPERATIONS_PER_SLOT + write.encoded_len() / BYTES_PER_SLOT;
+    u32::try_from(slots).unwrap_or(u32::MAX).min(CLIENT_SLOTS)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// Admits writes of `client` until one is refused.
+    fn fill(admission: &Admission, client: u8) -> Vec<Admitted<'_>> {
+        let (write, id) = (Write::default(), RequestId { client: vec![client].into(), ..Default::default() });
+        let admit = || match admission.admit(&write, Some(&id), ready(())).now_or_never().unwrap() {
+            Ok(admitted) => Some(admitted),
+            Err(failure) => {
+                assert_eq!((failure.kind(), failure.outcome_unknown), (FailureKind::Overloaded, false));
+                None
+            }
+        };
+        std::iter::from_fn(admit).collect()
+    }
+
+    #[test]
+    fn f35_a_busy_client_leaves_slots_for_others_and_a_refusal_has_a_known_outcome() {
+        let (admission, write) = (Admission::default(), Write::default());
+        let mut clients = [1, 2, 3, 4, 5].map(|client| fill(&admission, client));
+        assert_eq!(clients.each_ref().map(Vec::len), [1_024, 1_024, 1_024, 1_024, 0]);
+        let mut waiting = Box::pin(admission.admit(&write, None, pending()));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        clients[0].pop();
+        assert!(fill(&admission, 1).is_empty(), "the waiting write goes first");
+        waiting.now_or_never().unwrap().unwrap();
+    }
+}
