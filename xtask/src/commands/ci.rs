@@ -82,6 +82,12 @@ const LOOM: Step = Step {
     check: loom::check,
 };
 
+const CARGO_ADD: Step = Step {
+    name: "cargo-add",
+    remedy: "correct the page that is named above, or the manifests",
+    check: cargo_add::check,
+};
+
 const FETCH: Step =
     Step { name: "fetch", remedy: "`cargo xtask fix` updates every lock file", check: fetch::check };
 
@@ -115,7 +121,8 @@ const ALL: Suite = Suite {
             Step { name: "links", remedy: INSTALL, check: tidy::check_links },
             Step { name: "workflows", remedy: INSTALL, check: check_workflows },
         ],
-        &[BUILD_ALL],
+        // The other two need no program of the build, and use the processor that it leaves idle.
+        &[BUILD_ALL, LOOM, CARGO_ADD],
         OWN_PROGRAMS,
     ],
     duration: "about an hour",
@@ -141,15 +148,14 @@ const OWN_PROGRAMS: &[Step] = &[
         check: chaos::check,
     },
     Step {
+        name: "soak",
+        remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
+        check: soak::check,
+    },
+    Step {
         name: "packages",
         remedy: "a file is outside its crate, only tests use some code, or a new release of a dependency needs a pin",
         check: packages::check,
-    },
-    LOOM,
-    Step {
-        name: "cargo-add",
-        remedy: "correct the page that is named above, or the manifests",
-        check: cargo_add::check,
     },
     Step {
         name: "compat",
@@ -161,13 +167,6 @@ const OWN_PROGRAMS: &[Step] = &[
         remedy: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
                [package.metadata.examples]",
         check: examples::check,
-    },
-    Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
-    // Last, because its large batch times out on a busy machine.
-    Step {
-        name: "soak",
-        remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
-        check: soak::check,
     },
 ];
 
@@ -181,6 +180,7 @@ const OTHER_PROGRAMS: &[Step] = &[
         remedy: "see above; `cargo xtask platforms compile rules` repeats this check",
         check: platforms::check,
     },
+    Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
     Step { name: "adapters", remedy: INSTALL, check: interop::lint_adapters },
 ];
 
@@ -226,7 +226,9 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
     };
     let stages = suite.all_stages();
     println!("{} checks: {} from a fresh clone.", stages.iter().copied().flatten().count(), suite.duration);
-    let run = |step: &Step, is_alone| if is_alone { (step.check)(workspace) } else { run_apart(step) };
+    let run = |step: &Step, is_alone| {
+        if is_alone || step.name == BUILD_ALL.name { (step.check)(workspace) } else { run_apart(step) }
+    };
     println!("\n{}", walk(&stages, run, &passed, arguments)?);
     Ok(())
 }

@@ -42,7 +42,9 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     write(&project.join("src/main.rs"), &(program + "fn main() {}\n"))?;
     let check =
         ["check", "--workspace", "--features=pentad-any/tables", "--target-dir", text(workspace.target())?];
-    Task::cargo(&check).directory(project).run()?;
+    // A check links nothing, so it can omit Lua's C++.
+    let without_lua = format!("--config=target.{}.lua.rustc-link-lib=[]", workspace.host()?);
+    Task::cargo(&[&check[..], &[&without_lua]].concat()).directory(project).run()?;
 
     let mut found = pre_releases(&read(&project.join("Cargo.lock"))?);
     for package in &packages {
