@@ -24,8 +24,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, crash, dist, doc, etcd, examples, fix, fuzz, golden, interop, loom, object, over_time,
-    packages, planted, platforms, python, redis, sanitize, sim, soak, test, upgrade,
+    bench, chaos, ci, crash, dist, doc, etcd, examples, fix, fuzz, golden, interop, loom, neighbours, object,
+    over_time, packages, planted, platforms, python, redis, sanitize, sim, soak, test, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -85,6 +85,8 @@ enum Task {
     OverTime(over_time::Arguments),
     /// Age a store in each place, and fail if its size or the cost of its calls grows
     Soak(soak::Arguments),
+    /// Run a well-behaved client beside dead, paused and busy ones, on a served directory and on three nodes
+    Neighbours(neighbours::Arguments),
     /// Kill the real program, make its system calls fail, and fill its disk
     Crash(crash::Arguments),
     /// Break the processes, links, disks and clocks of a cluster under load, and check the answers to its clients
@@ -138,6 +140,7 @@ impl Task {
             Self::Python(_) => "python",
             Self::Ci(_)
             | Self::Upgrade(_)
+            | Self::Neighbours(_)
             | Self::Fix
             | Self::Dist(_)
             | Self::Fuzz(_)
@@ -176,6 +179,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
     match task {
         Task::Ci(arguments) => ci::perform(workspace, arguments),
         Task::Test(arguments) => commands::print_passed(test::perform(workspace, arguments)),
+        Task::Neighbours(arguments) => neighbours::perform(workspace, arguments),
         Task::Fix => fix::perform(workspace),
         Task::Tidy => commands::print_passed(tidy::check(workspace)),
         Task::Links => commands::print_passed(tidy::check_links(workspace)),

@@ -18,6 +18,7 @@ pub(crate) mod fuzz;
 pub(crate) mod golden;
 pub(crate) mod interop;
 pub(crate) mod loom;
+pub(crate) mod neighbours;
 pub(crate) mod object;
 pub(crate) mod over_time;
 pub(crate) mod packages;

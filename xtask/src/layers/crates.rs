@@ -187,6 +187,13 @@ const LAYERS: &[Layer] = &[
         only: None,
         never: &[],
     },
+    Layer {
+        package: "pentad-neighbours",
+        uses: &["pentad-any", "pentad-client", "pentad-testkit"],
+        tests_use: &[],
+        only: None,
+        never: &[],
+    },
     Layer { package: "pentad-ycsb", uses: &[], tests_use: &[], only: Some(&[]), never: &[] },
     Layer { package: "xtask", uses: &[], tests_use: &["pentad-testkit"], only: None, never: &[] },
 ];
