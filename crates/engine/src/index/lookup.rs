@@ -275,7 +275,18 @@ impl<E: Entries> Index<E> {
     /// The version of a key that a view sees when the newest version is too new for the view.
     pub(super) fn find_older(&self, space: Space, key: &[u8], view: View) -> Option<Version> {
         let range_deletes = self.range_tombstones();
+        let is_too_new = |address| {
+            #[cfg(any(test, feature = "sim"))]
+            crate::env::sim::steps::count();
+            self.entries
+                .show(address, |entry| (!entry.is_damaged).then(|| !view.includes(entry.commit_position)))?
+        };
+        if let Some(address) = self.ordered(space).search_version(key, &self.keys_of(space), is_too_new) {
+            return self.row((space, key), &[address], view, &range_deletes);
+        }
         let addresses = self.ordered(space).versions(key, &self.keys_of(space));
+        #[cfg(any(test, feature = "sim"))]
+        addresses.iter().for_each(|_| crate::env::sim::steps::count());
         self.row((space, key), &addresses, view, &range_deletes)
     }
 

@@ -14,7 +14,7 @@ use arc_swap::Guard;
 
 use super::list::{List, RunList, contains};
 use super::merge::{Direction, MergingIterator, RunVersions, UnreadableHead};
-use super::run::{Certainty, EntryPointer, Keys, Missing, RecordKind, SeekReader};
+use super::run::{BLOCK, Certainty, EntryPointer, Keys, Missing, RecordKind, SeekReader, partition};
 use crate::env::prefetch_all;
 use crate::format::address::Address;
 use crate::index::version::View;
@@ -146,6 +146,41 @@ impl RunList {
                 is_new_key: true,
             };
         }
+    }
+
+    /// The newest version of a key that is not too new, or else its oldest one, by binary search. `None` if it has no
+    /// version, or if the search meets an unreadable entry. `is_too_new` returns `None` for such an entry.
+    pub(crate) fn search_version<K: Keys>(
+        &self,
+        key: &[u8],
+        keys: &K,
+        is_too_new: impl Fn(Address) -> Option<bool>,
+    ) -> Option<Address> {
+        let reader = SeekReader::new(keys);
+        let mut is_readable = true;
+        let mut found = None;
+        for run in self.list().iter() {
+            let first = run.seek(key, &reader);
+            if !first.is_found {
+                continue;
+            }
+            let mut versions =
+                run.versions(first.record, &(first.record..run.len().min(first.record + BLOCK)));
+            if versions.len() == BLOCK {
+                let successor = [key, b"\0"].concat();
+                versions.end = versions.end.max(run.seek(&successor, &reader).record);
+            }
+            let record = partition(versions.clone(), |record| {
+                let answer = is_too_new(run.pointer(record).address());
+                is_readable &= answer.is_some();
+                answer == Some(true)
+            });
+            found = Some(run.pointer(record.min(versions.end - 1)).address());
+            if record < versions.end {
+                break;
+            }
+        }
+        found.filter(|_| is_readable && reader.has_read_all())
     }
 
     /// All versions of a key, newest first, including unreadable versions that may belong to it.

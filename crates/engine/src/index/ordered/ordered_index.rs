@@ -235,6 +235,16 @@ impl OrderedIndex {
         self.runs.sample(step, length, show);
     }
 
+    /// See [`RunList::search_version`].
+    pub(crate) fn search_version(
+        &self,
+        key: &[u8],
+        keys: &impl Keys,
+        is_too_new: impl Fn(Address) -> Option<bool>,
+    ) -> Option<Address> {
+        self.runs.search_version(key, keys, is_too_new)
+    }
+
     /// The versions of a key, newest first.
     pub(crate) fn versions(&self, key: &[u8], keys: &impl Keys) -> Vec<Address> {
         self.runs.find(key, keys).into_iter().map(|(address, _)| address).collect()

@@ -37,6 +37,11 @@ impl<'k, K: Keys> SeekReader<'k, K> {
         self.gone.replace(false)
     }
 
+    /// Whether every requested key was readable.
+    pub(crate) fn has_read_all(&self) -> bool {
+        !self.gone.get() && !self.damaged.get()
+    }
+
     fn key<R>(&self, run: &Run, record: usize, read: impl FnOnce(&[u8]) -> R) -> Option<R> {
         let answer = run.key(record, self.keys, read);
         match answer {
