@@ -286,6 +286,10 @@ impl<'t> Writer<'t> {
 
     async fn delete(&mut self, commit: &mut Commit, owner: Owner) -> Result<()> {
         let Some(entry) = self.live(&owner).await? else { return Ok(()) };
+        self.delete_entry(commit, owner, entry).await
+    }
+
+    async fn delete_entry(&mut self, commit: &mut Commit, owner: Owner, entry: Entry) -> Result<()> {
         self.remove(&owner, &entry).await?;
         let key_bytes = match &owner {
             Owner::Key(space, key) => {
@@ -304,20 +308,32 @@ impl<'t> Writer<'t> {
     async fn delete_range(&mut self, commit: &mut Commit, range: &KeyRange) -> Result<()> {
         let Some(bounds) = reading::rows_of_keys(commit.space, range) else { return Ok(()) };
         let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
-        let mut owners = Vec::new();
-        while let Some((key, _)) = reading::next(&mut found).await? {
-            if owners.len() == BATCH_OPERATIONS_MAX {
+        // The scan does not see the deletes below.
+        for earlier in (0..).step_by(STEPS_MAX) {
+            let mut owners = Vec::new();
+            let mut rows = Vec::new();
+            while owners.len() < STEPS_MAX
+                && let Some((key, row)) = reading::next(&mut found).await?
+            {
+                owners.push(commit.owner(&commit.space.parts(key)));
+                rows.push(row);
+            }
+            if earlier + owners.len() > BATCH_OPERATIONS_MAX {
                 let text = format!(
                     "the range has more than {BATCH_OPERATIONS_MAX} keys; delete a part of it at a time"
                 );
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
-            owners.push(commit.owner(&commit.space.parts(key)));
-        }
-        for owners in owners.chunks(STEPS_MAX) {
-            self.prefetch(owners.iter().map(Owner::row).collect()).await?;
-            for owner in owners {
-                self.delete(commit, owner.clone()).await?;
+            self.prefetch_references(&rows).await?;
+            let is_last = owners.len() < STEPS_MAX;
+            for (owner, row) in owners.into_iter().zip(rows) {
+                let entry = Entry::from_bytes(row)?;
+                if entry.is_live(self.now_ns) {
+                    self.delete_entry(commit, owner, entry).await?;
+                }
+            }
+            if is_last {
+                break;
             }
         }
         Ok(())

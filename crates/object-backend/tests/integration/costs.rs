@@ -225,3 +225,17 @@ fn only_a_first_load_deletes_its_replaced_tables_at_the_close() {
         );
     }
 }
+
+/// A range delete listed its keys, and then fetched each entry again if the range exceeded the cache.
+#[test]
+fn f33_a_range_delete_reads_its_entries_once() {
+    let service = Service::new();
+    put_all(&service.writer().unwrap(), 0..3_000, Expiry::Never);
+    let writer = options().cache_bytes(256 << 10).open_on(service.clone(), "s").unwrap();
+    let mut batch = Batch::new();
+    batch.delete_prefix("0");
+    service.requests();
+    assert_eq!(writer.store().commit(batch).unwrap().deleted, 3_000);
+    let requests = service.requests().len();
+    assert!(requests < 100, "{requests}");
+}

@@ -75,9 +75,15 @@ impl Writer<'_> {
         if self.prefetched.len() > 2 * STEPS_MAX {
             self.prefetched.clear();
         }
+        let rows = Vec::from_iter(self.prefetch_rows(keys).await?.into_iter().flatten());
+        self.prefetch_references(&rows).await
+    }
+
+    /// Reads the reference counts of the long values in these entries.
+    pub(super) async fn prefetch_references(&mut self, rows: &[Bytes]) -> Result<()> {
         let mut counts = Vec::new();
-        for row in self.prefetch_rows(keys).await?.into_iter().flatten() {
-            if let Stored::Long(long) = Entry::from_bytes(row)?.value {
+        for row in rows {
+            if let Stored::Long(long) = Entry::from_bytes(row.clone())?.value {
                 counts.push(layout::numbered(layout::REFERENCES, long.id));
             }
         }
