@@ -32,6 +32,7 @@ mod real_path;
 mod repository;
 mod session;
 mod settings;
+mod spill_buffer;
 mod text;
 mod verbs;
 

@@ -17,6 +17,7 @@ use crate::error::{Failure, Result};
 use crate::node_directory::{check_writable, store_to_read};
 use crate::output::warn;
 use crate::place::Place;
+use crate::spill_buffer::SpillBuffer;
 use crate::text::human;
 
 /// The purpose for which a place is opened.
@@ -159,7 +160,8 @@ impl<'a> Session<'a> {
         let options = match &self.address {
             Address::Directory(named) => return self.open_directory(named, access, mode),
             Address::Cluster(_) => {
-                pentad_any::Options::new().cluster(Client::builder().security(self.security.clone()))
+                let client = Client::builder().security(self.security.clone());
+                pentad_any::Options::new().cluster(client.value_buffer(SpillBuffer::boxed))
             }
             Address::Bucket(url) => bucket::open_options(url, access)?,
         };

@@ -47,6 +47,8 @@ pub mod wire;
 
 pub use batch::{Batch, Expect, Expiry};
 pub use caller::{Caller, InterfaceLimits};
+#[doc(hidden)]
+pub use client::ValueBuffer;
 pub use client::{
     BackupStream, Client, ClientBuilder, Cluster, NewestFirst, Watch, WatchEvent, WatchFilter, WatchFrom,
 };

@@ -106,3 +106,23 @@ fn the_watch_of_a_snapshot_reports_the_expiries_during_an_outage() {
     wait_for_expiry(&store, "brief");
     assert_eq!([next(&mut watch), next(&mut watch)], ["put brief", "expired brief"]);
 }
+
+/// The client used to hide a new connection. The missed expiries then waited for a server without further commits.
+#[test]
+fn f35_the_expiries_during_an_outage_do_not_wait_for_an_idle_watch() {
+    let mut site = Site::start(Place::ServedDirectory);
+    let store = Options::new().cluster(Client::builder().deadline(PATIENCE)).open(site.address()).unwrap();
+    let snapshot = store.snapshot().unwrap();
+    let mut watch = store.watch(WatchFilter::All, snapshot.sequence() + 1).unwrap();
+    site.restart();
+    store.put_expiring("brief", "", BRIEF).unwrap();
+    wait_for_expiry(&store, "brief");
+    assert_eq!(next(&mut watch), "put brief");
+    store.put("later", "").unwrap();
+    let first = next(&mut watch);
+    store.put("last", "").unwrap();
+    // A server that notices the expiry late reports it itself, and so before the commit.
+    let mut events = [first, next(&mut watch)];
+    events.sort();
+    assert_eq!(events, ["expired brief", "put later"]);
+}

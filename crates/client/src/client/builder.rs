@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::background::{Background, drive};
 use super::discovery::connect;
 use super::handle::Client;
+use super::watch::ValueBuffer;
 use crate::caller::InterfaceLimits;
 use crate::security::Security;
 use crate::wire::Failure;
@@ -30,6 +31,7 @@ pub struct ClientBuilder {
     pub(super) in_flight_bytes_max: u32,
     pub(super) limits: InterfaceLimits,
     pub(super) security: Option<Security>,
+    pub(super) value_buffer: fn() -> Box<dyn ValueBuffer>,
 }
 
 impl Default for ClientBuilder {
@@ -40,6 +42,7 @@ impl Default for ClientBuilder {
             in_flight_bytes_max: 64 << 20,
             limits: InterfaceLimits::default(),
             security: None,
+            value_buffer: || Box::new(Vec::new()),
         }
     }
 }
@@ -87,6 +90,13 @@ impl ClientBuilder {
     /// later call of `security` replaces these.
     pub fn default_security(mut self, security: Security) -> Self {
         self.security.get_or_insert(security);
+        self
+    }
+
+    /// Replaces the memory in which watches collect a long value.
+    #[doc(hidden)]
+    pub fn value_buffer(mut self, new: fn() -> Box<dyn ValueBuffer>) -> Self {
+        self.value_buffer = new;
         self
     }
 

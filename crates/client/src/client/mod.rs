@@ -41,4 +41,4 @@ pub use cluster::Cluster;
 pub use handle::Client;
 pub(crate) use hold::Hold;
 pub use newest_first::NewestFirst;
-pub use watch::{Watch, WatchEvent, WatchFilter, WatchFrom};
+pub use watch::{ValueBuffer, Watch, WatchEvent, WatchFilter, WatchFrom};

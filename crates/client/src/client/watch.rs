@@ -31,6 +31,24 @@ const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// A new watch asks full nodes for this long, because the drop of another watch may be on its way.
 const RELEASE_TIME: Duration = Duration::from_millis(300);
 
+/// Collects the pieces of a long value.
+#[doc(hidden)]
+pub trait ValueBuffer: Send + Sync {
+    fn append(&mut self, piece: &[u8]);
+
+    fn finish(self: Box<Self>) -> Bytes;
+}
+
+impl ValueBuffer for Vec<u8> {
+    fn append(&mut self, piece: &[u8]) {
+        self.extend_from_slice(piece);
+    }
+
+    fn finish(self: Box<Self>) -> Bytes {
+        Bytes::from(*self)
+    }
+}
+
 /// The keys that a watch covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -187,7 +205,7 @@ struct Watching {
     /// The parts of an incomplete commit.
     parts: Vec<Change>,
     /// The beginnings of the next value and of its previous one.
-    pieces: [Vec<u8>; 2],
+    pieces: [Option<Box<dyn ValueBuffer>>; 2],
     /// Whether a node has accepted the watch.
     stands: bool,
     is_over: bool,
@@ -316,9 +334,7 @@ impl Watching {
         use watch_response::Event;
         match event {
             Event::WatchingFrom(sequence) => {
-                if self.stands {
-                    return None;
-                }
+                // After a new connection this is a progress report. The watch of a snapshot then looks for expiries.
                 self.stands = true;
                 self.request.from = Some(sequence);
                 Some(WatchEvent::Watching(sequence))
@@ -326,12 +342,12 @@ impl Watching {
             Event::Commit(WatchedCommit { sequence, time_ns, mut changes, is_continued }) => {
                 let values = changes.first_mut().map(|change| [&mut change.value, &mut change.previous]);
                 for (value, pieces) in values.into_iter().flatten().zip(&mut self.pieces) {
-                    let Some(value) = value.as_mut().filter(|_| sequence == 0 || !pieces.is_empty()) else {
+                    let Some(value) = value.as_mut().filter(|_| sequence == 0 || pieces.is_some()) else {
                         continue;
                     };
-                    pieces.extend_from_slice(value);
-                    if sequence > 0 {
-                        *value = std::mem::take(pieces).into();
+                    pieces.get_or_insert_with(self.client.inner.settings.value_buffer).append(value);
+                    if let Some(whole) = pieces.take_if(|_| sequence > 0) {
+                        *value = whole.finish();
                     }
                 }
                 if sequence == 0 {

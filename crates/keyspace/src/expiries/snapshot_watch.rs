@@ -1,7 +1,8 @@
 //! `SnapshotWatch`: a watch that also reports the expiries before its start, and while it had no connection.
 //!
 //! It keeps the deadlines of its keys. It reads the sequence and the time of the store when it starts, and after each
-//! progress report of a server. Once it has reported that commit, the deadlines up to that time have passed.
+//! progress report. A client reports progress after each new connection too. Once the watch has reported that commit,
+//! the deadlines up to that time have passed.
 //!
 //! Invariant: `deadlines` has the expiring keys of a copy that began with the snapshot and has applied all events.
 
@@ -24,6 +25,8 @@ pub(super) struct SnapshotWatch {
     deadlines: Deadlines,
     /// After a loss, `deadlines` has only the keys of later commits.
     has_lost_commits: bool,
+    /// Whether a progress report has arrived since the last read of the time.
+    needs_time: bool,
     state: State,
 }
 
@@ -64,7 +67,14 @@ impl SnapshotWatch {
         }
         // The store's watch is open by now, so it reports the expiries after this time.
         let state = read_time(Arc::clone(keyspace)).await?;
-        Ok(Self { keyspace: Arc::clone(keyspace), events, deadlines, has_lost_commits: false, state })
+        Ok(Self {
+            keyspace: Arc::clone(keyspace),
+            events,
+            deadlines,
+            has_lost_commits: false,
+            needs_time: false,
+            state,
+        })
     }
 
     fn pop_missed_expiry(&mut self) -> Option<Event> {
@@ -94,11 +104,7 @@ impl SnapshotWatch {
                 self.deadlines = Deadlines::default();
                 self.has_lost_commits = true;
             }
-            Event::Progress(_) => {
-                if matches!(self.state, State::Following) && self.deadlines.first().is_some() {
-                    self.state = State::ReadingTime(read_time(Arc::clone(&self.keyspace)).boxed());
-                }
-            }
+            Event::Progress(_) => self.needs_time = true,
         }
         true
     }
@@ -108,6 +114,10 @@ impl Stream for SnapshotWatch {
     type Item = Result<Event>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.needs_time && matches!(self.state, State::Following) && self.deadlines.first().is_some() {
+            self.needs_time = false;
+            self.state = State::ReadingTime(read_time(Arc::clone(&self.keyspace)).boxed());
+        }
         match &mut self.state {
             State::Following | State::CatchingUp { .. } => {}
             State::Failed => return Poll::Ready(None),

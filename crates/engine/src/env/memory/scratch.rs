@@ -205,6 +205,18 @@ impl Budget {
 #[derive(Debug)]
 pub struct ScratchMap(pub(in crate::env) MmapMut);
 
+impl AsRef<[u8]> for ScratchMap {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl AsMut<[u8]> for ScratchMap {
+    fn as_mut(&mut self) -> &mut [u8] {
+        &mut self.0
+    }
+}
+
 impl ScratchMap {
     /// Ordinary memory in place of a file, for simulated disks.
     pub fn in_memory(length: u64) -> io::Result<Self> {

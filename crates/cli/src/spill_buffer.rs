@@ -1,0 +1,91 @@
+//! `SpillBuffer`: collects a long value of a server's watch in an unnamed temporary file.
+//!
+//! Invariant: the value is complete even if the system gives no such file. It then stays in memory.
+
+use std::io::ErrorKind;
+
+use pentad_client::ValueBuffer;
+use pentad_engine::env::{Disk as _, RealDisk, ScratchMap};
+use pentad_keyspace::Bytes;
+
+use crate::output::warn;
+
+/// A longer value moves into a file.
+const MEMORY_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) enum SpillBuffer {
+    Memory(Vec<u8>),
+    File { map: ScratchMap, length: usize },
+}
+
+impl SpillBuffer {
+    pub(crate) fn boxed() -> Box<dyn ValueBuffer> {
+        Box::new(Self::Memory(Vec::new()))
+    }
+
+    /// Moves the bytes into a file of `capacity` bytes.
+    fn grow(&mut self, capacity: usize) {
+        let directory = std::env::temp_dir();
+        let bytes = self.as_ref();
+        *self = match RealDisk.scratch(&directory, capacity as u64) {
+            Ok(mut map) => {
+                map.as_mut()[..bytes.len()].copy_from_slice(bytes);
+                Self::File { map, length: bytes.len() }
+            }
+            Err(error) => {
+                if error.kind() != ErrorKind::Unsupported {
+                    warn(&format!("a long value stays in memory: {}: {error}", directory.display()));
+                }
+                Self::Memory(bytes.to_vec())
+            }
+        };
+    }
+}
+
+impl AsRef<[u8]> for SpillBuffer {
+    fn as_ref(&self) -> &[u8] {
+        match self {
+            Self::Memory(bytes) => bytes,
+            Self::File { map, length } => &map.as_ref()[..*length],
+        }
+    }
+}
+
+impl ValueBuffer for SpillBuffer {
+    fn append(&mut self, piece: &[u8]) {
+        let start = self.as_ref().len();
+        let end = start + piece.len();
+        let capacity = if let Self::File { map, .. } = self { map.as_ref().len() } else { MEMORY_BYTES_MAX };
+        // A value that is beyond the capacity already has been refused a file.
+        if (start..end).contains(&capacity) {
+            self.grow(2 * end);
+        }
+        match self {
+            Self::Memory(bytes) => bytes.extend_from_slice(piece),
+            Self::File { map, length } => {
+                map.as_mut()[start..end].copy_from_slice(piece);
+                *length = end;
+            }
+        }
+    }
+
+    fn finish(self: Box<Self>) -> Bytes {
+        Bytes::from_owner(*self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `watch` used to hold a streamed value in memory.
+    #[test]
+    fn f33_a_long_value_moves_into_a_file() {
+        let mut buffer = Box::new(SpillBuffer::Memory(Vec::new()));
+        let pieces = (0..40).map(|number| vec![number; 1 << 20]);
+        pieces.clone().for_each(|piece| buffer.append(&piece));
+        let has_files = RealDisk.scratch(&std::env::temp_dir(), 128 << 20).is_ok();
+        assert!(matches!(*buffer, SpillBuffer::File { .. }) || !has_files);
+        assert!(pieces.eq(buffer.finish().chunks(1 << 20)));
+    }
+}
