@@ -38,7 +38,6 @@
 
 mod backup;
 mod blocking;
-mod budget;
 mod database;
 #[cfg(doctest)]
 mod guide;

@@ -12,12 +12,12 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt as _};
+use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{At, Bytes, KeyRange, Keyspace, Result, Row, Rows, Values, View, wait};
 #[cfg(feature = "directory")]
 use pentad_local_backend::keyspace_error;
 
 use self::scans::Scans;
-use crate::budget::Budget;
 
 type Item = Result<(Bytes, Bytes)>;
 

@@ -6,11 +6,11 @@ use std::task::{Context, Poll, ready};
 use std::{fmt, io, mem};
 
 use futures_util::future::{BoxFuture, MaybeDone};
+use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Result, Staged, Upload, ValueReader};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::blocking::unblock;
-use crate::budget::Budget;
 
 /// An asynchronous writer passes pieces of this length to another thread.
 const PIECE_BYTES: usize = 1 << 20;

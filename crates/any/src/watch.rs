@@ -6,9 +6,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
+use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Error, Event, Result, wait, wait_for};
-
-use crate::budget::Budget;
 
 /// The changes to some keys, in the order of their commits. [`Iterator::next`] waits for the next one.
 ///

@@ -36,6 +36,13 @@ pub(crate) async fn row(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>
     Ok(Some(complete(key.clone(), value, info, attachments.as_deref()).await?))
 }
 
+/// The same with an empty value, which saves a lookup.
+pub(crate) async fn row_without_value(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>, Status> {
+    let Some(info) = view.info(Lookup::Key(key)).await.map_err(errors::of)? else { return Ok(None) };
+    let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
+    Ok(Some(complete(key.clone(), Bytes::new(), info, attachments.as_deref()).await?))
+}
+
 pub(crate) type Rows = BoxStream<'static, Result<KeyValue, Status>>;
 
 /// The rows of a scan, one by one.

@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use crate::error::Result;
 use crate::keyspace::{Consistency, Keyspace};
-use crate::watch::Watch;
+use crate::range::KeyRange;
+use crate::watch::{Watch, WatchRequest};
 
 /// Takes the bytes that are done and their total, and says whether to continue.
 pub type Observer<'o> = &'o mut dyn FnMut(u64, u64) -> ControlFlow<()>;
@@ -24,8 +25,9 @@ pub trait Files: Send + Sync {
     /// The live keys of the main keyspace.
     fn keys(&self) -> u64;
 
-    /// A watch of all keys that reads no value, so that every change looks like a delete. It skips lost commits.
-    fn watch_keys(&self, from: Option<u64>) -> Result<Box<dyn Watch>>;
+    /// A watch of the keys in `range`, whose polls yield after a short time. With `in_parts`, a large commit may come
+    /// in several events. [`Watch::resume_at`] then passes the commit with the last of them.
+    fn served_watch(&self, request: WatchRequest, range: KeyRange, in_parts: bool) -> Result<Box<dyn Watch>>;
 
     /// Fails if the store is read-only, closed or poisoned.
     fn check_writable(&self) -> Result<()>;

@@ -38,13 +38,13 @@ mod address;
 mod batch;
 mod blocking;
 mod bucket;
+#[doc(hidden)]
+pub mod budget;
 mod copies;
 mod error;
 #[doc(hidden)]
 pub mod expiries;
 mod extended;
-#[doc(hidden)]
-pub mod feed;
 #[doc(hidden)]
 pub mod files;
 mod handoff;

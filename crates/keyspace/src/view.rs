@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 
+use crate::budget::yielding;
 use crate::error::Result;
 use crate::extended::ExtendedScan;
 use crate::range::KeyRange;
@@ -191,7 +192,8 @@ pub trait View: Debug + Send + Sync + 'static {
 
     /// The number of keys in `range`.
     async fn count(&self, range: KeyRange) -> Result<u64> {
-        self.scan(Scan::keys(range)).try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await
+        let rows = yielding(self.scan(Scan::keys(range)), |_| 0);
+        rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await
     }
 
     /// The approximate size of `range`. The cost does not depend on that size.

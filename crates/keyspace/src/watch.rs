@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures_util::Stream;
 
 use crate::error::Result;
-use crate::feed::Generation;
 use crate::range::KeyRange;
 
 /// The keys of a watch.
@@ -114,9 +113,9 @@ pub trait Watch: Stream<Item = Result<Event>> + Send + Unpin {
     /// The commit at which another watch can resume: every earlier one was reported.
     fn resume_at(&self) -> u64;
 
-    /// The generation that this watch reads, if its store has generations.
+    /// Whether the next polls have too much to read for a thread that answers calls.
     #[doc(hidden)]
-    fn generation(&self) -> Option<Generation> {
-        None
+    fn is_far_behind(&mut self) -> bool {
+        false
     }
 }

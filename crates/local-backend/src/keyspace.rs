@@ -76,15 +76,6 @@ impl Directory {
             format!("the namespace {name} was dropped and created again; take a new handle"),
         )
     }
-
-    /// Runs work that waits for the disk on another thread.
-    async fn waiting<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(Store) -> pentad_engine::Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let store = self.store.clone();
-        on_thread("pentad-sync", move |_| work(store))?.await?.map_err(keyspace_error)
-    }
 }
 
 #[async_trait]
@@ -162,7 +153,7 @@ impl Keyspace for Directory {
     }
 
     async fn sync(&self) -> Result<()> {
-        self.waiting(|store| store.sync()).await
+        self.store.submit_sync().await.map(drop).map_err(keyspace_error)
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
@@ -190,7 +181,7 @@ impl Keyspace for Directory {
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
-        self.waiting(move |store| store.prune(Sequence(before))).await
+        Ok(self.store.submit_prune(Sequence(before)).await.map_err(keyspace_error)?.deleted)
     }
 
     async fn status(&self, _: Consistency) -> Result<Status> {
@@ -213,8 +204,9 @@ impl Keyspace for Directory {
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
         let mut found = batch::find(&self.store, name)?;
         if found.is_none() && create {
-            let name = name.to_owned();
-            found = Some(self.waiting(move |store| store.namespace(&name)).await?);
+            let (store, name) = (self.store.clone(), name.to_owned());
+            let created = on_thread("pentad-create", move |_| store.namespace(&name))?.await?;
+            found = Some(created.map_err(keyspace_error)?);
         }
         Ok(found.map(|store| Arc::new(Self::with_limits(store, self.limits)) as _))
     }

@@ -116,6 +116,12 @@ impl Store {
         self.handle.run(Job::Sync).map(drop)
     }
 
+    /// [`Store::sync`] without blocking.
+    #[doc(hidden)]
+    pub fn submit_sync(&self) -> CommitFuture {
+        self.handle.submit(Job::Sync).unwrap_or_else(CommitFuture::refused)
+    }
+
     /// Commits a batch without blocking. The work begins at the first poll; see [`CommitFuture`].
     pub fn submit(&self, batch: Batch) -> CommitFuture {
         self.writable()

@@ -276,6 +276,7 @@ pub(super) fn load(
         changed: Default::default(),
         wakeups: Wakeups::default(),
         idle_watches: Default::default(),
+        key_summaries: Default::default(),
         counters,
         background_errors,
         checkpoint_verified: OnceLock::new(),

@@ -16,6 +16,7 @@ use crate::log::payload::PayloadRef;
 use crate::log::segment::Segment;
 use crate::options::VerifyReads;
 use crate::state::store_state::StoreState;
+use crate::value::Value;
 
 /// The lists of deleted keys among the entries of a frame.
 #[derive(Debug, Default)]
@@ -23,7 +24,15 @@ pub(crate) struct DeletedKeyLists {
     /// The number of entries so far.
     entries: u32,
     /// The offsets of the lists.
-    places: Vec<u64>,
+    pub(super) places: Vec<u64>,
+}
+
+impl StoreState {
+    /// The verified bytes of the list at `offset`.
+    pub(super) fn deleted_key_list(&self, segment: &Arc<Segment>, offset: u64) -> Result<Value> {
+        let subject = OwnedSubject::System(Bytes::from_static(DELETED_KEYS));
+        PayloadRef { policy: VerifyReads::Always, ..self.payload_in(segment, offset, &subject)? }.value()
+    }
 }
 
 impl DeletedKeyLists {
@@ -59,9 +68,7 @@ impl DeletedKeyLists {
             window.contains(&(at - 1))
         };
         for &place in &self.places {
-            let subject = OwnedSubject::System(Bytes::from_static(DELETED_KEYS));
-            let payload = state.payload_in(segment, place, &subject)?;
-            let value = PayloadRef { policy: VerifyReads::Always, ..payload }.value()?;
+            let value = state.deleted_key_list(segment, place)?;
             let corrupt = || {
                 let text = "the list of the keys that a commit deleted is corrupt";
                 Error::damaged(&segment.path, place, text)

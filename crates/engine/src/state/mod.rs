@@ -9,7 +9,7 @@
 //!   [`history`] decides how far back a read at an older sequence can go.
 //! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
 //! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
-//!   [`idle_watches`] lets the watches of other keys sleep.
+//!   [`idle_watches`] lets the watches of other [`watched_keys`] sleep, and [`key_summaries`] lets them skip commits.
 //! - [`counters`] and [`background_errors`] collect numbers and errors for the statistics.
 //! - [`receipt_counter`] wakes the task that removes old receipts.
 
@@ -18,6 +18,7 @@ pub(crate) mod batch_log;
 pub(crate) mod counters;
 pub(crate) mod history;
 pub(crate) mod idle_watches;
+pub(crate) mod key_summaries;
 pub(crate) mod lifecycle;
 pub(crate) mod log_entries;
 pub(crate) mod namespaces;
@@ -28,3 +29,4 @@ pub(crate) mod retention;
 pub(crate) mod store_state;
 pub(crate) mod time;
 pub(crate) mod wakeups;
+pub(crate) mod watched_keys;

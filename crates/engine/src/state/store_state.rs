@@ -10,6 +10,7 @@ use super::background_errors::BackgroundErrors;
 use super::batch_log::BatchLog;
 use super::counters::Counters;
 use super::idle_watches::IdleWatches;
+use super::key_summaries::KeySummaries;
 use super::lifecycle::Lifecycle;
 use super::log_entries::LogEntries;
 use super::namespaces::Namespaces;
@@ -62,6 +63,7 @@ pub(crate) struct StoreState {
     /// The watches that wait for the next commit.
     pub(crate) wakeups: Wakeups,
     pub(crate) idle_watches: IdleWatches,
+    pub(crate) key_summaries: KeySummaries,
     pub(crate) counters: Counters,
     pub(crate) receipts: ReceiptCounter,
     pub(crate) background_errors: BackgroundErrors,

@@ -59,7 +59,12 @@ impl Default for Wakeups {
 impl Wakeups {
     /// Whether there is a watch.
     pub(crate) fn has_watches(&self) -> bool {
-        self.watches.load(Ordering::Acquire) > 0
+        self.watches() > 0
+    }
+
+    /// The number of open watches.
+    pub(crate) fn watches(&self) -> u64 {
+        self.watches.load(Ordering::Acquire)
     }
 
     /// Registers a watch and returns its number. Calls `first` if it is the only watch.

@@ -8,10 +8,12 @@
 //! - After an unknown outcome, the node becomes the lessor anew.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::StreamExt as _;
 use pentad_keyspace::{
     At, Batch, Error, ErrorKind, Event, Expect, Expiry, Keyspace, Lookup, Result, View, Watch, WatchFilter,
     WatchRequest,
@@ -78,7 +80,7 @@ impl Deadlines {
         if written(view, LESSOR).await? != self.epoch {
             return Err(replaced());
         }
-        while let Some(event) = self.changes.next().now_or_never() {
+        while let Some(event) = self.next_change(view.sequence()).await {
             match event.ok_or_else(replaced)?? {
                 Event::Commit(commit) => {
                     let ids = commit.changes.iter().filter_map(|change| id(&change.key[1..]));
@@ -96,6 +98,15 @@ impl Deadlines {
         let ids = self.changed.keys().copied().collect();
         self.changed.retain(|_, sequence| *sequence > view.sequence());
         self.load(view, ids).await
+    }
+
+    /// The next item of the watch. `None` if it has passed the commit `last`, and has no item at hand.
+    async fn next_change(&mut self, last: u64) -> Option<Option<Result<Event>>> {
+        poll_fn(|context| match self.changes.poll_next_unpin(context) {
+            Poll::Pending if self.changes.resume_at() > last => Poll::Ready(None),
+            item => item.map(Some),
+        })
+        .await
     }
 
     async fn load(&mut self, view: &dyn View, ids: Vec<i64>) -> Result<()> {

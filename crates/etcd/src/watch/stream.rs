@@ -30,6 +30,8 @@ use crate::wire::{
 
 /// The capacity of the queue of responses to the client.
 const WAITING_MAX: usize = 64;
+/// After a longer response, the stream waits until that queue is empty.
+const SHORT_RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The id in a response that concerns the whole stream, or no watch.
 const NO_ID: i64 = -1;
 /// The events of a fragment, unless a single one is longer.
@@ -58,9 +60,14 @@ impl Watch for Session {
         let mut stream =
             Watches { caller, keys, responses, queue, watchers: HashMap::new(), next_id: 0, value_bytes_max };
         tokio::spawn(async move {
-            if let Err(status) = stream.serve(requests, ready).await {
+            let responses = stream.responses.clone();
+            let served = tokio::select! {
+            served = stream.serve(requests, ready) => served,
+            () = responses.closed() => Ok(()),
+            };
+            if let Err(status) = served {
                 // The client may have gone.
-                drop(stream.responses.send(Err(status)).await);
+                drop(responses.send(Err(status)).await);
             }
         });
         self.stream(&metadata, ReceiverStream::new(sent).boxed())
@@ -101,7 +108,6 @@ impl Watches {
                     self.report(id, self.now()).await?;
                 }
                 _ = checks.tick(), if !self.watchers.is_empty() => self.check().await?,
-                () = self.responses.closed() => return Ok(()),
             }
         }
     }
@@ -229,7 +235,13 @@ impl Watches {
 
     async fn send(&mut self, watch_id: i64, at: i64, response: WatchResponse) -> Result<(), Status> {
         let response = WatchResponse { header: header(&self.caller, at), watch_id, ..response };
-        self.responses.send(Ok(response)).await.map_err(|_| Status::cancelled("the client has gone"))
+        let is_long = response.encoded_len() > SHORT_RESPONSE_BYTES_MAX;
+        let gone = || Status::cancelled("the client has gone");
+        self.responses.send(Ok(response)).await.map_err(|_| gone())?;
+        if is_long {
+            drop(self.responses.reserve_many(WAITING_MAX).await.map_err(|_| gone())?);
+        }
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: a watch reports every change of its keys from its first revision on, in order, and all changes of
 //! a revision together. If the history no longer has them, it fails.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake};
@@ -17,7 +18,7 @@ use tonic::Status;
 
 use crate::errors;
 use crate::ranges::filter_of;
-use crate::rows::{row, view_at};
+use crate::rows::{row, row_without_value, view_at};
 use crate::session::{revision, sequence};
 use crate::wire::{Event, KeyValue, WatchCreateRequest, event::EventType, watch_create_request::FilterType};
 
@@ -73,7 +74,7 @@ impl Watcher {
         keys: &dyn Keyspace,
         last: i64,
     ) -> Result<Option<(i64, Vec<Event>)>, Status> {
-        while let Some(event) = self.read(caller).await? {
+        while let Some(event) = self.read(caller, last).await? {
             let at = revision(match &event {
                 keyspace::Event::Commit(commit) => commit.sequence,
                 keyspace::Event::Expired { sequence, .. } => *sequence,
@@ -108,11 +109,28 @@ impl Watcher {
         Ok(None)
     }
 
-    /// The log of a replica is ready at once unless the watch has read all of it.
-    async fn read(&mut self, caller: &Guest) -> Result<Option<keyspace::Event>, Status> {
+    /// Polls the log, and waits while it catches up with the revision `last`.
+    async fn poll_log(&mut self, last: i64) -> Poll<Option<keyspace::Result<keyspace::Event>>> {
+        let readiness = Arc::clone(&self.readiness).into();
+        let is_behind = |log: &dyn Watch| log.resume_at() <= sequence(last);
+        poll_fn(|context| {
+            // An idle watch must wake its readiness, and a watch that catches up must wake this task.
+            if is_behind(&*self.log) {
+                match self.log.poll_next_unpin(context) {
+                    Poll::Pending if is_behind(&*self.log) => return Poll::Pending,
+                    Poll::Pending => {}
+                    event => return Poll::Ready(event),
+                }
+            }
+            Poll::Ready(self.log.poll_next_unpin(&mut Context::from_waker(&readiness)))
+        })
+        .await
+    }
+
+    /// `None` if the watch has read all revisions up to `last`, and has no further event at hand.
+    async fn read(&mut self, caller: &Guest, last: i64) -> Result<Option<keyspace::Event>, Status> {
         while self.peeked.is_none() {
-            let polled =
-                self.log.poll_next_unpin(&mut Context::from_waker(&Arc::clone(&self.readiness).into()));
+            let polled = self.poll_log(last).await;
             let (next, start) = (self.log.resume_at(), sequence(self.request.start_revision));
             let can_reopen =
                 |kind| kind == ErrorKind::Closed || (kind == ErrorKind::NotRetained && next < start);
@@ -166,9 +184,9 @@ impl Watcher {
             let kv = match value {
                 None => deleted(key, at),
                 Some(value) => {
-                    let found = match row(&*present, &key).await? {
+                    let found = match row_without_value(&*present, &key).await? {
                         Some(unchanged) if unchanged.mod_revision <= at => Some(unchanged),
-                        _ => row(&*view_at(keys, &present, at).await?, &key).await?,
+                        _ => row_without_value(&*view_at(keys, &present, at).await?, &key).await?,
                     };
                     // The same commit may have deleted the key again.
                     KeyValue {

@@ -92,3 +92,22 @@ async fn a_compaction_before_its_start_does_not_cancel_a_watch() {
     assert_eq!((response.canceled, response.events.len()), (false, 1), "{response:?}");
     served.node.shutdown().await;
 }
+
+/// A watch that is far behind reads on another thread. The progress report must still follow its events.
+#[tokio::test]
+async fn f35_progress_waits_for_a_watch_that_catches_up() {
+    let served = Served::start().await;
+    for key in ["a", "b", "a", "b"] {
+        served.kv().put(put(key, &"x".repeat(100_000))).await.unwrap();
+    }
+    let request = WatchCreateRequest { key: "a".into(), start_revision: 2, ..Default::default() };
+    let mut watching = Watching::open(&served.channel, request, false).await.unwrap();
+    watching.ask_for_progress();
+    for expected in [(0, 5), (0, 2), (0, 4), (-1, 5)] {
+        let response = watching.next().await.unwrap();
+        assert_eq!((response.watch_id, response.header.unwrap().revision), expected);
+    }
+    served.kv().put(put("a", "")).await.unwrap();
+    assert_eq!(watching.next().await.unwrap().events.len(), 1);
+    served.node.shutdown().await;
+}

@@ -8,7 +8,7 @@ use std::sync::{Arc, mpsc};
 use pentad_engine::replica::LentBackup;
 use pentad_engine::{self as engine, Progress, VerifyReport};
 use pentad_keyspace::files::{BackupFiles, Compacted, Damage, Files, Observer, Report, Verified};
-use pentad_keyspace::{Error, ErrorKind, Result, Watch, WatchRequest, on_thread, wait};
+use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Watch, WatchRequest, on_thread, wait};
 
 use super::Directory;
 use super::watch::DirectoryWatch;
@@ -27,9 +27,9 @@ impl Files for Directory {
         self.store.own_keyspace().len()
     }
 
-    fn watch_keys(&self, from: Option<u64>) -> Result<Box<dyn Watch>> {
-        let request = WatchRequest { from, skip_lost: true, ..WatchRequest::default() };
-        Ok(Box::new(DirectoryWatch::open(&self.store, request).map_err(keyspace_error)?.without_values()))
+    fn served_watch(&self, request: WatchRequest, range: KeyRange, in_parts: bool) -> Result<Box<dyn Watch>> {
+        let watch = DirectoryWatch::open(&self.store, request).map_err(keyspace_error)?;
+        Ok(Box::new(watch.served(range, in_parts)))
     }
 
     fn check_writable(&self) -> Result<()> {

@@ -1,13 +1,11 @@
 //! Adapts an engine watch to the keyspace's watch.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
 use pentad_engine::{self as engine, ErrorKind, Sequence, Store, Timestamp, WatchEvent};
-use pentad_keyspace::feed::Generation;
-use pentad_keyspace::{Bytes, Change, Commit, Event, Result, Watch, WatchFilter, WatchRequest};
+use pentad_keyspace::{Bytes, Change, Commit, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest};
 
 use crate::errors::keyspace_error;
 
@@ -21,14 +19,6 @@ pub(super) struct DirectoryWatch {
 
 impl DirectoryWatch {
     pub(super) fn open(store: &Store, request: WatchRequest) -> engine::Result<Self> {
-        Self::open_with(store, request, &|filter, from| store.watch(filter, from))
-    }
-
-    fn open_with(
-        store: &Store,
-        request: WatchRequest,
-        start: &dyn Fn(engine::WatchFilter, Option<Sequence>) -> engine::Result<engine::Watch>,
-    ) -> engine::Result<Self> {
         let WatchRequest { filter, from, previous, skip_lost } = request;
         let filter = match filter {
             WatchFilter::All => engine::WatchFilter::All,
@@ -37,7 +27,7 @@ impl DirectoryWatch {
         };
         let mut first = from.map(Sequence);
         let mut watch = loop {
-            match start(filter.clone(), first) {
+            match store.watch(filter.clone(), first) {
                 Err(error) if skip_lost && error.kind() == ErrorKind::NotRetained => {
                     let oldest = Some(store.oldest_batch().unwrap_or(Sequence(store.sequence().0 + 1)));
                     if oldest <= first {
@@ -54,8 +44,8 @@ impl DirectoryWatch {
         Ok(Self { store: store.clone(), watch, skip_lost, began_late: first != from.map(Sequence) })
     }
 
-    pub(super) fn without_values(self) -> Self {
-        Self { watch: self.watch.without_values(), ..self }
+    pub(super) fn served(self, range: KeyRange, in_parts: bool) -> Self {
+        Self { watch: self.watch.served(range, in_parts), ..self }
     }
 
     fn event(&self, event: WatchEvent) -> Option<Event> {
@@ -107,15 +97,7 @@ impl Watch for DirectoryWatch {
         self.watch.resume_at().0
     }
 
-    fn generation(&self) -> Option<Generation> {
-        let start_in_generation = self.watch.generation()?;
-        let store = self.store.clone();
-        Some(Arc::new(move |request| {
-            let start = |filter: engine::WatchFilter, from: Option<Sequence>| {
-                let started = from.and_then(|from| start_in_generation(filter.clone(), from));
-                started.unwrap_or_else(|| store.watch(filter, from))
-            };
-            Ok(Box::new(Self::open_with(&store, request, &start).map_err(keyspace_error)?))
-        }))
+    fn is_far_behind(&mut self) -> bool {
+        self.watch.is_far_behind()
     }
 }

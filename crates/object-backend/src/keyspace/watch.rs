@@ -3,6 +3,7 @@
 //! Invariants: a watch holds no view between two events. It keeps the deadlines of its keys itself, because the writer
 //! removes expired entries without a commit. It reports an expiry before the first commit at or after the deadline.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
+use pentad_keyspace::budget::Budget;
 use pentad_keyspace::expiries::Deadlines;
 use pentad_keyspace::{
     Commit, Consistency, Error, ErrorKind, Event, Items, Lookup, Result, Watch, WatchFilter, WatchRequest,
@@ -104,7 +106,10 @@ struct Watcher {
 impl Watcher {
     /// The next event; `None` after the last commit of a snapshot. A failed call can be repeated.
     async fn event(&mut self) -> Result<Option<Event>> {
+        let mut budget = Budget::default();
         loop {
+            // Cached commits are always ready.
+            poll_fn(|context| budget.spend(context)).await;
             let next = self.next.load(Ordering::Relaxed);
             if let Some((deadline, key)) = self.due_ns.and_then(|time| self.deadlines.pop_due(time)) {
                 return Ok(Some(Event::Expired { key, deadline, sequence: next - 1 }));
@@ -133,6 +138,7 @@ impl Watcher {
                 self.expire(view, time).await?;
                 continue;
             }
+            budget.spend_polls(logged.changes.len());
             let changes = view.changes(logged, self.bucket.space, |key| self.filter.matches(key)).await?;
             if is_new {
                 self.due_ns = None;

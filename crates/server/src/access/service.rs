@@ -16,7 +16,7 @@ use super::rate::Rates;
 use crate::backend::Backend;
 use crate::error::{Failure, FailureKind, Result};
 use crate::host::Host;
-use crate::reads::Feeds;
+use crate::reads::ReadThreads;
 use crate::telemetry::Reason;
 
 /// How long the lookup in the newest commit may take.
@@ -29,7 +29,9 @@ pub(crate) const NO_TOKEN: &str = "it sent no token";
 pub(crate) struct Service {
     pub(crate) host: Arc<Host>,
     pub(crate) backend: Arc<dyn Backend>,
-    pub(crate) feeds: Feeds,
+    pub(crate) scan_threads: ReadThreads,
+    /// Watches work in short steps, which must not wait behind long scans.
+    pub(crate) watch_threads: Arc<ReadThreads>,
     rates: Rates,
 }
 
@@ -37,7 +39,8 @@ impl Service {
     pub(crate) fn new(host: Arc<Host>, backend: Arc<dyn Backend>) -> Arc<Self> {
         Arc::new(Self {
             rates: Rates::new(host.limits.calls_per_token),
-            feeds: Feeds::default(),
+            scan_threads: ReadThreads::default(),
+            watch_threads: Arc::default(),
             host,
             backend,
         })

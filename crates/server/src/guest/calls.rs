@@ -93,9 +93,17 @@ impl Guest {
             _ => (None, self.access.restriction()?),
         };
         let keyspace = backend.source(Read { namespace: &name, consistency, key, limit }).await?.keyspace;
-        // Boxed, because the future of every call is as large as its largest path. A local read never waits.
-        let answer = Box::pin(reads::answer(&*keyspace, read, restriction)).map_err(failure_of);
-        within(limit.filter(|_| keyspace.files().is_none()), answer).await
+        // In a local store only a count may wait, for a thread.
+        let may_wait = match &read {
+            _ if keyspace.files().is_none() => true,
+            Kind::Range(range) => range.count_only || range.estimate_only,
+            Kind::Extent(_) => !name.is_empty() || restriction.is_some(),
+            _ => false,
+        };
+        // Boxed, because the future of every call is as large as its largest path.
+        let answer = Box::pin(reads::answer(&self.service.scan_threads, &keyspace, read, restriction))
+            .map_err(failure_of);
+        within(limit.filter(|_| may_wait), answer).await
     }
 
     async fn namespaces(&self, read: Read<'_>) -> Result<reply::Kind, Failure> {

@@ -11,6 +11,7 @@ use pentad_client::keyspace::{calls, turn, write};
 use pentad_client::security::Scope;
 use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
+use pentad_keyspace::budget::yielding;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup,
@@ -105,12 +106,15 @@ impl Keyspace for GuestKeyspace {
         self.guest.admit_range(&self.name, &scan.range)?;
         let rows = async { self.source(consistency).await?.scan(scan, Consistency::Eventual).await };
         let (sequence, rows) = self.guest.measured(call::Kind::Range(Default::default()), rows).await?;
-        Ok((sequence, self.guest.checked(rows, ROWS_PER_CHECK)))
+        Ok((sequence, self.guest.checked(yielding(rows, |_| 0), ROWS_PER_CHECK)))
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
         self.guest.admit_range(&self.name, &KeyRange::ALL)?;
-        self.source(Consistency::Linearizable).await?.last_value().await
+        let keyspace = self.source(Consistency::Linearizable).await?;
+        let view = keyspace.view(At::Now(Consistency::Eventual)).await?;
+        let read = async move { keyspace.last_value().await };
+        self.guest.service.scan_threads.visit(&*view, KeyRange::ALL, read).await
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
@@ -131,13 +135,13 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
-        Ok(Box::new(GuestWatch::open(&self.guest, &self.name, request, None).await?.with_progress()))
+        Ok(Box::new(GuestWatch::open(&self.guest, &self.name, request, KeyRange::ALL).await?.with_progress()))
     }
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
         self.guest.admit_range(&self.name, &KeyRange::ALL)?;
         let commits = self.source(Consistency::Linearizable).await?.commits(from).await?;
-        Ok(self.guest.checked(commits, 1))
+        Ok(self.guest.checked(yielding(commits, |commit| commit.changes.len()), 1))
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {

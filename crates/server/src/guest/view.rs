@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use pentad_client::{Failure, FailureKind};
+use pentad_keyspace::budget::yielding;
 use pentad_keyspace::{
     Aged, At, Consistency, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values, View,
     async_trait, wait,
@@ -138,7 +139,7 @@ impl GuestView {
         list: impl FnOnce(&dyn View) -> Items<T>,
     ) -> Items<T> {
         match self.guest.admit_range(&self.name, range).and_then(|()| self.current()) {
-            Ok(current) => self.guest.checked(list(&*current.view), ROWS_PER_CHECK),
+            Ok(current) => self.guest.checked(yielding(list(&*current.view), |_| 0), ROWS_PER_CHECK),
             Err(failure) => stream::iter([Err(failure.into())]).boxed(),
         }
     }
@@ -186,17 +187,17 @@ impl View for GuestView {
 
     async fn count(&self, range: KeyRange) -> Result<u64> {
         self.guest.admit_range(&self.name, &range)?;
-        self.current()?.view.count(range).await
+        self.guest.service.scan_threads.count(&self.current()?.view, range).await
     }
 
     async fn estimate(&self, range: KeyRange) -> Result<Estimate> {
         self.guest.admit_range(&self.name, &range)?;
-        let view = &*self.current()?.view;
+        let view = &self.current()?.view;
         if self.guest.access.covers_all_keys() {
             return view.estimate(range).await;
         }
         // The estimate of the store depends on keys that the token does not cover.
-        sampled_estimate(view, range).await
+        sampled_estimate(&self.guest.service.scan_threads, view, range).await
     }
 
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {

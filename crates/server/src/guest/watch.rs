@@ -12,11 +12,13 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pentad_keyspace::{
     At, Consistency, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
 };
+use tokio::runtime::RuntimeFlavor;
 use tokio::task::{JoinHandle, unconstrained};
 
 use super::handle::Guest;
 use crate::backend::{Generation, Source};
 use crate::error::stopped;
+use crate::reads::CatchUpWatch;
 use crate::telemetry::OpenGuard;
 
 /// The interval of progress reports.
@@ -25,7 +27,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 pub(super) struct GuestWatch {
     guest: Arc<Guest>,
     /// The store, the namespace, the request and the range of a watch that continues in a new store.
-    resume: Option<(Generation, String, WatchRequest, Option<KeyRange>)>,
+    resume: Option<(Generation, String, WatchRequest, KeyRange)>,
     watch: Box<dyn Watch>,
     /// A timer on the threads of the node; `None` without progress reports.
     tick: Option<JoinHandle<()>>,
@@ -43,7 +45,7 @@ impl Guest {
         range: KeyRange,
         reports_progress: bool,
     ) -> Result<Box<dyn Watch>> {
-        let watch = GuestWatch::open(&Arc::new(self.clone()), "", request, Some(range)).await?;
+        let watch = GuestWatch::open(&Arc::new(self.clone()), "", request, range).await?;
         Ok(Box::new(if reports_progress { watch.with_progress() } else { watch }))
     }
 
@@ -58,9 +60,16 @@ impl Guest {
         &self,
         source: &Source,
         request: WatchRequest,
-        range: Option<KeyRange>,
+        range: KeyRange,
+        in_parts: bool,
     ) -> Result<Box<dyn Watch>> {
-        self.service.feeds.watch(&self.service.host.runtime, source, request, range).await
+        let Some(files) = source.keyspace.files() else { return source.keyspace.watch(request).await };
+        let watch = files.served_watch(request, range, in_parts)?;
+        // A simulated node has no threads.
+        if self.service.host.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
+            return Ok(watch);
+        }
+        Ok(Box::new(CatchUpWatch::new(Arc::clone(&self.service.watch_threads), watch)))
     }
 }
 
@@ -74,13 +83,13 @@ impl GuestWatch {
         Self { tick: Some(tick(&self.guest)), ..self }
     }
 
-    /// A watch that ends with its store. The caller has checked the rights.
+    /// A watch that ends with its store, and reports a large commit in parts. The caller has checked the rights.
     pub(super) async fn of_source(
         guest: &Guest,
         source: &Source,
         request: WatchRequest,
     ) -> Result<Box<dyn Watch>> {
-        let watch = guest.subscribe(source, request, None).await?;
+        let watch = guest.subscribe(source, request, KeyRange::ALL, true).await?;
         Ok(Box::new(Self::new(Arc::new(guest.clone()), watch).with_progress()))
     }
 
@@ -88,7 +97,7 @@ impl GuestWatch {
         guest: &Arc<Guest>,
         name: &str,
         request: WatchRequest,
-        range: Option<KeyRange>,
+        range: KeyRange,
     ) -> Result<Self> {
         let prefix = match &request.filter {
             WatchFilter::Key(key) | WatchFilter::Prefix(key) => &key[..],
@@ -97,8 +106,10 @@ impl GuestWatch {
         guest.access.check_stream_rights(name, prefix)?;
         guest.access.count()?;
         let source = guest.source(name, Consistency::Linearizable).await?;
-        let watch =
-            Self::new(Arc::clone(guest), guest.subscribe(&source, request.clone(), range.clone()).await?);
+        let watch = Self::new(
+            Arc::clone(guest),
+            guest.subscribe(&source, request.clone(), range.clone(), false).await?,
+        );
         Ok(Self { resume: Some((source.generation, name.to_owned(), request, range)), ..watch })
     }
 
@@ -122,7 +133,7 @@ impl GuestWatch {
                     return Poll::Ready(Err(error));
                 }
                 let request = WatchRequest { from: Some(next), ..request.clone() };
-                self.watch = wait(self.guest.subscribe(&successor, request, range.clone()))?;
+                self.watch = wait(self.guest.subscribe(&successor, request, range.clone(), false))?;
                 *generation = successor.generation;
                 return self.poll_event(context);
             }

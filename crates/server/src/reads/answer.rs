@@ -1,16 +1,27 @@
 //! Answers the reads by key, and those of the batch log and of the extent.
 
+use std::future::poll_fn;
+use std::sync::Arc;
+
 use pentad_client::wire::complete::{self as wire, reply::Kind as Reply, within_request::Kind as Read};
+use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Bytes, Consistency, KeyRange, Keyspace, Lookup, Result, View};
 
 use super::pages::{page, view};
 use super::sizes::{bytes_of, check_answer};
+use super::threads::ReadThreads;
 
 /// The most concurrent lookups of one call.
 pub(crate) const LANES: usize = 32;
 
 /// `restriction` is the prefix of a token that does not cover all keys. Counts and sizes then depend on no other key.
-pub(crate) async fn answer(keyspace: &dyn Keyspace, read: Read, restriction: Option<Bytes>) -> Result<Reply> {
+pub(crate) async fn answer(
+    threads: &ReadThreads,
+    source: &Arc<dyn Keyspace>,
+    read: Read,
+    restriction: Option<Bytes>,
+) -> Result<Reply> {
+    let keyspace = &**source;
     Ok(match read {
         Read::Get(request) => {
             let (value, applied_sequence) = get(keyspace, &request).await?;
@@ -43,16 +54,23 @@ pub(crate) async fn answer(keyspace: &dyn Keyspace, read: Read, restriction: Opt
             }))
         }
         Read::Range(request) => {
-            Reply::Range(Box::pin(page(keyspace, &request, restriction.is_some())).await?)
+            Reply::Range(Box::pin(page(threads, keyspace, &request, restriction.is_some())).await?)
         }
         Read::Extent(_) => {
             // Clients read this sequence at this time. A time after a later commit would expire keys that it renewed.
-            let (view, status) = (view(keyspace, None).await?, keyspace.status(Consistency::Eventual).await?);
+            let view = view(keyspace, None).await?;
+            let source = Arc::clone(source);
+            let read = async move { source.status(Consistency::Eventual).await };
+            // Only a namespace counts its keys.
+            let status = match keyspace.name() {
+                "" => read.await?,
+                _ => threads.visit(&*view, KeyRange::ALL, read).await?,
+            };
             Reply::Extent(wire::ExtentResponse {
                 sequence: status.sequence,
                 oldest_batch: status.oldest_commit,
                 live_keys: match restriction.filter(|prefix| !prefix.is_empty()) {
-                    Some(prefix) => view.count(KeyRange::prefix(prefix)).await?,
+                    Some(prefix) => threads.count(&view, KeyRange::prefix(prefix)).await?,
                     None => status.entries,
                 },
                 now_ns: view.time(),
@@ -90,8 +108,10 @@ async fn values_of(view: &dyn View, keys: &[Bytes], is_local: bool) -> Result<Ve
         bytes += bytes_of(values.push_mut(wire::Previous { value }));
         check_answer("an answer", bytes)
     };
+    let mut budget = Budget::default();
     // The blocks of one chunk stay in the cache between the two reads.
     for keys in keys.chunks(if is_local { 1 } else { 8 * LANES }) {
+        poll_fn(|context| budget.spend(context)).await;
         if is_local {
             add(view.get(Lookup::Key(&keys[0])).await?)?;
             continue;

@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
 use pentad_client::{PAGE_BYTES_MAX, wire};
+use pentad_keyspace::budget::yielding;
 use pentad_keyspace::{
     At, Consistency, Error, ErrorKind, Estimate, KeyRange, Keyspace, PageToken, Result, Row, Scan, Values,
     View,
 };
 
 use super::sizes::{bytes_of, check_answer};
-use super::{page_token, range_of};
+use super::{ReadThreads, page_token, range_of};
 
 /// The number of rows whose average size stands for a range.
 const SAMPLE_ROWS: usize = 100;
@@ -55,8 +56,12 @@ pub(crate) async fn retained(keyspace: &dyn Keyspace, sequence: u64, time: u64) 
 }
 
 /// An estimate that depends on no key outside of `range`.
-pub(crate) async fn sampled_estimate(view: &dyn View, range: KeyRange) -> Result<Estimate> {
-    let keys = view.count(range.clone()).await?;
+pub(crate) async fn sampled_estimate(
+    threads: &ReadThreads,
+    view: &Arc<dyn View>,
+    range: KeyRange,
+) -> Result<Estimate> {
+    let keys = threads.count(view, range.clone()).await?;
     let sample = view.scan(Scan { limit: SAMPLE_ROWS, ..Scan::new(range) }).map_ok(Row::into_pair);
     let lengths: Vec<_> =
         sample.map_ok(|(key, value)| (key.len() + value.len()) as u64).try_collect().await?;
@@ -65,6 +70,7 @@ pub(crate) async fn sampled_estimate(view: &dyn View, range: KeyRange) -> Result
 }
 
 pub(super) async fn page(
+    threads: &ReadThreads,
     keyspace: &dyn Keyspace,
     request: &wire::RangeRequest,
     is_restricted: bool,
@@ -82,28 +88,30 @@ pub(super) async fn page(
     let view = time.and_then(|time| view.later(time)).unwrap_or(view);
     let mut page = wire::RangeResponse { applied_sequence: view.sequence(), ..Default::default() };
     if request.count_only {
-        return Ok(wire::RangeResponse { count: view.count(range).await?, ..page });
+        return Ok(wire::RangeResponse { count: threads.count(&view, range).await?, ..page });
     }
     if request.estimate_only {
-        let Estimate { keys, bytes } =
-            if is_restricted { sampled_estimate(&*view, range).await? } else { view.estimate(range).await? };
+        let Estimate { keys, bytes } = if is_restricted {
+            sampled_estimate(threads, &view, range).await?
+        } else {
+            view.estimate(range).await?
+        };
         return Ok(wire::RangeResponse { estimate: Some(wire::Estimate { keys, bytes }), ..page });
     }
     if let Some(token) = token {
         range.pass(token.key, request.descending);
     }
     let values = if request.keys_only { Values::None } else { Values::All };
-    let (mut rows, mut bytes) = (
-        view.scan(Scan {
-            reverse: request.descending,
-            values,
-            deadlines: request.deadlines,
-            // One more row shows whether another page follows.
-            limit: if request.limit == 0 { usize::MAX } else { (request.limit as usize).saturating_add(1) },
-            range,
-        }),
-        0,
-    );
+    let rows = view.scan(Scan {
+        reverse: request.descending,
+        values,
+        deadlines: request.deadlines,
+        // One more row shows whether another page follows.
+        limit: if request.limit == 0 { usize::MAX } else { (request.limit as usize).saturating_add(1) },
+        range,
+    });
+    let mut rows = yielding(rows, |_| 0);
+    let mut bytes = 0;
     // A caller with a limit may read one page only. The next page of one view fails after any commit.
     let (timer, may_end) = (PageTimer::start(keyspace), request.limit == 0 && !request.one_view);
     while let Some(Row { key, value, deadline }) = rows.try_next().await? {

@@ -1,21 +1,24 @@
 //! Tests of reads by key and by age from a real store.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use pentad_client::wire::complete::{reply::Kind as Reply, within_request::Kind as Read};
 use pentad_client::wire::{
     DescribeRequest, GetMultiRequest, GetMultiResponse, GetRequest, NewestFirstRequest, NewestFirstResponse,
 };
-use pentad_keyspace::wait;
+use pentad_keyspace::{At, KeyRange, Keyspace, Scan, wait};
 use pentad_local_backend::{Directory, Store};
 use prost::Message as _;
 
-use super::{ANSWER_BYTES_MAX, answer};
+use super::{ANSWER_BYTES_MAX, ReadThreads, answer};
 use crate::error::{Failure, FailureKind, Result, failure_of};
 use crate::standalone::owner_of;
 
 fn read(store: &Store, read: Read) -> Result<Reply> {
-    wait(answer(&Directory::new(store.clone()), read, None)).map_err(failure_of)
+    let keyspace: Arc<dyn Keyspace> = Arc::new(Directory::new(store.clone()));
+    wait(answer(&ReadThreads::default(), &keyspace, read, None)).map_err(failure_of)
 }
 
 fn get_multi(store: &Store, request: &GetMultiRequest) -> Result<GetMultiResponse> {
@@ -103,4 +106,21 @@ async fn entries_come_by_age_in_messages_that_end_in_time() {
     assert_eq!(listed(NewestFirstRequest { limit: 1, ..Default::default() }).await, [b"b"]);
     let nowhere = NewestFirstRequest { namespace: "none".to_owned(), ..Default::default() };
     assert_eq!(owner_of(&store).newest_first(nowhere).await.err().unwrap().kind(), FailureKind::KeyNotFound);
+}
+
+/// A count or a scan of any length used to keep a thread that answers calls.
+#[tokio::test]
+async fn f35_long_reads_leave_the_thread_of_their_caller() {
+    let store = pentad_engine::Options::new().open_in_memory().unwrap();
+    let mut batch = pentad_engine::Batch::new();
+    (0..6_000).for_each(|number| _ = batch.put(format!("{number:04}"), ""));
+    store.commit(batch).unwrap();
+    let view = owner_of(&store).keyspace().view(At::NOW).await.unwrap();
+    pentad_engine::env::sim::steps::take();
+    assert_eq!(view.count(KeyRange::new("0001"..)).await.unwrap(), 5_999);
+    assert_eq!(pentad_engine::env::sim::steps::take(), 0);
+    assert_eq!(view.count(KeyRange::prefix("000")).now_or_never().unwrap().unwrap(), 10);
+    let mut rows = view.scan(Scan::keys(KeyRange::ALL)).count();
+    assert_eq!((&mut rows).now_or_never(), None);
+    assert_eq!(rows.await, 6_000);
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - An event is taken from the keyspace only when the receiver is ready for it. A receiver that does not read
-//!   therefore occupies only the memory for the handles of one commit.
+//!   therefore occupies only the memory for the handles of one event.
 //! - A large commit is split into consecutive messages. A long change has a message to itself.
 //! - If the log no longer has the receiver's position, the stream reports that and continues.
 
@@ -15,11 +15,15 @@ use pentad_client::wire::{
     self, Change, WatchedCommit, watch_request::Filter, watch_response::Event as Message,
 };
 use pentad_client::{Failure, PAGE_BYTES_MAX};
+use pentad_keyspace::budget::yielding;
 use pentad_keyspace::{
     Consistency, Error, ErrorKind, Event, Items, Keyspace, Result, Watch, WatchFilter, WatchRequest,
 };
 
 use super::sizes::bytes_of;
+
+/// The delete of a larger range reaches a client in events of this many changes.
+const EVENT_CHANGES_MAX: usize = 1 << 20;
 
 /// `open` opens a watch of the keyspace that reports its progress.
 pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
@@ -46,18 +50,22 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
         let text = keyspace.watch(request).await.err().map_or(own, String::from);
         return Err(Error::new(ErrorKind::NotRetained, text));
     }
-    let events = if until_now && !previous && (whole_log || !has_history) {
-        let events = logged(keyspace, first, end).await?.try_filter_map(move |mut event| {
+    let messages = if until_now && !previous && (whole_log || !has_history) {
+        let events = yielding(logged(keyspace, first, end).await?, |event| match event {
+            Event::Commit(commit) => commit.changes.len(),
+            _ => 0,
+        });
+        let events = events.try_filter_map(move |mut event| {
             let Event::Commit(commit) = &mut event else { return ready(Ok(Some(event))) };
             commit.changes.retain(|change| filter.matches(&change.key));
             ready(Ok((whole_log || !commit.changes.is_empty()).then_some(event)))
         });
-        events.boxed()
+        events.map_ok(|event| messages_of(event, false)).boxed()
     } else {
         let watch = open(WatchRequest { skip_lost: true, ..request }).await?;
         watched(watch, if until_now { end } else { u64::MAX })
     };
-    let messages = events.map_ok(|event| stream::iter(messages_of(event)).map(Ok)).try_flatten();
+    let messages = messages.map_ok(|messages| stream::iter(messages).map(Ok)).try_flatten();
     let messages = stream::iter([Ok(Message::WatchingFrom(first))]).chain(messages);
     Ok(messages.map_ok(|event| wire::WatchResponse { event: Some(event) }).boxed())
 }
@@ -70,16 +78,33 @@ async fn extent(keyspace: &dyn Keyspace) -> Result<(u64, u64)> {
     Ok((status.oldest_commit.unwrap_or(status.sequence + 1), status.sequence + 1))
 }
 
-/// The events of a watch, until it has reached `end` and would have to wait.
-fn watched(watch: Box<dyn Watch>, end: u64) -> Items<Event> {
+/// The messages for each event of a watch, until it has reached `end` and would have to wait.
+fn watched(watch: Box<dyn Watch>, end: u64) -> Items<Vec<Message>> {
     let mut open = Some(watch);
+    // The changes that the client holds of an incomplete event.
+    let mut sent = 0_usize;
     Box::pin(stream::poll_fn(move |context| {
         let Some(watch) = &mut open else { return Poll::Ready(None) };
         let last = match watch.poll_next_unpin(context) {
-            Poll::Pending if watch.resume_at() < end => return Poll::Pending,
-            Poll::Pending | Poll::Ready(None) => Ok(Event::Progress(watch.resume_at())),
+            Poll::Pending if watch.resume_at() < end || sent > 0 => return Poll::Pending,
+            Poll::Pending | Poll::Ready(None) => Ok(vec![Message::ToldBefore(watch.resume_at())]),
             Poll::Ready(Some(Err(error))) => Err(error),
-            event @ Poll::Ready(_) => return event,
+            // A client discards these changes only with its stream. The next stream reports the loss.
+            Poll::Ready(Some(Ok(Event::Lost(_)))) if sent > 0 => {
+                Err(Error::new(ErrorKind::Unavailable, "the rest of a commit is no longer retained"))
+            }
+            Poll::Ready(Some(Ok(event))) => {
+                if let Event::Commit(commit) = &event {
+                    sent += commit.changes.len();
+                    let only_deletes = commit.changes.iter().all(|change| change.value.is_none());
+                    if watch.resume_at() > commit.sequence
+                        || (only_deletes && sent.is_multiple_of(EVENT_CHANGES_MAX))
+                    {
+                        sent = 0;
+                    }
+                }
+                return Poll::Ready(Some(Ok(messages_of(event, sent > 0))));
+            }
         };
         open = None;
         Poll::Ready(Some(last))
@@ -107,7 +132,7 @@ async fn logged(keyspace: Arc<dyn Keyspace>, first: u64, end: u64) -> Result<Ite
     Ok(events.boxed())
 }
 
-fn messages_of(event: Event) -> Vec<Message> {
+fn messages_of(event: Event, is_continued: bool) -> Vec<Message> {
     let change = |pentad_keyspace::Change { key, value, deadline, previous }| Change {
         key,
         value,
@@ -116,7 +141,7 @@ fn messages_of(event: Event) -> Vec<Message> {
     };
     match event {
         Event::Commit(commit) => {
-            in_parts(commit.sequence, commit.time, commit.changes.into_iter().map(change))
+            in_parts(commit.sequence, commit.time, commit.changes.into_iter().map(change), is_continued)
         }
         Event::Expired { key, deadline, sequence } => {
             vec![Message::Expired(wire::WatchedExpiry { key, sequence, deadline_ns: deadline })]
@@ -127,7 +152,12 @@ fn messages_of(event: Event) -> Vec<Message> {
 }
 
 /// The messages of a commit.
-fn in_parts(sequence: u64, time_ns: u64, all: impl Iterator<Item = Change>) -> Vec<Message> {
+fn in_parts(
+    sequence: u64,
+    time_ns: u64,
+    all: impl Iterator<Item = Change>,
+    is_continued: bool,
+) -> Vec<Message> {
     let part =
         |changes, is_continued| Message::Commit(WatchedCommit { sequence, time_ns, changes, is_continued });
     let (mut parts, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -140,7 +170,7 @@ fn in_parts(sequence: u64, time_ns: u64, all: impl Iterator<Item = Change>) -> V
         bytes += length;
         changes.push(change);
     }
-    parts.push(part(changes, false));
+    parts.push(part(changes, is_continued));
     parts
 }
 

@@ -1,4 +1,5 @@
-//! Counts the versions of keys that the ranges of this thread have visited, including dead ones.
+//! Counts the versions of keys that the ranges of this thread have visited, including dead ones. Also counts
+//! the versions that its reads of older states have searched, and the commits that its watches have read.
 //!
 //! Unlike a duration, this count is the same on every machine, so a test can limit it.
 

@@ -4,6 +4,7 @@
 //! commit is reported, or was read and changes no watched key. An expiry is reported before the first commit
 //! that could have written its key again.
 
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -15,11 +16,19 @@ use super::event::WatchEvent;
 use super::filter::WatchFilter;
 use super::record::{CommitLookup, PositionHint};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::{Keyspace, bounds_of};
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 use crate::state::idle_watches::Position;
 use crate::state::store_state::StoreState;
+use crate::state::watched_keys::WatchedKeys;
+
+/// One poll of a server's watch reads about this many entries. A commit counts [`COMMIT_WORK`] more.
+const POLL_WORK_MAX: usize = 32_768;
+const COMMIT_WORK: usize = 16;
+/// A watch is far behind if it has more bytes of the log or more expiries to read.
+const NEAR_BYTES_MAX: u64 = 64 << 10;
+const NEAR_EXPIRIES_MAX: u64 = 1_024;
 
 /// A stream of changes; see [`Store::watch`](crate::Store::watch).
 ///
@@ -29,8 +38,7 @@ use crate::state::store_state::StoreState;
 #[derive(Debug)]
 pub struct Watch {
     state: Arc<StoreState>,
-    keyspace: Keyspace,
-    filter: WatchFilter,
+    keys: Arc<WatchedKeys>,
     /// The first commit that has not been reported yet, and the position at which to look for it first.
     next: Sequence,
     hint: Option<PositionHint>,
@@ -38,7 +46,10 @@ pub struct Watch {
     reported: usize,
     /// How many expiries this watch has passed, counted from the first one that the index ever reported.
     expiries: u64,
-    with_values: bool,
+    /// The limit of one poll, and the work of the last one.
+    work_max: usize,
+    work: usize,
+    in_parts: bool,
     with_previous: bool,
     /// The watch has returned an error or its last event.
     is_over: bool,
@@ -57,7 +68,7 @@ impl Watch {
         filter: WatchFilter,
         from: Option<Sequence>,
     ) -> Result<Self> {
-        let watch = Self::new(Arc::clone(state), (keyspace, filter), from);
+        let watch = Self::new(Arc::clone(state), Arc::new(filter.into_keys(keyspace)), from);
         state.lifecycle.check_open()?;
         let next_commit = state.published.sequence().next();
         if watch.next > next_commit {
@@ -71,23 +82,20 @@ impl Watch {
         Ok(watch)
     }
 
-    fn new(
-        state: Arc<StoreState>,
-        (keyspace, filter): (Keyspace, WatchFilter),
-        from: Option<Sequence>,
-    ) -> Self {
+    fn new(state: Arc<StoreState>, keys: Arc<WatchedKeys>, from: Option<Sequence>) -> Self {
         let number = state.wakeups.add_watch(|| state.index.log_expiries(true));
         let expiries = state.index.expiry_log_end();
         let next = from.unwrap_or_else(|| state.published.sequence().next());
         Self {
             state,
-            keyspace,
-            filter,
+            keys,
             next,
             hint: None,
             reported: 0,
             expiries,
-            with_values: true,
+            work_max: usize::MAX,
+            work: 0,
+            in_parts: false,
             with_previous: false,
             is_over: false,
             failure: None,
@@ -105,39 +113,55 @@ impl Watch {
         self
     }
 
-    /// Reads only the keys, so that every change looks like a delete.
+    /// For a server, before the first poll: leaves out the keys beyond `bounds`, and lets a poll yield after about a
+    /// millisecond of work. With `in_parts`, a large commit comes in several events, unless they have previous values.
     #[doc(hidden)]
     #[must_use]
-    pub fn without_values(mut self) -> Self {
-        self.with_values = false;
+    pub fn served(mut self, bounds: impl RangeBounds<Bytes>, in_parts: bool) -> Self {
+        Arc::make_mut(&mut self.keys).bounds = bounds_of(&bounds);
+        self.work_max = POLL_WORK_MAX;
+        self.in_parts = in_parts;
         self
     }
 
-    /// Keeps the generation that this watch reads, with its previous values. The result starts a watch at a commit of
-    /// that generation, and returns `None` for a later commit. Only a store that other processes write has generations.
+    /// Whether the way to the newest commit is too long for a thread that answers calls.
     #[doc(hidden)]
-    pub fn generation(&self) -> Option<impl Fn(WatchFilter, Sequence) -> Option<Result<Self>> + use<>> {
-        self.state.followed.get()?;
-        let state = Arc::clone(&self.state);
-        let keyspace = self.keyspace;
-        Some(move |filter, from| {
-            (from <= state.published.sequence()).then(|| Self::start(&state, keyspace, filter, Some(from)))
-        })
+    pub fn is_far_behind(&mut self) -> bool {
+        if self.is_over {
+            return false;
+        }
+        self.skip_dispatched();
+        if self.state.index.expiry_log_end() > self.expiries + NEAR_EXPIRIES_MAX {
+            return true;
+        }
+        let (newest, tail) = self.state.published.both();
+        if self.next > newest {
+            return false;
+        }
+        // The next poll reports an error.
+        let Ok(Some(place)) = self.state.find_commit(self.next, self.hint) else { return false };
+        self.hint = Some((place.segment, place.offset));
+        tail.0 > place.log_offset.0 + NEAR_BYTES_MAX
     }
 
     /// The commit at which another watch can resume, in this process or a later one: every earlier commit was
     /// reported.
     pub fn resume_at(&self) -> Sequence {
-        self.skipped_to().0
+        self.next.max(self.dispatched().commit)
     }
 
-    fn skipped_to(&self) -> Position {
-        let (next, expiries) = if self.was_idle {
-            self.state.idle_watches.position_of(self.number)
-        } else {
-            Position::default()
-        };
-        (self.next.max(next), self.expiries.max(expiries))
+    /// The position up to which the dispatcher has found no event for this watch.
+    fn dispatched(&self) -> Position {
+        if self.was_idle { self.state.idle_watches.position_of(self.number) } else { Position::default() }
+    }
+
+    fn skip_dispatched(&mut self) {
+        let position = self.dispatched();
+        if position.commit > self.next {
+            self.next = position.commit;
+            self.hint = position.hint;
+        }
+        self.expiries = self.expiries.max(position.expiry);
     }
 
     /// Continues after [`ErrorKind::NotRetained`] at the oldest commit that can still be reported, and
@@ -204,17 +228,14 @@ impl Watch {
             if self.is_over {
                 return Poll::Ready(None);
             }
-            if let Some(interest) = self.filter.interest(self.keyspace) {
-                self.was_idle = true;
-                self.state.register_idle(
-                    self.number,
-                    interest,
-                    (self.next, self.expiries),
-                    context.waker().clone(),
-                );
-            } else {
-                self.state.wakeups.register(self.number, context.waker());
+            if self.work >= self.work_max {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
             }
+            self.was_idle = true;
+            let position = Position { commit: self.next, hint: self.hint, expiry: self.expiries };
+            self.state.idle_watches.insert(self.number, &self.keys, position, context.waker().clone());
+            self.state.schedule_dispatcher();
             if !self.is_due() {
                 return Poll::Pending;
             }
@@ -230,19 +251,19 @@ impl Watch {
     }
 
     fn take(&mut self) -> Result<Option<WatchEvent>> {
-        let position = self.skipped_to();
-        if position.0 > self.next {
-            self.hint = None;
-        }
-        (self.next, self.expiries) = position;
-        loop {
+        self.skip_dispatched();
+        self.work = 0;
+        while self.work < self.work_max {
             self.state.lifecycle.check_open()?;
             // Read first, or a commit could overtake an expiry that is logged between the two reads.
             let newest = self.state.published.sequence();
-            if let Some(expired) = self.take_expired()? {
+            // Neither an expiry nor the loss of expiries separates the parts of a commit.
+            if self.reported == 0
+                && let Some(expired) = self.take_expired()?
+            {
                 return Ok(Some(expired));
             }
-            if let Some(by) = self.state.namespaces.dropped_by(self.keyspace)
+            if let Some(by) = self.state.namespaces.dropped_by(self.keys.keyspace)
                 && by <= self.next.min(newest)
             {
                 let text = format!("commit {by} dropped the namespace of this watch");
@@ -257,11 +278,26 @@ impl Watch {
             if planted(Bug::WatchGap) && self.hint.is_none() && self.next < newest {
                 self.next = newest;
             }
+            // A watch of busy keys finds its event in the first commit, and needs no summary.
+            if self.work > 0 {
+                let next_change = self.state.skip_commits(&self.keys, self.next, &mut self.work);
+                if next_change > self.next {
+                    self.next = next_change;
+                    self.hint = None;
+                    self.work += COMMIT_WORK;
+                    continue;
+                }
+            }
+            let place = self.state.find_commit(self.next, self.hint)?.ok_or_else(|| self.lost())?;
+            self.work = self.work.saturating_add(COMMIT_WORK + place.header.entries as usize);
+            // The previous value of a change may come from any earlier change of its commit.
+            let in_parts = self.in_parts && !self.with_previous;
             match self.state.watched_commit(
-                (self.keyspace, &self.filter),
-                (self.next, self.reported),
-                self.hint,
-                (self.with_values, self.with_previous),
+                &place,
+                &self.keys,
+                self.reported,
+                in_parts,
+                self.with_previous,
             )? {
                 CommitLookup::Pruned => return Err(self.lost()),
                 CommitLookup::PreviousNotRetained => return Err(self.previous_lost()),
@@ -282,6 +318,7 @@ impl Watch {
                 }
             }
         }
+        Ok(None)
     }
 
     /// The next expiry of a watched key after the reported commits.
@@ -293,7 +330,7 @@ impl Watch {
             let Some(expiry) = expiry.filter(|expiry| expiry.after < self.next) else { break };
             self.expiries += 1;
             let subject = expiry.space.subject(&expiry.key);
-            let key = subject.key_in(self.keyspace).filter(|key| self.filter.matches(key));
+            let key = subject.key_in(self.keys.keyspace).filter(|key| self.keys.contains(key));
             if let Some(key) = key {
                 let key = Bytes::copy_from_slice(key);
                 let (deadline, sequence) = (expiry.deadline, expiry.after);
@@ -323,8 +360,11 @@ impl Watch {
             return Ok(true);
         }
         let has_missed = self.state.expiries_before() + self.expiries < newest.expiries_before();
-        let mut moved = Self::new(newest, (self.keyspace, self.filter.clone()), Some(self.next));
-        (moved.expiries, moved.with_values, moved.with_previous) = (0, self.with_values, self.with_previous);
+        let mut moved = Self::new(newest, Arc::clone(&self.keys), Some(self.next));
+        moved.expiries = 0;
+        moved.work_max = self.work_max;
+        moved.in_parts = self.in_parts;
+        moved.with_previous = self.with_previous;
         *self = moved;
         if has_missed { Err(self.expiries_lost()) } else { Ok(true) }
     }
@@ -352,6 +392,9 @@ impl Drop for Watch {
     fn drop(&mut self) {
         self.state.idle_watches.remove(self.number);
         self.state.wakeups.remove_watch(self.number, || self.state.index.log_expiries(false));
+        if !self.state.wakeups.has_watches() {
+            self.state.key_summaries.expire(|| u64::MAX);
+        }
     }
 }
 

@@ -1,9 +1,11 @@
 //! The keys that a watch reports.
 
+use std::ops::Bound::Unbounded;
+
 use bytes::Bytes;
 
 use crate::format::keyspace::Keyspace;
-use crate::state::idle_watches::Interest;
+use crate::state::watched_keys::WatchedKeys;
 
 /// The keys whose changes a [`Watch`](crate::Watch) reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,13 +31,13 @@ impl WatchFilter {
         Self::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
     }
 
-    /// `None` for a watch of all keys, which every commit wakes.
-    pub(super) fn interest(&self, keyspace: Keyspace) -> Option<Interest> {
-        match self {
-            Self::All => None,
-            Self::Key(key) => Some((keyspace.hash(key), None)),
-            Self::Prefix(prefix) => Some((keyspace.hash(prefix), Some(prefix.len()))),
-        }
+    pub(super) fn into_keys(self, keyspace: Keyspace) -> WatchedKeys {
+        let is_single = matches!(self, Self::Key(_));
+        let prefix = match self {
+            Self::All => Bytes::new(),
+            Self::Key(prefix) | Self::Prefix(prefix) => prefix,
+        };
+        WatchedKeys { keyspace, prefix, is_single, bounds: (Unbounded, Unbounded) }
     }
 
     /// Whether the filter includes `key`.

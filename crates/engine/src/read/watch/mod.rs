@@ -2,13 +2,14 @@
 //!
 //! Begin with [`cursor`], which holds the position of a [`Watch`](crate::Watch). [`record`] reads a commit
 //! from the log, [`filter`] selects its keys, and [`event`] defines the result. [`into_stream`] adapts a
-//! watch to `futures`.
+//! watch to `futures`. [`dispatcher`] spares a watch the commits of other keys.
 //!
 //! Invariant: a watch reads both old and new commits from the log, by sequence. So no gap or repeat separates
 //! replay from live changes, and a slow reader fills no queue. The group leader only sends a notification,
 //! after its callers have their results. Expiries are not in the log; the index keeps a bounded list of them.
 
 mod cursor;
+mod dispatcher;
 mod event;
 mod filter;
 mod into_stream;

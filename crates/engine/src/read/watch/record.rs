@@ -1,14 +1,13 @@
 //! Reads the changes of a commit from the log for a watch.
 //!
-//! Invariant: an event contains exactly what the frame of the commit contains. Nothing is cached between
-//! watches.
+//! Invariant: an event contains exactly what the frame of the commit contains.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 
 use super::event::{WatchedChange, WatchedCommit};
-use super::filter::WatchFilter;
 use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
 use crate::format::limits::BATCH_OPERATIONS_MAX;
@@ -20,9 +19,12 @@ use crate::numbers::{SegmentId, Sequence};
 use crate::read::deleted_keys::DeletedKeyLists;
 use crate::read::lookup::Target;
 use crate::state::store_state::StoreState;
+use crate::state::watched_keys::WatchedKeys;
 
 /// The most changes in one event of a commit with range tombstones, which can delete any number of keys.
 const CHANGES_MAX: usize = BATCH_OPERATIONS_MAX;
+/// The changes in each of the first parts of a commit.
+const PART_CHANGES: usize = 4_096;
 
 /// The position of the frame after a commit.
 pub(super) type PositionHint = (SegmentId, u64);
@@ -39,25 +41,36 @@ pub(super) enum CommitLookup {
     PreviousNotRetained,
 }
 
+/// The changes of a commit that form the event after the first `reported` ones. Each part costs a pass over the
+/// commit, so later parts are longer.
+fn next_window(reported: usize, in_parts: bool) -> Range<usize> {
+    let length = if in_parts { PART_CHANGES.max(reported / 4) } else { CHANGES_MAX };
+    reported..(reported + length).min((reported + 1).next_multiple_of(CHANGES_MAX))
+}
+
 impl StoreState {
     /// Reads a published commit for a watch, beginning after the first `reported` changes.
     pub(super) fn watched_commit(
         &self,
-        (keyspace, filter): (Keyspace, &WatchFilter),
-        (sequence, reported): (Sequence, usize),
-        hint: Option<PositionHint>,
-        (with_values, with_previous): (bool, bool),
+        place: &CommitLocation,
+        keys: &WatchedKeys,
+        reported: usize,
+        in_parts: bool,
+        with_previous: bool,
     ) -> Result<CommitLookup> {
-        let Some(place) = self.find_commit(sequence, hint)? else { return Ok(CommitLookup::Pruned) };
+        #[cfg(any(test, feature = "sim"))]
+        crate::env::sim::steps::count();
         let Some(segment) = self.log.segments.get(place.segment) else { return Ok(CommitLookup::Pruned) };
-        let (mut commit, has_more) =
-            match self.changes_of(&segment, &place, (keyspace, filter), reported, with_values) {
-                Ok(commit) => commit,
-                // A stream segment is removed together with the last segment that refers to it.
-                Err(_) if self.log.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
-                Err(error) => return Err(error),
-            };
-        if with_previous && !commit.changes.is_empty() && !self.add_previous(keyspace, &mut commit, &place)? {
+        let (mut commit, has_more) = match self.changes_of(&segment, place, keys, reported, in_parts) {
+            Ok(commit) => commit,
+            // A stream segment is removed together with the last segment that refers to it.
+            Err(_) if self.log.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
+            Err(error) => return Err(error),
+        };
+        if with_previous
+            && !commit.changes.is_empty()
+            && !self.add_previous(keys.keyspace, &mut commit, place)?
+        {
             return Ok(CommitLookup::PreviousNotRetained);
         }
         let hint = (!has_more).then(|| (place.segment, place.end()));
@@ -68,29 +81,46 @@ impl StoreState {
         &self,
         segment: &std::sync::Arc<Segment>,
         place: &CommitLocation,
-        (keyspace, filter): (Keyspace, &WatchFilter),
+        keys: &WatchedKeys,
         reported: usize,
-        with_values: bool,
+        in_parts: bool,
     ) -> Result<(WatchedCommit, bool)> {
+        let keyspace = keys.keyspace;
         let map = segment.map()?;
         let end = segment.end();
         let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
-        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), DeletedKeyLists::default());
-        frames
-            .entries(place.offset, &place.header, &mut |head, layout| {
+        let (mut found, mut numbers) = (Vec::new(), Vec::new());
+        let window = next_window(reported, in_parts);
+        // The window also counts the keys in lists of deleted keys. A frame with such lists may need a second pass.
+        let mut kept = if in_parts { window.clone() } else { 0..usize::MAX };
+        let has_more = loop {
+            let mut lists = DeletedKeyLists::default();
+            let mut count = 0;
+            let read = frames.entries(place.offset, &place.header, &mut |head, layout| {
                 let number = lists.note(head, layout);
-                if let Some(key) = head.subject.key_in(keyspace)
-                    && filter.matches(key)
-                {
-                    let at = (with_values && !head.is_tombstone()).then_some(layout.start);
+                let Some(key) = head.subject.key_in(keyspace).filter(|key| keys.contains(key)) else {
+                    return;
+                };
+                if kept.contains(&count) {
+                    let at = (!head.is_tombstone()).then_some(layout.start);
                     found.push((Bytes::copy_from_slice(key), at, head.deadline));
                     numbers.push(number);
                 }
-            })
-            .map_err(|e| Error::io("read", &segment.path, &e))?;
-        let (of, window) = ((self, segment, keyspace), reported..reported + CHANGES_MAX);
-        let is_wanted = |key: &[u8]| filter.matches(key);
-        let has_more = lists.add_to(of, &mut found, &numbers, &window, is_wanted, |key| (key, None, None))?;
+                count += 1;
+            });
+            read.map_err(|e| Error::io("read", &segment.path, &e))?;
+            if lists.places.is_empty() {
+                break count > kept.end;
+            }
+            if found.len() == count {
+                let is_wanted = |key: &[u8]| keys.contains(key);
+                let of = (self, segment, keyspace);
+                break lists.add_to(of, &mut found, &numbers, &window, is_wanted, |key| (key, None, None))?;
+            }
+            kept = 0..usize::MAX;
+            found.clear();
+            numbers.clear();
+        };
         let changes = found.into_iter().map(|(key, at, deadline)| {
             let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
             let value = at.map(|at| self.payload_in(segment, at, &subject)?.value()).transpose()?;

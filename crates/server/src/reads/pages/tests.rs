@@ -11,7 +11,8 @@ use pentad_local_backend::{Directory, Store};
 use crate::error::{Result, failure_of};
 
 fn range(store: &Store, request: &RangeRequest) -> Result<RangeResponse> {
-    pentad_keyspace::wait(super::page(&Directory::new(store.clone()), request, false)).map_err(failure_of)
+    pentad_keyspace::wait(super::page(&Default::default(), &Directory::new(store.clone()), request, false))
+        .map_err(failure_of)
 }
 
 fn store() -> (tempfile::TempDir, Store) {

@@ -7,6 +7,8 @@ use std::task::{Context, Poll, Wake};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use pentad_client::wire::{WatchRequest, WatchResponse, watch_request, watch_response::Event};
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::steps;
 use pentad_engine::{Batch, Durability, Options, Retention, Sequence, Store};
 use pentad_keyspace::{self as keyspace, KeyRange, Watch, WatchFilter};
 
@@ -197,7 +199,9 @@ fn drain(watch: &mut Box<dyn Watch>, wakes: &Arc<WakeCount>) -> Vec<u64> {
 /// Every commit used to wake every watch, which then read the commit.
 #[tokio::test]
 async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
-    let (_directory, store) = store();
+    // Without threads, a commit has woken its watches when it returns.
+    let environment = Environment { background: false, ..Environment::real() };
+    let store = Options::new().environment(environment).retention(Retention::All).open_in_memory().unwrap();
     let (guest, mut watches) = (owner_of(&store), Vec::new());
     let keys = ["a", "aa", "aab", "ab", "abc", "b", "ba"];
     for key in keys {
@@ -228,14 +232,48 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
     }
 }
 
-#[tokio::test]
-async fn f33_a_watch_whose_queue_is_full_misses_no_commit() {
+/// A watch from an old commit used to read the whole log on a thread that answers calls.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn f35_a_watch_catches_up_on_other_threads() {
     let directory = tempfile::tempdir().unwrap();
     let store = Options::new().durability(Durability::Os).open(directory.path().join("store")).unwrap();
-    let request = keyspace::WatchRequest { filter: WatchFilter::key("a"), ..Default::default() };
-    let mut watch = owner_of(&store).watch_range(request, KeyRange::only("a".into()), false).await.unwrap();
-    for key in ["a", "b"].repeat(4_200) {
-        store.put(key, "").unwrap();
+    for key in ["a", "b"].repeat(1_000) {
+        store.put(key, vec![0; 1_000]).unwrap();
     }
-    assert!(drain(&mut watch, &Arc::default()).into_iter().eq((1..8_400).step_by(2)));
+    let request = keyspace::WatchRequest { from: Some(1), ..Default::default() };
+    steps::take();
+    let mut watch = owner_of(&store).watch_range(request, KeyRange::only("a".into()), false).await.unwrap();
+    for sequence in (1..=2_001).step_by(2) {
+        if sequence == 2_001 {
+            store.put("a", "").unwrap();
+        }
+        assert!((sequence - 1..=sequence).contains(&watch.resume_at()));
+        let Some(Ok(keyspace::Event::Commit(commit))) = watch.next().await else { panic!("no commit") };
+        assert_eq!(commit.sequence, sequence);
+    }
+    let commits_read_here = steps::take();
+    assert!(commits_read_here < 100, "{commits_read_here}");
+}
+
+/// The watch of a paused client used to hold all changes of its next commit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn f35_a_paused_watch_holds_only_a_part_of_a_commit() {
+    let (_directory, store) = store();
+    let mut batch = Batch::new();
+    (0..9_000_u32).for_each(|number| _ = batch.put(number.to_be_bytes(), ""));
+    store.commit(batch).unwrap();
+    let next_part = async |watching: &mut Watching| loop {
+        if let Some(Event::Commit(part)) = watching.next().await.unwrap().map_err(|it| it.kind())?.event {
+            break Ok((part.changes.len(), part.is_continued));
+        }
+    };
+    let request = WatchRequest { from: Some(1), ..WatchRequest::default() };
+    let mut reading = watch(&store, request.clone()).await.unwrap();
+    for expected in [(4_096, true), (4_096, true), (808, false)] {
+        assert_eq!(next_part(&mut reading).await, Ok(expected));
+    }
+    let mut paused = watch(&store, request).await.unwrap();
+    assert_eq!(next_part(&mut paused).await, Ok((4_096, true)));
+    store.prune(Sequence(2)).unwrap();
+    assert_eq!(next_part(&mut paused).await, Err(FailureKind::Unavailable));
 }

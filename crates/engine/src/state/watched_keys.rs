@@ -1,0 +1,31 @@
+//! `WatchedKeys`: the keys of one watch.
+
+use std::ops::{Bound, RangeBounds};
+
+use bytes::Bytes;
+
+use crate::format::keyspace::{Bounds, Keyspace};
+
+/// The keys of a keyspace that begin with `prefix` and lie within `bounds`.
+#[derive(Clone, Debug)]
+pub(crate) struct WatchedKeys {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) prefix: Bytes,
+    /// Whether the prefix is the only key.
+    pub(crate) is_single: bool,
+    pub(crate) bounds: Bounds,
+}
+
+impl WatchedKeys {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        let has_prefix = if self.is_single { key == self.prefix } else { key.starts_with(&self.prefix) };
+        let bounds = (self.bounds.0.as_ref().map(Vec::as_slice), self.bounds.1.as_ref().map(Vec::as_slice));
+        has_prefix && RangeBounds::<[u8]>::contains(&bounds, key)
+    }
+
+    /// Whether `key` is below all watched keys.
+    pub(crate) fn begin_after(&self, key: &[u8]) -> bool {
+        let lower = self.bounds.0.as_ref().map(Vec::as_slice);
+        key < &self.prefix[..] || !RangeBounds::<[u8]>::contains(&(lower, Bound::Unbounded), key)
+    }
+}
