@@ -5,9 +5,10 @@ use std::ops::RangeBounds;
 use std::pin::pin;
 use std::sync::Arc;
 
-use pentad_keyspace::turns::holding;
+use pentad_keyspace::turns::{Watchdog, holding};
 use pentad_keyspace::{
     Bytes, Durability, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, wait,
+    yield_periodically,
 };
 
 use crate::blocking::with_blocking;
@@ -27,6 +28,7 @@ impl AsyncStore {
     /// Begins a transaction. [`AsyncStore::transact`] also repeats it after a conflict. Dropping the future has no
     /// effect.
     pub async fn transaction(&self) -> Result<AsyncTransaction> {
+        yield_periodically().await;
         pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace())).await.map(AsyncTransaction)
     }
 
@@ -43,7 +45,7 @@ impl AsyncStore {
     /// the result instead. With `AsyncFnMut` the compiler could not prove that the future is `Send`.
     ///
     /// Dropping the future discards the writes and ends the turn. If the commit has begun, it may still take
-    /// effect, but never in part.
+    /// effect, but never in part. A future that is woken and not polled gives up its turn, and may need another run.
     pub async fn transact<T>(
         &self,
         run: impl AsyncFnOnce(&mut AsyncTransaction) -> Result<T> + Clone,
@@ -57,16 +59,19 @@ impl AsyncStore {
         run: impl AsyncFnOnce(&mut AsyncTransaction) -> Result<T, E> + Clone,
     ) -> Result<T, E> {
         let mut transaction = self.first_run().await?;
-        loop {
-            let turn = transaction.0.turn_id();
-            let result = {
-                let mut running = pin!(run.clone()(&mut transaction));
-                poll_fn(|context| holding(turn, || running.as_mut().poll(context))).await?
-            };
-            let committed = transaction.0.commit().await;
-            let Some(next) = transaction.next_run(committed).await? else { return Ok(result) };
-            transaction = next;
+        if let Some(result) = transaction.run_and_commit(run.clone()).await? {
+            return Ok(result);
         }
+        let watchdog = &Arc::<Watchdog>::default();
+        let further_runs = Box::pin(async move {
+            loop {
+                transaction.0 = transaction.0.again_under(Some(watchdog)).await?;
+                if let Some(result) = transaction.run_and_commit(run.clone()).await? {
+                    return Ok(result);
+                }
+            }
+        });
+        watchdog.watch(further_runs).await
     }
 
     async fn first_run(&self) -> Result<AsyncTransaction> {
@@ -98,9 +103,10 @@ impl Store {
         let mut transaction = Transaction(wait(self.0.first_run())?);
         loop {
             let result = holding(transaction.0.0.turn_id(), || run(&mut transaction))?;
-            let committed = transaction.0.0.commit_blocking();
-            let Some(next) = wait(transaction.0.next_run(committed))? else { return Ok(result) };
-            transaction.0 = next;
+            if is_committed(transaction.0.0.commit_blocking())? {
+                return Ok(result);
+            }
+            transaction.0.0 = wait(transaction.0.0.again())?;
         }
     }
 }
@@ -172,14 +178,25 @@ impl AsyncTransaction {
         self.0.commit().await
     }
 
-    /// The run that follows a conflict.
-    async fn next_run(self, committed: Result<Outcome>) -> Result<Option<Self>> {
-        match committed {
-            Err(error) if error.kind() == ErrorKind::Conflict => {
-                Ok(Some(Self(Box::pin(self.0.again()).await?)))
-            }
-            committed => committed.map(|_| None),
-        }
+    /// `None` after a conflict.
+    async fn run_and_commit<T, E: From<Error>>(
+        &mut self,
+        run: impl AsyncFnOnce(&mut Self) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let turn = self.0.turn_id();
+        let result = {
+            let mut running = pin!(run(self));
+            poll_fn(|context| holding(turn, || running.as_mut().poll(context))).await?
+        };
+        Ok(is_committed(self.0.commit().await)?.then_some(result))
+    }
+}
+
+/// `false` after a conflict.
+fn is_committed(outcome: Result<Outcome>) -> Result<bool> {
+    match outcome {
+        Err(error) if error.kind() == ErrorKind::Conflict => Ok(false),
+        outcome => outcome.map(|_| true),
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) enum Bug {
     TimeoutCalledRefusal,
     /// A transaction checks only its first condition.
     FirstConditionOnly,
+    /// The leader removes the fence of a commit whose lock has ended.
+    FenceAlwaysLifted,
     /// `current` still names the old store after a snapshot has replaced it.
     InstalledStoreNotNamed,
     /// A small file gets its name before its contents are durable.

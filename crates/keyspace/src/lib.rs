@@ -56,6 +56,7 @@ mod range;
 mod transaction;
 mod view;
 mod watch;
+mod yielding;
 
 pub use address::Address;
 pub use batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Staged, Step};
@@ -83,3 +84,5 @@ pub use bytes::Bytes;
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_turns as turns;
+#[doc(hidden)]
+pub use yielding::yield_periodically;

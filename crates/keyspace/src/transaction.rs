@@ -10,7 +10,7 @@ mod rows;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use pentad_turns::{Claim, Retries, Span};
+use pentad_turns::{Claim, Retries, Span, Watchdog};
 
 use self::part::{Part, Write};
 use self::rows::Dependency;
@@ -119,7 +119,14 @@ impl Transaction {
     /// # Errors
     ///
     /// As [`Keyspace::view`]. [`ErrorKind::Conflict`] after a hundred attempts.
+    /// [`ErrorKind::Unavailable`] if a server grants no turn within the deadline of its client.
     pub async fn again(self) -> Result<Self> {
+        self.again_under(None).await
+    }
+
+    /// For `pentad-any`: [`Transaction::again`] with a turn that `watchdog` may end.
+    #[doc(hidden)]
+    pub async fn again_under(self, watchdog: Option<&Watchdog>) -> Result<Self> {
         let Self { keyspace, parts, targets, dependency, mut retries, turn, .. } = self;
         drop(turn);
         let lost = retries.lose(|keys, has_whole_ranges| {
@@ -127,9 +134,12 @@ impl Transaction {
             targets.into_iter().for_each(|span| keys.add(keyspace.name(), span));
         });
         lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
-        let turn = match retries.claim() {
-            Some(claim) => turn_for(&*keyspace, claim).await?,
-            None => None,
+        let turn = match (retries.claim(), watchdog) {
+            (Some(claim), Some(watchdog)) => {
+                guarded_turn(Arc::clone(&keyspace), claim.clone(), watchdog).await?
+            }
+            (Some(claim), None) => turn_for(&*keyspace, claim).await?,
+            (None, _) => None,
         };
         retries.begin_run();
         Ok(Self { dependency, retries, turn, ..Self::begin(keyspace).await? })
@@ -526,6 +536,17 @@ async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<(Turn
         }
         granted => granted,
     }
+}
+
+async fn guarded_turn(
+    keyspace: Arc<dyn Keyspace>,
+    claim: Claim,
+    watchdog: &Watchdog,
+) -> Result<Option<(Turn, bool)>> {
+    let request = async move { turn_for(&*keyspace, &claim).await };
+    let granted = watchdog.wait_for(request).await.unwrap_or(Ok(None))?;
+    let Some((Turn { id, guard }, is_lock)) = granted else { return Ok(None) };
+    Ok(Some((Turn { id, guard: Box::new(watchdog.guard(guard)) }, is_lock)))
 }
 
 fn nothing_written() -> Outcome {

@@ -9,6 +9,7 @@
 //! | [`Queue`] | grants the turns of one store, and holds back other writes to their keys |
 //! | [`KeySet`], [`Span`] | the keys of a turn or of a write |
 //! | [`holding`] | keeps a thread from waiting for its own turn |
+//! | `Watchdog` | takes the turn from a future that nobody polls |
 //!
 //! `docs/internals/transactions.md` has the design.
 
@@ -19,9 +20,14 @@ mod queue;
 mod retries;
 mod span;
 mod thread;
+mod watchdog;
 
 pub use key_set::KeySet;
+#[doc(hidden)]
+pub use queue::Timer;
 pub use queue::{FENCE, Queue, Ticket};
 pub use retries::{Claim, Retries};
 pub use span::{Cut, Span, merge};
 pub use thread::{holding, turn_of_thread};
+#[doc(hidden)]
+pub use watchdog::Watchdog;

@@ -1,20 +1,24 @@
-//! `Queue`: the turns of one store, and the writes that pass them. [`state`] has the rules.
+//! `Queue`: the turns of one store, and the writes that pass them.
 //!
-//! Invariants: while the queue has no turn, a write takes no lock, and nobody computes its keys. While it has
-//! one, a timer thread runs, so no wait depends on a runtime or on the holder of a turn.
+//! The queue is *active* from a turn until shortly after the last one. Invariants: while it is not active, a write
+//! takes no lock, and nobody computes its keys. While it is, a timer runs, so no wait depends on the holder of a turn.
 
-mod state;
+mod index;
+mod rules;
+mod table;
 #[cfg(test)]
 mod tests;
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use self::state::State;
+use self::index::Keys;
+use self::rules::Rules;
 use crate::key_set::KeySet;
 use crate::retries::Claim;
 
@@ -24,62 +28,135 @@ use crate::retries::Claim;
 /// fence if [`Ticket::lifts_fence`] says so. In every other case, and in an older store, the commit is a conflict.
 pub const FENCE: u64 = u64::from_be_bytes(*b"\xff\xff\xfffence");
 
-/// The period of the timer.
-const TICK: Duration = Duration::from_millis(50);
+/// How long a queue that becomes active waits for its unlisted writes. They may have other keys, so the time is short.
+const UNLISTED_TIME_MAX: Duration = Duration::from_millis(100);
+/// The queue stays active for this many ticks without a turn. So a transaction loses to unlisted writes only once.
+const IDLE_TICKS_MAX: u32 = 50;
 
 /// The turns of one store. Clones share them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Queue(Arc<Shared>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// A write raises `unlisted` and then reads `has_turns`, and a turn does the reverse. So one sees the other.
-    has_turns: AtomicBool,
-    /// The writes in flight that began while there was no turn.
+    /// A write raises `unlisted` and then reads `is_active`, and a turn does the reverse. So one sees the other.
+    is_active: AtomicBool,
+    /// The writes in flight that began while the queue was not active.
     unlisted: AtomicUsize,
+    /// A counter with a random start. Its hashes are the ids of the turns.
+    id_source: AtomicU64,
+    start_timer: fn(Timer) -> bool,
+}
+
+#[derive(Debug)]
+struct State {
+    rules: Rules,
+    /// One write with unknown keys stands for all unlisted writes.
+    unlisted_entry: Option<u64>,
+    idle_ticks: u32,
+    is_closed: bool,
+}
+
+/// No change under the locks of this crate can panic halfway.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         let result = change(&mut state);
-        self.has_turns.store(state.has_turns(), SeqCst);
-        let wakers = state.advance(self.unlisted.load(SeqCst) > 0);
+        self.update_unlisted_entry(&mut state);
+        let wakers = state.rules.settle();
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
         result
     }
 
-    fn run_timer(&self) {
-        let tick = |state: &mut State| {
-            state.expire(Instant::now());
-            state.has_timer = state.has_turns();
-            state.has_timer
-        };
-        thread::sleep(TICK);
-        while self.change(tick) {
-            thread::sleep(TICK);
+    fn update_unlisted_entry(&self, state: &mut State) {
+        let is_needed = self.is_active.load(SeqCst) && self.unlisted.load(SeqCst) > 0;
+        if let Some(number) = state.unlisted_entry.take_if(|_| !is_needed) {
+            state.rules.remove(number);
         }
+    }
+
+    /// `None` if the timer did not start.
+    fn activate(self: &Arc<Self>, state: &mut State) -> Option<()> {
+        state.idle_ticks = 0;
+        if !self.is_active.load(SeqCst) {
+            (self.start_timer)(Timer(Arc::clone(self))).then_some(())?;
+            self.is_active.store(true, SeqCst);
+            let keys = Keys::new(KeySet::unknown());
+            state.unlisted_entry = Some(state.rules.add_running_write(keys, UNLISTED_TIME_MAX));
+        }
+        Some(())
+    }
+}
+
+/// Applies the time limits of an active queue.
+#[derive(Debug)]
+pub struct Timer(Arc<Shared>);
+
+impl Timer {
+    /// The pause between two ticks.
+    pub const PERIOD: Duration = Duration::from_millis(10);
+
+    /// Returns whether the queue needs another tick.
+    pub fn tick(&self) -> bool {
+        self.0.change(|state| {
+            state.rules.expire();
+            state.idle_ticks = if state.rules.has_turns() { 0 } else { state.idle_ticks + 1 };
+            let is_active = state.idle_ticks <= if state.is_closed { 0 } else { IDLE_TICKS_MAX };
+            self.0.is_active.store(is_active, SeqCst);
+            is_active
+        })
+    }
+
+    fn start_thread(self) -> bool {
+        let run = move || {
+            while self.tick() {
+                thread::sleep(Self::PERIOD);
+            }
+        };
+        thread::Builder::new().name("pentad-turns".to_owned()).spawn(run).is_ok()
+    }
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self::with_clock(Instant::now, Timer::start_thread, None)
     }
 }
 
 impl Queue {
+    /// A queue on another clock. `start_timer` runs a timer in the background, and returns whether it could.
+    /// A `seed` decides the ids of the turns.
+    #[doc(hidden)]
+    pub fn with_clock(now: fn() -> Instant, start_timer: fn(Timer) -> bool, seed: Option<u64>) -> Self {
+        let state = State { rules: Rules::new(now), unlisted_entry: None, idle_ticks: 0, is_closed: false };
+        Self(Arc::new(Shared {
+            state: Mutex::new(state),
+            is_active: AtomicBool::new(false),
+            unlisted: AtomicUsize::new(0),
+            id_source: AtomicU64::new(seed.unwrap_or_else(|| RandomState::new().hash_one(0))),
+            start_timer,
+        }))
+    }
+
     /// Queues a turn. `None` if the queue is full or closed, or the system refuses a thread. The transaction then
     /// runs without a turn.
     pub fn turn(&self, claim: &Claim) -> Option<Ticket> {
-        let (keys, shared) = (claim.keys.clone(), Arc::clone(&self.0));
-        self.0.change(|state| {
-            if !state.has_timer {
-                thread::Builder::new()
-                    .name("pentad-turns".to_owned())
-                    .spawn(move || shared.run_timer())
-                    .ok()?;
-                state.has_timer = true;
+        let keys = Keys::new(claim.keys.clone());
+        let id = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.0.id_source.fetch_add(1, SeqCst));
+        let number = self.0.change(|state| {
+            if state.is_closed {
+                return None;
             }
-            let (number, id) = state.add_turn(keys, claim.length())?;
-            Some(Ticket { shared: Arc::clone(&self.0), number: Some(number), id, lifts_fence: false })
-        })
+            self.0.activate(state)?;
+            state.rules.add_turn(id, keys, claim.length())
+        })?;
+        Some(self.ticket(Position::Turn { number, id }))
     }
 
     /// Queues a write of `keys`. The caller keeps the ticket until the write is visible or has failed.
@@ -88,25 +165,33 @@ impl Queue {
     /// to wait for another turn.
     #[inline]
     pub fn write(&self, turn: Option<u64>, has_fence: bool, keys: impl FnOnce() -> KeySet) -> Ticket {
-        if !self.0.has_turns.load(SeqCst) {
+        if !self.0.is_active.load(SeqCst) {
             self.0.unlisted.fetch_add(1, SeqCst);
-            let ticket = Ticket { shared: Arc::clone(&self.0), number: None, id: 0, lifts_fence: false };
-            if !self.0.has_turns.load(SeqCst) {
+            let ticket = self.ticket(Position::Unlisted);
+            if !self.0.is_active.load(SeqCst) {
                 return ticket;
             }
         }
         self.list_write(turn, has_fence, keys())
     }
 
-    fn list_write(&self, turn: Option<u64>, has_fence: bool, mut keys: KeySet) -> Ticket {
-        keys.sort();
-        let (number, lifts_fence) = self.0.change(|state| state.add_write(keys, turn, has_fence));
-        Ticket { shared: Arc::clone(&self.0), number: Some(number), id: 0, lifts_fence }
+    fn list_write(&self, turn: Option<u64>, has_fence: bool, keys: KeySet) -> Ticket {
+        let keys = Keys::new(keys);
+        let (number, lifts_fence) = self.0.change(|state| state.rules.add_write(keys, turn, has_fence));
+        self.ticket(Position::Write { number, lifts_fence })
+    }
+
+    #[inline]
+    fn ticket(&self, position: Position) -> Ticket {
+        Ticket { shared: Arc::clone(&self.0), position }
     }
 
     /// Ends all turns, and grants no more.
     pub fn close(&self) {
-        self.0.change(State::close);
+        self.0.change(|state| {
+            state.is_closed = true;
+            state.rules.release_all();
+        });
     }
 }
 
@@ -114,10 +199,14 @@ impl Queue {
 #[derive(Debug)]
 pub struct Ticket {
     shared: Arc<Shared>,
-    /// `None` for an unlisted write.
-    number: Option<u64>,
-    id: u64,
-    lifts_fence: bool,
+    position: Position,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Position {
+    Turn { number: u64, id: u64 },
+    Write { number: u64, lifts_fence: bool },
+    Unlisted,
 }
 
 struct Unpark(Thread);
@@ -131,22 +220,25 @@ impl Wake for Unpark {
 impl Ticket {
     /// The id by which a write names this turn. It is random.
     pub fn id(&self) -> u64 {
-        self.id
+        if let Position::Turn { id, .. } = self.position { id } else { 0 }
     }
 
     /// Whether this write has a fence, and no other write has changed a key of its turn since that began.
     #[inline]
     pub fn lifts_fence(&self) -> bool {
-        self.lifts_fence
+        matches!(self.position, Position::Write { lifts_fence: true, .. })
     }
 
     /// Ready when the write may go on, or the turn has begun or is over. Only the last waker is kept.
+    /// If no poll follows a wake, later tickets go first.
     #[inline]
     pub fn poll(&self, context: &Context<'_>) -> Poll<()> {
-        let Some(number) = self.number else { return Poll::Ready(()) };
+        let (Position::Turn { number, .. } | Position::Write { number, .. }) = self.position else {
+            return Poll::Ready(());
+        };
         // The waker is cloned and the previous one dropped without the lock, because both run foreign code.
         let mut waker = Some(context.waker().clone());
-        self.shared.change(|state| state.poll(number, &mut waker))
+        self.shared.change(|state| state.rules.poll(number, &mut waker))
     }
 
     /// Whether [`Ticket::poll`] is ready.
@@ -173,19 +265,25 @@ impl Ticket {
 
     /// Lets this write go ahead of all turns. It still waits for a commit whose fence was lifted.
     pub fn overtake(&self) {
-        if let Some(number) = self.number {
-            self.shared.change(|state| state.overtake(number));
+        if let Position::Write { number, .. } = self.position {
+            self.shared.change(|state| state.rules.overtake(number));
         }
     }
 
     /// Whether this turn lasts, and no other write has changed its keys since it began.
     pub fn is_intact(&self) -> bool {
-        self.number.is_some_and(|number| self.shared.change(|state| state.is_intact(number)))
+        lock(&self.shared.state).rules.is_intact(self.id())
     }
 
     /// Whether this turn has ended.
     pub fn is_over(&self) -> bool {
-        self.number.is_none_or(|number| !self.shared.change(|state| state.has_turn(number)))
+        !lock(&self.shared.state).rules.is_open(self.id())
+    }
+
+    /// Ends this turn like a drop, and wakes its waiter.
+    #[doc(hidden)]
+    pub fn release(&self) {
+        self.shared.change(|state| state.rules.release(self.id()));
     }
 }
 
@@ -193,10 +291,16 @@ impl Drop for Ticket {
     #[inline]
     fn drop(&mut self) {
         let shared = &*self.shared;
-        if let Some(number) = self.number {
-            drop(shared.change(|state| state.remove(number)));
-        } else if shared.unlisted.fetch_sub(1, SeqCst) == 1 && shared.has_turns.load(SeqCst) {
-            shared.change(State::note_change);
+        match self.position {
+            Position::Turn { .. } => self.release(),
+            Position::Write { number, .. } => shared.change(|state| state.rules.remove(number)),
+            Position::Unlisted => {
+                let is_last = shared.unlisted.fetch_sub(1, SeqCst) == 1;
+                if is_last && shared.is_active.load(SeqCst) {
+                    // Each change updates the entry of the unlisted writes.
+                    shared.change(|_| ());
+                }
+            }
         }
     }
 }

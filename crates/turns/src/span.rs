@@ -59,6 +59,11 @@ impl Cut {
         (bound(start == Self::START, !start.is_after, start.key), bound(end.is_end, end.is_after, end.key))
     }
 
+    /// Whether the key of this cut is the only one before `end`.
+    pub(crate) fn has_one_key_until(&self, end: &Self) -> bool {
+        !end.is_end && self.key == end.key
+    }
+
     pub(crate) fn key(&self) -> &[u8] {
         &self.key
     }

@@ -6,6 +6,7 @@
 //! | `state.rs` | the entries that every store begins with, and the states |
 //! | `rules/` | the behaviour beyond the five traits |
 //! | `applications.rs` | transactions under contention and injected errors |
+//! | `turns.rs` | transactions beside clients that are dead, idle or very busy |
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
@@ -26,6 +27,7 @@ mod program;
 mod rules;
 mod site;
 mod state;
+mod turns;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;

@@ -38,7 +38,7 @@ use crate::wire::{Failure, MembersResponse, NewestFirstRequest, call, complete, 
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(super) inner: Arc<Inner>,
-    pub(super) deadline: Duration,
+    pub(crate) deadline: Duration,
     /// Its fields are only ever set, so a panic cannot leave them half changed.
     traits: Arc<AssertUnwindSafe<Traits>>,
 }

@@ -14,8 +14,9 @@ use pentad_keyspace::{
 use super::held::{Held, info_of, or_older, rows, scan_of};
 use super::paged_read::{PagedRead, lookups};
 use super::retained::{Retained, describe, key_of, keys_of, too_old};
+use super::turn::OwnTurns;
 use super::watch::{self, RemoteWatch};
-use super::{calls, turn, write};
+use super::{calls, write};
 use crate::wire::complete::{Nothing, view_request::Kind};
 use crate::{Caller as _, Client, FailureKind, Keys, Within};
 
@@ -26,17 +27,18 @@ pub(crate) struct Remote {
     /// The client that makes the calls.
     calling: OnceLock<Client>,
     name: String,
+    turns: Arc<OwnTurns>,
 }
 
 impl Remote {
     /// A keyspace whose calls need no runtime of their caller.
     pub(crate) fn detached(origin: Client) -> Self {
-        Self { origin, calling: OnceLock::new(), name: String::new() }
+        Self { origin, calling: OnceLock::new(), name: String::new(), turns: Arc::default() }
     }
 
     /// A keyspace whose calls run where those of `client` do.
     pub(crate) fn direct(client: Client) -> Self {
-        Self { origin: client.clone(), calling: client.into(), name: String::new() }
+        Self { origin: client.clone(), calling: client.into(), name: String::new(), turns: Arc::default() }
     }
 
     fn keys(&self, consistency: Consistency) -> Result<Keys<Within<'_, &Client>>> {
@@ -158,7 +160,7 @@ impl Keyspace for Remote {
         let client = self.client()?;
         // A client without a private runtime makes its calls on the caller's runtime.
         let runtime = client.runtime().cloned().unwrap_or_else(tokio::runtime::Handle::current);
-        turn::claim(client, &runtime, claim).await
+        self.turns.claim(client, &runtime, claim, client.deadline).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

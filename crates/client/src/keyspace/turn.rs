@@ -1,31 +1,97 @@
 //! Asks the leader for a turn, releases it, and finds the fences of its write.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use pentad_keyspace::turns::{Claim, FENCE};
-use pentad_keyspace::{KeyRange, Result, Turn};
+use futures_util::future::select;
+use pentad_keyspace::turns::{Claim, FENCE, Queue};
+use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Turn};
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::unconstrained;
+use tokio::time::{Instant, sleep_until};
 
 use crate::CompleteCaller;
 use crate::wire::complete::{
-    Condition, FailureKind, TurnKeys, TurnRequest, TurnResponse, Write, call, condition::Expect, reply,
+    Condition, Failure, FailureKind, TurnKeys, TurnRequest, TurnResponse, Write, call, condition::Expect,
+    reply,
 };
 
 /// The pause without a turn is a random number of up to 255 of these steps.
 const PAUSE_STEP: Duration = Duration::from_micros(80);
 
-/// [`Keyspace::claim`](pentad_keyspace::Keyspace::claim). The release runs on `runtime`.
-pub async fn claim<C: CompleteCaller + Clone + 'static>(
-    caller: &C,
-    runtime: &Handle,
-    claim: &Claim,
-) -> Result<Option<(Turn, bool)>> {
+/// The transactions of one handle that wait for turns. Only the first on each key asks the leader. So a burst costs
+/// the leader nothing, and other clients do not wait behind all of it.
+#[derive(Debug, Default)]
+pub struct OwnTurns {
+    queue: Queue,
+    /// Reports that the leader has not served a request in time.
+    unserved: Notify,
+}
+
+impl OwnTurns {
+    /// [`Keyspace::claim`](pentad_keyspace::Keyspace::claim). The timers and the release run on `runtime`.
+    ///
+    /// The leader has `deadline` to grant the turn. The time behind the handle's other transactions counts too, as
+    /// soon as the leader fails one of them.
+    pub async fn claim<C: CompleteCaller + Clone + 'static>(
+        &self,
+        caller: &C,
+        runtime: &Handle,
+        claim: &Claim,
+        deadline: Duration,
+    ) -> Result<Option<(Turn, bool)>> {
+        let time_out = |began: Instant| async move {
+            wait_until(runtime, began + deadline).await;
+            Err(no_turn_within(deadline))
+        };
+        let (began, unserved) = (Instant::now(), self.unserved.notified());
+        let give_up = async {
+            unserved.await;
+            time_out(began).await
+        };
+        let request = async {
+            let first = self.queue.turn(claim);
+            if let Some(first) = &first {
+                first.ready().await;
+            }
+            let answer = race(Box::pin(ask(caller, runtime, claim)), time_out(Instant::now())).await;
+            if answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable) {
+                self.unserved.notify_waiters();
+            }
+            answer
+        };
+        race(request, give_up).await
+    }
+}
+
+/// The result that comes first.
+async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+    select(pin!(one), pin!(other)).await.factor_first().0
+}
+
+/// Sleeps in a task, because a timer panics if it is polled after its runtime has stopped.
+async fn wait_until(runtime: &Handle, end: Instant) {
+    let mut timer = tokio::task::JoinSet::new();
+    timer.spawn_on(async move { sleep_until(end).await }, runtime);
+    unconstrained(timer.join_next()).await;
+}
+
+fn no_turn_within(deadline: Duration) -> Error {
+    let text = format!(
+        "the transaction got no turn on its keys within {} ms; nothing was written",
+        deadline.as_millis()
+    );
+    Failure::new(FailureKind::Overloaded, text).into()
+}
+
+fn request_for(claim: &Claim) -> Result<TurnRequest> {
     let mut namespaces = claim.namespaces().map(|(name, spans)| TurnKeys {
         namespace: name.to_owned(),
         ranges: spans.iter().map(|span| KeyRange::of(span.clone()).into()).collect(),
     });
     let TurnKeys { namespace, ranges } = namespaces.next().unwrap_or_default();
-    let request = TurnRequest {
+    Ok(TurnRequest {
         namespace,
         ranges,
         release: None,
@@ -33,7 +99,16 @@ pub async fn claim<C: CompleteCaller + Clone + 'static>(
         length_ms: u32::try_from(claim.length().as_millis()).unwrap_or(u32::MAX),
         ticket: Some(getrandom::u64().map_err(std::io::Error::from)?),
         lock: claim.is_lock(),
-    };
+    })
+}
+
+/// Repeats the request until the leader grants or refuses the turn.
+async fn ask<C: CompleteCaller + Clone + 'static>(
+    caller: &C,
+    runtime: &Handle,
+    claim: &Claim,
+) -> Result<Option<(Turn, bool)>> {
+    let request = request_for(claim)?;
     // The guard exists before the wait, so a caller that gives up leaves the queue.
     let mut release = Release { caller: caller.clone(), runtime: runtime.clone(), id: request.ticket };
     loop {
@@ -55,7 +130,7 @@ pub async fn claim<C: CompleteCaller + Clone + 'static>(
     }
     // The pause separates the rivals. Without randomness or a runtime they only meet more often.
     let pause = PAUSE_STEP * (getrandom::u32().unwrap_or(0) % 256);
-    drop(tokio::task::unconstrained(runtime.spawn(async move { tokio::time::sleep(pause).await })).await);
+    wait_until(runtime, Instant::now() + pause).await;
     Ok(None)
 }
 

@@ -3,15 +3,36 @@
 //! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any other
 //! write, a turn only delays proposals.
 
+use std::time::Duration;
+
 use futures_util::TryFutureExt as _;
 use pentad_client::wire::complete::{Nothing, TurnRequest, TurnResponse, call, command, reply};
 use pentad_server::backend::CALL_MAX;
+use pentad_server::writes::{Protection, Timers};
 use tokio::time::Instant;
 
 use super::write::{Change, Writes, propose};
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 use crate::raft::Group;
+
+/// The timers of [`env`](mod@env).
+pub(super) struct NodeTimers;
+
+impl Timers for NodeTimers {
+    fn now() -> Instant {
+        env::now()
+    }
+
+    fn sleep(time: Duration) -> impl Future<Output = ()> + Send {
+        env::sleep(time)
+    }
+
+    fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+        env::spawn(task);
+    }
+}
 
 impl Writes {
     /// Asks the leader for a turn, or releases one.
@@ -37,8 +58,15 @@ impl Writes {
         if !group.is_leader() && request.release.is_none() {
             return Ok(reply::Kind::Turn(TurnResponse::default()));
         }
-        let (wants_lock, clock) = (request.lock, command::Kind::Clock(Nothing {}));
-        let barrier = |_| async { (None, wants_lock && propose(&group, clock.into()).await.is_ok()) };
+        let wants_lock = request.lock;
+        let barrier = |_| async {
+            if !wants_lock {
+                return Protection::default();
+            }
+            // A write whose caller gave up may still be in the log. It is applied before this entry.
+            let applied = propose(&group, command::Kind::Clock(Nothing {}).into()).await;
+            Protection { store_turn: None, is_lock: applied.is_ok() }
+        };
         Ok(reply::Kind::Turn(self.turns.answer(request, group.term(), deadline, barrier).await?))
     }
 
@@ -50,6 +78,9 @@ impl Writes {
         deadline: Instant,
     ) -> Result<reply::Kind> {
         let command::Kind::Write(write) = &mut change.kind else { return propose(group, change).await };
+        if planted(Bug::FenceAlwaysLifted) {
+            write.take_fences();
+        }
         let (ticket, term) = self.turns.enter(write, change.turn, || group.term());
         if let Some(term) = term {
             return Box::pin(in_term(group, term, propose(group, change))).await;

@@ -15,6 +15,7 @@ use pentad_server::writes::{RequestIds, Turns, check_write};
 use prost::Message as _;
 use tokio::time::Instant;
 
+use super::turns::NodeTimers;
 use crate::command::{convert_deadlines, fix_times, may_delete_many};
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
@@ -27,7 +28,7 @@ const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 
 pub(crate) struct Writes {
     pub(super) node: Arc<NodeState>,
-    pub(super) turns: Turns,
+    pub(super) turns: Turns<NodeTimers>,
     request_ids: RequestIds,
 }
 
@@ -35,7 +36,7 @@ impl Writes {
     pub(crate) fn new(node: Arc<NodeState>) -> Result<Self> {
         Ok(Self {
             node,
-            turns: Turns::default(),
+            turns: Turns::new(Some(random::number()?)),
             request_ids: RequestIds::new(random::id()?.to_vec().into()),
         })
     }

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use pentad_client::wire::complete::{
     self as wire, Consistency, call, condition, operation, reply, stage::Step,
 };
+use pentad_keyspace::KeyRange;
+use pentad_keyspace::turns::FENCE;
 
 use super::cluster::{cluster, on_node};
 use super::executor::{below, chance, count, pick};
@@ -48,11 +50,21 @@ impl Client {
         conditions: Vec<wire::Condition>,
         operations: Vec<wire::Operation>,
     ) -> Outcome {
+        self.write_in(None, conditions, operations).await
+    }
+
+    /// The same for a write that may end a turn.
+    pub(super) async fn write_in(
+        &mut self,
+        turn: Option<u64>,
+        conditions: Vec<wire::Condition>,
+        operations: Vec<wire::Operation>,
+    ) -> Outcome {
         self.number += 1;
         let id = wire::RequestId { client: self.id.clone(), number: self.number, settled_below: self.number };
         let (request, attempts) = if chance(700) { (Some(id), 3) } else { (None, 1) };
         let write = Some(wire::Write { conditions, operations, ..Default::default() });
-        let call = call::Kind::Write(wire::WriteRequest { write, request, turn: None, can_wait: false });
+        let call = call::Kind::Write(wire::WriteRequest { write, request, turn, can_wait: chance(300) });
         let mut outcome = Outcome::Refused;
         for _ in 0..attempts {
             let process = cluster().any();
@@ -100,6 +112,24 @@ pub(super) async fn ask(process: &Rc<Process>, kind: call::Kind) -> Option<reply
     timeout(Duration::from_millis(1_200), answer).await.ok()??.kind
 }
 
+pub(super) fn turn_request(keys: &[Bytes], lock: bool) -> call::Kind {
+    let ranges = keys.iter().map(|key| KeyRange::only(key.clone()).into()).collect();
+    call::Kind::Turn(wire::TurnRequest { ranges, lock, ticket: Some(below(u64::MAX)), ..Default::default() })
+}
+
+/// Asks up to three times for a turn of one second. After `None` the ticket may stay in the queue.
+pub(super) async fn take_turn(keys: &[Bytes], lock: bool) -> Option<wire::TurnResponse> {
+    let request = turn_request(keys, lock);
+    for _ in 0..3 {
+        if let Some(reply::Kind::Turn(turn)) = ask(&cluster().any(), request.clone()).await
+            && turn.id.is_some()
+        {
+            return Some(turn);
+        }
+    }
+    None
+}
+
 /// Reads keys at one commit. Returns their values and the sequence of the commit.
 pub(super) async fn read(
     process: &Rc<Process>,
@@ -137,4 +167,9 @@ pub(super) fn put(key: Bytes, value: Bytes, expiry: Option<wire::Expiry>) -> wir
 pub(super) fn holds(key: Bytes, value: Option<Bytes>) -> wire::Condition {
     let absent = condition::Expect::Absent(wire::Nothing {});
     wire::Condition { key, expect: Some(value.map_or(absent, condition::Expect::Value)) }
+}
+
+/// The condition that holds only under an intact lock.
+pub(super) fn fence(key: Bytes) -> wire::Condition {
+    wire::Condition { key, expect: Some(condition::Expect::UnmodifiedSince(FENCE)) }
 }

@@ -14,7 +14,7 @@
 //! | `client`, `workloads` | the clients, and the checks of their answers |
 //! | `invariants` | the checks of logs, disks and stores |
 //! | `scenario` | one run: faults, then calm, then a comparison |
-//! | `tests`, `planted_tests`, `scripted_tests`, `lagging_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
+//! | `tests`, `planted_tests`, `scripted_tests`, `lagging_tests`, `turn_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
 
 mod client;
 mod clock;
@@ -34,6 +34,7 @@ mod storage;
 mod tasks;
 mod tests;
 mod timers;
+mod turn_tests;
 mod upload_tests;
 mod workloads;
 

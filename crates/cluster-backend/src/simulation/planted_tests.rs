@@ -60,6 +60,7 @@ bugs! {
     bundle_results_swapped: BundleResultsSwapped, [SlowLog], ["bursts"];
     timeout_called_refusal: TimeoutCalledRefusal, [SlowLog], ["linearizability", "serializability"];
     first_condition_only: FirstConditionOnly, [SlowStore], ["serializability"];
+    fence_always_lifted: FenceAlwaysLifted, [Transfer, Isolation], ["serializability"];
     installed_store_not_named: InstalledStoreNotNamed, [Snapshot, Snapshot, Join, Crash], ["nodes run"];
     renamed_before_sync: RenamedBeforeSync, [Blackout], ["nodes run"];
     change_overtaken: ChangeOvertaken, [SlowLog, Join, Removal], ["membership"];

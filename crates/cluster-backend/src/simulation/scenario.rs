@@ -46,7 +46,8 @@ async fn faults_under_load() {
         (Rc::<Registers>::default(), Rc::<Lists>::default(), Rc::<Watcher>::default());
     let mut running = vec![spawn_here(expiry::client()), spawn_here(bursts::client())];
     running.extend((0..3).map(|_| spawn_here(Rc::clone(&registers).client())));
-    running.extend((0..2).map(|_| spawn_here(Rc::clone(&lists).client())));
+    running
+        .extend([0, 300, 1_000].map(|turns_per_mille| spawn_here(Rc::clone(&lists).client(turns_per_mille))));
     spawn_here(Rc::clone(&watcher).follow());
     while time_ns() < cluster.plan.faults_ns {
         pass(below(cluster.plan.fault_pause_ns)).await;

@@ -21,7 +21,7 @@ use crate::planted::{Bug, PLANTED};
 use crate::raft::Certainty;
 
 /// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
-fn run(seed: u64, nodes: usize, script: impl AsyncFn(Rc<Process>) + 'static) -> Option<Finding> {
+pub(super) fn run(seed: u64, nodes: usize, script: impl AsyncFn(Rc<Process>) + 'static) -> Option<Finding> {
     let plan = Plan {
         nodes,
         network_latency_ns: MS,

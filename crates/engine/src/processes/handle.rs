@@ -12,7 +12,7 @@ use pentad_turns::{Claim, Ticket, turn_of_thread};
 use super::background::Tasks;
 use super::follower::{Follower, Generation};
 use super::member::Member;
-use super::request::{Command, Purpose};
+use super::request::Command;
 use super::turns::Turn;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
@@ -245,7 +245,7 @@ impl Handle {
     pub(crate) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
         match self.queue_turn(claim)? {
             Ok(ticket) => Ok(ticket.inspect(Ticket::wait).map(Turn::of)),
-            Err(member) => member.ask_blocking(claim, Purpose::Turn),
+            Err(member) => member.turn_blocking(claim),
         }
     }
 
@@ -257,7 +257,7 @@ impl Handle {
                 Ok(Some(Turn::of(ticket)))
             }
             Ok(None) => Ok(None),
-            Err(member) => member.ask(claim.clone(), Purpose::Turn).await,
+            Err(member) => member.turn(claim.clone()).await,
         }
     }
 

@@ -49,6 +49,8 @@ pub(crate) struct Member {
     session: Mutex<Session>,
     /// Held during a takeover.
     server: Mutex<Option<Server>>,
+    /// Orders the transactions of this process, so that only the first on each key asks the leader.
+    pub(super) own_turns: pentad_turns::Queue,
     /// Each connection for a turn holds a clone.
     pub(super) waits: Arc<()>,
     /// Whether this member has led the store, so that its close must sync.
@@ -118,6 +120,7 @@ impl Member {
             follower,
             task: OnceLock::new(),
             session: Mutex::new(Session { slot: None, connection: None, request, needs_sync: false }),
+            own_turns: pentad_turns::Queue::default(),
             waits: Arc::default(),
             has_led: server.is_some().into(),
             server: Mutex::new(server),

@@ -60,8 +60,17 @@ impl Member {
     pub(super) async fn submit(self: Arc<Self>, mut job: Job) -> JobResult {
         let (returned, result) = (allow_return(&mut job), CommitFuture::new(self.clone(), job).await);
         let Some(batch) = returned() else { return result };
-        let _next = self.ask(self.claim_of([&batch]), Purpose::Write).await?;
-        CommitFuture::new(self, Job::Commit(Box::new(batch))).await
+        // The thread also sends the job, because turns would wait for a future that nobody polls.
+        let awaited = Arc::new(());
+        let caller = Arc::downgrade(&awaited);
+        self.on_thread(move |member| {
+            let _next = member.ask_blocking(&member.claim_of([&batch]), Purpose::Write)?;
+            if caller.strong_count() == 0 {
+                return result;
+            }
+            member.run(Job::Commit(Box::new(batch)))
+        })
+        .await
     }
 
     /// These jobs keep their order, so they wait together before the first is sent.
@@ -78,8 +87,25 @@ impl Member {
         Claim::new(written_keys(&self.follower.current().store.state, batches), Duration::ZERO, false)
     }
 
+    /// Waits for a turn, first behind the other transactions of this process.
+    pub(super) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
+        self.check_writable()?;
+        let _first = self.own_turns.turn(claim).inspect(Ticket::wait);
+        self.ask_blocking(claim, Purpose::Turn)
+    }
+
+    /// The same without blocking. If the future is dropped, the turn ends as soon as it begins.
+    pub(super) async fn turn(self: &Arc<Self>, claim: Claim) -> Result<Option<Turn>> {
+        self.check_writable()?;
+        let first = self.own_turns.turn(&claim);
+        if let Some(first) = &first {
+            first.ready().await;
+        }
+        self.on_thread(move |member| member.ask_blocking(&claim, Purpose::Turn)).await
+    }
+
     /// Waits in the leader's queue.
-    pub(super) fn ask_blocking(&self, claim: &Claim, purpose: Purpose) -> Result<Option<Turn>> {
+    fn ask_blocking(&self, claim: &Claim, purpose: Purpose) -> Result<Option<Turn>> {
         self.check_writable()?;
         let (counted, mut connection) = (Arc::clone(&self.waits), None);
         if Arc::strong_count(&counted) > CONNECTIONS_MAX + 1 {
@@ -91,16 +117,19 @@ impl Member {
         Ok(id.map(|id| Turn { id, guard: Box::new((connection, counted)) }))
     }
 
-    /// The same on another thread. If the future is dropped, that thread ends the turn as soon as it begins.
-    pub(super) async fn ask(self: &Arc<Self>, claim: Claim, purpose: Purpose) -> Result<Option<Turn>> {
+    /// Runs `work` on a new thread.
+    async fn on_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let answer = Arc::new(Mutex::new((None, Waker::noop().clone())));
         let (member, reply) = (Arc::clone(self), Arc::clone(&answer));
-        let ask = move || {
-            let answered = (Some(member.ask_blocking(&claim, purpose)), Waker::noop().clone());
+        let run = move || {
+            let answered = (Some(work(&member)), Waker::noop().clone());
             let (_, waker) = std::mem::replace(&mut *lock(&reply), answered);
             waker.wake();
         };
-        let started = Builder::new().name("pentad-turn".to_owned()).spawn(ask);
+        let started = Builder::new().name("pentad-turn".to_owned()).spawn(run);
         started.map_err(|e| Error::io("start a thread for", &self.follower.dir, &e))?;
         poll_fn(|context| {
             let (answered, _) = std::mem::replace(&mut *lock(&answer), (None, context.waker().clone()));

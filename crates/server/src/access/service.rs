@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_client::keyspace::turn::OwnTurns;
 use pentad_client::security::{Identity, Token, TokenRecord};
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -30,6 +31,8 @@ pub(crate) struct Service {
     pub(crate) host: Arc<Host>,
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) feeds: Feeds,
+    /// For the transactions that run in this process.
+    pub(crate) own_turns: OwnTurns,
     rates: Rates,
 }
 
@@ -38,6 +41,7 @@ impl Service {
         Arc::new(Self {
             rates: Rates::new(host.limits.calls_per_token),
             feeds: Feeds::default(),
+            own_turns: OwnTurns::default(),
             host,
             backend,
         })

@@ -26,7 +26,7 @@ use super::call_budget::CallBudget;
 use super::exchange::{Exchange, Handler, exchange};
 use super::long_changes::fit_into_messages;
 use crate::error::failure;
-use crate::guest::{Guest, HeldViews, ViewLimits};
+use crate::guest::{Guest, HeldTurns, HeldViews, ViewLimits};
 use crate::limits::Limits;
 
 /// Maximum number of concurrent listings by age on a node. Each reads the whole log first, and needs 24 bytes
@@ -46,8 +46,8 @@ fn guest_of<T>(request: &Request<T>) -> Guest {
     request.extensions().get().cloned().expect("the router admits every request to this service")
 }
 
-/// A client, and the views that it holds on one stream.
-struct Session(Arc<Guest>, HeldViews);
+/// A client, and the views and the turns that it holds on one stream.
+struct Session(Arc<Guest>, HeldViews, Arc<HeldTurns>);
 
 impl Handler for Session {
     fn check(&self, Calls { cluster_id, group_id, .. }: &Calls) -> Result<(), Failure> {
@@ -70,6 +70,7 @@ impl Handler for Session {
         let call = Call { kind: call.kind.filter(|kind| !matches!(kind, call::Kind::View(_))), ..call };
         let (number, view) = match call {
             Call { number, kind: Some(call::Kind::View(view)), .. } => (number, view),
+            Call { kind: Some(call::Kind::Turn(_)), .. } => return Arc::clone(&self.2).answer(call).boxed(),
             call => {
                 let guest = Arc::clone(&self.0);
                 return async move { guest.answer(call).await }.boxed();
@@ -91,7 +92,8 @@ impl KeysService {
     }
 
     fn session<T>(&self, request: &Request<T>) -> Box<Session> {
-        Box::new(Session(Arc::new(guest_of(request)), HeldViews::new(self.views.clone())))
+        let guest = Arc::new(guest_of(request));
+        Box::new(Session(Arc::clone(&guest), HeldViews::new(self.views.clone()), HeldTurns::new(guest)))
     }
 
     /// Executes one call, within the time that its client waits.

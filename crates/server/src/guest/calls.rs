@@ -3,16 +3,13 @@
 //! Invariants: each call is checked immediately before it is executed, and each message of a stream before it is
 //! sent. Revoking a token therefore also ends its open streams.
 
-use std::cell::Cell;
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::{Stream, TryFutureExt as _, TryStreamExt as _};
 use pentad_client::wire::complete::{self as wire, call, reply, watch_request::Filter, within_request::Kind};
 use pentad_client::{Caller, CompleteCaller, InterfaceLimits, wire as released};
-use pentad_keyspace::{Consistency, Namespaces};
+use pentad_keyspace::{Consistency, Namespaces, yield_periodically};
 
 use super::handle::Guest;
 use super::watch::GuestWatch;
@@ -20,9 +17,6 @@ use crate::backend::{CALL_MAX, Read, Source, offset_of_commits, reply_to, within
 use crate::error::{Failure, FailureKind, failure_of, stopped};
 use crate::reads::{self, check_answer, consistency_of};
 use crate::telemetry::Timer;
-
-/// After this many reads that have not waited, a thread lets its other tasks run.
-const READS_PER_YIELD: u32 = 128;
 
 impl Guest {
     /// Executes a call on the threads of the server.
@@ -190,21 +184,4 @@ impl Caller for Guest {
     fn limits(&self) -> InterfaceLimits {
         self.service.host.limits.interface
     }
-}
-
-/// Yields now and then, in a way that suits every executor. Otherwise a loop of reads that never wait would starve
-/// the other tasks of its thread.
-async fn yield_periodically() {
-    thread_local! {
-        static READS: Cell<u32> = const { Cell::new(0) };
-    }
-    let mut is_due = READS.replace(READS.get().wrapping_add(1)) % READS_PER_YIELD == READS_PER_YIELD - 1;
-    poll_fn(|context| {
-        if !std::mem::take(&mut is_due) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

@@ -7,7 +7,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::keyspace::{calls, turn, write};
+use pentad_client::keyspace::{calls, write};
 use pentad_client::security::Scope;
 use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
@@ -21,6 +21,7 @@ use pentad_keyspace::{
 use super::handle::Guest;
 use super::view::{GuestView, ROWS_PER_CHECK};
 use super::watch::GuestWatch;
+use crate::backend::CALL_MAX;
 
 #[derive(Clone, Debug)]
 pub(crate) struct GuestKeyspace {
@@ -118,7 +119,8 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
-        turn::claim(&*self.guest, &self.guest.service.host.runtime, claim).await
+        let service = &self.guest.service;
+        service.own_turns.claim(&*self.guest, &service.host.runtime, claim, CALL_MAX).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {

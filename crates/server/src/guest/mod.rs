@@ -7,10 +7,12 @@
 //! | `rights` | checks the other reads in the same way |
 //! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
 //! | `held_views`, `cursor` | the views that the server holds for a remote client, and the reads on them |
+//! | `held_turns` | ends the turns of a remote client with its stream |
 
 mod calls;
 mod cursor;
 mod handle;
+mod held_turns;
 mod held_views;
 mod keyspace;
 mod rights;
@@ -20,5 +22,6 @@ mod view;
 mod watch;
 
 pub use handle::Guest;
+pub(crate) use held_turns::HeldTurns;
 pub(crate) use held_views::{HeldViews, ViewLimits};
 pub(crate) use keyspace::GuestKeyspace;

@@ -3,7 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `check` | refuses invalid writes |
-//! | `turns` | lets a transaction that has lost a conflict commit next |
+//! | `turns`, `timers` | lets a transaction that has lost a conflict commit next |
 //! | `request_ids` | ids for the writes that a server repeats itself |
 //! | `writer` | commits writes to a keyspace; a cluster proposes them instead |
 //! | `batch`, `uploads` | converts a write for that, and keeps its long values |
@@ -11,11 +11,13 @@
 mod batch;
 mod check;
 mod request_ids;
+mod timers;
 mod turns;
 mod uploads;
 mod writer;
 
 pub use check::{check_write, decode_part, join_parts, not_alone, unknown};
 pub use request_ids::{OpenRequest, RequestIds};
-pub use turns::Turns;
+pub use timers::Timers;
+pub use turns::{Protection, Turns};
 pub(crate) use writer::Writer;

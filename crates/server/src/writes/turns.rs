@@ -2,86 +2,168 @@
 //!
 //! Invariant: a lock is valid only in the *epoch* of its grant. All writes of an epoch pass this queue.
 
-use std::collections::HashMap;
-use std::future::poll_fn;
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
 use std::time::Duration;
 
 use pentad_client::wire::complete::operation::Kind;
 use pentad_client::wire::complete::{TurnRequest, TurnResponse, Write};
 use pentad_client::{Failure, KEY_BYTES_MAX};
 use pentad_keyspace::Turn;
-use pentad_keyspace::turns::{Claim, Cut, KeySet, Queue, Ticket};
+use pentad_keyspace::turns::{Claim, Cut, KeySet, Queue, Ticket, Timer};
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use super::timers::Timers;
+use crate::backend::CALL_MAX;
 use crate::error::{FailureKind, Result, failure};
 use crate::reads::range_of;
 
-#[derive(Debug, Default)]
-pub struct Turns {
+#[derive(Debug)]
+pub struct Turns<T> {
     queue: Queue,
-    /// The turns by the tickets of their requests, or else by their ids.
-    open: Mutex<HashMap<u64, OpenTurn>>,
+    open: Mutex<OpenTurns>,
+    timers: PhantomData<fn() -> T>,
 }
 
-/// The same turn in the store, which holds back the writers beside the server, and whether the turn is a lock. It is
-/// taken once: a second one would not protect the reads that the client has made since the first.
-type Secured = Arc<OnceCell<(Option<Turn>, bool)>>;
+/// Protects a turn from the writes that this queue cannot see: those of other processes, and of callers that gave up.
+#[derive(Debug, Default)]
+pub struct Protection {
+    /// The same turn in the store.
+    pub store_turn: Option<Turn>,
+    /// Without a lock, the commit keeps all its conditions.
+    pub is_lock: bool,
+}
+
+/// The turns of one epoch.
+#[derive(Debug, Default)]
+struct OpenTurns {
+    epoch: u64,
+    /// All turns by their names. A name is the ticket of the request, or else the id.
+    by_name: BTreeMap<u64, Arc<OpenTurn>>,
+    /// The turns that have begun, by their ids.
+    granted: BTreeMap<u64, Grant>,
+    /// At this number of turns, a sweep removes those that have ended without a release.
+    sweep_count: usize,
+}
 
 #[derive(Debug)]
 struct OpenTurn {
-    ticket: Arc<Ticket>,
-    epoch: u64,
-    secured: Secured,
+    name: u64,
+    ticket: Ticket,
+    /// A turn is protected once. A second protection would not cover the reads since the first.
+    response: OnceCell<TurnResponse>,
 }
 
-impl Turns {
-    fn open(&self) -> MutexGuard<'_, HashMap<u64, OpenTurn>> {
+#[derive(Debug)]
+struct Grant {
+    turn: Arc<OpenTurn>,
+    store_turn: Option<Arc<Turn>>,
+}
+
+impl OpenTurns {
+    /// Ends the turn with this name or id.
+    fn release(&mut self, name: u64) {
+        let name = self.granted.get(&name).map_or(name, |grant| grant.turn.name);
+        if let Some(turn) = self.by_name.remove(&name) {
+            self.granted.remove(&turn.ticket.id());
+            turn.ticket.release();
+        }
+    }
+
+    fn release_if(&mut self, is_due: impl Fn(&Ticket) -> bool) {
+        let due = self.by_name.values().filter(|turn| is_due(&turn.ticket));
+        for name in Vec::from_iter(due.map(|turn| turn.name)) {
+            self.release(name);
+        }
+        self.sweep_count = 2 * self.by_name.len();
+    }
+}
+
+impl<T: Timers> Turns<T> {
+    /// A `seed` decides the ids of the turns.
+    pub fn new(seed: Option<u64>) -> Self {
+        let start_timer = |timer: Timer| {
+            T::spawn(async move {
+                while timer.tick() {
+                    T::sleep(Timer::PERIOD).await;
+                }
+            });
+            true
+        };
+        let queue = Queue::with_clock(|| T::now().into_std(), start_timer, seed);
+        Self { queue, open: Mutex::default(), timers: PhantomData }
+    }
+
+    fn open(&self) -> MutexGuard<'_, OpenTurns> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Grants or releases a turn. Some writes are not in this queue: those of other processes, and those whose
-    /// caller gave up. `secure` waits for them, and says whether the turn is a lock.
-    pub async fn answer<F: Future<Output = (Option<Turn>, bool)>>(
+    /// Grants or releases a turn.
+    pub async fn answer<F: Future<Output = Protection>>(
         &self,
         request: TurnRequest,
         epoch: u64,
         deadline: Instant,
-        secure: impl FnOnce(Claim) -> F,
+        protect: impl FnOnce(Claim) -> F,
     ) -> Result<TurnResponse> {
-        let is_released = |name| Some(name) == request.release;
-        self.open().retain(|name, turn| {
-            turn.epoch >= epoch
-                && !(is_released(*name) || is_released(turn.ticket.id()) || turn.ticket.is_over())
-        });
-        if request.release.is_some() {
+        if let Some(name) = request.release {
+            self.open().release(name);
             return Ok(TurnResponse::default());
         }
         let claim = claim_of(&request)?;
-        let known = request.ticket.and_then(|name| Some(Arc::clone(&self.open().get(&name)?.ticket)));
-        let Some(ticket) = known.or_else(|| self.queue.turn(&claim).map(Arc::new)) else {
+        let Some(turn) = self.find_or_add(request.ticket, &claim, epoch) else {
             return Ok(TurnResponse::default());
         };
-        let name = request.ticket.unwrap_or(ticket.id());
-        // Only the map owns the ticket, so a release ends the turn during this wait too.
-        let (id, waiting) = (ticket.id(), Arc::downgrade(&ticket));
-        self.open().entry(name).or_insert(OpenTurn { ticket, epoch, secured: Arc::default() });
-        let ready =
-            poll_fn(|context| waiting.upgrade().map_or(Poll::Ready(()), |ticket| ticket.poll(context)));
-        if timeout(time_left(deadline) / 2, ready).await.is_err() {
+        let half_of_the_rest = || Self::time_left(deadline).min(CALL_MAX) / 2;
+        let is_ready = Self::within(half_of_the_rest(), turn.ticket.ready()).await.is_some();
+        if !is_ready || turn.ticket.is_over() {
             if request.ticket.is_none() {
-                self.open().remove(&name);
+                self.open().release(turn.name);
             }
             return Ok(TurnResponse { is_waiting: request.ticket.is_some(), ..TurnResponse::default() });
         }
-        let secured =
-            self.open().get(&name).filter(|it| it.ticket.id() == id).map(|it| Arc::clone(&it.secured));
-        // Without a lock, the commit keeps all its conditions.
-        let secure = || async { timeout(time_left(deadline) / 2, secure(claim)).await.unwrap_or_default() };
-        let is_lock = if let Some(secured) = secured { secured.get_or_init(secure).await.1 } else { false };
-        Ok(TurnResponse { id: Some(id), is_waiting: false, is_lock })
+        let grant = || async {
+            let protection = Self::within(half_of_the_rest(), protect(claim)).await;
+            self.grant(&turn, protection.unwrap_or_default())
+        };
+        Ok(*turn.response.get_or_init(grant).await)
+    }
+
+    /// `None` if the queue is full, or the epoch is over.
+    fn find_or_add(&self, name: Option<u64>, claim: &Claim, epoch: u64) -> Option<Arc<OpenTurn>> {
+        let mut open = self.open();
+        if epoch < open.epoch {
+            return None;
+        }
+        if epoch > open.epoch {
+            open.epoch = epoch;
+            open.release_if(|_| true);
+        }
+        if open.by_name.len() >= open.sweep_count {
+            open.release_if(Ticket::is_over);
+        }
+        if let Some(known) = name.and_then(|name| open.by_name.get(&name).cloned()) {
+            if !known.ticket.is_over() {
+                return Some(known);
+            }
+            open.release(known.name);
+        }
+        let ticket = self.queue.turn(claim)?;
+        let turn =
+            Arc::new(OpenTurn { name: name.unwrap_or(ticket.id()), ticket, response: OnceCell::new() });
+        open.by_name.insert(turn.name, Arc::clone(&turn));
+        Some(turn)
+    }
+
+    fn grant(&self, turn: &Arc<OpenTurn>, Protection { store_turn, is_lock }: Protection) -> TurnResponse {
+        let id = turn.ticket.id();
+        let mut open = self.open();
+        if !turn.ticket.is_over() {
+            open.granted.insert(id, Grant { turn: Arc::clone(turn), store_turn: store_turn.map(Arc::new) });
+        }
+        TurnResponse { id: Some(id), is_waiting: false, is_lock: is_lock && turn.ticket.is_intact() }
     }
 
     /// Queues a write, and decides on its fences. Returns its ticket, and the epoch if it now relies on a lock.
@@ -92,9 +174,8 @@ impl Turns {
         epoch: impl FnOnce() -> u64,
     ) -> (Ticket, Option<u64>) {
         let has_fence = write.has_fence();
-        let is_current =
-            |epoch: &u64| self.open().values().any(|it| Some(it.ticket.id()) == turn && it.epoch == *epoch);
-        let epoch = has_fence.then(epoch).filter(is_current);
+        // The queue has only the turns of the newest epoch with a request.
+        let epoch = has_fence.then(epoch).filter(|epoch| *epoch == self.open().epoch);
         let ticket = self.queue.write(turn, epoch.is_some(), || keys_of(write));
         if ticket.lifts_fence() {
             write.take_fences();
@@ -108,36 +189,45 @@ impl Turns {
     }
 
     /// Queues a write whose fences the store decides. Returns its ticket, and its turn in the store.
-    pub(super) fn enter_store(&self, write: &Write, turn: Option<u64>) -> (Ticket, Option<Secured>) {
-        let in_store = turn
-            .and_then(|id| Some(Arc::clone(&self.open().values().find(|it| it.ticket.id() == id)?.secured)));
-        (self.queue.write(turn, write.has_fence(), || keys_of(write)), in_store)
+    pub(super) fn enter_store(&self, write: &Write, turn: Option<u64>) -> (Ticket, Option<Arc<Turn>>) {
+        let store_turn = turn.and_then(|id| self.open().granted.get(&id)?.store_turn.clone());
+        let ticket = self.queue.write(turn, write.has_fence(), || keys_of(write));
+        if let Some(id) = turn.filter(|_| !ticket.is_ready()) {
+            // A write that waits has lost its turn, and must not keep those keys in the store.
+            self.open().release(id);
+            return (ticket, None);
+        }
+        (ticket, store_turn)
     }
 
     /// Waits for the turns on the keys of a write. Before its caller runs out of time, the write goes first.
     pub async fn wait(&self, ticket: &Ticket, can_wait: bool, deadline: Instant) -> Result<()> {
-        if timeout(time_left(deadline) * 3 / 4, ticket.ready()).await.is_err() {
-            if can_wait {
-                return Err(failure(
-                    FailureKind::Overloaded,
-                    "a transaction has its turn on a key of the write",
-                ));
-            }
-            ticket.overtake();
-            ticket.ready().await;
-            // The overtaken turns end in the store too.
-            for turn in
-                self.open().values_mut().filter(|it| it.secured.initialized() && !it.ticket.is_intact())
-            {
-                turn.secured = Arc::new((None, false).into());
-            }
+        if Self::within(Self::time_left(deadline) * 3 / 4, ticket.ready()).await.is_some() {
+            return Ok(());
+        }
+        if can_wait {
+            return Err(failure(FailureKind::Overloaded, "a transaction has its turn on a key of the write"));
+        }
+        ticket.overtake();
+        ticket.ready().await;
+        // The overtaken turns end in the store too.
+        for grant in self.open().granted.values_mut() {
+            grant.store_turn.take_if(|_| !grant.turn.ticket.is_intact());
         }
         Ok(())
     }
-}
 
-fn time_left(deadline: Instant) -> Duration {
-    deadline.saturating_duration_since(Instant::now())
+    fn time_left(deadline: Instant) -> Duration {
+        deadline.saturating_duration_since(T::now())
+    }
+
+    async fn within<R>(limit: Duration, work: impl Future<Output = R>) -> Option<R> {
+        tokio::select! {
+            biased;
+            result = work => Some(result),
+            () = T::sleep(limit) => None,
+        }
+    }
 }
 
 fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
@@ -194,16 +284,31 @@ fn keys_of(write: &Write) -> KeySet {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::writes::timers::TokioTimers;
 
     #[tokio::test]
     async fn f32_a_repeated_request_keeps_its_first_turn_in_the_store() {
-        let (turns, deadline) = (Turns::default(), Instant::now() + pentad_testkit::PATIENCE);
+        let (turns, deadline) = (Turns::<TokioTimers>::new(None), Instant::now() + pentad_testkit::PATIENCE);
         let request = TurnRequest { ticket: Some(7), lock: true, length_ms: 7_000, ..TurnRequest::default() };
         for id in [1, 2] {
-            let secure = |_| async move { (Some(Turn { id, guard: Box::new(()) }), true) };
-            let granted = turns.answer(request.clone(), 0, deadline, secure).await.unwrap();
-            let secured = turns.enter_store(&Write::default(), granted.id).1.unwrap();
-            assert!(granted.is_lock && matches!(secured.get(), Some((Some(Turn { id: 1, .. }), true))));
+            let store_turn = Some(Turn { id, guard: Box::new(()) });
+            let protect = |_| async move { Protection { store_turn, is_lock: true } };
+            let granted = turns.answer(request.clone(), 0, deadline, protect).await.unwrap();
+            assert!(granted.is_lock);
+            assert_eq!(turns.enter_store(&Write::default(), granted.id).1.unwrap().id, 1);
         }
+    }
+
+    #[tokio::test]
+    async fn f33_turns_that_end_without_a_release_leave_nothing_behind() {
+        let turns = Turns::<TokioTimers>::new(None);
+        for ticket in 0..100 {
+            let request = TurnRequest { ticket: Some(ticket), ..TurnRequest::default() };
+            let deadline = Instant::now() + pentad_testkit::PATIENCE;
+            let granted = turns.answer(request, 0, deadline, |_| async { Protection::default() }).await;
+            turns.queue.write(granted.unwrap().id, true, KeySet::default);
+        }
+        let open = turns.open();
+        assert_eq!((open.by_name.len(), open.granted.len()), (1, 1));
     }
 }

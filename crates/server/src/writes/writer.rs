@@ -13,7 +13,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::batch::Plan;
 use super::check::check_write;
-use super::turns::Turns;
+use super::timers::TokioTimers;
+use super::turns::{Protection, Turns};
 use super::uploads::Uploads;
 use crate::error::{Failure, failure_of, timed_out};
 use crate::host::blocking;
@@ -23,14 +24,14 @@ use crate::reads::check_answer;
 pub(crate) struct Writer {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     uploads: Arc<Uploads>,
-    turns: Turns,
+    turns: Turns<TokioTimers>,
     /// The newest commit whose tail a client has asked for, and that tail.
     tail: Mutex<Option<(u64, u64)>>,
 }
 
 impl Writer {
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>) -> Self {
-        Self { keyspace, uploads: Arc::default(), turns: Turns::default(), tail: Mutex::default() }
+        Self { keyspace, uploads: Arc::default(), turns: Turns::new(None), tail: Mutex::default() }
     }
 
     pub(crate) async fn expire_uploads(&self) {
@@ -56,7 +57,7 @@ impl Writer {
                 if !ticket.is_ready() {
                     Box::pin(self.turns.wait(&ticket, request.can_wait, deadline)).await?;
                 }
-                request.turn = turn.as_ref().and_then(|turn| Some(turn.get()?.0.as_ref()?.id));
+                request.turn = turn.as_ref().map(|turn| turn.id);
                 let reply = reply::Kind::Write(self.commit(request).await?);
                 check_answer("the write was committed, but its answer", reply.encoded_len())
                     .map_err(|failure| Failure { outcome_unknown: true, ..failure })?;
@@ -67,12 +68,13 @@ impl Writer {
                 reply::Kind::PruneBatches(wire::PruneBatchesResult { dropped })
             }
             call::Kind::Turn(request) => {
-                let secure = |claim| async move {
+                let protect = |claim| async move {
                     // If the store has failed, the commit reports it.
                     let granted = self.keyspace.claim(&claim).await.ok().flatten();
-                    granted.map_or((None, false), |(turn, is_lock)| (Some(turn), is_lock))
+                    let (store_turn, is_lock) = granted.unzip();
+                    Protection { store_turn, is_lock: is_lock == Some(true) }
                 };
-                reply::Kind::Turn(Box::pin(self.turns.answer(request, 0, deadline, secure)).await?)
+                reply::Kind::Turn(Box::pin(self.turns.answer(request, 0, deadline, protect)).await?)
             }
             _ => return Err(Error::new(ErrorKind::Unsupported, "only writes are forwarded to the writer")),
         })

@@ -1,22 +1,32 @@
 //! The rules of the queue, with a clock that the test moves.
 
-use std::sync::atomic::AtomicU64;
+use std::cell::Cell;
 
-use super::state::{TURNS_MAX, WRITE_TIME_MAX};
+use super::rules::{OFFER_TIME_MIN, TURNS_MAX, WRITE_TIME_MAX};
 use super::*;
 use crate::key_set::tests::keys;
+use crate::span::Cut;
 
 const LENGTH: Duration = Duration::from_secs(30);
 
-/// A queue that starts no timer.
-fn queue() -> Queue {
-    let queue = Queue::default();
-    queue.0.change(|state| state.has_timer = true);
-    queue
+thread_local! {
+    static NOW: Cell<Instant> = Cell::new(Instant::now());
+    static COMPARISONS: Cell<usize> = const { Cell::new(0) };
 }
 
-fn pass(queue: &Queue, time: Duration) {
-    queue.0.change(|state| state.expire(Instant::now() + time));
+pub(super) fn count_comparison() {
+    COMPARISONS.set(COMPARISONS.get() + 1);
+}
+
+/// A queue that starts no timer.
+fn queue() -> Queue {
+    Queue::with_clock(|| NOW.get(), |_| true, None)
+}
+
+/// Returns whether the queue is still active.
+fn pass(queue: &Queue, time: Duration) -> bool {
+    NOW.set(NOW.get() + time);
+    Timer(Arc::clone(&queue.0)).tick()
 }
 
 /// Each letter is a key.
@@ -48,16 +58,17 @@ fn f32_writes_pass_between_two_turns_and_other_keys_never_wait() {
         assert!(write(&queue, "b").is_ready());
         tickets.remove(0);
     }
-    assert!(!queue.0.has_turns.load(SeqCst));
+    assert!((0..IDLE_TICKS_MAX).all(|_| pass(&queue, Timer::PERIOD)) && !pass(&queue, Timer::PERIOD));
+    queue.write(None, false, || unreachable!("the queue is idle"));
 }
 
 #[test]
 fn f31_f32_stalled_turns_and_writes_hold_others_up_for_a_limited_time() {
     let queue = queue();
-    let (stalled, unpolled) = (running(&queue, "a"), turn(&queue, "b"));
+    let (stalled, _unpolled) = (running(&queue, "a"), turn(&queue, "b"));
     let (of_a, of_b) = (write(&queue, "a"), write(&queue, "b"));
     pass(&queue, Duration::from_secs(1));
-    assert!(unpolled.is_over() && of_b.is_ready() && !of_a.is_ready());
+    assert!(of_b.is_ready() && !of_a.is_ready());
     pass(&queue, LENGTH);
     assert!(of_a.is_ready() && !fenced(&queue, &stalled, "a").lifts_fence());
     let next = turn(&queue, "a");
@@ -96,9 +107,7 @@ fn f32_two_turns_that_write_the_keys_of_each_other_do_not_deadlock() {
 #[test]
 fn f24_a_full_queue_grants_no_turn_and_still_holds_writes_back() {
     let queue = queue();
-    queue.0.change(|state| {
-        (0..TURNS_MAX).for_each(|_| assert!(state.add_turn(keys("", ["a"]), LENGTH).is_some()))
-    });
+    let _turns = Vec::from_iter((0..TURNS_MAX).map(|_| turn(&queue, "a")));
     assert!(queue.turn(&Claim::new(keys("", ["other"]), LENGTH, false)).is_none());
     let write = write(&queue, "a");
     assert!(!write.is_ready());
@@ -135,4 +144,78 @@ fn f32_threads_lose_no_update_under_a_lock() {
         }
     });
     assert_eq!(counter.into_inner(), 1_800);
+}
+
+/// Each turn waited five seconds for the write of a paused client, and held back the writes of its own keys.
+#[test]
+fn f35_a_stalled_write_of_other_keys_delays_only_the_first_turn_and_briefly() {
+    let queue = queue();
+    let unlisted = write(&queue, "a");
+    let first = turn(&queue, "b");
+    pass(&queue, UNLISTED_TIME_MAX);
+    assert!(first.is_ready() && !first.is_intact(), "the write may have any key");
+    drop(first);
+    let _listed = write(&queue, "a");
+    assert!(!running(&queue, "b").is_intact());
+    drop(unlisted);
+    assert!(running(&queue, "b").is_intact());
+}
+
+#[test]
+fn f35_tickets_that_nobody_polls_let_others_pass_and_keep_their_positions() {
+    let queue = queue();
+    let unpolled_turn = turn(&queue, "a");
+    let unpolled_write = write(&queue, "a");
+    let (eager, last) = (turn(&queue, "a"), turn(&queue, "a"));
+    pass(&queue, OFFER_TIME_MIN);
+    pass(&queue, OFFER_TIME_MIN);
+    assert!(eager.is_ready() && !unpolled_write.is_ready() && !unpolled_turn.is_ready() && eager.is_intact());
+    drop(eager);
+    for ticket in [unpolled_write, unpolled_turn] {
+        // The second offer lasts longer.
+        pass(&queue, OFFER_TIME_MIN);
+        assert!(!last.is_ready() && ticket.is_ready());
+    }
+    assert!(last.is_ready());
+}
+
+/// Each step of the queue visited all waiters.
+#[test]
+fn f35_the_work_for_a_waiter_does_not_grow_with_the_queue() {
+    const WAITERS: usize = 2_000;
+    let shapes: [fn(usize) -> KeySet; 4] = [
+        |_| keys("", ["hot"]),
+        |number| keys("", [number]),
+        |number| keys("", [number, WAITERS]),
+        |number| {
+            let mut set = keys("", [number]);
+            set.add("", Cut::span(&("job:".."job;")));
+            set
+        },
+    ];
+    for shape in shapes {
+        let queue = queue();
+        COMPARISONS.set(0);
+        let claims = (0..WAITERS).map(|number| Claim::new(shape(number), LENGTH, true));
+        let turns = Vec::from_iter(claims.map(|claim| queue.turn(&claim).unwrap()));
+        for (number, turn) in turns.into_iter().enumerate() {
+            assert!(turn.is_ready());
+            let plain = queue.write(None, false, || shape(number));
+            assert!(queue.write(Some(turn.id()), true, || shape(number)).lifts_fence());
+            assert!(plain.is_ready());
+        }
+        assert!(COMPARISONS.get() < 12 * WAITERS, "{}", COMPARISONS.get());
+    }
+}
+
+#[test]
+fn f32_ranges_and_single_keys_find_each_other() {
+    let mut all = KeySet::default();
+    all.add_namespace("");
+    let sets = [all, keys("", [7]), keys("", 0..100), KeySet::unknown()];
+    for (claimed, written) in sets.iter().flat_map(|one| sets.iter().map(move |other| (one, other))) {
+        let queue = queue();
+        let _turn = queue.turn(&Claim::new(claimed.clone(), LENGTH, false));
+        assert!(!queue.write(None, false, || written.clone()).is_ready());
+    }
 }

@@ -36,6 +36,10 @@ fn check_one(ledger: &mut Ledger, entry: &Entry, command: &Command, result: &com
     let Some(sequence) = result.sequence else { return };
     let changes = changes(ledger, write);
     let next = ledger.commits.len() as u64 + 1;
+    // The repetition of a commit under a lock has kept its fence, and has lost its operations.
+    if write.has_fence() && command.request.is_some() && sequence < next {
+        return count("repeated commits under a lock");
+    }
     if sequence == next {
         ledger.commits.insert(sequence, changes);
     } else if ledger.commits.get(&sequence) != Some(&changes) {

@@ -1,6 +1,7 @@
 //! Transactions over several keys are strictly serializable.
 //!
 //! A transaction reads two lists, and appends to some of them on the condition that both are unchanged.
+//! Some take a turn first, and some of these stall. Under a lock, a fence replaces all conditions.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,9 +10,10 @@ use bytes::Bytes;
 use pentad_client::wire::Consistency;
 use pentad_traits::conformance::history::{Transaction, Value, check_list_append};
 
-use crate::simulation::client::{Client, Outcome, holds, put, read, read_surely};
+use crate::simulation::client::{Client, Outcome, fence, holds, put, read, read_surely, take_turn};
 use crate::simulation::cluster::cluster;
-use crate::simulation::executor::{below, chance, fail, pick, time_ns};
+use crate::simulation::executor::{MS, below, chance, count, fail, pick, time_ns};
+use crate::simulation::timers::pass;
 
 pub(super) const PREFIX: &str = "list-";
 
@@ -40,13 +42,20 @@ fn reading(lists: &[u64], values: &[Option<Bytes>], invoked_ns: u64) -> Transact
 }
 
 impl Lists {
-    pub(in crate::simulation) async fn client(self: Rc<Self>) {
+    pub(in crate::simulation) async fn client(self: Rc<Self>, turns_per_mille: u64) {
         let mut client = Client::new();
         while client.goes_on().await {
             let (first, invoked_ns) = (below(3), time_ns());
             let lists = [first, (first + 1) % 3];
+            let turn =
+                if chance(turns_per_mille) { take_turn(&lists.map(key), chance(700)).await } else { None };
+            let turn = turn.unwrap_or_default();
             // The conditions make up for a stale read.
-            let consistency = pick(&[Consistency::Linearizable, Consistency::Eventual]);
+            let consistency = if turn.is_lock {
+                Consistency::Linearizable
+            } else {
+                pick(&[Consistency::Linearizable, Consistency::Eventual])
+            };
             let Some((values, _)) = read(&cluster().any(), &lists.map(key), consistency).await else {
                 continue;
             };
@@ -63,7 +72,17 @@ impl Lists {
                 }
                 conditions.push(holds(key(list), value));
             }
-            transaction.returned_ns = match client.write(conditions, operations).await {
+            if turn.is_lock {
+                conditions = vec![fence(key(first))];
+            }
+            if turn.id.is_some() && chance(200) {
+                pass(below(1_500 * MS)).await;
+            }
+            let outcome = client.write_in(turn.id, conditions, operations).await;
+            if turn.id.is_some() {
+                count(if outcome == Outcome::Applied { "commits in a turn" } else { "lost turns" });
+            }
+            transaction.returned_ns = match outcome {
                 Outcome::Applied => Some(time_ns()),
                 Outcome::Unknown => None,
                 Outcome::ConditionFailed | Outcome::Refused => continue,

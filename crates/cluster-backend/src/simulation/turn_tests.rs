@@ -1,0 +1,57 @@
+//! Scripts for the turns of transactions.
+
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use pentad_client::wire::complete::{self as wire, call, reply};
+
+use super::client::{ask, fence, put, take_turn, turn_request};
+use super::cluster::cluster;
+use super::executor::{MS, fail, time_ns};
+use super::process::Process;
+use super::scenario::write_at;
+use super::scripted_tests::{check, run};
+use super::timers::pass;
+use crate::planted::Bug;
+
+/// Whether the leader applies a put of `probe` that only the lock guards.
+async fn commits(process: &Rc<Process>, lock: wire::TurnResponse) -> bool {
+    assert!(lock.is_lock);
+    let (conditions, operations) = (vec![fence("probe".into())], vec![put("probe".into(), "".into(), None)]);
+    let write = Some(wire::Write { conditions, operations, ..Default::default() });
+    let call = call::Kind::Write(wire::WriteRequest { write, turn: lock.id, ..Default::default() });
+    matches!(ask(process, call).await, Some(reply::Kind::Write(result)) if result.applied)
+}
+
+async fn lock() -> wire::TurnResponse {
+    take_turn(&["probe".into()], true).await.expect("the cluster is calm")
+}
+
+#[test]
+fn f32_a_lock_that_was_overtaken_or_has_run_out_lifts_no_fence() {
+    check(Bug::FenceAlwaysLifted, "serializability", 3, async |leader| {
+        assert!(commits(&leader, lock().await).await);
+        for stall_ns in [0, 1_100 * MS] {
+            let stalled = lock().await;
+            pass(stall_ns).await;
+            assert!(write_at(&leader).await);
+            if commits(&leader, stalled).await {
+                fail("serializability", "a commit has relied on a broken lock".to_owned());
+            }
+        }
+    });
+}
+
+/// Nobody releases the tickets of a follower that dies. Each of them blocked the key for a second.
+#[test]
+fn f35_abandoned_tickets_together_cost_less_than_a_turn() {
+    let finding = run(0, 3, async |leader| {
+        let (first, follower) = (lock().await, cluster().process(2));
+        join_all((0..20).map(|_| ask(&follower, turn_request(&["probe".into()], false)))).await;
+        assert!(commits(&leader, first).await);
+        let began_ns = time_ns();
+        assert!(commits(&leader, lock().await).await);
+        assert!(time_ns() - began_ns < 1_000 * MS);
+    });
+    assert_eq!(finding, None);
+}

@@ -1,0 +1,280 @@
+//! The rules of the queue. They apply only between entries that share a key.
+//!
+//! 1. A write waits while a turn has the key.
+//! 2. A turn waits for the same, and for the entries that have waited longer.
+//! 3. A turn that has its keys waits for the writes in flight.
+//!
+//! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is *intact* only if
+//! no write to its keys has been in flight since it began to run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+use super::index::Keys;
+use super::table::{Entry, Kind, State, Table};
+
+/// The most turns, and the most bytes of their keys.
+pub(super) const TURNS_MAX: usize = if cfg!(test) { 4_096 } else { 65_536 };
+const BYTES_MAX: usize = 256 << 20;
+/// How long turns wait for a write in flight.
+pub(super) const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long the first offer waits for a poll. Each miss doubles the time, so a slow caller gets its keys too.
+pub(super) const OFFER_TIME_MIN: Duration = Duration::from_millis(20);
+const OFFER_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a skipped turn keeps its position.
+const SKIPPED_TIME_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+struct Turn {
+    id: u64,
+    is_intact: bool,
+    /// Whether its commit is in flight without its fence. Neither a write nor the time may then break the turn.
+    is_unbreakable: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Rules {
+    now: fn() -> Instant,
+    table: Table,
+    turns: BTreeMap<u64, Turn>,
+    turn_bytes: usize,
+    /// The numbers of the turns by their ids, until a commit takes the turn over.
+    open_turns: BTreeMap<u64, u64>,
+    /// Each commit in flight, and the turn that ends with it.
+    commits: BTreeMap<u64, u64>,
+    /// The writes that wait only for unbreakable turns.
+    overtakers: BTreeSet<u64>,
+    wakers: Vec<Waker>,
+}
+
+impl Rules {
+    pub(super) fn new(now: fn() -> Instant) -> Self {
+        Self {
+            now,
+            table: Table::default(),
+            turns: BTreeMap::new(),
+            turn_bytes: 0,
+            open_turns: BTreeMap::new(),
+            commits: BTreeMap::new(),
+            overtakers: BTreeSet::new(),
+            wakers: Vec::new(),
+        }
+    }
+
+    pub(super) fn has_turns(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    pub(super) fn is_open(&self, id: u64) -> bool {
+        self.open_turns.contains_key(&id)
+    }
+
+    pub(super) fn is_intact(&self, id: u64) -> bool {
+        self.open_turns.get(&id).is_some_and(|number| self.turns[number].is_intact)
+    }
+
+    /// Returns the number of the turn; `None` if the queue is full.
+    pub(super) fn add_turn(&mut self, id: u64, keys: Arc<Keys>, length: Duration) -> Option<u64> {
+        let turn_bytes = self.turn_bytes + keys.set.bytes();
+        if self.turns.len() >= TURNS_MAX || turn_bytes > BYTES_MAX {
+            return None;
+        }
+        self.turn_bytes = turn_bytes;
+        let number = self.table.insert(Entry::new(Kind::Turn, keys, OFFER_TIME_MIN, length), State::Waiting);
+        self.turns.insert(number, Turn { id, is_intact: false, is_unbreakable: false });
+        self.open_turns.insert(id, number);
+        Some(number)
+    }
+
+    /// Returns the number of the write, and whether its fence is lifted.
+    pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn: Option<u64>, has_fence: bool) -> (u64, bool) {
+        let own = turn.and_then(|id| self.open_turns.get(&id).copied());
+        let own = own.filter(|own| self.table.entry(*own).state() == State::Running);
+        // A commit with unknown keys would lose its turn to every other one.
+        let overtakes = own.is_some() && keys.set.is_unknown;
+        if self.blocker_of_write(&keys, own, overtakes).is_some() {
+            if let Some(own) = own {
+                self.remove(own);
+            }
+            let entry = Entry::new(Kind::Write, keys, OFFER_TIME_MIN, WRITE_TIME_MAX);
+            return (self.table.insert(entry, State::Waiting), false);
+        }
+        let number = self.add_running_write(Arc::clone(&keys), WRITE_TIME_MAX);
+        let ended = own.filter(|own| has_fence || self.table.entry(*own).keys.set.overlaps(&keys.set));
+        let Some(ended) = ended else { return (number, false) };
+        let lifts_fence = has_fence && self.turns[&ended].is_intact;
+        self.hand_to_commit(ended, number, lifts_fence);
+        self.break_turns(&keys);
+        (number, lifts_fence)
+    }
+
+    /// Adds a write in flight, for which turns wait up to `run_time`.
+    pub(super) fn add_running_write(&mut self, keys: Arc<Keys>, run_time: Duration) -> u64 {
+        let number =
+            self.table.insert(Entry::new(Kind::Write, keys, OFFER_TIME_MIN, run_time), State::Running);
+        self.table.set_deadline(number, self.after(run_time));
+        number
+    }
+
+    /// Lets a turn last as long as its commit, so that no waiting write gets ahead of that commit.
+    fn hand_to_commit(&mut self, number: u64, commit: u64, lifts_fence: bool) {
+        let turn = self.turns.get_mut(&number).expect("the turn runs");
+        turn.is_unbreakable = lifts_fence;
+        self.open_turns.remove(&turn.id);
+        self.commits.insert(commit, number);
+        self.table.set_deadline(number, if lifts_fence { None } else { self.after(WRITE_TIME_MAX) });
+    }
+
+    fn blocker_of_write(&self, keys: &Keys, own: Option<u64>, overtakes: bool) -> Option<u64> {
+        self.table
+            .turns
+            .find(keys, |turn| Some(turn) != own && (!overtakes || self.turns[&turn].is_unbreakable))
+    }
+
+    fn break_turns(&mut self, written: &Keys) {
+        let mut end = u64::MAX;
+        while let Some(number) = self.table.turns.find_before(end, written, |_| true) {
+            self.turns.entry(number).and_modify(|turn| turn.is_intact = false);
+            end = number;
+        }
+    }
+
+    pub(super) fn overtake(&mut self, write: u64) {
+        self.overtakers.insert(write);
+        if self.table.entry(write).state() == State::Waiting {
+            // This drops its blocker.
+            self.enter(write, State::Waiting);
+        }
+    }
+
+    /// Starts an entry that has an offer. If the entry has to wait, swaps its waker with `waker`.
+    pub(super) fn poll(&mut self, number: u64, waker: &mut Option<Waker>) -> Poll<()> {
+        loop {
+            match self.table.get(number).map(Entry::state) {
+                None | Some(State::Running) => return Poll::Ready(()),
+                Some(State::Waiting | State::Draining) => {
+                    std::mem::swap(&mut self.table.entry(number).waker, waker);
+                    return Poll::Pending;
+                }
+                Some(State::Offered) => self.start(number),
+                Some(State::Skipped) => {
+                    self.enter(number, State::Waiting);
+                    self.advance_all();
+                }
+            }
+        }
+    }
+
+    fn start(&mut self, number: u64) {
+        self.enter(number, State::Running);
+        if let Some(turn) = self.turns.get_mut(&number) {
+            let keys = Arc::clone(&self.table.entry(number).keys);
+            turn.is_intact = self.table.writes.find(&keys, |_| true).is_none();
+        }
+    }
+
+    /// Ends a turn, unless a commit has taken it over.
+    pub(super) fn release(&mut self, id: u64) {
+        if let Some(&number) = self.open_turns.get(&id) {
+            self.remove(number);
+        }
+    }
+
+    pub(super) fn release_all(&mut self) {
+        while let Some((_, number)) = self.open_turns.pop_first() {
+            self.remove(number);
+        }
+    }
+
+    pub(super) fn remove(&mut self, number: u64) {
+        let Some(entry) = self.table.remove(number) else { return };
+        self.wakers.extend(entry.waker);
+        self.overtakers.remove(&number);
+        if let Some(turn) = self.turns.remove(&number) {
+            self.open_turns.remove(&turn.id);
+            self.turn_bytes -= entry.keys.set.bytes();
+        }
+        if let Some(turn) = self.commits.remove(&number) {
+            self.remove(turn);
+        }
+    }
+
+    /// Applies the time limits.
+    pub(super) fn expire(&mut self) {
+        let now = (self.now)();
+        while let Some(number) = self.table.pop_overdue(now) {
+            let entry = self.table.entry(number);
+            match (entry.kind, entry.state()) {
+                (_, State::Draining) => self.enter(number, State::Offered),
+                (_, State::Offered) => {
+                    entry.offer_time = OFFER_TIME_MAX.min(entry.offer_time * 2);
+                    self.enter(number, State::Skipped);
+                }
+                (Kind::Turn, _) => self.remove(number),
+                // The write may still take effect, so it stays.
+                (Kind::Write, _) => self.table.unblock_waiters_of(number),
+            }
+        }
+    }
+
+    /// Completes a change. Returns the wakers to call.
+    pub(super) fn settle(&mut self) -> Vec<Waker> {
+        self.advance_all();
+        std::mem::take(&mut self.wakers)
+    }
+
+    fn advance_all(&mut self) {
+        while let Some(number) = self.table.pop_unblocked() {
+            self.advance(number);
+        }
+    }
+
+    /// Applies the three rules to an entry.
+    fn advance(&mut self, number: u64) {
+        let entry = self.table.entry(number);
+        let (kind, state, keys) = (entry.kind, entry.state(), Arc::clone(&entry.keys));
+        let overtakes = self.overtakers.contains(&number);
+        let (blocker, next) = match (kind, state) {
+            (Kind::Write, _) => (self.blocker_of_write(&keys, None, overtakes), State::Offered),
+            (Kind::Turn, State::Waiting) => {
+                let earlier = self.table.waiting.find_before(number, &keys, |_| true);
+                (earlier.or_else(|| self.table.turns.find(&keys, |_| true)), State::Draining)
+            }
+            (Kind::Turn, _) => {
+                let has_time_left = |write| self.table.get(write).is_some_and(Entry::has_deadline);
+                (self.table.writes.find(&keys, has_time_left), State::Offered)
+            }
+        };
+        if blocker.is_some() {
+            return self.table.set_blocker(number, blocker);
+        }
+        if overtakes {
+            self.break_turns(&keys);
+        }
+        self.enter(number, next);
+    }
+
+    /// Moves an entry into a state, with the time limit of that state.
+    fn enter(&mut self, number: u64, state: State) {
+        self.table.set_state(number, state);
+        let entry = self.table.entry(number);
+        let limit = match state {
+            State::Waiting => return,
+            State::Draining => WRITE_TIME_MAX,
+            State::Offered => {
+                self.wakers.extend(entry.waker.take());
+                entry.offer_time
+            }
+            State::Running => entry.run_time,
+            State::Skipped => SKIPPED_TIME_MAX,
+        };
+        self.table.set_deadline(number, self.after(limit));
+    }
+
+    /// The deadline of a limit that begins now. [`Duration::MAX`] has none.
+    fn after(&self, limit: Duration) -> Option<Instant> {
+        (self.now)().checked_add(limit)
+    }
+}
