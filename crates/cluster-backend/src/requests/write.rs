@@ -15,6 +15,7 @@ use pentad_server::peers::{AGAIN, forward};
 use pentad_server::writes::{RequestIds, Turns, check_write, is_long, off_worker_if};
 use tokio::time::Instant;
 
+use super::turns::NodeTimers;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::{Group, State};
@@ -23,7 +24,7 @@ use crate::{env, peers, random};
 
 pub(crate) struct Writes {
     pub(super) node: Arc<NodeState>,
-    pub(super) turns: Turns,
+    pub(super) turns: Turns<NodeTimers>,
     request_ids: RequestIds,
 }
 
@@ -31,7 +32,7 @@ impl Writes {
     pub(crate) fn new(node: Arc<NodeState>) -> Result<Self> {
         Ok(Self {
             node,
-            turns: Turns::default(),
+            turns: Turns::new(Some(random::number()?)),
             request_ids: RequestIds::new(random::id()?.to_vec().into()),
         })
     }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_client::keyspace::turn::OwnTurns;
 use pentad_client::security::{Identity, Token, TokenRecord};
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -32,6 +33,8 @@ pub(crate) struct Service {
     pub(crate) scan_threads: ReadThreads,
     /// Watches work in short steps, which must not wait behind long scans.
     pub(crate) watch_threads: Arc<ReadThreads>,
+    /// For the transactions that run in this process.
+    pub(crate) own_turns: OwnTurns,
     rates: Rates,
 }
 
@@ -41,6 +44,7 @@ impl Service {
             rates: Rates::new(host.limits.calls_per_token),
             scan_threads: ReadThreads::default(),
             watch_threads: Arc::default(),
+            own_turns: OwnTurns::default(),
             host,
             backend,
         })

@@ -3,7 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `check` | refuses invalid writes |
-//! | `turns` | lets a transaction that has lost a conflict commit next |
+//! | `turns`, `timers` | lets a transaction that has lost a conflict commit next |
 //! | `admission` | bounds the writes in progress, and refuses an overload early |
 //! | `long` | keeps long writes off the workers |
 //! | `request_ids` | ids for the writes that a server repeats itself |
@@ -15,6 +15,7 @@ mod batch;
 mod check;
 mod long;
 mod request_ids;
+mod timers;
 mod turns;
 mod uploads;
 mod writer;
@@ -23,5 +24,6 @@ pub use admission::{Admission, Admitted};
 pub use check::{check_write, decode_part, join_parts, not_alone, unknown};
 pub use long::{is_long, off_worker_if};
 pub use request_ids::{OpenRequest, RequestIds};
-pub use turns::Turns;
+pub use timers::Timers;
+pub use turns::{Protection, Turns};
 pub(crate) use writer::Writer;
