@@ -23,10 +23,13 @@ const INTERRUPTED: u8 = 130;
 
 /// Reports a failure, if there is one, and returns the exit code.
 pub(crate) fn report(result: Result<()>) -> ExitCode {
+    let has_reader = crate::log::flush();
     match result {
         Ok(()) | Err(Failure::ClosedPipe) => ExitCode::SUCCESS,
         Err(failure) => {
-            warn(&failure.to_string());
+            if has_reader {
+                warn(&failure.to_string());
+            }
             ExitCode::from(code(&failure))
         }
     }

@@ -21,6 +21,7 @@ pub mod fuzzing;
 mod input;
 mod interrupt;
 mod loader;
+mod log;
 mod node_directory;
 mod nodes;
 mod notify;

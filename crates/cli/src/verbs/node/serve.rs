@@ -13,14 +13,13 @@ use pentad_local_backend::Directory;
 use pentad_redis::Redis;
 use pentad_server::{BucketRole, Security, Server, ServerBuilder};
 use serde_json::json;
-use tracing_subscriber::EnvFilter;
 
-use crate::args::{Global, LogFormat, ServeArgs};
+use crate::args::{Global, ServeArgs};
 use crate::error::{Failure, Result};
-use crate::interrupt;
 use crate::node_directory::{check_writable, is_plain_store};
 use crate::notify::notify;
 use crate::output::Output;
+use crate::{interrupt, log};
 
 const WHOLE_STORE: &str = "does not limit a server; give the clients tokens for that namespace";
 
@@ -36,7 +35,8 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
     let security = security(global, arguments)?;
     // A node runs for months, so it must return freed memory to the system.
     pentad_engine::give_back_freed_memory();
-    start_log(arguments.log);
+    log::start(arguments.log)
+        .map_err(|error| Failure::Io { doing: "cannot start the log".to_owned(), error })?;
     #[cfg(unix)]
     raise_descriptor_limit();
     if global.namespace().is_some() {
@@ -71,6 +71,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
             let address = server.serve_protocol(address, DEngine::default()).await.map_err(refused)?;
             tracing::info!(%address, "clients of d-engine are served");
         }
+        log::flush();
         print_address(global, &server)?;
         notify_manager("READY=1");
         let ended = tokio::select! {
@@ -235,18 +236,4 @@ fn security(global: &Global, arguments: &ServeArgs) -> Result<Security> {
         );
     }
     Ok(security)
-}
-
-fn start_log(form: LogFormat) {
-    // openraft logs errors whenever nodes come and go. The node itself reports an error that ends it.
-    let filter = EnvFilter::try_from_env("PENTAD_LOG")
-        .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,slatedb=error"));
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // The report of a failed write would go to the same pipe, and panic there.
-    let log = log.log_internal_errors(false);
-    // Fails if a log has been started already, which then continues.
-    drop(match form {
-        LogFormat::Text => log.with_ansi(false).try_init(),
-        LogFormat::Json => log.json().try_init(),
-    });
 }
