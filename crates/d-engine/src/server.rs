@@ -2,18 +2,23 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use pentad_client::MESSAGE_BYTES_MAX;
+use pentad_server::accounts::CONNECTION_WINDOW_BYTES;
 use pentad_server::{Connection, Gateway, Protocol};
+use tonic::body::Body;
 use tonic::codec::CompressionEncoding::Gzip;
+use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
+use crate::errors;
 use crate::membership::Membership;
-use crate::service::Service;
+use crate::service::{Service, token};
 use crate::wire::cluster_management_service_server::ClusterManagementServiceServer;
 use crate::wire::raft_client_service_server::RaftClientServiceServer;
 
@@ -27,12 +32,13 @@ pub struct DEngine {
 }
 
 impl Protocol for DEngine {
+    const NAME: &'static str = "d-engine";
     /// Two frames of HTTP/2: empty SETTINGS, and GOAWAY with INADEQUATE_SECURITY.
     const PLAIN_REFUSAL: &'static [u8] =
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {
-        let service = Service { gateway, membership: Arc::clone(&self.membership) };
+        let service = Service { gateway: gateway.clone(), membership: Arc::clone(&self.membership) };
         let cluster = ClusterManagementServiceServer::new(service.clone()).accept_compressed(Gzip);
         let client = RaftClientServiceServer::new(service)
             .accept_compressed(Gzip)
@@ -42,11 +48,27 @@ impl Protocol for DEngine {
         let with_uri = service_fn(move |mut request: hyper::Request<Incoming>| {
             let uri = request.uri().clone();
             request.extensions_mut().insert(uri);
-            routes.call(request)
+            let (gateway, routes) = (gateway.clone(), routes.clone());
+            async move {
+                let admission = |headers: &hyper::HeaderMap| {
+                    let (gateway, metadata) = (gateway.clone(), MetadataMap::from_headers(headers.clone()));
+                    async move {
+                        let admitted = gateway.admit(token(&metadata)).await;
+                        admitted.map(drop).map_err(|failure| errors::status(failure, gateway.address()))
+                    }
+                    .boxed()
+                };
+                let account = gateway.account();
+                let response = account
+                    .serve_grpc(request.map(Body::new), admission, |request| routes.call(request))
+                    .await;
+                response.map(|response| account.send(response))
+            }
         });
         let served = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .serve_connection(TokioIo::new(connection), with_uri)
             .await;
         if let Err(error) = served {

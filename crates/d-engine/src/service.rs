@@ -10,6 +10,7 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use hyper::Uri;
 use pentad_client::{Failure, MESSAGE_BYTES_MAX};
 use pentad_server::{Gateway, Guest};
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::membership::Membership;
@@ -36,13 +37,13 @@ impl Service {
     async fn admit<T>(&self, request: &Request<T>) -> Result<(Guest, String), Status> {
         let address =
             dialled(request).ok_or_else(|| Status::invalid_argument("the request has no :authority"))?;
-        let caller = self.gateway.admit(token(request)).await;
+        let caller = self.gateway.admit(token(request.metadata())).await;
         Ok((caller.map_err(|failure| errors::status(failure, &address))?, address))
     }
 }
 
-fn token<T>(request: &Request<T>) -> Option<&str> {
-    let (scheme, token) = request.metadata().get("authorization")?.to_str().ok()?.split_once(' ')?;
+pub(crate) fn token(metadata: &MetadataMap) -> Option<&str> {
+    let (scheme, token) = metadata.get("authorization")?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
@@ -77,13 +78,22 @@ impl RaftClientService for Service {
 
     async fn handle_client_read(&self, request: Request<ReadRequest>) -> Answer<ClientResponse> {
         let (caller, address) = self.admit(&request).await?;
-        let read = keys::read(&*caller.keyspace(), request.into_inner()).await;
-        answer(read.or_else(errors::in_response), &address)
+        let read = || async {
+            let read = keys::read(&*caller.keyspace(), request.get_ref().clone()).await;
+            answer(read.or_else(errors::in_response), &address)
+        };
+        caller.account().read(read).await
     }
 
     async fn handle_client_scan(&self, request: Request<ScanRequest>) -> Answer<ScanResponse> {
         let (caller, address) = self.admit(&request).await?;
-        answer(keys::scan(&*caller.keyspace(), &request.get_ref().prefix, MESSAGE_BYTES_MAX).await, &address)
+        let scan = || async {
+            answer(
+                keys::scan(&*caller.keyspace(), &request.get_ref().prefix, MESSAGE_BYTES_MAX).await,
+                &address,
+            )
+        };
+        caller.account().read(scan).await
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
@@ -97,7 +107,7 @@ impl RaftClientService for Service {
         request: Request<WatchMembershipRequest>,
     ) -> Answer<Self::WatchMembershipStream> {
         let (_, address) = self.admit(&request).await?;
-        let token = token(&request).map(str::to_owned);
+        let token = token(request.metadata()).map(str::to_owned);
         let snapshots = Arc::clone(&self.membership).watch(self.gateway.clone(), token);
         Ok(Response::new(messages(snapshots, address)))
     }

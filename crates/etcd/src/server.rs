@@ -12,6 +12,7 @@ use crate::{http, leases};
 pub struct Etcd {}
 
 impl Protocol for Etcd {
+    const NAME: &'static str = "etcd";
     /// Two HTTP/2 frames: empty SETTINGS, and GOAWAY with INADEQUATE_SECURITY.
     const PLAIN_REFUSAL: &'static [u8] =
         b"\0\0\0\x04\0\0\0\0\0\0\0\x32\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis node takes encrypted connections only";

@@ -3,19 +3,57 @@
 //! Most clients write a whole pipeline before they read. The node has to accept all of it, or both sides wait
 //! for ever. Invariant: the backlog holds about one chunk in memory, and the older ones in a temporary file.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
+use pentad_server::accounts::Account;
 use tokio::task::spawn_blocking;
 
-const CHUNK_BYTES: usize = 1 << 20;
-/// The longest file. A client that never reads must not fill the disk.
-const FILE_BYTES_MAX: u64 = 4 << 30;
+use crate::server::locked;
 
+const CHUNK_BYTES: usize = 128 << 10;
+/// The files of all connections together. Clients that never read must not fill the disk.
+const FILES_BYTES_MAX: u64 = 4 << 30;
+
+/// The temporary files of a node. Beyond their limit, the connection with the longest file ends.
 #[derive(Default)]
+pub(crate) struct BacklogFiles {
+    /// The length of each file and its connection, by the id of that connection.
+    files: HashMap<u64, (u64, Arc<Account>)>,
+    bytes: u64,
+}
+
+impl BacklogFiles {
+    fn grow(&mut self, account: &Arc<Account>, bytes: u64) {
+        self.files.entry(account.id()).or_insert_with(|| (0, Arc::clone(account))).0 += bytes;
+        self.bytes += bytes;
+        if self.bytes > FILES_BYTES_MAX
+            && let Some((bytes, longest)) = self.files.values().max_by_key(|(bytes, _)| *bytes).cloned()
+        {
+            let from = longest.peer().map(tracing::field::display);
+            tracing::warn!(
+                from,
+                bytes,
+                "a Redis client sends requests and reads no replies; it is disconnected"
+            );
+            longest.close();
+            self.remove(&longest);
+        }
+    }
+
+    fn remove(&mut self, account: &Account) {
+        if let Some((bytes, _)) = self.files.remove(&account.id()) {
+            self.bytes -= bytes;
+        }
+    }
+}
+
 pub(crate) struct Backlog {
+    account: Arc<Account>,
+    files: Arc<Mutex<BacklogFiles>>,
     /// The newest bytes.
     pub(crate) tail: BytesMut,
     /// The file has no name, so it vanishes with the connection or the process.
@@ -25,6 +63,10 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
+    pub(crate) fn new(account: Arc<Account>, files: Arc<Mutex<BacklogFiles>>) -> Self {
+        Self { account, files, tail: BytesMut::new(), file: None, read: 0, written: 0 }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.file.is_none() && self.tail.is_empty()
     }
@@ -32,11 +74,7 @@ impl Backlog {
     /// Moves whole chunks from memory into the file.
     pub(crate) async fn spill(&mut self) -> io::Result<()> {
         while self.tail.len() >= CHUNK_BYTES {
-            if self.written >= FILE_BYTES_MAX {
-                return Err(io::Error::other(format!(
-                    "the unanswered requests exceed {FILE_BYTES_MAX} bytes"
-                )));
-            }
+            locked(&self.files).grow(&self.account, CHUNK_BYTES as u64);
             let (file, chunk, offset) = (self.file.take(), self.tail.split_to(CHUNK_BYTES), self.written);
             let write = move || {
                 let file = file.map_or_else(|| tempfile::tempfile().map(Arc::new), Ok)?;
@@ -56,6 +94,7 @@ impl Backlog {
         self.read += CHUNK_BYTES as u64;
         if self.read == self.written {
             (self.file, self.read, self.written) = (None, 0, 0);
+            locked(&self.files).remove(&self.account);
         }
         let read = move || {
             (&*file).seek(SeekFrom::Start(offset))?;
@@ -65,13 +104,38 @@ impl Backlog {
     }
 }
 
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        locked(&self.files).remove(&self.account);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use pentad_server::accounts::Accounts;
+
     use super::*;
+
+    fn connect<const N: usize>() -> [Arc<Account>; N] {
+        let accounts = Arc::<Accounts>::default();
+        std::array::from_fn(|_| accounts.unlisted())
+    }
+
+    #[test]
+    fn f35_the_longest_file_gives_way_when_all_reach_their_limit() {
+        let (mut files, accounts) = (BacklogFiles::default(), connect());
+        for (account, gigabytes) in accounts.iter().zip([1, 3, 1]) {
+            files.grow(account, gigabytes << 30);
+        }
+        assert_eq!(accounts.map(|account| account.is_closed()), [false, true, false]);
+        assert_eq!(files.bytes, 2 << 30);
+    }
 
     #[tokio::test]
     async fn bytes_keep_their_order_in_bounded_memory() {
-        let (mut backlog, mut sent, mut taken) = (Backlog::default(), Vec::new(), Vec::new());
+        let [account] = connect();
+        let mut backlog = Backlog::new(account, Arc::default());
+        let (mut sent, mut taken) = (Vec::new(), Vec::new());
         for round in 0..20 {
             let bytes = vec![round; CHUNK_BYTES * 2 / 3];
             sent.extend_from_slice(&bytes);
@@ -83,5 +147,6 @@ mod tests {
             }
         }
         assert!(sent == taken);
+        assert_eq!(locked(&backlog.files).bytes, 0);
     }
 }

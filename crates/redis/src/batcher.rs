@@ -5,7 +5,8 @@
 //! transaction.
 //!
 //! Invariants: the commands of a connection take effect in their order. A command that the store refuses fails
-//! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome.
+//! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome. A job that is
+//! large, runs a slow script or lacks memory for its replies leaves its batch before the commit, so nobody waits for it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,11 +15,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
 use pentad_server::Guest;
+use pentad_server::accounts::{Account, Reservation, off_workers};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::sleep;
 
 use crate::commands::{Access, perform};
-use crate::databases::{Attempt, Context};
+use crate::databases::{Attempt, Context, ScriptTime};
 use crate::invocation::Invocation;
 use crate::refusal::{Refusal, text_of};
 use crate::reply::Reply;
@@ -27,16 +29,19 @@ use crate::server::Shared;
 
 /// The capacity of the job queue; further connections wait.
 const WAITING_MAX: usize = 1_024;
-/// The limit on the commands of a batch with more than one job.
-const BATCH_BYTES_MAX: u64 = 2 << 20;
+/// The limit on the commands of a batch. A larger job runs alone.
+pub(crate) const BATCH_BYTES_MAX: usize = 2 << 20;
 /// The bytes of values that a batch reads and writes before its remaining commands move to the next batch.
-const VALUE_BYTES_MAX: u64 = 16 << 20;
+const VALUE_BYTES_MAX: usize = 16 << 20;
 /// The same limit for one MULTI block or script, which cannot be split.
-pub(crate) const BLOCK_BYTES_MAX: u64 = 256 << 20;
-/// After this time the next batch begins, because this one may wait for a turn or run a long script.
+const BLOCK_BYTES_MAX: usize = 256 << 20;
+/// After this time the next batch begins, because this one may wait for a turn.
 const EXCLUSIVE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The most such slow batches of a queue.
 const SLOW_BATCHES_MAX: usize = 8;
+/// How long the scripts of a job may run in a batch. The reads of a bucket need more time.
+const SCRIPT_TIME_MAX: Duration = Duration::from_millis(50);
+const BUCKET_SCRIPT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A key of WATCH.
 #[derive(Clone, Debug)]
@@ -87,11 +92,38 @@ pub(crate) struct Job {
     pub(crate) steps: Vec<Step>,
     /// One reply for each of the first steps; the others were not executed.
     pub(crate) replies: Vec<Reply>,
+    /// Covers the replies beyond `prepaid_bytes`, which the connection has reserved itself.
+    pub(crate) memory: Option<Reservation>,
+    pub(crate) prepaid_bytes: usize,
+    /// The replies of earlier transactions of this job.
+    earlier_bytes: usize,
+    pub(crate) deferral: Option<Deferral>,
+    /// Whether the job bypasses the queue.
+    pub(crate) runs_alone: bool,
+}
+
+/// Why a job has left its batch. Its steps without a reply have had no effect.
+#[derive(Debug)]
+pub(crate) enum Deferral {
+    /// The budget has no room for replies of this size.
+    Memory(usize),
+    SlowScript,
 }
 
 impl Job {
     pub(crate) fn new(steps: Vec<Step>) -> Self {
-        Self { steps, replies: Vec::new() }
+        Self { steps, ..Self::default() }
+    }
+
+    /// The name of the job in the log: its first script, or else its first command.
+    pub(crate) fn name(&self) -> &'static str {
+        let script = self.commands().find(|invocation| invocation.command.access == Access::Script);
+        script.or_else(|| self.commands().next()).map_or("exec", |invocation| invocation.command.name)
+    }
+
+    fn defer(&mut self, deferral: Deferral) {
+        self.replies.clear();
+        self.deferral = Some(deferral);
     }
 
     fn commands(&self) -> impl Iterator<Item = &Invocation> {
@@ -106,13 +138,13 @@ impl Job {
         !self.commands().any(|invocation| invocation.command.writes())
     }
 
-    fn fail(&mut self, error: &Error) {
+    pub(crate) fn fail(&mut self, error: &Error) {
         let failure = Reply::Error(text_of(error));
         let reply = |step: &Step| if let Step::Answered(reply) = step { reply } else { &failure }.clone();
         self.replies = self.steps.iter().map(reply).collect();
     }
 
-    fn bytes(&self) -> u64 {
+    fn bytes(&self) -> usize {
         self.commands().map(Invocation::bytes).sum()
     }
 }
@@ -133,7 +165,13 @@ impl Batcher {
     pub(crate) fn start(shared: &Arc<Shared>, caller: &Guest, namespace: &str) -> Self {
         let (shared, caller) = (Arc::clone(shared), caller.preparing_writes());
         let selected = caller.keyspace_of(namespace);
-        let context = Arc::new(Context { shared, caller, selected, interpreter: Interpreter::default() });
+        let context = Arc::new(Context {
+            shared,
+            caller,
+            selected,
+            interpreter: Interpreter::default(),
+            slow_interpreter: Interpreter::default(),
+        });
         let (waiting, jobs) = mpsc::channel(WAITING_MAX);
         let (is_busy, slow) = (Arc::default(), Arc::new(Semaphore::new(SLOW_BATCHES_MAX)));
         tokio::spawn(work(jobs, Arc::clone(&context), Arc::clone(&is_busy), Arc::clone(&slow)));
@@ -142,6 +180,13 @@ impl Batcher {
 
     /// Runs a job, and returns it with its replies. Only a job that may write waits in the queue.
     pub(crate) async fn answer(&self, mut job: Job) -> Job {
+        let is_large = job.bytes() > BATCH_BYTES_MAX;
+        let lists_keys = job.commands().any(|invocation| invocation.command.name == "keys");
+        if is_large || lists_keys || job.runs_alone {
+            job.runs_alone = true;
+            off_workers(|| is_large, Box::pin(execute(&self.context, std::slice::from_mut(&mut job)))).await;
+            return job;
+        }
         let is_read_only = job.is_read_only();
         // A lone write runs in the task of its connection, which saves two wakeups.
         let idle =
@@ -253,19 +298,21 @@ async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
             }
         }
         [job] if may_concern_one(&error) && job.steps.len() > 1 => {
-            let mut bytes = 0;
-            job.replies.clear();
-            for step in &job.steps {
-                let mut alone = Job::new(vec![step.clone()]);
-                Box::pin(execute(context, std::slice::from_mut(&mut alone))).await;
-                bytes += alone.replies.iter().map(Reply::bytes).sum::<u64>();
-                job.replies.append(&mut alone.replies);
-                if bytes > VALUE_BYTES_MAX {
+            let steps = std::mem::take(&mut job.steps);
+            let mut replies = Vec::new();
+            for step in &steps {
+                job.steps = vec![step.clone()];
+                Box::pin(execute(context, std::slice::from_mut(job))).await;
+                job.earlier_bytes += job.replies.iter().map(Reply::bytes).sum::<usize>();
+                replies.append(&mut job.replies);
+                if job.deferral.is_some() || job.earlier_bytes > VALUE_BYTES_MAX {
                     break;
                 }
             }
+            job.steps = steps;
+            job.replies = replies;
         }
-        _ => jobs.iter_mut().for_each(|job| job.fail(&error)),
+        _ => jobs.iter_mut().filter(|job| job.deferral.is_none()).for_each(|job| job.fail(&error)),
     }
 }
 
@@ -299,12 +346,15 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
         context.caller.consistency_for_update()
     };
     'begin: loop {
+        if jobs.iter().all(|job| job.deferral.is_some()) {
+            return Ok(());
+        }
         let mut attempt = Attempt::begin(context, consistency, is_read_only).await?;
         attempt.is_single = is_read_only
             && matches!(jobs, [job] if matches!(&job.steps[..], [step] if step.watched().is_empty()
                 && matches!(step.commands(), [only] if only.command.access != Access::Script)));
         loop {
-            for job in &mut *jobs {
+            for job in jobs.iter_mut().filter(|job| job.deferral.is_none()) {
                 if !run(&mut attempt, job).await? {
                     continue 'begin;
                 }
@@ -316,18 +366,34 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     }
 }
 
-/// Runs the steps of a job. Returns false if a command has failed halfway, so that the attempt has to be dropped.
-async fn run(attempt: &mut Attempt, Job { steps, replies }: &mut Job) -> Result<bool> {
-    replies.clear();
-    for (at, step) in steps.iter_mut().enumerate() {
+/// Runs the steps of a job. Returns false if the attempt has to be dropped: a command has failed halfway, or the job
+/// is deferred.
+async fn run(attempt: &mut Attempt, job: &mut Job) -> Result<bool> {
+    let is_local = attempt.context.selected.capabilities().history;
+    attempt.script_time = match (job.runs_alone, is_local) {
+        (true, _) => ScriptTime::Full,
+        (false, true) => ScriptTime::Left(SCRIPT_TIME_MAX),
+        (false, false) => ScriptTime::Left(BUCKET_SCRIPT_TIME_MAX),
+    };
+    job.replies.clear();
+    for (at, step) in job.steps.iter_mut().enumerate() {
         if attempt.bytes() > VALUE_BYTES_MAX && (at > 0 || !matches!(step, Step::Block(..))) {
             break;
         }
-        if !run_step(attempt, step, replies).await? {
+        if !run_step(attempt, step, &mut job.replies).await? {
+            if attempt.script_time == ScriptTime::Exceeded {
+                job.defer(Deferral::SlowScript);
+            }
             return Ok(false);
         }
     }
-    Ok(true)
+    let bytes = job.earlier_bytes + job.replies.iter().map(Reply::bytes).sum::<usize>();
+    let unpaid_bytes = bytes.saturating_sub(job.prepaid_bytes);
+    let fits = job.memory.as_mut().is_none_or(|memory| memory.try_resize(unpaid_bytes));
+    if !fits {
+        job.defer(Deferral::Memory(bytes));
+    }
+    Ok(fits)
 }
 
 async fn run_step(attempt: &mut Attempt, step: &mut Step, replies: &mut Vec<Reply>) -> Result<bool> {
@@ -352,6 +418,7 @@ async fn run_step(attempt: &mut Attempt, step: &mut Step, replies: &mut Vec<Repl
             _ => perform(invocation, attempt).await,
         };
         let reply = match outcome {
+            _ if attempt.script_time == ScriptTime::Exceeded => return Ok(false),
             Err(Refusal::Store(error)) if may_concern_one(&error) => {
                 invocation.failure = Some(text_of(&error));
                 return Ok(false);
@@ -369,11 +436,16 @@ async fn run_step(attempt: &mut Attempt, step: &mut Step, replies: &mut Vec<Repl
     Ok(true)
 }
 
+pub(crate) fn block_bytes_max(account: &Account) -> usize {
+    BLOCK_BYTES_MAX.min(account.call_bytes_max())
+}
+
 /// Ends a block or a script that holds too much memory.
 pub(crate) fn check_size(attempt: &Attempt) -> Result<()> {
-    if attempt.bytes() <= BLOCK_BYTES_MAX {
+    let bytes_max = block_bytes_max(attempt.context.caller.account());
+    if attempt.bytes() <= bytes_max {
         return Ok(());
     }
-    let text = format!("a MULTI block or a script reads and writes more than {BLOCK_BYTES_MAX} bytes");
+    let text = format!("a MULTI block or a script reads and writes more than {bytes_max} bytes");
     Err(Error::new(ErrorKind::LimitExceeded, text))
 }

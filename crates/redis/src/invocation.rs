@@ -65,8 +65,7 @@ impl Invocation {
     }
 
     /// The memory that the command holds.
-    pub(crate) fn bytes(&self) -> u64 {
-        (size_of::<Self>() + self.arguments.iter().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>())
-            as u64
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.arguments.iter().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>()
     }
 }

@@ -1,64 +1,144 @@
-//! The two directions of a connection, and their buffers.
+//! The two directions of a connection, their buffers, and their part of the memory budget.
 //!
-//! Invariant: while a write to an authenticated client waits, the link keeps reading into its backlog.
+//! Invariants:
+//! - While a write to an authenticated client waits, the link keeps reading into its backlog.
+//! - The link copies a reply piece by piece, and keeps only small buffers between requests.
+//! - The link waits for the budget with one reservation only, so it never waits for itself.
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::BytesMut;
+use pentad_client::Failure;
 use pentad_server::Connection;
+use pentad_server::accounts::{Account, Reservation};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
 use crate::backlog::Backlog;
-use crate::reply::{Reply, Version};
+use crate::pubsub::Mailbox;
+use crate::reply::{Encoder, Reply, Version};
 
 /// The minimum free buffer space for one read from the connection.
 const READ_BYTES: usize = 16 << 10;
 /// Buffered replies are flushed at this many bytes.
-const OUT_BYTES_MAX: usize = 1 << 20;
+const OUT_BYTES_MAX: usize = 64 << 10;
+/// A larger buffer is freed after its use.
+const KEPT_BYTES_MAX: usize = 48 << 10;
 
 pub(crate) struct Link {
     input: ReadHalf<Connection>,
     output: WriteHalf<Connection>,
     /// The bytes for the parser.
     pub(crate) received: BytesMut,
+    /// The size of the allocation that `received` is a part of.
+    allocated_bytes: usize,
     backlog: Backlog,
-    out: BytesMut,
+    out: Vec<u8>,
     pub(crate) is_authenticated: bool,
+    /// Covers the requests, the state of the session, and `prepaid_bytes` of the next replies.
+    memory: Reservation,
+    prepaid_bytes: usize,
+    /// Covers the rest of the next replies.
+    pub(crate) reply_memory: Reservation,
 }
 
 impl Link {
-    pub(crate) fn new(connection: Connection) -> Self {
+    pub(crate) fn new(connection: Connection, account: &Arc<Account>, backlog: Backlog) -> Self {
         let (input, output) = tokio::io::split(connection);
-        let (received, backlog, out) = Default::default();
-        Self { input, output, received, backlog, out, is_authenticated: false }
+        Self {
+            input,
+            output,
+            received: BytesMut::new(),
+            allocated_bytes: 0,
+            backlog,
+            out: Vec::new(),
+            is_authenticated: false,
+            memory: account.reservation(),
+            prepaid_bytes: 0,
+            reply_memory: account.reservation(),
+        }
     }
 
-    /// Waits for more bytes, or for `wakeup`. Returns false at the end of the input.
-    pub(crate) async fn receive(&mut self, wakeup: impl Future<Output = ()>) -> io::Result<bool> {
+    /// Waits until the budget covers the state of the session and its unfinished request.
+    pub(crate) async fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.memory.resize(bytes).await
+    }
+
+    /// Waits until the budget also covers this much of the next replies.
+    pub(crate) async fn prepay(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.memory.resize(self.memory.bytes() - self.prepaid_bytes + bytes).await?;
+        self.prepaid_bytes = bytes;
+        Ok(())
+    }
+
+    /// Waits for more bytes, or for `wakeup`. The parser needs `wanted_bytes` in one piece. Returns false at the end
+    /// of the input.
+    pub(crate) async fn receive(
+        &mut self,
+        wanted_bytes: usize,
+        wakeup: impl Future<Output = ()>,
+    ) -> io::Result<bool> {
         if !self.backlog.is_empty() {
-            self.received.unsplit(self.backlog.take().await.inspect_err(report)?);
+            let chunk = self.backlog.take().await.inspect_err(report)?;
+            self.fit_input(wanted_bytes, chunk.len());
+            self.received.extend_from_slice(&chunk);
             return Ok(true);
         }
-        tokio::select! {
+        // One read has to bring a whole pipeline, or each of its commands would wait for a sync of its own.
+        self.fit_input(wanted_bytes, READ_BYTES);
+        if self.out.capacity() > KEPT_BYTES_MAX {
+            self.out = Vec::new();
+        }
+        self.backlog.tail = BytesMut::new();
+        self.memory.set_awaits_client(true);
+        let is_open = tokio::select! {
             biased;
-            is_open = read(&mut self.input, &mut self.received) => is_open,
-            () = wakeup => Ok(true),
+            read = self.input.read_buf(&mut self.received) => read? > 0,
+            () = wakeup => true,
+        };
+        self.memory.set_awaits_client(false);
+        Ok(is_open)
+    }
+
+    /// Makes room for `wanted_bytes` in all, and `free_bytes` more. Replaces a buffer that is far too large.
+    fn fit_input(&mut self, wanted_bytes: usize, free_bytes: usize) {
+        let bytes = wanted_bytes.max(self.received.len()) + free_bytes;
+        let is_oversized = self.allocated_bytes > KEPT_BYTES_MAX.max(2 * bytes);
+        if is_oversized || !self.received.try_reclaim(bytes - self.received.len()) {
+            self.allocated_bytes = bytes + READ_BYTES;
+            let old = std::mem::replace(&mut self.received, BytesMut::with_capacity(self.allocated_bytes));
+            self.received.extend_from_slice(&old);
         }
     }
 
+    /// Sends replies, and releases their memory.
     pub(crate) async fn send(&mut self, replies: &[Reply], version: Version) -> io::Result<()> {
-        for reply in replies {
-            reply.write(version, &mut self.out);
-            if self.out.len() > OUT_BYTES_MAX {
-                self.flush().await?;
-            }
+        let prepaid_bytes = std::mem::take(&mut self.prepaid_bytes);
+        self.reply_memory.set(replies.iter().map(Reply::bytes).sum::<usize>().saturating_sub(prepaid_bytes));
+        self.reply_memory.set_awaits_client(true);
+        self.write(replies, version).await?;
+        self.reply_memory.set(0);
+        self.memory.set(self.memory.bytes() - prepaid_bytes);
+        Ok(())
+    }
+
+    /// Sends the messages that wait in a mailbox.
+    pub(crate) async fn deliver(&mut self, mailbox: &Mailbox, version: Version) -> io::Result<()> {
+        let Some(unread) = mailbox.take() else { return Ok(()) };
+        self.write(&unread.messages, version).await
+    }
+
+    async fn write(&mut self, replies: &[Reply], version: Version) -> io::Result<()> {
+        let mut encoder = Encoder::new(replies, version);
+        while encoder.fill(&mut self.out, OUT_BYTES_MAX) {
+            self.flush().await?;
         }
         Ok(())
     }
 
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
-        let Self { input, output, backlog, out, .. } = self;
+        let Self { input, output, backlog, out, memory, .. } = self;
         if out.is_empty() {
             return Ok(());
         }
@@ -68,22 +148,22 @@ impl Link {
             output.flush().await
         });
         let mut reads = self.is_authenticated;
+        memory.set_awaits_client(true);
         loop {
             tokio::select! {
                 biased;
-                written = &mut writing => return written,
+                written = &mut writing => break written?,
                 is_open = read(input, &mut backlog.tail), if reads => reads = is_open?,
             }
             backlog.spill().await.inspect_err(report)?;
         }
+        memory.set_awaits_client(false);
+        Ok(())
     }
 }
 
 async fn read(input: &mut ReadHalf<Connection>, buffer: &mut BytesMut) -> io::Result<bool> {
-    // One read has to bring a whole pipeline, or each of its commands would wait for a sync of its own.
-    if buffer.capacity() - buffer.len() < READ_BYTES {
-        buffer.reserve(2 * READ_BYTES);
-    }
+    buffer.reserve(READ_BYTES);
     Ok(input.read_buf(buffer).await? > 0)
 }
 

@@ -2,8 +2,24 @@
 
 use bytes::Bytes;
 
+/// Matching that may take more comparisons leaves the workers of the runtime.
+const STEPS_MAX: usize = 1 << 18;
+
+/// Runs `work`, which matches patterns and texts of these total lengths.
+pub(crate) fn matching<T>(pattern_bytes: usize, text_bytes: usize, work: impl FnOnce() -> T) -> T {
+    if pattern_bytes.saturating_mul(text_bytes) > STEPS_MAX {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
+    }
+}
+
 /// Whether `text` matches `pattern`. The time is at most proportional to the product of their lengths.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    matching(pattern.len(), text.len(), || compare(pattern, text))
+}
+
+fn compare(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut place) = (0, 0);
     // The last star, and how much of the text it matches.
     let mut star: Option<(usize, usize)> = None;

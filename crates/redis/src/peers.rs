@@ -179,7 +179,10 @@ impl Shared {
         match request {
             Request::Publish(message) => answer.count = self.channels.publish(&message),
             Request::PublishAll(all) => {
-                answer.counts.extend(all.messages.iter().map(|it| self.channels.publish(it)))
+                for message in &all.messages {
+                    answer.counts.push(self.channels.publish(message));
+                    tokio::task::coop::consume_budget().await;
+                }
             }
             Request::Missed(()) => self.channels.disconnect(None, "this node has missed a published message"),
             Request::Subscribers(channel) => answer.count = self.channels.subscribers(&channel),

@@ -3,9 +3,10 @@
 //! Invariant: text that came from a client stays text; it cannot end a line of the protocol.
 
 use std::borrow::Cow;
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
+use std::io::Write as _;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes};
 
 /// The version of the protocol that a client speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,16 +54,16 @@ impl Reply {
     }
 
     /// The approximate memory that the reply holds.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> usize {
         let contents = match self {
-            Self::Bulk(value) => value.len() as u64,
-            Self::Simple(text) => text.len() as u64,
-            Self::Error(text) | Self::Verbatim(text) | Self::Number(_, text) => text.len() as u64,
+            Self::Bulk(value) => value.len(),
+            Self::Simple(text) => text.len(),
+            Self::Error(text) | Self::Verbatim(text) | Self::Number(_, text) => text.len(),
             Self::Array(parts) | Self::Set(parts) | Self::Push(parts) => parts.iter().map(Self::bytes).sum(),
             Self::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
             Self::Integer(_) | Self::Null | Self::NullArray => 0,
         };
-        size_of::<Self>() as u64 + contents
+        size_of::<Self>() + contents
     }
 
     /// A bulk string, or null.
@@ -79,58 +80,111 @@ impl Reply {
     pub(crate) fn yes(is: bool) -> Self {
         Self::Integer(i64::from(is))
     }
+}
 
-    /// Adds the bytes of the reply to `out`.
-    pub(crate) fn write(&self, version: Version, out: &mut BytesMut) {
-        let is_new = version == Version::Resp3;
-        match self {
-            Self::Simple(text) => line(out, b'+', text),
-            Self::Error(text) => line(out, b'-', text),
-            Self::Integer(integer) => number(out, b':', integer),
-            Self::Bulk(bytes) => string(out, b'$', bytes),
-            Self::Verbatim(text) if is_new => string(out, b'=', format!("txt:{text}").as_bytes()),
-            Self::Number(mark, text) if is_new => line(out, *mark, text),
-            Self::Verbatim(text) | Self::Number(_, text) => string(out, b'$', text.as_bytes()),
-            Self::Set(parts) => list(out, if is_new { b'~' } else { b'*' }, parts, version),
-            Self::Null | Self::NullArray if is_new => out.put_slice(b"_\r\n"),
-            Self::Null => out.put_slice(b"$-1\r\n"),
-            Self::NullArray => out.put_slice(b"*-1\r\n"),
-            Self::Array(parts) => list(out, b'*', parts, version),
-            Self::Push(parts) => list(out, if is_new { b'>' } else { b'*' }, parts, version),
-            Self::Map(pairs) => {
+/// Encodes replies piece by piece.
+pub(crate) struct Encoder<'r> {
+    is_resp3: bool,
+    next: Option<Rest<'r>>,
+    /// The parts after `next`, last first.
+    later: Vec<Rest<'r>>,
+}
+
+/// A part that is not encoded yet.
+enum Rest<'r> {
+    Replies(&'r [Reply]),
+    Pairs(&'r [(Reply, Reply)]),
+    /// The contents of a string, without the end of its line.
+    Text(&'r [u8]),
+}
+
+impl<'r> Encoder<'r> {
+    pub(crate) fn new(replies: &'r [Reply], version: Version) -> Self {
+        Self { is_resp3: version == Version::Resp3, next: Some(Rest::Replies(replies)), later: Vec::new() }
+    }
+
+    /// Adds to `out` until it has about `bytes_max` bytes. Returns false if the replies end before that.
+    pub(crate) fn fill(&mut self, out: &mut Vec<u8>, bytes_max: usize) -> bool {
+        while out.len() < bytes_max {
+            let Some(rest) = self.next.take().or_else(|| self.later.pop()) else { return false };
+            self.next = match rest {
+                Rest::Replies([]) | Rest::Pairs([]) => None,
+                Rest::Replies([only]) => self.begin(only, out),
+                Rest::Replies([first, others @ ..]) => {
+                    self.later.push(Rest::Replies(others));
+                    self.begin(first, out)
+                }
+                Rest::Pairs([(name, value), others @ ..]) => {
+                    self.later.extend([Rest::Pairs(others), Rest::Replies(std::slice::from_ref(value))]);
+                    self.begin(name, out)
+                }
+                Rest::Text(text)
+                    if let Some((piece, rest)) = text.split_at_checked(bytes_max - out.len()) =>
+                {
+                    out.put_slice(piece);
+                    Some(Rest::Text(rest))
+                }
+                Rest::Text(text) => {
+                    out.put_slice(text);
+                    out.put_slice(b"\r\n");
+                    None
+                }
+            };
+        }
+        true
+    }
+
+    /// Writes the first line of a reply, and returns its contents.
+    fn begin(&self, reply: &'r Reply, out: &mut Vec<u8>) -> Option<Rest<'r>> {
+        let is_new = self.is_resp3;
+        match reply {
+            Reply::Simple(text) => line(out, b'+', text),
+            Reply::Error(text) => line(out, b'-', text),
+            Reply::Integer(integer) => number(out, b':', integer),
+            Reply::Number(mark, text) if is_new => line(out, *mark, text),
+            Reply::Null | Reply::NullArray if is_new => out.put_slice(b"_\r\n"),
+            Reply::Null => out.put_slice(b"$-1\r\n"),
+            Reply::NullArray => out.put_slice(b"*-1\r\n"),
+            Reply::Bulk(bytes) => return Some(string(out, b'$', b"", bytes)),
+            Reply::Verbatim(text) if is_new => return Some(string(out, b'=', b"txt:", text.as_bytes())),
+            Reply::Verbatim(text) | Reply::Number(_, text) => {
+                return Some(string(out, b'$', b"", text.as_bytes()));
+            }
+            Reply::Set(parts) if is_new => return Some(list(out, b'~', parts)),
+            Reply::Push(parts) if is_new => return Some(list(out, b'>', parts)),
+            Reply::Array(parts) | Reply::Set(parts) | Reply::Push(parts) => {
+                return Some(list(out, b'*', parts));
+            }
+            Reply::Map(pairs) => {
                 let (mark, count) = if is_new { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
                 number(out, mark, count);
-                for (name, value) in pairs {
-                    name.write(version, out);
-                    value.write(version, out);
-                }
+                return Some(Rest::Pairs(pairs));
             }
         }
+        None
     }
 }
 
-fn line(out: &mut BytesMut, mark: u8, text: &str) {
+fn line(out: &mut Vec<u8>, mark: u8, text: &str) {
     out.put_u8(mark);
     out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
     out.put_slice(b"\r\n");
 }
 
-fn number(out: &mut BytesMut, mark: u8, number: impl Display) {
+fn number(out: &mut Vec<u8>, mark: u8, number: impl Display) {
     out.put_u8(mark);
     write!(out, "{number}\r\n").expect("the buffer grows");
 }
 
-fn string(out: &mut BytesMut, mark: u8, bytes: &[u8]) {
-    number(out, mark, bytes.len());
-    out.put_slice(bytes);
-    out.put_slice(b"\r\n");
+fn string<'r>(out: &mut Vec<u8>, mark: u8, format: &[u8], text: &'r [u8]) -> Rest<'r> {
+    number(out, mark, format.len() + text.len());
+    out.put_slice(format);
+    Rest::Text(text)
 }
 
-fn list(out: &mut BytesMut, mark: u8, parts: &[Reply], version: Version) {
+fn list<'r>(out: &mut Vec<u8>, mark: u8, parts: &'r [Reply]) -> Rest<'r> {
     number(out, mark, parts.len());
-    for part in parts {
-        part.write(version, out);
-    }
+    Rest::Replies(parts)
 }
 
 #[cfg(test)]
@@ -149,9 +203,12 @@ mod tests {
             Reply::Map(vec![(Reply::text("k"), Reply::Push(vec![]))]),
         ]);
         let written = |version| {
-            let mut out = BytesMut::new();
-            reply.write(version, &mut out);
-            String::from_utf8(out.to_vec()).unwrap()
+            let mut encoder = Encoder::new(std::slice::from_ref(&reply), version);
+            let (mut piece, mut all) = (Vec::new(), Vec::new());
+            while encoder.fill(&mut piece, 3) {
+                all.append(&mut piece);
+            }
+            String::from_utf8([all, piece].concat()).unwrap()
         };
         let same = "+OK\r\n-ERR bad  +OK\r\n:-7\r\n$4\r\na\r\nb\r\n";
         assert_eq!(written(Version::Resp2), format!("*7\r\n{same}$-1\r\n*-1\r\n*2\r\n$1\r\nk\r\n*0\r\n"));

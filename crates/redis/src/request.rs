@@ -38,6 +38,16 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
+    /// The memory of the unfinished request, including the announced argument.
+    pub(crate) fn bytes(&self) -> usize {
+        if self.missing == 0 { 0 } else { self.bytes + self.arguments.capacity() * size_of::<Bytes>() }
+    }
+
+    /// The bytes that the buffer needs for the announced argument.
+    pub(crate) fn wanted_bytes(&self) -> usize {
+        self.length.map_or(0, |length| length + 2)
+    }
+
     /// Takes the next whole request out of `buffer`; `None` if there is none yet.
     ///
     /// # Errors

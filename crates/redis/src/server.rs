@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use pentad_server::{Connection, Gateway, Guest, Protocol};
 
+use crate::backlog::BacklogFiles;
 use crate::batcher::Batcher;
 use crate::cursors::Cursors;
 use crate::peers::{PROTOCOL, Unreachable};
@@ -38,6 +39,7 @@ pub(crate) struct Shared {
     pub(crate) journal: Journal,
     pub(crate) notifier: Notifier,
     pub(crate) unreachable: Unreachable,
+    pub(crate) backlog_files: Arc<Mutex<BacklogFiles>>,
     batchers: Mutex<HashMap<BatcherKey, Weak<Batcher>>>,
 }
 
@@ -59,20 +61,18 @@ impl std::fmt::Debug for Shared {
 
 impl Shared {
     fn new(gateway: Gateway) -> Self {
-        let (counters, cursors, scripts, channels, journal, notifier, unreachable, batchers) =
-            Default::default();
-        let started = Instant::now();
         Self {
+            channels: Channels::new(gateway.clone()),
             gateway,
-            started,
-            counters,
-            cursors,
-            scripts,
-            channels,
-            journal,
-            notifier,
-            unreachable,
-            batchers,
+            started: Instant::now(),
+            counters: Counters::default(),
+            cursors: Cursors::default(),
+            scripts: Cache::default(),
+            journal: Journal::default(),
+            notifier: Notifier::default(),
+            unreachable: Unreachable::default(),
+            backlog_files: Arc::default(),
+            batchers: Mutex::default(),
         }
     }
 
@@ -97,6 +97,7 @@ impl Redis {
 }
 
 impl Protocol for Redis {
+    const NAME: &'static str = "redis";
     const PLAIN_REFUSAL: &'static [u8] = b"-ERR this node takes encrypted connections only; use --tls\r\n";
 
     async fn serve(&self, connection: Connection, gateway: Gateway) {

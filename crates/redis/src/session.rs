@@ -10,10 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use pentad_server::accounts::off_workers;
 use pentad_server::{Connection, Gateway, Guest};
 
 use self::block::Block;
-use crate::batcher::{Batcher, Job, Step, Watched};
+use crate::backlog::Backlog;
+use crate::batcher::{BATCH_BYTES_MAX, Batcher, Deferral, Job, Step, Watched};
 use crate::commands::Access;
 use crate::invocation::Invocation;
 use crate::link::Link;
@@ -25,6 +27,7 @@ use crate::request::{HTTP_REFUSAL, Request, Requests};
 use crate::server::Shared;
 
 mod block;
+mod clients;
 mod connection;
 pub(crate) mod info;
 mod subscriptions;
@@ -32,7 +35,11 @@ mod subscriptions;
 /// The most requests that are answered as one group.
 const GROUP_MAX: usize = 1_000;
 /// The longest PUBLISH that joins a group.
-const MESSAGE_BYTES_MAX: u64 = 8 << 10;
+const MESSAGE_BYTES_MAX: usize = 8 << 10;
+/// After a group of this size, the connection lets the other tasks of its thread run.
+const YIELDING_GROUP_MIN: usize = 64;
+/// The approximate memory of a watched key or a subscription, without its name.
+const ENTRY_BYTES: usize = 512;
 
 /// The requests that were not executed yet. The messages came first.
 #[derive(Default)]
@@ -58,11 +65,13 @@ pub(crate) struct Session {
     watched: BTreeMap<(Arc<str>, Bytes), Watched>,
     /// The subscribed channels, and with `true` the patterns.
     subscriptions: BTreeSet<(bool, Bytes)>,
+    /// The memory of `watched` and `subscriptions`.
+    entries_bytes: usize,
     has_ended: bool,
 }
 
 impl Session {
-    async fn new(shared: Arc<Shared>, gateway: Gateway, id: u64, mailbox: Arc<Mailbox>) -> Self {
+    async fn new(shared: Arc<Shared>, gateway: Gateway, mailbox: Arc<Mailbox>) -> Self {
         let caller = if gateway.needs_token() && !gateway.has_certificate() {
             None
         } else {
@@ -71,8 +80,8 @@ impl Session {
         shared.counters.open_connections.fetch_add(1, Ordering::Relaxed);
         Self {
             shared,
+            id: gateway.account().id(),
             gateway,
-            id,
             mailbox,
             name: Bytes::new(),
             version: Version::default(),
@@ -82,25 +91,26 @@ impl Session {
             block: None,
             watched: BTreeMap::new(),
             subscriptions: BTreeSet::new(),
+            entries_bytes: 0,
             has_ended: false,
         }
     }
 
     /// Answers requests until either side ends the connection.
     pub(crate) async fn run(shared: Arc<Shared>, gateway: Gateway, connection: Connection) {
-        let (peer, mailbox) = (connection.peer(), Arc::<Mailbox>::default());
-        let id = shared.counters.connections.fetch_add(1, Ordering::Relaxed) + 1;
-        let mut session = Self::new(shared, gateway, id, Arc::clone(&mailbox)).await;
-        tokio::select! {
-            biased;
-            () = mailbox.closed.notified() => {}
-            end = session.serve(Link::new(connection)) => tracing::debug!(%peer, ?end, "a connection of a Redis client ended"),
-        }
+        let (peer, account) = (connection.peer(), gateway.account());
+        shared.counters.connections.fetch_add(1, Ordering::Relaxed);
+        let mailbox = Arc::new(Mailbox::new(account));
+        let backlog = Backlog::new(Arc::clone(account), Arc::clone(&shared.backlog_files));
+        let link = Link::new(connection, account, backlog);
+        let end = Self::new(shared, gateway, mailbox).await.serve(link).await;
+        tracing::debug!(%peer, ?end, "a connection of a Redis client ended");
     }
 
     async fn serve(&mut self, mut link: Link) -> io::Result<()> {
-        let (mut requests, mut group) = (Requests::default(), Group::default());
+        let mut requests = Requests::default();
         loop {
+            let mut group = Group::default();
             let mut count = 0;
             while count < GROUP_MAX && !self.has_ended {
                 link.is_authenticated = self.caller.is_some();
@@ -120,12 +130,37 @@ impl Session {
             }
             self.shared.counters.commands.fetch_add(count as u64, Ordering::Relaxed);
             self.settle(&mut group, &mut link).await?;
-            link.send(&self.mailbox.take(), self.version).await?;
+            link.deliver(&self.mailbox, self.version).await?;
+            drop(group);
             link.flush().await?;
-            if self.has_ended || (count < GROUP_MAX && !link.receive(self.mailbox.filled.notified()).await?) {
+            if self.has_ended {
+                return Ok(());
+            }
+            if count >= YIELDING_GROUP_MIN {
+                tokio::task::yield_now().await;
+            }
+            if count == GROUP_MAX {
+                continue;
+            }
+            if let Err(refusal) = self.reserve(&requests, &mut link).await {
+                link.send(&[refusal.into()], self.version).await?;
+                return link.flush().await;
+            }
+            if !link.receive(requests.wanted_bytes(), self.mailbox.filled.notified()).await? {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits until the budget covers the state of the connection, and its unfinished request.
+    async fn reserve(&self, requests: &Requests, link: &mut Link) -> Result<(), Refusal> {
+        let bytes_max = self.gateway.account().call_bytes_max();
+        if self.entries_bytes > bytes_max {
+            return wrong(format!("the subscriptions and watched keys need more than {bytes_max} bytes"));
+        }
+        let block_bytes = self.block.as_ref().map_or(0, |block| block.bytes);
+        let bytes = requests.bytes() + block_bytes + self.entries_bytes + self.name.len();
+        link.reserve(bytes).await.map_err(|failure| Refusal::Store(failure.into()))
     }
 
     /// Answers a request, or adds it to the group.
@@ -176,7 +211,7 @@ impl Session {
     ) -> io::Result<()> {
         self.settle(group, link).await?;
         let (version, was_subscribed) = (self.version, !self.subscriptions.is_empty());
-        link.send(&self.mailbox.take(), version).await?;
+        link.deliver(&self.mailbox, version).await?;
         let replies = match admitted {
             Err(refusal) => vec![self.refuse(refusal)],
             Ok(invocation) if self.is_queued(&invocation) => {
@@ -187,13 +222,19 @@ impl Session {
                 return self.settle(group, link).await;
             }
             Ok(invocation) if invocation.command.name == "exec" => {
-                vec![self.execute().await.unwrap_or_else(Reply::from)]
+                vec![self.execute(link).await.unwrap_or_else(Reply::from)]
             }
-            Ok(invocation) => self.connection_command(&invocation).await,
+            Ok(invocation) => {
+                let account = Arc::clone(self.gateway.account());
+                let _call = account.begin_call(invocation.command.name, 1);
+                let is_long = invocation.bytes() + self.entries_bytes > BATCH_BYTES_MAX;
+                off_workers(|| is_long, self.connection_command(&invocation)).await
+            }
         };
+        self.update_account();
         if was_subscribed && self.subscriptions.is_empty() {
             // After the end of its last subscription, the client would take a message for a reply.
-            link.send(&self.mailbox.take(), version).await?;
+            link.deliver(&self.mailbox, version).await?;
         }
         // The reply to HELLO already has the version that it selects.
         link.send(&replies, self.version).await
@@ -228,7 +269,10 @@ impl Session {
     async fn settle(&mut self, group: &mut Group, link: &mut Link) -> io::Result<()> {
         let Group { messages, steps } = group;
         if !messages.is_empty() {
-            link.send(&Box::pin(self.publish(std::mem::take(messages))).await, self.version).await?;
+            let call = self.gateway.account().begin_call("publish", messages.len() as u64);
+            let replies = Box::pin(self.publish(std::mem::take(messages))).await;
+            drop(call);
+            link.send(&replies, self.version).await?;
         }
         while !steps.is_empty() {
             let known = steps.iter().map_while(|step| match step {
@@ -237,12 +281,35 @@ impl Session {
             });
             let mut replies = Vec::from_iter(known);
             if replies.is_empty() {
-                Job { steps: *steps, replies } = self.batcher().answer(Job::new(std::mem::take(steps))).await;
+                Job { steps: *steps, replies, .. } = self.run_job(std::mem::take(steps), link).await;
             }
             steps.drain(..replies.len().min(steps.len()));
             link.send(&replies, self.version).await?;
         }
         Ok(())
+    }
+
+    /// Runs steps until at least the first has its reply. The link gets the reservation for the replies.
+    async fn run_job(&mut self, steps: Vec<Step>, link: &mut Link) -> Job {
+        let account = Arc::clone(self.gateway.account());
+        let mut job = Job::new(steps);
+        let _call = account.begin_call(job.name(), 0);
+        while job.replies.is_empty() {
+            job.memory = Some(account.reservation());
+            match job.deferral.take() {
+                Some(Deferral::Memory(bytes)) => match link.prepay(bytes).await {
+                    Ok(()) => job.prepaid_bytes = bytes,
+                    Err(failure) => job.fail(&failure.into()),
+                },
+                Some(Deferral::SlowScript) => job.runs_alone = true,
+                None => job = self.batcher().answer(job).await,
+            }
+        }
+        account.activity().calls += job.replies.len() as u64;
+        if let Some(memory) = job.memory.take() {
+            link.reply_memory = memory;
+        }
+        job
     }
 
     /// The queue for the token and the namespace of this connection.
@@ -255,6 +322,10 @@ impl Session {
     fn caller(&self) -> &Guest {
         self.caller.as_ref().expect("`admit` refuses the commands of a client without a token")
     }
+}
+
+fn entry_bytes(name: &[u8]) -> usize {
+    ENTRY_BYTES + name.len()
 }
 
 impl Drop for Session {

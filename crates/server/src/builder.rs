@@ -107,11 +107,10 @@ impl ServerBuilder {
         self
     }
 
-    /// The maximum bytes of unanswered calls from all clients together. Further calls wait. Default: 256 MiB;
-    /// at least 64 MiB, the longest message.
+    /// The memory for the requests and unread replies of all clients, on all ports. Beyond it, large calls wait, and
+    /// the server disconnects stalled clients. Default: 256 MiB; at least 64 MiB, the longest message.
     pub fn call_bytes_max(mut self, bytes: u64) -> Self {
-        // The semaphore counts permits in 32 bits.
-        self.limits.call_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.limits.call_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self
     }
 
@@ -208,6 +207,7 @@ impl ServerBuilder {
             let _entered = runtime.enter();
             let (backend, last_step) = open(Arc::clone(&host), address, &lock)?;
             let owner = Guest::owner(Arc::clone(&host), backend);
+            spawn(Arc::clone(&host.accounts).sweep());
             // HTTP comes first, because it also reports why a server is not ready yet.
             http.map(|listener| monitoring::start(&owner.service, listener)).transpose()?;
             listener.map(|listener| grpc::serve(&owner.service, listener)).transpose()?;

@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, unconstrained};
 
+use crate::accounts::{Account, Accounts};
 use crate::error::{Failure, Result, io_failure, stopped};
 use crate::limits::Limits;
 use crate::peers::Peers;
@@ -23,6 +24,9 @@ pub struct Host {
     pub peers: Arc<Peers>,
     pub telemetry: Telemetry,
     pub(crate) limits: Limits,
+    pub(crate) accounts: Arc<Accounts>,
+    /// Holds the memory that belongs to no single connection.
+    pub(crate) own_account: Arc<Account>,
     pub(crate) relays: Relays,
     failed: watch::Sender<Option<Failure>>,
     closing: watch::Sender<bool>,
@@ -30,8 +34,19 @@ pub struct Host {
 
 impl Host {
     pub fn new(runtime: Handle, peers: Peers, limits: Limits) -> Arc<Self> {
-        let (telemetry, relays, failed, closing) = Default::default();
-        Arc::new(Self { runtime, peers: Arc::new(peers), telemetry, limits, relays, failed, closing })
+        let telemetry = Telemetry::default();
+        let accounts = Accounts::new(limits.call_bytes, Arc::clone(&telemetry.refusals));
+        Arc::new(Self {
+            runtime,
+            peers: Arc::new(peers),
+            telemetry,
+            limits,
+            own_account: accounts.unlisted(),
+            accounts,
+            relays: Relays::default(),
+            failed: watch::Sender::default(),
+            closing: watch::Sender::default(),
+        })
     }
 
     /// Runs `work` on the threads of the server; `None` if the server was shut down first.

@@ -28,7 +28,9 @@ mod server;
 mod standalone;
 mod transport;
 
-// These modules are public for `pentad-cluster-backend` only.
+// These modules are public for our own crates only.
+#[doc(hidden)]
+pub mod accounts;
 #[doc(hidden)]
 pub mod backend;
 #[doc(hidden)]

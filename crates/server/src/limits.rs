@@ -17,8 +17,8 @@ pub struct Limits {
     pub(crate) asks_for_tokens: bool,
     /// Maximum number of concurrent streams and requests on one connection.
     pub(crate) streams: u32,
-    /// Maximum bytes of unanswered calls on all connections.
-    pub(crate) call_bytes: u32,
+    /// Maximum bytes of requests and replies on all ports.
+    pub(crate) call_bytes: usize,
     /// Maximum number of change streams. Each keeps a part of the log from being dropped.
     pub(crate) watches: usize,
     /// Maximum calls of one token per second; `None` without a limit.

@@ -100,6 +100,7 @@ pub(super) const ORDERS: &[Order] = &[
             "error",
             "limits",
             "telemetry",
+            "accounts",
             "relay",
             "peers",
             "transport",

@@ -14,7 +14,7 @@ pub(crate) struct LimitArgs {
     /// Maximum streams and requests per connection; further ones wait
     #[arg(long, value_name = "STREAMS", default_value_t = 1_024, value_parser = value_parser!(u32).range(1..))]
     streams_max: u32,
-    /// Maximum bytes of requests in flight; further ones wait
+    /// Memory for the requests and replies of all ports; large calls wait
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 20, value_parser = value_parser!(u64).range(64 << 20..1 << 32))]
     call_bytes_max: u64,
     /// Maximum change streams; further ones are refused

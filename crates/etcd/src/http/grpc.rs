@@ -3,12 +3,13 @@
 use std::future::ready;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::{Request, Response, header::CONTENT_TYPE};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use pentad_client::MESSAGE_BYTES_MAX;
 use tonic::body::Body;
+use tonic::metadata::MetadataMap;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstDecoder;
 use tower_service::Service as _;
@@ -27,6 +28,14 @@ const PREFIX_BYTES: usize = 5;
 const BATCH_MAX: usize = 64;
 
 pub(super) async fn call(session: Session, request: Request<Body>) -> Response<Body> {
+    let admission = |headers: &http::HeaderMap| {
+        let (session, metadata) = (session.clone(), MetadataMap::from_headers(headers.clone()));
+        async move { session.admit(&metadata).await.map(drop) }.boxed()
+    };
+    session.gateway.account().serve_grpc(request, admission, |request| route(session.clone(), request)).await
+}
+
+async fn route(session: Session, request: Request<Body>) -> Response<Body> {
     let answering = match request.uri().path().split('/').nth(1).unwrap_or_default() {
         "etcdserverpb.KV" => {
             KvServer::new(session).max_decoding_message_size(MESSAGE_BYTES_MAX).call(request)

@@ -16,15 +16,19 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDes
 use serde_json::{Value, json};
 use tonic::body::Body;
 use tonic::codec::{DecodeBuf, Decoder};
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
 use super::{grpc, json_request};
+use crate::errors;
 use crate::kv::LongRange;
 use crate::session::{REQUIRE_LEADER, Session};
 use crate::watch::ValueBytesMax;
 
 /// Twice etcd's longest request in base64.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// The server checks the token before it reads more of a request.
+const UNCHECKED_BYTES_MAX: usize = 32 << 10;
 
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(&include_bytes!(concat!(env!("OUT_DIR"), "/descriptors"))[..])
@@ -74,7 +78,8 @@ async fn translate(session: Session, request: Request<Incoming>) -> Result<Respo
     if request.headers().contains_key(ORIGIN) {
         return Err(Status::permission_denied("the gateway refuses requests from web pages"));
     }
-    let (mut head, body) = grpc::call(session, to_grpc(&method, request).await?).await.into_parts();
+    let request = to_grpc(&session, &method, request).await?;
+    let (mut head, body) = grpc::call(session, request).await.into_parts();
     if let Some(status) = Status::from_header_map(&head.headers).filter(|status| status.code() != Code::Ok) {
         return Err(status);
     }
@@ -97,14 +102,14 @@ async fn translate(session: Session, request: Request<Incoming>) -> Result<Respo
     })
 }
 
-async fn to_grpc(method: &MethodDescriptor, request: Request<Incoming>) -> Result<Request<Body>, Status> {
+async fn to_grpc(
+    session: &Session,
+    method: &MethodDescriptor,
+    request: Request<Incoming>,
+) -> Result<Request<Body>, Status> {
     let (head, body) = request.into_parts();
-    let text = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(|error| {
-        Status::invalid_argument(format!(
-            "cannot read a request of at most {REQUEST_BYTES_MAX} bytes: {error}"
-        ))
-    })?;
-    let messages = json_request::messages(method, &text.to_bytes()).map_err(Status::invalid_argument)?;
+    let text = receive(session, head.headers.get(AUTHORIZATION), body).await?;
+    let messages = json_request::messages(method, &text).map_err(Status::invalid_argument)?;
     let messages =
         messages.iter().map(|message| grpc::framed(&message.encode_to_vec(), 0)).collect::<Vec<_>>().concat();
     let mut request = Request::post(format!("/{}/{}", method.parent_service().full_name(), method.name()));
@@ -116,6 +121,31 @@ async fn to_grpc(method: &MethodDescriptor, request: Request<Incoming>) -> Resul
         }
     }
     Ok(request.body(Body::new(Full::new(Bytes::from(messages)))).expect("the path and the headers are valid"))
+}
+
+/// Reads the text of a request within the memory budget.
+async fn receive(session: &Session, token: Option<&HeaderValue>, body: Incoming) -> Result<Vec<u8>, Status> {
+    let unreadable = |error: Status| {
+        Status::invalid_argument(format!(
+            "cannot read a request of at most {REQUEST_BYTES_MAX} bytes: {}",
+            error.message()
+        ))
+    };
+    let mut pieces = Body::new(Limited::new(body, REQUEST_BYTES_MAX)).into_data_stream();
+    let mut memory = session.gateway.account().reservation();
+    let mut text = Vec::new();
+    while let Some(piece) = pieces.try_next().await.map_err(unreadable)? {
+        let length = text.len() + piece.len();
+        memory.set_awaits_client(false);
+        if text.len() <= UNCHECKED_BYTES_MAX && length > UNCHECKED_BYTES_MAX {
+            let header = token.map(|token| (http::HeaderName::from_static("token"), token.clone()));
+            session.admit(&MetadataMap::from_headers(header.into_iter().collect())).await?;
+        }
+        memory.resize(length).await.map_err(errors::of)?;
+        memory.set_awaits_client(true);
+        text.extend_from_slice(&piece);
+    }
+    Ok(text)
 }
 
 /// Decodes the messages of one type.

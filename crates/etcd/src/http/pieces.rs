@@ -10,6 +10,8 @@ use crate::wire::{KeyValue, WatchResponse};
 
 /// A longer value is a piece of its own.
 const COPIED_BYTES_MAX: usize = 16 << 10;
+/// The memory budget counts the pieces in transfer, so a very long value travels in several.
+const PIECE_BYTES_MAX: usize = 1 << 20;
 
 /// The numbers of fields in `etcd.proto`.
 const RANGE_KVS: u32 = 2;
@@ -61,7 +63,8 @@ impl Pieces {
         self.add_fields(&row);
         if let Some(value) = long {
             self.begin_field(ROW_VALUE, value.len());
-            self.finished.extend([std::mem::take(&mut self.buffer).into(), value]);
+            self.finished.push(std::mem::take(&mut self.buffer).into());
+            self.finished.extend(value.chunks(PIECE_BYTES_MAX).map(|piece| value.slice_ref(piece)));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Serves one connection, in HTTP/1.1 or HTTP/2.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode, header::CONTENT_TYPE};
@@ -24,18 +25,22 @@ const CALLS_MAX: u32 = 1_024;
 /// with a full window of lease renewals must stay below that.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+/// An idle connection keeps this buffer.
+const HTTP1_BUFFER_BYTES: usize = 64 << 10;
 const HEALTH_CHECK_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) async fn serve(connection: Connection, session: Session) {
     let service = service_fn(|request| {
         let answering = answer(session.clone(), request);
-        async { Ok::<_, Infallible>(answering.await) }
+        let account = Arc::clone(session.gateway.account());
+        async move { Ok::<_, Infallible>(account.send(answering.await)) }
     });
     let mut builder = Builder::new(TokioExecutor::new());
     if connection.is_http2() {
         // Such a client may wait for the server to speak first.
         builder = builder.http2_only();
     }
+    builder.http1().max_buf_size(HTTP1_BUFFER_BYTES);
     builder
         .http2()
         .max_concurrent_streams(session.streams_max + CALLS_MAX)

@@ -1,6 +1,8 @@
 //! The KV service: ranges, puts, deletes, transactions and compaction.
 
 use pentad_keyspace::{At, Consistency, wait};
+use pentad_server::Guest;
+use pentad_server::accounts::Reservation;
 use tonic::{Request, Response, Status};
 
 use super::permission;
@@ -20,30 +22,12 @@ use crate::wire::{
 impl Kv for Session {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let caller = self.caller(&request).await?;
-        let request = request.into_inner();
-        let range = range_of(&request.key, &request.range_end)?;
-        permission::check_read(&caller, &range)?;
-        let consistency =
-            if request.serializable { Consistency::Eventual } else { Consistency::Linearizable };
-        let present = self.member.keys.view(At::Now(consistency)).await.map_err(errors::of)?;
-        // Clients watch from the revision after that of the header, so it must not be newer than the rows.
-        let header = header(&caller, revision(present.sequence()));
-        let is_single = single_key(&range).is_some();
-        let answering =
-            answer(view_at(&*self.member.keys, &present, request.revision).await?, range, request);
-        let mut response = match is_single {
-            true => answering.await?,
-            false => tokio::task::spawn_blocking(|| wait(answering))
-                .await
-                .map_err(|_| Status::unavailable("etcdserver: server stopped"))??,
-        };
-        response.get_mut().header = header;
-        Ok(response)
+        caller.account().read(|| self.read(&caller, request.get_ref().clone())).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
         match self.one(request, Op::RequestPut).await? {
-            Answer::ResponsePut(response) => Ok(Response::new(response)),
+            (Answer::ResponsePut(response), memory) => Ok(memory.cover(Response::new(response))),
             _ => Err(unexpected_response()),
         }
     }
@@ -53,14 +37,15 @@ impl Kv for Session {
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         match self.one(request, Op::RequestDeleteRange).await? {
-            Answer::ResponseDeleteRange(response) => Ok(Response::new(response)),
+            (Answer::ResponseDeleteRange(response), memory) => Ok(memory.cover(Response::new(response))),
             _ => Err(unexpected_response()),
         }
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
         let caller = self.caller(&request).await?;
-        Ok(Response::new(perform(&caller, &self.member.keys, request.get_ref()).await?))
+        let (response, memory) = perform(&caller, &self.member.keys, request.get_ref()).await?;
+        Ok(memory.cover(Response::new(response)))
     }
 
     async fn compact(
@@ -83,13 +68,39 @@ impl Kv for Session {
 }
 
 impl Session {
+    async fn read(&self, caller: &Guest, request: RangeRequest) -> Result<Response<RangeResponse>, Status> {
+        let range = range_of(&request.key, &request.range_end)?;
+        permission::check_read(caller, &range)?;
+        let consistency =
+            if request.serializable { Consistency::Eventual } else { Consistency::Linearizable };
+        let present = self.member.keys.view(At::Now(consistency)).await.map_err(errors::of)?;
+        // Clients watch from the revision after that of the header, so it must not be newer than the rows.
+        let header = header(caller, revision(present.sequence()));
+        let is_single = single_key(&range).is_some();
+        let answering =
+            answer(view_at(&*self.member.keys, &present, request.revision).await?, range, request);
+        let mut response = match is_single {
+            true => answering.await?,
+            false => tokio::task::spawn_blocking(|| wait(answering))
+                .await
+                .map_err(|_| Status::unavailable("etcdserver: server stopped"))??,
+        };
+        response.get_mut().header = header;
+        Ok(response)
+    }
+
     /// Executes one operation as a transaction.
-    async fn one<T>(&self, request: Request<T>, operation: impl FnOnce(T) -> Op) -> Result<Answer, Status> {
+    async fn one<T>(
+        &self,
+        request: Request<T>,
+        operation: impl FnOnce(T) -> Op,
+    ) -> Result<(Answer, Reservation), Status> {
         let caller = self.caller(&request).await?;
         let operation = RequestOp { request: Some(operation(request.into_inner())) };
         let request = TxnRequest { success: vec![operation], ..TxnRequest::default() };
-        let response = perform(&caller, &self.member.keys, &request).await?.responses.pop();
-        response.and_then(|ResponseOp { response }| response).ok_or_else(unexpected_response)
+        let (mut response, memory) = perform(&caller, &self.member.keys, &request).await?;
+        let answer = response.responses.pop().and_then(|ResponseOp { response }| response);
+        Ok((answer.ok_or_else(unexpected_response)?, memory))
     }
 }
 

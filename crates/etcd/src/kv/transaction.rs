@@ -16,6 +16,7 @@ use pentad_keyspace::{
     At, Batch, Consistency, ErrorKind, Expiry, KeyRange, Keyspace, Scan, Transaction, View,
 };
 use pentad_server::Guest;
+use pentad_server::accounts::Reservation;
 use tonic::Status;
 
 use super::range::{scan_of, select};
@@ -32,27 +33,38 @@ use crate::{errors, leases};
 /// The revision of this transaction, until it is known. It sorts after all others.
 const OWN: i64 = i64::MAX;
 
-/// Executes a transaction.
+/// Executes a transaction. It commits only once the memory budget covers its answer.
 pub(crate) async fn perform(
     caller: &Guest,
     keyspace: &Arc<dyn Keyspace>,
     request: &TxnRequest,
-) -> Result<TxnResponse, Status> {
+) -> Result<(TxnResponse, Reservation), Status> {
     validation::check(request)?;
     permission::check(caller, request)?;
     let consistency = if is_blind(request) { Consistency::Eventual } else { Consistency::Linearizable };
     let begin = || Transaction::begin_with(Arc::clone(keyspace), consistency);
     let mut transaction = begin().await.map_err(errors::of)?;
     let (mut has_range_conditions, mut is_first) = (true, true);
+    let mut memory = caller.account().reservation();
     loop {
         let view = Arc::clone(transaction.view());
         let mut path = Vec::new();
         choose(&mut transaction, request, has_range_conditions, &mut path).await?;
         let mut work = Branches::new(&**keyspace, &view, request);
+        work.answer_bytes_max = work.answer_bytes_max.min(caller.account().call_bytes_max());
         let mut response = work.run(request, &mut path.iter()).await?;
+        let answer_bytes = work.answer_bytes;
+        let fits = memory.try_resize(answer_bytes);
+        if !fits {
+            // A waiting transaction holds neither rows nor a turn.
+            drop((response, work, transaction));
+            memory.resize(answer_bytes).await.map_err(errors::of)?;
+            transaction = begin().await.map_err(errors::of)?;
+            continue;
+        }
         if !work.has_writes {
             settle(&mut response, caller, revision(view.sequence()), 0);
-            return Ok(response);
+            return Ok((response, memory));
         }
         for key in &work.kept {
             transaction.info(key).await.map_err(errors::of)?;
@@ -69,7 +81,7 @@ pub(crate) async fn perform(
                         .map_err(errors::answer_lost)?;
                 }
                 settle(&mut response, caller, revision(sequence), outcome.deleted);
-                return Ok(response);
+                return Ok((response, memory));
             }
             // After a conflict the comparison mostly fails, and the transaction needs no turn then.
             Err(error) if error.kind() == ErrorKind::Conflict && std::mem::take(&mut is_first) => {
@@ -155,6 +167,7 @@ struct Branches<'a> {
     /// Rows as this transaction leaves them.
     changed: BTreeMap<Bytes, Option<KeyValue>>,
     answer_bytes: usize,
+    answer_bytes_max: usize,
     has_writes: bool,
     /// Whether the answer shows rows that the commit does not depend on.
     has_reports: bool,
@@ -172,6 +185,7 @@ impl<'a> Branches<'a> {
             kept,
             changed,
             answer_bytes: 0,
+            answer_bytes_max: i32::MAX as usize,
             has_writes: false,
             has_reports: false,
         }
@@ -194,6 +208,7 @@ impl<'a> Branches<'a> {
         let branch = if succeeded { &request.success } else { &request.failure };
         let mut responses = Vec::with_capacity(branch.len());
         for operation in branch {
+            tokio::task::coop::consume_budget().await;
             let answer = match &operation.request {
                 Some(Op::RequestRange(range)) => {
                     let scan = scan_of(range, range_of(&range.key, &range.range_end)?);
@@ -212,7 +227,7 @@ impl<'a> Branches<'a> {
             };
             self.answer_bytes +=
                 if matches!(answer, Answer::ResponseTxn(_)) { 0 } else { answer.encoded_len() };
-            if i32::try_from(self.answer_bytes).is_err() {
+            if self.answer_bytes > self.answer_bytes_max {
                 return Err(errors::response_too_large());
             }
             responses.push(ResponseOp { response: Some(answer) });

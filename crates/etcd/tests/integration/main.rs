@@ -7,6 +7,7 @@ mod contention;
 mod gateway;
 mod histories;
 mod leases;
+mod memory;
 mod real_etcd;
 mod support;
 mod views;

@@ -10,7 +10,7 @@ use pentad_keyspace::{Consistency, KeyRange, Result, Scan};
 use crate::arguments::{integer, is};
 use crate::databases::{Attempt, Database};
 use crate::invocation::Invocation;
-use crate::pattern::{matches, prefix};
+use crate::pattern::{matches, matching, prefix};
 use crate::peers::Request;
 use crate::random;
 use crate::refusal::{Outcome, wrong};
@@ -40,7 +40,7 @@ pub(super) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
         }
         "dbsize" => count(keys, &context.caller.readable_prefix(namespace)?.unwrap_or_default()).await,
         "flushdb" | "flushall" => flush(keys, arguments).await,
-        "keys" => list(keys, invocation).await,
+        "keys" => list(keys, invocation, context.caller.account().call_bytes_max()).await,
         "randomkey" => any(keys).await,
         "scan" => scan(keys, invocation, &context.shared).await,
         name => wrong(format!("'{name}' cannot be used here")),
@@ -81,15 +81,19 @@ async fn count(keys: &mut Database, prefix: &[u8]) -> Outcome {
     Ok(Reply::Integer(count))
 }
 
-async fn list(keys: &mut Database, invocation: &Invocation) -> Outcome {
+async fn list(keys: &mut Database, invocation: &Invocation, bytes_max: usize) -> Outcome {
     let (mut rows, pattern) = (keys.scan(Scan::keys(listed_range(invocation))), pattern_of(invocation));
-    let mut found = Vec::new();
+    let (mut found, mut bytes) = (Vec::new(), 0);
     while let Some(row) = rows.try_next().await? {
         if matches(pattern, &row.key) {
+            bytes += row.key.len();
             found.push(Reply::Bulk(row.key));
         }
         if found.len() > LISTED_MAX {
             return wrong(format!("more than {LISTED_MAX} keys match the pattern; use SCAN"));
+        }
+        if bytes > bytes_max {
+            return wrong(format!("the matching keys exceed {bytes_max} bytes; use SCAN"));
         }
         // The rows of a replica are always ready, and other tasks need the thread too.
         tokio::task::coop::consume_budget().await;
@@ -152,6 +156,8 @@ async fn scan(keys: &mut Database, invocation: &Invocation, shared: &Arc<Shared>
     }
     let page = first(keys, &range, count + 1, false).await?;
     let next = if page.len() > count { shared.cursors.add(&page[count - 1]) } else { 0 };
+    let page_bytes = page.iter().map(Bytes::len).sum();
     let found = page.into_iter().take(count).filter(|key| is_string && matches(pattern, key));
-    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found.map(Reply::Bulk).collect())]))
+    let found = matching(pattern.len(), page_bytes, || found.map(Reply::Bulk).collect());
+    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found)]))
 }

@@ -148,7 +148,10 @@ pub(crate) const COMMANDS: &[Command] = &[
 
 /// The commands that have subcommands, with the name and the arity of each.
 pub(crate) const SUBCOMMANDS: &[(&str, &[(&str, i64)])] = &[
-    ("client", &[("id", 2), ("getname", 2), ("setname", 3), ("setinfo", 4), ("info", 2)]),
+    (
+        "client",
+        &[("id", 2), ("getname", 2), ("setname", 3), ("setinfo", 4), ("info", 2), ("list", -2), ("kill", -3)],
+    ),
     ("command", &[("count", 2), ("list", 2), ("info", -2), ("docs", -2)]),
     ("config", &[("get", -3), ("set", -4)]),
     ("memory", &[("usage", -3)]),

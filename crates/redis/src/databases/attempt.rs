@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use pentad_keyspace::{Batch, Consistency, ErrorKind, Keyspace, Result, Transaction, View};
 use pentad_server::Guest;
@@ -23,6 +24,19 @@ pub(crate) struct Context {
     pub(crate) caller: Guest,
     pub(crate) selected: Arc<dyn Keyspace>,
     pub(crate) interpreter: Interpreter,
+    /// Runs the scripts with [`ScriptTime::Full`], so that quick ones do not wait for them.
+    pub(crate) slow_interpreter: Interpreter,
+}
+
+/// The time for the scripts of the current job.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum ScriptTime {
+    /// Each script may run up to its own limit.
+    Full,
+    /// Other jobs may be waiting, so all scripts share this time.
+    Left(Duration),
+    /// A script was interrupted for that reason, and the attempt has to be dropped.
+    Exceeded,
 }
 
 pub(crate) struct Attempt {
@@ -38,7 +52,8 @@ pub(crate) struct Attempt {
     /// The messages that scripts publish after the commit.
     pub(crate) messages: Vec<Message>,
     /// The bytes of the replies, and of the commands of scripts.
-    pub(crate) held_bytes: u64,
+    pub(crate) held_bytes: usize,
+    pub(crate) script_time: ScriptTime,
 }
 
 impl Attempt {
@@ -60,6 +75,7 @@ impl Attempt {
             open,
             messages,
             held_bytes,
+            script_time: ScriptTime::Full,
         })
     }
 
@@ -77,8 +93,9 @@ impl Attempt {
     }
 
     /// The memory that the attempt holds.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.held_bytes + self.open.iter().map(Database::written_bytes).sum::<u64>()
+    pub(crate) fn bytes(&self) -> usize {
+        let written: u64 = self.open.iter().map(Database::written_bytes).sum();
+        self.held_bytes.saturating_add(usize::try_from(written).unwrap_or(usize::MAX))
     }
 
     pub(crate) async fn database(&mut self, namespace: &Arc<str>) -> Result<&mut Database> {

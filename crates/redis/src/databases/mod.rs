@@ -12,6 +12,6 @@ mod database;
 mod empty;
 mod name;
 
-pub(crate) use attempt::{Attempt, Context};
+pub(crate) use attempt::{Attempt, Context, ScriptTime};
 pub(crate) use database::Database;
 pub(crate) use name::{database_of, namespace_of};

@@ -7,13 +7,16 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use pentad_server::Guest;
+use pentad_server::{Gateway, Guest};
 
 use super::mailbox::Mailbox;
 use crate::databases::database_of;
-use crate::pattern::{matches, prefix};
+use crate::pattern::{matches, matching, prefix};
 use crate::reply::Reply;
 use crate::server::locked;
+
+/// The memory of a message in one mailbox, without the parts that all receivers share.
+const ENVELOPE_BYTES: usize = 5 * size_of::<Reply>();
 
 /// A message on a channel.
 #[derive(Clone, prost::Message)]
@@ -45,13 +48,19 @@ pub(crate) struct Subscription {
 /// Subscriptions by channel or pattern, and by connection id.
 type Table = HashMap<Bytes, HashMap<u64, Subscription>>;
 
-/// The table of channels, and the table of patterns.
-#[derive(Default)]
-pub(crate) struct Channels(Mutex<[Table; 2]>);
+pub(crate) struct Channels {
+    /// The table of channels, and the table of patterns. No pattern is matched under this lock.
+    tables: Mutex<[Table; 2]>,
+    gateway: Gateway,
+}
 
 impl Channels {
+    pub(crate) fn new(gateway: Gateway) -> Self {
+        Self { tables: Mutex::default(), gateway }
+    }
+
     pub(crate) fn add(&self, is_pattern: bool, name: Bytes, connection: u64, subscription: Subscription) {
-        locked(&self.0)[usize::from(is_pattern)]
+        locked(&self.tables)[usize::from(is_pattern)]
             .entry(name)
             .or_default()
             .entry(connection)
@@ -59,7 +68,7 @@ impl Channels {
     }
 
     pub(crate) fn remove(&self, is_pattern: bool, name: &[u8], connection: u64) {
-        let table = &mut locked(&self.0)[usize::from(is_pattern)];
+        let table = &mut locked(&self.tables)[usize::from(is_pattern)];
         if let Some(subscriptions) = table.get_mut(name) {
             subscriptions.remove(&connection);
             if subscriptions.is_empty() {
@@ -70,16 +79,19 @@ impl Channels {
 
     /// The subscribed channels or patterns that match `filter`.
     pub(crate) fn list(&self, are_patterns: bool, filter: &[u8]) -> Vec<Bytes> {
-        locked(&self.0)[usize::from(are_patterns)]
-            .keys()
-            .filter(|name| matches(filter, name))
-            .cloned()
-            .collect()
+        self.select(are_patterns, filter.len(), |name| matches(filter, name))
+    }
+
+    /// The channels or patterns that pass a match with a text of `other_bytes`.
+    fn select(&self, are_patterns: bool, other_bytes: usize, passes: impl Fn(&Bytes) -> bool) -> Vec<Bytes> {
+        let mut names = Vec::from_iter(locked(&self.tables)[usize::from(are_patterns)].keys().cloned());
+        matching(names.iter().map(Bytes::len).sum(), other_bytes, || names.retain(passes));
+        names
     }
 
     /// The number of subscribers of a channel, without patterns.
     pub(crate) fn subscribers(&self, channel: &[u8]) -> u64 {
-        locked(&self.0)[0].get(channel).map_or(0, |subscriptions| subscriptions.len() as u64)
+        locked(&self.tables)[0].get(channel).map_or(0, |subscriptions| subscriptions.len() as u64)
     }
 
     /// Delivers a published message, and returns the number of its receivers.
@@ -97,13 +109,21 @@ impl Channels {
     }
 
     fn deliver(&self, Message { namespace, channel, payload }: &Message, key: &[u8], sequence: u64) -> u64 {
-        let [names, patterns] = &*locked(&self.0);
+        let matched = self.select(true, channel.len(), |pattern| matches(pattern, channel));
+        let [names, patterns] = &*locked(&self.tables);
         let by_name = names.get(channel).map(|subscriptions| (None, subscriptions));
-        let by_pattern = patterns.iter().filter(|(pattern, _)| matches(pattern, channel));
+        let by_pattern = matched.iter().filter_map(|pattern| Some((Some(pattern), patterns.get(pattern)?)));
+        let all = by_name.into_iter().chain(by_pattern);
+        let count: usize = all.clone().map(|(_, subscriptions)| subscriptions.len()).sum();
+        if count == 0 {
+            return 0;
+        }
+        // The budget counts the message until its last receiver has sent it.
+        let mut memory = self.gateway.reservation_of_server();
+        memory.set(channel.len() + payload.len() + count * ENVELOPE_BYTES);
+        let payload = &memory.attach(payload.clone());
         let mut receivers = 0;
-        for (pattern, subscriptions) in
-            by_name.into_iter().chain(by_pattern.map(|(name, all)| (Some(name), all)))
-        {
+        for (pattern, subscriptions) in all {
             let kind = Bytes::from(if pattern.is_some() { "pmessage" } else { "message" });
             let parts = [Some(&kind), pattern, Some(channel), Some(payload)];
             for Subscription { caller, mailbox, .. } in
@@ -126,13 +146,13 @@ impl Channels {
 
     /// The last commit before the oldest subscription to notifications of a namespace, or of any namespace.
     pub(super) fn wanted_after(&self, namespace: Option<&str>) -> Option<u64> {
-        about(&locked(&self.0), namespace).map(|subscription| subscription.after).min()
+        about(&locked(&self.tables), namespace).map(|subscription| subscription.after).min()
     }
 
     /// Disconnects the subscribers to the notifications of a namespace, or all subscribers.
     pub(crate) fn disconnect(&self, namespace: Option<&str>, why: &str) {
         let (tables, close) =
-            (locked(&self.0), |subscription: &Subscription| subscription.mailbox.close(why));
+            (locked(&self.tables), |subscription: &Subscription| subscription.mailbox.close(why));
         match namespace {
             Some(_) => about(&tables, namespace).for_each(close),
             None => tables.iter().flat_map(Table::values).flat_map(HashMap::values).for_each(close),

@@ -2,54 +2,61 @@
 //!
 //! Invariant: a mailbox that has lost a message takes no further one, and its connection ends.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use pentad_server::accounts::{Account, Reservation};
 use tokio::sync::Notify;
 
 use crate::reply::Reply;
 use crate::server::locked;
 
 /// A subscriber that lags by more bytes is disconnected. Redis has the same default.
-const BYTES_MAX: u64 = 32 << 20;
+const BYTES_MAX: usize = 32 << 20;
+/// The same while the memory budget is used up.
+const SHORTAGE_BYTES_MAX: usize = 1 << 20;
 
-#[derive(Default)]
 pub(crate) struct Mailbox {
-    state: Mutex<State>,
+    account: Arc<Account>,
+    unread: Mutex<Option<Unread>>,
     /// Notified after each message.
     pub(crate) filled: Notify,
-    /// Notified when the connection has to end.
-    pub(crate) closed: Notify,
 }
 
-#[derive(Default)]
-struct State {
-    messages: Vec<Reply>,
-    bytes: u64,
-    is_closed: bool,
+pub(crate) struct Unread {
+    pub(crate) messages: Vec<Reply>,
+    memory: Reservation,
 }
 
 impl Mailbox {
+    pub(crate) fn new(account: &Arc<Account>) -> Self {
+        Self { account: Arc::clone(account), unread: Mutex::default(), filled: Notify::new() }
+    }
+
+    /// Adds a message that the budget counts already.
     pub(super) fn add(&self, message: Reply) {
-        let mut state = locked(&self.state);
-        if state.is_closed || state.bytes > BYTES_MAX {
-            drop(state);
+        let mut unread = locked(&self.unread);
+        let Unread { messages, memory } = unread.get_or_insert_with(|| Unread {
+            messages: Vec::new(),
+            memory: self.account.shared_reservation(),
+        });
+        let bytes_max = if self.account.lacks_memory() { SHORTAGE_BYTES_MAX } else { BYTES_MAX };
+        if self.account.is_closed() || memory.bytes() > bytes_max {
             return self.close("it reads its messages too slowly");
         }
-        state.bytes += message.bytes();
-        state.messages.push(message);
+        memory.set(memory.bytes() + message.bytes());
+        messages.push(message);
         self.filled.notify_one();
     }
 
-    pub(crate) fn take(&self) -> Vec<Reply> {
-        let mut state = locked(&self.state);
-        state.bytes = 0;
-        std::mem::take(&mut state.messages)
+    pub(crate) fn take(&self) -> Option<Unread> {
+        locked(&self.unread).take()
     }
 
     pub(super) fn close(&self, why: &str) {
-        if !std::mem::replace(&mut locked(&self.state).is_closed, true) {
-            tracing::warn!(why, "a Redis subscriber is disconnected");
-            self.closed.notify_one();
+        if !self.account.is_closed() {
+            let from = self.account.peer().map(tracing::field::display);
+            tracing::warn!(why, from, "a Redis subscriber is disconnected");
+            self.account.close();
         }
     }
 }

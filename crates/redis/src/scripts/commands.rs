@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::cache::{Script, digest_of};
 use crate::arguments::{integer, is, shown};
-use crate::databases::Attempt;
+use crate::databases::{Attempt, ScriptTime};
 use crate::invocation::Invocation;
 use crate::peers::Request;
 use crate::refusal::{Outcome, Refusal, wrong};
@@ -36,7 +36,12 @@ pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
     } else {
         load(&arguments[0], attempt).await?
     };
-    context.interpreter.run(script, Some((invocation.clone(), key_count)), attempt).await
+    let interpreter = if attempt.script_time == ScriptTime::Full {
+        &context.slow_interpreter
+    } else {
+        &context.interpreter
+    };
+    interpreter.run(script, Some((invocation.clone(), key_count)), attempt).await
 }
 
 async fn manage(verb: &[u8], arguments: &[Bytes], attempt: &mut Attempt) -> Outcome {

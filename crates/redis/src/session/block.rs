@@ -10,10 +10,11 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::{Consistency, ErrorKind, Lookup, Result};
 
-use super::Session;
-use crate::batcher::{BLOCK_BYTES_MAX, Job, Step, Watched};
+use super::{Session, entry_bytes};
+use crate::batcher::{Step, Watched, block_bytes_max};
 use crate::commands::Access;
 use crate::invocation::Invocation;
+use crate::link::Link;
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
 
@@ -25,7 +26,7 @@ pub(super) struct Block {
     on_keys: Vec<Invocation>,
     /// One item for each command; `None` stands for the next one of `on_keys`.
     order: Vec<Option<Invocation>>,
-    bytes: u64,
+    pub(super) bytes: usize,
     is_broken: bool,
 }
 
@@ -61,10 +62,11 @@ impl Session {
         };
         let block = self.block.as_mut().expect("only a block queues commands");
         block.namespace = namespace;
-        block.bytes += invocation.bytes();
-        if block.bytes > BLOCK_BYTES_MAX {
-            return wrong(format!("a MULTI block has more than {BLOCK_BYTES_MAX} bytes"));
+        let bytes_max = block_bytes_max(self.gateway.account());
+        if block.bytes + invocation.bytes() > bytes_max {
+            return wrong(format!("a MULTI block has more than {bytes_max} bytes"));
         }
+        block.bytes += invocation.bytes();
         if invocation.command.access == Access::Connection {
             block.order.push(Some(invocation));
         } else {
@@ -86,13 +88,19 @@ impl Session {
         if self.block.take().is_none() {
             return wrong("DISCARD without MULTI");
         }
-        self.watched.clear();
+        self.take_watched();
         Ok(Reply::OK)
     }
 
-    pub(super) async fn execute(&mut self) -> Outcome {
-        let Some(block) = self.block.take() else { return wrong("EXEC without MULTI") };
+    pub(super) fn take_watched(&mut self) -> Vec<Watched> {
         let watched = Vec::from_iter(std::mem::take(&mut self.watched).into_values());
+        self.entries_bytes -= watched.iter().map(|watched| entry_bytes(&watched.key)).sum::<usize>();
+        watched
+    }
+
+    pub(super) async fn execute(&mut self, link: &mut Link) -> Outcome {
+        let Some(block) = self.block.take() else { return wrong("EXEC without MULTI") };
+        let watched = self.take_watched();
         if block.is_broken {
             return Ok(Reply::Error(
                 "EXECABORT Transaction discarded because of previous errors.".to_owned(),
@@ -108,8 +116,8 @@ impl Session {
                 Err(error) => return Err(error.into()),
             }
         }
-        let job = Job::new(vec![Step::Block(block.on_keys, watched)]);
-        let mut on_keys = match self.batcher().answer(job).await.replies.remove(0) {
+        let steps = vec![Step::Block(block.on_keys, watched)];
+        let mut on_keys = match self.run_job(steps, link).await.replies.remove(0) {
             Reply::Array(replies) => replies.into_iter(),
             failure => return Ok(failure),
         };
@@ -137,7 +145,10 @@ impl Session {
             let version = info.map(|info| info.sequence);
             let (namespace, key) = (Arc::clone(&self.namespace), Bytes::copy_from_slice(key));
             let entry = self.watched.entry((Arc::clone(&namespace), key.clone()));
-            entry.or_insert(Watched { namespace, key, version, after: main.sequence() });
+            entry.or_insert_with(|| {
+                self.entries_bytes += entry_bytes(&key);
+                Watched { namespace, key, version, after: main.sequence() }
+            });
         }
         Ok(Reply::OK)
     }

@@ -9,10 +9,13 @@ use super::Session;
 use super::info::REDIS_VERSION;
 use crate::arguments::{integer, is, shown};
 use crate::commands::{Access, COMMANDS, Command, find, perform_stateless};
-use crate::databases::{database_of, namespace_of};
+use crate::databases::namespace_of;
 use crate::invocation::Invocation;
 use crate::refusal::{Refusal, text_of};
 use crate::reply::{Reply, Version};
+
+/// The most names in COMMAND INFO, whose reply is fifty times as large as its request.
+const DESCRIBED_MAX: usize = 1_024;
 
 impl Session {
     /// Executes a command. Subscriptions have a reply for each channel.
@@ -43,7 +46,7 @@ impl Session {
             "discard" => self.discard(),
             "watch" => self.watch(arguments).await,
             "unwatch" => {
-                self.watched.clear();
+                self.take_watched();
                 Ok(Reply::OK)
             }
             "quit" => {
@@ -52,10 +55,10 @@ impl Session {
             }
             "reset" => {
                 let (shared, mailbox) = (Arc::clone(&self.shared), Arc::clone(&self.mailbox));
-                *self = Self::new(shared, self.gateway.clone(), self.id, mailbox).await;
+                *self = Self::new(shared, self.gateway.clone(), mailbox).await;
                 Ok(Reply::Simple("RESET".into()))
             }
-            "client" => Ok(self.client(arguments)),
+            "client" => self.client(arguments),
             "command" => Ok(command(arguments)),
             "config" => Ok(config(arguments)),
             "info" => self.info(arguments).await,
@@ -150,30 +153,12 @@ impl Session {
         ])
     }
 
-    fn set_name(&mut self, name: &[u8]) -> Result<(), Reply> {
+    pub(super) fn set_name(&mut self, name: &[u8]) -> Result<(), Reply> {
         if !name.iter().all(u8::is_ascii_graphic) {
             return Err(Reply::error("Client names cannot contain spaces, newlines or special characters."));
         }
         self.name = Bytes::copy_from_slice(name);
         Ok(())
-    }
-
-    fn client(&mut self, arguments: &[Bytes]) -> Reply {
-        match arguments {
-            [verb] if is(verb, "ID") => Reply::count(self.id),
-            [verb] if is(verb, "GETNAME") => match self.name.is_empty() {
-                true => Reply::Null,
-                false => Reply::Bulk(self.name.clone()),
-            },
-            [verb, name] if is(verb, "SETNAME") => self.set_name(name).err().unwrap_or(Reply::OK),
-            [verb] if is(verb, "INFO") => {
-                let (name, database) = (String::from_utf8_lossy(&self.name), database_of(&self.namespace));
-                let version = if self.version == Version::Resp3 { 3 } else { 2 };
-                Reply::Verbatim(format!("id={} name={name} db={database} resp={version}\n", self.id))
-            }
-            // SETINFO: the names and versions of client libraries are ignored.
-            _ => Reply::OK,
-        }
     }
 }
 
@@ -185,6 +170,7 @@ fn command(arguments: &[Bytes]) -> Reply {
             Reply::Array(COMMANDS.iter().map(|command| Reply::text(command.name)).collect())
         }
         [verb] if is(verb, "INFO") => command(&[]),
+        [_, names @ ..] if names.len() > DESCRIBED_MAX => Reply::error("too many command names"),
         [verb, names @ ..] if is(verb, "INFO") => {
             Reply::Array(names.iter().map(|name| find(name).map_or(Reply::Null, description)).collect())
         }

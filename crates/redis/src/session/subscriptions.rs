@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_keyspace::{Consistency, Result};
 
-use super::Session;
+use super::{Session, entry_bytes};
 use crate::arguments::{is, shown};
 use crate::invocation::Invocation;
 use crate::peers::{Messages, Request};
@@ -28,7 +28,10 @@ impl Session {
             let subscription =
                 Subscription { caller: self.caller().clone(), mailbox: Arc::clone(&self.mailbox), after };
             self.shared.channels.add(are_patterns, name.clone(), self.id, subscription);
-            self.subscriptions.insert((are_patterns, name.clone()));
+            let is_new = self.subscriptions.insert((are_patterns, name.clone()));
+            if is_new {
+                self.entries_bytes += entry_bytes(&name);
+            }
             replies
                 .push(self.confirmation(if are_patterns { "psubscribe" } else { "subscribe" }, Some(name)));
         }
@@ -52,7 +55,10 @@ impl Session {
         }
         let remove = |name: Bytes| {
             self.shared.channels.remove(are_patterns, &name, self.id);
-            self.subscriptions.remove(&(are_patterns, name.clone()));
+            let existed = self.subscriptions.remove(&(are_patterns, name.clone()));
+            if existed {
+                self.entries_bytes -= entry_bytes(&name);
+            }
             self.confirmation(kind, Some(name))
         };
         names.into_iter().map(remove).collect()

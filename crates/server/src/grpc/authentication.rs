@@ -47,7 +47,7 @@ pub(super) async fn admit(
     access
         .check_scope(scope_of(head.uri.path()))
         .map_err(|failure| refuse(Code::PermissionDenied, failure))?;
-    Ok(Guest { service: Arc::clone(service), access })
+    Ok(Guest::admitted(service, access, &info.account))
 }
 
 /// The scope that a method always requires; `None` if any valid token may call it.

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the
-//!   [budget](super::call_budget). HTTP/2 flow control holds back the sender of further calls.
+//!   [budget](crate::accounts). HTTP/2 flow control holds back the sender of further calls.
 //! - Replies that are ready at the same time share a message of up to 1 MiB. One message at most waits
 //!   for the transport. Meanwhile no call starts and no read continues, so unread replies do not pile up.
 //! - Writes and turns continue even then, because other clients may wait for them.
@@ -11,9 +11,8 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -26,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::call_budget::{Reservation, StreamBudget};
+use crate::accounts::Reservation;
 use crate::host::spawn;
 
 /// Maximum number of calls in progress on one stream.
@@ -55,7 +54,7 @@ pub(super) trait Handler: Send {
 /// The stream of replies.
 pub(super) type Exchange = ReceiverStream<Result<Replies, Status>>;
 
-type Incoming = BoxStream<'static, Result<Calls, Status>>;
+type Incoming = BoxStream<'static, Result<(Calls, Reservation), Status>>;
 type Outgoing = mpsc::Sender<Result<Replies, Status>>;
 type Running = FuturesUnordered<BoxFuture<'static, Reply>>;
 
@@ -64,9 +63,6 @@ struct Work {
     handler: Box<dyn Handler>,
     /// `None` after the last message.
     incoming: Option<Incoming>,
-    budget: StreamBudget,
-    /// The last message, while it waits for budget.
-    entering: Option<Entering>,
     /// The remaining calls of the present message in reverse order, and the reservation that all of its calls
     /// share.
     waiting: Vec<Call>,
@@ -81,19 +77,12 @@ struct Work {
     end: Option<Status>,
 }
 
-struct Entering {
-    calls: Vec<Call>,
-    budget: Pin<Box<dyn Future<Output = Reservation> + Send>>,
-}
-
 /// Starts the task of a stream. Call this within a Tokio runtime.
-pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming, budget: StreamBudget) -> Exchange {
+pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming) -> Exchange {
     let (outgoing, replies) = mpsc::channel(1);
     let work = Work {
         handler,
         incoming: Some(incoming),
-        budget,
-        entering: None,
         waiting: Vec::new(),
         held: None,
         reads: Running::new(),
@@ -155,16 +144,10 @@ impl Work {
                 continue;
             }
             self.held = None;
-            if self.enter(context).is_pending() {
-                return;
-            }
-            if !self.waiting.is_empty() {
-                continue;
-            }
             let Some(incoming) = &mut self.incoming else { return };
             match incoming.poll_next_unpin(context) {
                 Poll::Pending => return,
-                Poll::Ready(Some(Ok(calls))) => self.take(calls),
+                Poll::Ready(Some(Ok((calls, held)))) => self.take(calls, held),
                 Poll::Ready(Some(Err(status))) => self.end(Some(status)),
                 Poll::Ready(None) => self.end(None),
             }
@@ -184,35 +167,13 @@ impl Work {
         }));
     }
 
-    /// Admits the waiting message if the budget allows it now.
-    fn enter(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if let Some(entering) = &mut self.entering {
-            let held = ready!(entering.budget.as_mut().poll(context));
-            let calls = std::mem::take(&mut entering.calls);
-            self.entering = None;
-            self.admit(calls, held);
-        }
-        Poll::Ready(())
-    }
-
-    fn take(&mut self, message: Calls) {
+    fn take(&mut self, message: Calls, held: Reservation) {
         if std::mem::take(&mut self.is_first)
             && let Err(failure) = self.handler.check(&message)
         {
             return self.end(Some(failure.into()));
         }
-        let bytes = message.encoded_len();
-        match self.budget.try_take(bytes) {
-            Some(held) => self.admit(message.calls, held),
-            None => {
-                let budget = Box::pin(self.budget.clone().take(bytes));
-                self.entering = Some(Entering { calls: message.calls, budget });
-            }
-        }
-    }
-
-    fn admit(&mut self, calls: Vec<Call>, held: Reservation) {
-        self.waiting = calls;
+        self.waiting = message.calls;
         self.waiting.reverse();
         self.held = Some(Arc::new(held));
     }

@@ -14,20 +14,21 @@ use pentad_client::wire::complete::{
     BatchRequest, BatchResponse, Call, Calls, CompareAndSwapRequest, Condition, Delete, DeleteRequest,
     DescribeRequest, DescribeResponse, ExtentRequest, ExtentResponse, GetMultiRequest, GetMultiResponse,
     GetRequest, GetResponse, Increment, IncrementRequest, NewestFirstRequest, NewestFirstResponse, Nothing,
-    Operation, Put, PutRequest, RangeRequest, RangeResponse, Reply, RequestId, WatchRequest, WatchResponse,
-    WatchWithinRequest, Write, WriteRequest, WriteResult, call, condition, operation, reply,
+    Operation, Put, PutRequest, RangeRequest, RangeResponse, Replies, Reply, RequestId, WatchRequest,
+    WatchResponse, WatchWithinRequest, Write, WriteRequest, WriteResult, call, condition, operation, reply,
 };
 use pentad_client::{Failure, FailureKind};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::call_budget::CallBudget;
-use super::exchange::{Exchange, Handler, exchange};
+use super::exchange::{Handler, exchange};
 use super::long_changes::fit_into_messages;
+use crate::accounts::{Extension, Messages, Priority};
 use crate::error::failure;
 use crate::guest::{Guest, HeldViews, ViewLimits};
 use crate::limits::Limits;
+use crate::telemetry::name_of;
 
 /// Maximum number of concurrent listings by age on a node. Each reads the whole log first, and needs 24 bytes
 /// of memory for every entry.
@@ -38,7 +39,6 @@ pub(super) struct KeysService {
     watches: Arc<Semaphore>,
     listings: Arc<Semaphore>,
     views: ViewLimits,
-    budget: CallBudget,
 }
 
 /// The client that the router has admitted.
@@ -65,6 +65,18 @@ impl Handler for Session {
     }
 
     fn call(&self, call: Call) -> BoxFuture<'static, Reply> {
+        let name = call.kind.as_ref().map_or("", name_of);
+        let account = Arc::clone(self.0.account());
+        let reply = self.answer(call);
+        Box::pin(async move {
+            let _call = account.begin_call(name, 1);
+            reply.await
+        })
+    }
+}
+
+impl Session {
+    fn answer(&self, call: Call) -> BoxFuture<'static, Reply> {
         // The unit tests play a node of the first release.
         #[cfg(test)]
         let call = Call { kind: call.kind.filter(|kind| !matches!(kind, call::Kind::View(_))), ..call };
@@ -86,29 +98,27 @@ impl Handler for Session {
 impl KeysService {
     pub(super) fn new(limits: Limits) -> Self {
         let [watches, listings] = [limits.watches, LISTINGS_MAX].map(Semaphore::new).map(Arc::new);
-        let (views, budget) = (ViewLimits::new(Arc::clone(&listings)), CallBudget::new(limits.call_bytes));
-        Self { watches_max: limits.watches, watches, listings, views, budget }
+        let views = ViewLimits::new(Arc::clone(&listings));
+        Self { watches_max: limits.watches, watches, listings, views }
     }
 
     fn session<T>(&self, request: &Request<T>) -> Box<Session> {
         Box::new(Session(Arc::new(guest_of(request)), HeldViews::new(self.views.clone())))
     }
 
-    /// Executes one call, within the time that its client waits.
-    async fn answer<T: Message>(
+    /// Executes a read, and reserves the memory for its response.
+    async fn read<T: Message + Clone, R: Message>(
         &self,
         request: Request<T>,
-        kind: impl FnOnce(T) -> call::Kind,
-    ) -> Result<reply::Kind, Status> {
-        let timeout_ms = timeout_ms(&request);
-        let _held = self.budget.take(request.get_ref().encoded_len()).await;
-        let guest = guest_of(&request);
-        let call = Call { number: 0, timeout_ms, kind: Some(kind(request.into_inner())) };
-        match guest.answer(call).await.kind {
-            Some(reply::Kind::Failure(failure)) => Err(failure.into()),
-            Some(reply) => Ok(reply),
-            None => Err(wrong_reply_kind()),
-        }
+        kind: fn(T) -> call::Kind,
+        response_of: fn(reply::Kind) -> Option<R>,
+    ) -> Result<Response<R>, Status> {
+        let (guest, timeout_ms) = (guest_of(&request), timeout_ms(&request));
+        let read = || async {
+            let reply = answer(&guest, kind(request.get_ref().clone()), timeout_ms).await?;
+            response_of(reply).map(Response::new).ok_or_else(wrong_reply_kind)
+        };
+        guest.account().read(read).await
     }
 
     async fn watch_in(
@@ -120,7 +130,7 @@ impl KeysService {
     ) -> Result<Response<Responses<WatchResponse>>, Status> {
         let permit = acquire_permit(&self.watches, "watches", self.watches_max)?;
         let stream = fit_into_messages(guest.watch(&namespace, request).await?, in_pieces);
-        Ok(respond(stream, permit))
+        Ok(respond(&guest, stream, permit))
     }
 
     async fn write<T: Message>(
@@ -128,7 +138,8 @@ impl KeysService {
         request: Request<T>,
         parts: impl FnOnce(T) -> WriteRequest,
     ) -> Result<Response<WriteResult>, Status> {
-        match self.answer(request, |request| call::Kind::Write(parts(request))).await? {
+        let (guest, timeout_ms) = (guest_of(&request), timeout_ms(&request));
+        match answer(&guest, call::Kind::Write(parts(request.into_inner())), timeout_ms).await? {
             reply::Kind::Write(result) => Ok(Response::new(result)),
             _ => Err(wrong_reply_kind()),
         }
@@ -140,23 +151,19 @@ impl Keys for KeysService {
     type WatchStream = Responses<WatchResponse>;
     type WatchWithinStream = Responses<WatchResponse>;
     type NewestFirstStream = Responses<NewestFirstResponse>;
-    type ExchangeStream = Exchange;
+    type ExchangeStream = Responses<Replies>;
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        match self.answer(request, call::Kind::Get).await? {
-            reply::Kind::Get(response) => Ok(Response::new(response)),
-            _ => Err(wrong_reply_kind()),
-        }
+        let response_of = |reply| if let reply::Kind::Get(it) = reply { Some(it) } else { None };
+        self.read(request, call::Kind::Get, response_of).await
     }
 
     async fn get_multi(
         &self,
         request: Request<GetMultiRequest>,
     ) -> Result<Response<GetMultiResponse>, Status> {
-        match self.answer(request, call::Kind::GetMulti).await? {
-            reply::Kind::GetMulti(response) => Ok(Response::new(response)),
-            _ => Err(wrong_reply_kind()),
-        }
+        let response_of = |reply| if let reply::Kind::GetMulti(it) = reply { Some(it) } else { None };
+        self.read(request, call::Kind::GetMulti, response_of).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteResult>, Status> {
@@ -197,20 +204,16 @@ impl Keys for KeysService {
     }
 
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        match self.answer(request, call::Kind::Range).await? {
-            reply::Kind::Range(response) => Ok(Response::new(response)),
-            _ => Err(wrong_reply_kind()),
-        }
+        let response_of = |reply| if let reply::Kind::Range(it) = reply { Some(it) } else { None };
+        self.read(request, call::Kind::Range, response_of).await
     }
 
     async fn describe(
         &self,
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
-        match self.answer(request, call::Kind::Describe).await? {
-            reply::Kind::Describe(response) => Ok(Response::new(response)),
-            _ => Err(wrong_reply_kind()),
-        }
+        let response_of = |reply| if let reply::Kind::Describe(it) = reply { Some(it) } else { None };
+        self.read(request, call::Kind::Describe, response_of).await
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
@@ -234,44 +237,57 @@ impl Keys for KeysService {
         let permit = acquire_permit(&self.listings, "listings by age", LISTINGS_MAX)?;
         let guest = guest_of(&request);
         let stream = guest.newest_first(request.into_inner()).await?;
-        Ok(respond(stream, permit))
+        Ok(respond(&guest, stream, permit))
     }
 
     async fn ask(&self, request: Request<Call>) -> Result<Response<Reply>, Status> {
-        let _held = self.budget.take(request.get_ref().encoded_len()).await;
         let waits_ms = timeout_ms(&request);
         let handler = self.session(&request);
         let mut call = request.into_inner();
         if call.timeout_ms == 0 {
             call.timeout_ms = waits_ms;
         }
-        let reply = handler.call(call).await;
+        let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
+        let reply = handler.answer(call).await;
         match reply.kind {
             Some(reply::Kind::Failure(failure)) => Err(failure.into()),
-            _ => Ok(Response::new(reply)),
+            _ => {
+                let mut memory = handler.0.account().reservation();
+                let reserved = memory.resize(reply.encoded_len()).await;
+                reserved.map_err(|failure| Failure { outcome_unknown: is_write, ..failure })?;
+                Ok(memory.cover(Response::new(reply)))
+            }
         }
     }
 
     async fn batch(&self, request: Request<BatchRequest>) -> Result<Response<BatchResponse>, Status> {
-        match self.answer(request, call::Kind::Batch).await? {
-            reply::Kind::Batch(response) => Ok(Response::new(response)),
-            _ => Err(wrong_reply_kind()),
-        }
+        let response_of = |reply| if let reply::Kind::Batch(it) = reply { Some(it) } else { None };
+        self.read(request, call::Kind::Batch, response_of).await
     }
 
     async fn extent(&self, request: Request<ExtentRequest>) -> Result<Response<ExtentResponse>, Status> {
-        match self.answer(request, call::Kind::Extent).await? {
-            reply::Kind::Extent(response) => Ok(Response::new(response)),
-            _ => Err(wrong_reply_kind()),
-        }
+        let response_of = |reply| if let reply::Kind::Extent(it) = reply { Some(it) } else { None };
+        self.read(request, call::Kind::Extent, response_of).await
     }
 
     async fn exchange(
         &self,
-        request: Request<Streaming<Calls>>,
+        mut request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let handler = self.session(&request);
-        Ok(Response::new(exchange(handler, request.into_inner().boxed(), self.budget.of_stream())))
+        let messages: Messages =
+            Extension::take(request.extensions_mut()).expect("the router reads this stream");
+        let replies = exchange(handler, messages.decoded().boxed());
+        Ok(guest_of(&request).account().stream(Priority::Urgent, replies.boxed()))
+    }
+}
+
+/// Executes one call, within the time that its client waits.
+async fn answer(guest: &Guest, kind: call::Kind, timeout_ms: u32) -> Result<reply::Kind, Status> {
+    match guest.answer(Call { number: 0, timeout_ms, kind: Some(kind) }).await.kind {
+        Some(reply::Kind::Failure(failure)) => Err(failure.into()),
+        Some(reply) => Ok(reply),
+        None => Err(wrong_reply_kind()),
     }
 }
 
@@ -290,14 +306,18 @@ fn acquire_permit(
 type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
 /// A stream that holds its permit.
-fn respond<T>(
+fn respond<T: Message + 'static>(
+    guest: &Guest,
     stream: impl Stream<Item = Result<T, Failure>> + Send + 'static,
     permit: OwnedSemaphorePermit,
 ) -> Response<Responses<T>> {
-    Response::new(Box::pin(stream.map(move |message| {
-        let _held = &permit;
-        Ok(message?)
-    })))
+    guest.account().stream(
+        Priority::Normal,
+        Box::pin(stream.map(move |message| {
+            let _held = &permit;
+            Ok(message?)
+        })),
+    )
 }
 
 fn operation(

@@ -6,14 +6,13 @@
 //! | `authentication` | checks the token of a request |
 //! | `certificates` | reloads certificates, and warns before they expire |
 //! | `keys` | the service `Keys` |
-//! | `exchange`, `call_budget` | its stream of calls, and the limit on their bytes |
+//! | `exchange` | its stream of calls |
 //! | `long_changes` | splits long changes of a watch into messages |
 //! | `cluster`, `backup` | the service `Cluster`, and its stream for backups |
 //! | `maintenance` | the service `Maintenance` |
 
 mod authentication;
 mod backup;
-mod call_budget;
 mod certificates;
 mod cluster;
 mod exchange;

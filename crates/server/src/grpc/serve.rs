@@ -25,6 +25,7 @@ use super::cluster::{ADMIN_BYTES_MAX, answer_cluster};
 use super::keys::KeysService;
 use super::maintenance::MaintenanceService;
 use crate::access::Service;
+use crate::accounts::{CONNECTION_WINDOW_BYTES, Extension, Messages, STREAM_WINDOW_BYTES};
 use crate::error::{Failure, FailureKind, Result, io_failure};
 use crate::host::spawn;
 use crate::transport::{ConnectionInfo, incoming, warn_of_few_descriptors};
@@ -38,7 +39,7 @@ pub(crate) fn serve(service: &Arc<Service>, listener: TcpListener) -> Result<()>
         tokio::net::TcpListener::from_std(listener).map_err(|error| io_failure("serve", &error))?;
     let (host, limits) = (Arc::clone(&service.host), service.host.limits);
     warn_of_few_descriptors(limits.connections);
-    let connections = incoming(listener, limits.connections, host.peers.credentials.clone(), &host.telemetry);
+    let connections = incoming(listener, limits, host.peers.credentials.clone(), &host.accounts);
     if let Some(credentials) = host.peers.credentials.clone() {
         certificates::keep(Arc::clone(&host), credentials);
     }
@@ -62,8 +63,8 @@ pub(crate) fn serve(service: &Arc<Service>, listener: TcpListener) -> Result<()>
         .concurrency_limit_per_connection(usize::try_from(limits.streams).unwrap_or(usize::MAX))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_max_pending_accept_reset_streams(Some(64))
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(8 << 20)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .http2_keepalive_timeout(Some(Duration::from_secs(10)));
     spawn(async move {
@@ -88,7 +89,7 @@ struct Router {
 
 impl Router {
     async fn answer(mut self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let (mut head, body) = request.into_parts();
+        let (mut head, mut body) = request.into_parts();
         let info =
             head.extensions.remove::<ConnectionInfo>().ok_or_else(|| Status::internal("no connection"))?;
         if head.uri.path().starts_with("/pentad.v1.Peer/") {
@@ -104,8 +105,19 @@ impl Router {
             }
             head.extensions.insert(guest);
         }
-        let Ok(response) = self.routes.call(Request::from_parts(head, body)).await;
-        Ok(response)
+        let account = &info.account;
+        if head.uri.path() == "/pentad.v1.Keys/Exchange" {
+            Extension::put(
+                &mut head.extensions,
+                Messages::new(Arc::clone(account), std::mem::take(&mut body)),
+            );
+        }
+        let refuse =
+            |_: &_| async { Err(Status::out_of_range("the request is too long for this service")) }.boxed();
+        let Ok(response) = account
+            .serve_grpc(Request::from_parts(head, body), refuse, |request| self.routes.call(request))
+            .await;
+        Ok(account.send(response))
     }
 }
 

@@ -194,7 +194,7 @@ impl Caller for Guest {
 
 /// Yields now and then, in a way that suits every executor. Otherwise a loop of reads that never wait would starve
 /// the other tasks of its thread.
-async fn yield_periodically() {
+pub(super) async fn yield_periodically() {
     thread_local! {
         static READS: Cell<u32> = const { Cell::new(0) };
     }

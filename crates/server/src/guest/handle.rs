@@ -13,6 +13,7 @@ use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
 
 use super::keyspace::GuestKeyspace;
 use crate::access::{Access, Service};
+use crate::accounts::Account;
 use crate::backend::Backend;
 use crate::host::Host;
 
@@ -21,6 +22,8 @@ use crate::host::Host;
 pub struct Guest {
     pub(crate) service: Arc<Service>,
     pub(crate) access: Access,
+    /// The connection of the client; `None` inside the process.
+    pub(crate) account: Option<Arc<Account>>,
 }
 
 impl std::fmt::Debug for Guest {
@@ -33,11 +36,30 @@ impl Guest {
     /// A client that may do everything.
     #[doc(hidden)]
     pub fn owner(host: Arc<Host>, backend: Arc<dyn Backend>) -> Self {
-        Self { service: Service::new(host, backend), access: Access::Full }
+        Self { service: Service::new(host, backend), access: Access::Full, account: None }
+    }
+
+    /// The client of a connection, which counts as authenticated from now on.
+    pub(crate) fn admitted(service: &Arc<Service>, access: Access, account: &Arc<Account>) -> Self {
+        account.authenticate(access.id());
+        Self { service: Arc::clone(service), access, account: Some(Arc::clone(account)) }
+    }
+
+    /// The account that pays for the memory of this client.
+    #[doc(hidden)]
+    pub fn account(&self) -> &Arc<Account> {
+        self.account.as_ref().unwrap_or(&self.service.host.own_account)
+    }
+
+    /// The connections of all ports, for a token with the scope `admin`.
+    #[doc(hidden)]
+    pub fn connections(&self) -> pentad_keyspace::Result<Vec<Arc<Account>>> {
+        self.access.check_scope(Some(Scope::Admin))?;
+        Ok(self.service.host.accounts.list())
     }
 
     pub(super) fn with_access(&self, access: Access) -> Self {
-        Self { service: Arc::clone(&self.service), access }
+        Self { service: Arc::clone(&self.service), access, account: self.account.clone() }
     }
 
     /// The id of the client's token or certificate; empty for full access. Equal ids have equal rights.

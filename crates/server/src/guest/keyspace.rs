@@ -19,6 +19,7 @@ use pentad_keyspace::{
 };
 
 use super::handle::Guest;
+use super::many::LOCAL_STEP;
 use super::view::{GuestView, ROWS_PER_CHECK};
 use super::watch::GuestWatch;
 
@@ -88,8 +89,13 @@ impl Keyspace for GuestKeyspace {
 
     async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         let lookups = self.guest.admit_values(&self.name, lookups)?;
-        let values =
-            async { self.source(consistency).await?.get_many(&lookups, Consistency::Eventual).await };
+        let values = async {
+            let source = self.source(consistency).await?;
+            if self.guest.account.is_none() || lookups.len() <= LOCAL_STEP {
+                return source.get_many(&lookups, Consistency::Eventual).await;
+            }
+            self.guest.read_many(&*source.view(At::Now(Consistency::Eventual)).await?, &lookups).await
+        };
         self.guest.measured(call::Kind::GetMulti(Default::default()), values).await
     }
 

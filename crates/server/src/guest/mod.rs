@@ -6,6 +6,7 @@
 //! | `calls` | checks and executes the calls of the wire protocol |
 //! | `rights` | checks the other reads in the same way |
 //! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
+//! | `many` | reads many values within the memory budget |
 //! | `held_views`, `cursor` | the views that the server holds for a remote client, and the reads on them |
 
 mod calls;
@@ -13,6 +14,7 @@ mod cursor;
 mod handle;
 mod held_views;
 mod keyspace;
+mod many;
 mod rights;
 #[cfg(test)]
 mod tests;

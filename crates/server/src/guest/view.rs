@@ -161,7 +161,7 @@ impl View for GuestView {
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
         let lookups = self.guest.admit_values(&self.name, lookups)?;
-        self.current()?.view.get_many(&lookups).await
+        self.guest.read_many(&*self.current()?.view, &lookups).await
     }
 
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {

@@ -16,8 +16,18 @@ pub(super) fn text(Service { host, backend, .. }: &Service) -> String {
     refusals(&mut out, host);
     certificates(&mut out, host);
     let telemetry = &host.telemetry;
-    let connections = telemetry.connections.count();
+    let connections = host.accounts.count();
     out.gauge("pentad_connections", "Open connections of clients and other nodes.", connections);
+    out.gauge(
+        "pentad_call_bytes",
+        "Used bytes of the budget for requests and replies.",
+        host.accounts.used_bytes(),
+    );
+    out.counter(
+        "pentad_slow_calls_total",
+        "Client calls that took a second or more.",
+        host.accounts.slow_calls(),
+    );
     out.gauge("pentad_watches", "Open change streams of clients.", telemetry.watches.count());
     let source = backend.current();
     let is_member = source.is_ok() || backend.status().is_member;
@@ -51,7 +61,7 @@ fn refusals(out: &mut Exposition, host: &Host) {
     for (name, help, reasons) in [
         (
             "pentad_clients_refused_total",
-            "Requests that were refused for their token, by reason.",
+            "Requests that were refused for their token or their size, by reason.",
             &Reason::OF_CLIENTS[..],
         ),
         (

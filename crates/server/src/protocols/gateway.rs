@@ -14,14 +14,18 @@ use pentad_client::security::{CLIENT_PROTOCOL, Identity};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::access::{Access, NO_TOKEN, Service};
+use crate::accounts::{Account, Reservation};
 use crate::guest::Guest;
 use crate::telemetry::{Process, Reason};
-use crate::transport::Transport;
+use crate::transport::{Socket, Transport};
 
 /// A protocol that a node speaks beside its own.
 pub trait Protocol: Send + Sync + 'static {
     /// The answer to a client without TLS, where the node takes encrypted connections only.
     const PLAIN_REFUSAL: &'static [u8];
+
+    /// The name of the protocol in the log and in the list of clients.
+    const NAME: &'static str = "other";
 
     /// Serves one connection until it ends.
     fn serve(&self, connection: Connection, gateway: Gateway) -> impl Future<Output = ()> + Send;
@@ -42,7 +46,7 @@ pub struct Connection {
 impl Connection {
     /// Whether the client has chosen HTTP/2 in its TLS handshake.
     pub fn is_http2(&self) -> bool {
-        matches!(&self.stream, Transport::Encrypted(stream) if stream.get_ref().1.alpn_protocol() == Some(CLIENT_PROTOCOL))
+        matches!(&self.stream.socket, Socket::Encrypted(stream) if stream.get_ref().1.alpn_protocol() == Some(CLIENT_PROTOCOL))
     }
 
     /// The address of the client.
@@ -89,8 +93,8 @@ impl std::fmt::Debug for Connection {
 #[derive(Clone)]
 pub struct Gateway {
     pub(super) service: Arc<Service>,
-    /// The client of the connection; `None` for the work of the protocol itself.
-    pub(super) peer: Option<SocketAddr>,
+    /// The account of the connection, or the server's own for the work of the protocol.
+    pub(super) account: Arc<Account>,
     pub(super) identity: Option<Arc<Identity>>,
     pub(super) address: Arc<str>,
 }
@@ -149,11 +153,18 @@ impl Gateway {
 
     /// A client that may do everything, for the work of the protocol itself.
     pub fn trusted(&self) -> Guest {
-        self.client_with(Access::Full)
+        Guest { service: Arc::clone(&self.service), access: Access::Full, account: None }
     }
 
-    fn client_with(&self, access: Access) -> Guest {
-        Guest { service: Arc::clone(&self.service), access }
+    #[doc(hidden)]
+    pub fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    /// An empty reservation for memory that belongs to no single connection.
+    #[doc(hidden)]
+    pub fn reservation_of_server(&self) -> Reservation {
+        self.service.host.own_account.reservation()
     }
 
     /// Admits a client with this token, or else with the certificate of its connection.
@@ -162,19 +173,21 @@ impl Gateway {
     ///
     /// The token is missing, unknown, revoked or expired.
     pub async fn admit(&self, token: Option<&str>) -> Result<Guest, Failure> {
-        Ok(self.client_with(
-            self.service.access(token, self.identity.as_deref(), self.is_encrypted(), self.peer).await?,
-        ))
+        let access = self
+            .service
+            .access(token, self.identity.as_deref(), self.is_encrypted(), self.account.peer())
+            .await?;
+        Ok(Guest::admitted(&self.service, access, &self.account))
     }
 
     /// Counts and logs a request that the protocol has refused itself, because no token came before it.
     /// Refusals by [`Gateway::admit`] and by a [`Guest`] need no report.
     pub fn report_missing_token(&self) {
-        self.service.host.telemetry.refusals.record(Reason::NoToken, self.peer, NO_TOKEN);
+        self.service.host.telemetry.refusals.record(Reason::NoToken, self.account.peer(), NO_TOKEN);
     }
 
     /// Counts and logs a connection that the protocol closes because its client speaks another one.
     pub fn report_wrong_protocol(&self, why: &str) {
-        self.service.host.telemetry.refusals.record(Reason::WrongProtocol, self.peer, why);
+        self.service.host.telemetry.refusals.record(Reason::WrongProtocol, self.account.peer(), why);
     }
 }

@@ -10,7 +10,7 @@ use super::{Connection, Gateway, Protocol};
 use crate::access::Service;
 use crate::error::{Result, io_failure};
 use crate::host::spawn;
-use crate::transport::{Accepted, Handshakes, Listener, Purpose, Transport, listen_on};
+use crate::transport::{Accepted, Handshakes, Listener, Purpose, Socket, Transport, is_certified, listen_on};
 
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -25,7 +25,8 @@ pub(crate) fn serve(service: Arc<Service>, address: &str, protocol: impl Protoco
     let named = if bound.ip().is_unspecified() { &own } else { address };
     let host = named.rsplit_once(':').map_or("localhost", |(host, _)| host);
     let address = format!("{host}:{}", bound.port()).into();
-    let (protocol, gateway) = (Arc::new(protocol), Gateway { service, peer: None, identity: None, address });
+    let account = Arc::clone(&service.host.own_account);
+    let (protocol, gateway) = (Arc::new(protocol), Gateway { service, account, identity: None, address });
     spawn(accept(listener, Arc::clone(&protocol), gateway.clone()));
     spawn(async move { protocol.work(gateway).await });
     Ok(bound)
@@ -42,15 +43,23 @@ async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: G
     let permits = [(Purpose::Clients, gateway.service.host.limits.connections)];
     let mut listener = Listener::new(listener, &permits, Arc::clone(refusals));
     loop {
-        let Accepted { stream, peer, permit, .. } = listener.accept().await;
-        let open = gateway.service.host.telemetry.connections.one();
+        let Accepted { stream, peer, local, permit, .. } = listener.accept().await;
+        let registration = gateway.service.host.accounts.register(P::NAME, peer, local);
+        let account = Arc::clone(&registration.0);
         let (protocol, handshakes) = (Arc::clone(&protocol), handshakes.clone());
-        let mut gateway = Gateway { peer: Some(peer), ..gateway.clone() };
+        let mut gateway = Gateway { account: Arc::clone(&account), ..gateway.clone() };
         spawn(async move {
-            if let Some(stream) = encrypted(stream, handshakes, &mut gateway).await {
-                protocol.serve(Connection { stream, peer }, gateway).await;
+            let Some(socket) = encrypted(stream, handshakes, &mut gateway).await else { return };
+            if gateway.needs_token() && !is_certified(gateway.identity.as_deref()) {
+                account.require_authentication();
             }
-            drop((permit, open));
+            let connection = Connection { stream: Transport { socket, registration }, peer };
+            tokio::select! {
+                biased;
+                () = protocol.serve(connection, gateway) => {}
+                () = account.closed() => {}
+            }
+            drop(permit);
         });
     }
 }
@@ -59,9 +68,9 @@ async fn encrypted(
     stream: TcpStream,
     handshakes: Option<Arc<Handshakes>>,
     gateway: &mut Gateway,
-) -> Option<Transport> {
-    let Some(handshakes) = handshakes else { return Some(Transport::Plain(stream)) };
+) -> Option<Socket> {
+    let Some(handshakes) = handshakes else { return Some(Socket::Plain(stream)) };
     let (stream, _) = tokio::time::timeout(HANDSHAKE_MAX, handshakes.greet(stream)).await.ok()??;
     gateway.identity = handshakes.identify(&stream);
-    Some(Transport::Encrypted(Box::new(stream)))
+    Some(Socket::Encrypted(Box::new(stream)))
 }

@@ -86,8 +86,14 @@ fn failure_name(number: usize) -> String {
 }
 
 fn number_of(call: &call::Kind) -> usize {
+    let name = name_of(call);
+    CALLS.iter().position(|call| *call == name).unwrap_or(0)
+}
+
+/// The name of a call in metrics and in the log.
+pub(crate) fn name_of(call: &call::Kind) -> &'static str {
     use within_request::Kind as Within;
-    let name = match call {
+    match call {
         call::Kind::Get(_) => "get",
         call::Kind::GetMulti(_) => "get_multi",
         call::Kind::Range(_) => "range",
@@ -107,8 +113,7 @@ fn number_of(call: &call::Kind) -> usize {
             Some(Within::Extent(_)) => "extent",
             Some(Within::Batch(_)) => "batch",
         },
-    };
-    CALLS.iter().position(|call| *call == name).unwrap_or(0)
+    }
 }
 
 #[cfg(test)]

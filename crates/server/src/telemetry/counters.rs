@@ -19,13 +19,11 @@ pub struct Telemetry {
     pub(crate) refusals: Arc<Refusals>,
     /// Why clients refuse the certificate of this node, as of the last check.
     pub(crate) certificate_fault: ArcSwapOption<String>,
-    /// Open connections of clients and other nodes.
-    pub(crate) connections: Open,
     /// Open change streams of clients.
     pub(crate) watches: Open,
 }
 
-/// The number of open things of one kind, such as connections.
+/// The number of open things of one kind, such as watches.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Open(Arc<AtomicU64>);
 

@@ -10,7 +10,7 @@
 //! | `recent` | rates and percentiles of the last minute |
 //! | `process` | memory, processor time and open files of the process |
 //! | `exposition` | the text format of Prometheus |
-//! | `counters` | combines all of the above, and counts open connections and change streams |
+//! | `counters` | combines all of the above, and counts open change streams |
 
 mod calls;
 mod counters;
@@ -22,7 +22,7 @@ mod recent;
 mod refusals;
 mod warnings;
 
-pub(crate) use calls::{CALLS, Timer};
+pub(crate) use calls::{CALLS, Timer, name_of};
 pub(crate) use counters::OpenGuard;
 pub use counters::Telemetry;
 pub use durations::{Counted, Durations};

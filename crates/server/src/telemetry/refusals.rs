@@ -19,6 +19,8 @@ pub(crate) enum Reason {
     /// The token lacks a scope, or does not cover a key.
     NotPermitted,
     RateLimit,
+    /// The budget has no room for the call.
+    Memory,
     ConnectionLimit,
     /// The process has too few file descriptors left.
     Descriptors,
@@ -26,15 +28,26 @@ pub(crate) enum Reason {
     Handshake,
     NotEncrypted,
     WrongProtocol,
+    /// The client showed no valid token in time.
+    Unauthenticated,
+    /// The client stalled with memory that others needed.
+    Stalled,
 }
 
 impl Reason {
     /// The reasons for refusing the request of a client.
-    pub(crate) const OF_CLIENTS: [Self; 4] =
-        [Self::NoToken, Self::InvalidToken, Self::NotPermitted, Self::RateLimit];
+    pub(crate) const OF_CLIENTS: [Self; 5] =
+        [Self::NoToken, Self::InvalidToken, Self::NotPermitted, Self::RateLimit, Self::Memory];
     /// The reasons for closing a connection.
-    pub(crate) const OF_CONNECTIONS: [Self; 5] =
-        [Self::ConnectionLimit, Self::Descriptors, Self::Handshake, Self::NotEncrypted, Self::WrongProtocol];
+    pub(crate) const OF_CONNECTIONS: [Self; 7] = [
+        Self::ConnectionLimit,
+        Self::Descriptors,
+        Self::Handshake,
+        Self::NotEncrypted,
+        Self::WrongProtocol,
+        Self::Unauthenticated,
+        Self::Stalled,
+    ];
 
     /// The name in metrics and in the log.
     pub(crate) fn label(self) -> &'static str {
@@ -48,6 +61,9 @@ impl Reason {
             Self::Handshake => "handshake",
             Self::NotEncrypted => "not_encrypted",
             Self::WrongProtocol => "wrong_protocol",
+            Self::Memory => "memory",
+            Self::Unauthenticated => "unauthenticated",
+            Self::Stalled => "stalled",
         }
     }
 }

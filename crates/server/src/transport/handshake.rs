@@ -123,6 +123,11 @@ impl Handshakes {
     }
 }
 
+/// Whether the peer has presented a valid certificate, and so needs no token to stay connected.
+pub(crate) fn is_certified(identity: Option<&Identity>) -> bool {
+    matches!(identity, Some(Identity::Node | Identity::Client(_)))
+}
+
 /// Sends the reason for the refusal to a client without TLS.
 async fn refuse_plain(mut stream: TcpStream, refusal: &[u8]) -> io::Result<()> {
     stream.write_all(refusal).await?;

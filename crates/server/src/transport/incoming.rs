@@ -24,10 +24,11 @@ use tokio::time::Sleep;
 use tonic::Status;
 use tonic::transport::server::Connected;
 
-use super::handshake::{Handshakes, Side};
+use super::handshake::{Handshakes, Side, is_certified};
 use super::listener::{Accepted, Listener, Purpose};
-use super::stream::Transport;
-use crate::telemetry::{OpenGuard, Telemetry};
+use super::stream::{Socket, Transport};
+use crate::accounts::{Account, Accounts};
+use crate::limits::Limits;
 
 /// Additional connections for other nodes only: several for each, including old ones that are not closed yet.
 const NODES_MAX: usize = 64;
@@ -36,34 +37,35 @@ const SILENT_MAX: Duration = Duration::from_secs(5);
 /// The length of the HTTP/2 connection preface.
 const PREFACE_BYTES: usize = 24;
 
-/// Accepts connections on `listener`: up to `connections_max`, and some more for other nodes. Closes all
+/// Accepts connections on `listener`: up to the limit, and some more for other nodes. Closes all
 /// others immediately.
 pub(crate) fn incoming(
     listener: TcpListener,
-    connections_max: usize,
+    limits: Limits,
     credentials: Option<Arc<Credentials>>,
-    telemetry: &Telemetry,
+    accounts: &Arc<Accounts>,
 ) -> Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>> {
-    let permits = [(Purpose::Clients, connections_max), (Purpose::Nodes, NODES_MAX)];
-    let listener = Listener::new(listener, &permits, Arc::clone(&telemetry.refusals));
+    let permits = [(Purpose::Clients, limits.connections), (Purpose::Nodes, NODES_MAX)];
+    let listener = Listener::new(listener, &permits, Arc::clone(&accounts.refusals));
     let accepted =
         stream::unfold(listener, |mut listener| async move { Some((listener.accept().await, listener)) });
-    let open = telemetry.connections.clone();
-    let accepted = accepted.map(move |accepted| Connection::new(accepted, open.one()));
+    let registry = Arc::clone(accounts);
+    let accepted = accepted.map(move |accepted| Connection::new(accepted, &registry));
     let Some(credentials) = credentials else { return accepted.map(Ok).boxed() };
-    let handshakes = Arc::new(Handshakes::new(credentials, Arc::clone(&telemetry.refusals)));
+    let handshakes = Arc::new(Handshakes::new(credentials, Arc::clone(&accounts.refusals)));
     // A task for each handshake, so that none delays another. There are never more handshakes than
     // connections.
     let encrypted = accepted.map(move |connection| {
         let handshakes = Arc::clone(&handshakes);
-        async move { tokio::spawn(connection.encrypt(handshakes)).await.map_err(io::Error::other) }
+        async move {
+            tokio::spawn(connection.encrypt(handshakes, limits.asks_for_tokens))
+                .await
+                .map_err(io::Error::other)
+        }
     });
-    let encrypted = encrypted.buffer_unordered(connections_max.saturating_add(NODES_MAX));
+    let encrypted = encrypted.buffer_unordered(limits.connections.saturating_add(NODES_MAX));
     encrypted.filter_map(async |connection| connection.transpose()).boxed()
 }
-
-/// The permit and the count of a connection, until it is closed.
-type Slot = (OwnedSemaphorePermit, OpenGuard);
 
 /// The purpose of a connection. All its requests have this among their extensions.
 #[derive(Clone, Debug)]
@@ -73,6 +75,7 @@ pub(crate) struct ConnectionInfo {
     side: Side,
     identity: Option<Arc<Identity>>,
     peer: SocketAddr,
+    pub(crate) account: Arc<Account>,
 }
 
 /// The requests so far on a connection that is reserved for nodes.
@@ -109,6 +112,7 @@ impl ConnectionInfo {
 
     /// Notes the request of a node, so that a reserved connection stays open.
     pub(crate) fn note_node(&self) {
+        self.account.activity().protocol = Account::PEER;
         if let Some(reserved) = &self.reserved {
             reserved.has_node_request.store(true, Ordering::Relaxed);
         }
@@ -131,31 +135,31 @@ pub(crate) struct Connection {
     /// The missing bytes of the preface, and its deadline.
     beginning: Option<(usize, Pin<Box<Sleep>>)>,
     info: ConnectionInfo,
-    _counted: Slot,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Connection {
-    fn new(Accepted { stream, peer, purpose, permit }: Accepted, open: OpenGuard) -> Self {
+    fn new(Accepted { stream, peer, local, purpose, permit }: Accepted, accounts: &Arc<Accounts>) -> Self {
         let reserved = (purpose == Purpose::Nodes).then(Arc::default);
-        let info = ConnectionInfo { reserved, side: Side::default(), identity: None, peer };
-        Self {
-            stream: Transport::Plain(stream),
-            beginning: Some(beginning()),
-            info,
-            _counted: (permit, open),
-        }
+        let registration = accounts.register("pentad", peer, local);
+        let account = Arc::clone(&registration.0);
+        let info = ConnectionInfo { reserved, side: Side::default(), identity: None, peer, account };
+        let stream = Transport { socket: Socket::Plain(stream), registration };
+        Self { stream, beginning: Some(beginning()), info, _permit: permit }
     }
 
     /// Adds TLS to the connection; `None` if the handshake fails.
-    async fn encrypt(self, handshakes: Arc<Handshakes>) -> Option<Self> {
-        let Self { stream: Transport::Plain(stream), info, _counted, .. } = self else {
-            return Some(self);
-        };
+    async fn encrypt(mut self, handshakes: Arc<Handshakes>, asks_for_tokens: bool) -> Option<Self> {
+        let Socket::Plain(stream) = self.stream.socket else { return Some(self) };
         let (stream, side) = tokio::time::timeout(SILENT_MAX, handshakes.greet(stream)).await.ok()??;
-        let identity = handshakes.identify(&stream);
-        let (stream, info) =
-            (Transport::Encrypted(Box::new(stream)), ConnectionInfo { side, identity, ..info });
-        Some(Self { stream, beginning: Some(beginning()), info, _counted })
+        self.info.side = side;
+        self.info.identity = handshakes.identify(&stream);
+        if asks_for_tokens && side == Side::Client && !is_certified(self.info.identity()) {
+            self.info.account.require_authentication();
+        }
+        self.stream.socket = Socket::Encrypted(Box::new(stream));
+        self.beginning = Some(beginning());
+        Some(self)
     }
 }
 
@@ -235,6 +239,18 @@ mod tests {
 
     use super::*;
 
+    fn plain(
+        listener: TcpListener,
+        connections: usize,
+    ) -> stream::BoxStream<'static, io::Result<Connection>> {
+        incoming(
+            listener,
+            Limits { connections, ..Limits::default() },
+            None,
+            &Accounts::new(0, Arc::default()),
+        )
+    }
+
     async fn listener() -> (TcpListener, std::net::SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -244,12 +260,12 @@ mod tests {
     #[tokio::test]
     async fn f24_connections_beyond_the_limit_are_closed_until_one_ends() {
         let (listener, address) = listener().await;
-        let mut connections = incoming(listener, 2, None, &Telemetry::default());
+        let mut connections = plain(listener, 2);
         let _clients =
             [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let first = connections.next().await.unwrap().unwrap();
         let _second = connections.next().await.unwrap().unwrap();
-        let Transport::Plain(stream) = &first.stream else { panic!("it is not encrypted") };
+        let Socket::Plain(stream) = &first.stream.socket else { panic!("it is not encrypted") };
         assert!(stream.nodelay().unwrap(), "small answers are sent at once");
 
         let mut of_nodes = Vec::new();
@@ -275,7 +291,7 @@ mod tests {
     #[tokio::test]
     async fn f24_a_client_on_a_connection_for_nodes_is_refused_and_its_connection_ends() {
         let (listener, address) = listener().await;
-        let mut connections = incoming(listener, 1, None, &Telemetry::default());
+        let mut connections = plain(listener, 1);
         let mut client = TcpStream::connect(address).await.unwrap();
         let first = connections.next().await.unwrap().unwrap();
         first.connect_info().check().expect("it is for everybody");
@@ -298,7 +314,7 @@ mod tests {
     async fn f24_a_connection_that_says_nothing_or_not_all_of_its_beginning_is_given_up() {
         for said in [&b""[..], b"PRI * HTTP/2"] {
             let (listener, address) = listener().await;
-            let mut connections = incoming(listener, 2, None, &Telemetry::default());
+            let mut connections = plain(listener, 2);
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(said).await.unwrap();
             let mut connection = connections.next().await.unwrap().unwrap();
@@ -316,7 +332,7 @@ mod tests {
     #[tokio::test]
     async fn f24_a_connection_for_nodes_stays_open_only_if_a_node_uses_it() {
         let (listener, address) = listener().await;
-        let mut connections = incoming(listener, 0, None, &Telemetry::default());
+        let mut connections = plain(listener, 0);
         let mut open = async || {
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
@@ -335,7 +351,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_that_has_begun_may_be_silent() {
         let (listener, address) = listener().await;
-        let mut connections = incoming(listener, 2, None, &Telemetry::default());
+        let mut connections = plain(listener, 2);
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
         let mut connection = connections.next().await.unwrap().unwrap();

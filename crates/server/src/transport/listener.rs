@@ -61,6 +61,7 @@ pub(crate) struct Listener {
 pub(crate) struct Accepted {
     pub(crate) stream: TcpStream,
     pub(crate) peer: SocketAddr,
+    pub(crate) local: SocketAddr,
     pub(crate) purpose: Purpose,
     /// Hold this until the connection is closed.
     pub(crate) permit: OwnedSemaphorePermit,
@@ -109,7 +110,7 @@ impl Listener {
         for (purpose, permits) in &self.permits {
             let Ok(permit) = Arc::clone(permits).try_acquire_owned() else { continue };
             if descriptor < purpose.descriptors_end(limit) {
-                return Some(Accepted { stream, peer, purpose: *purpose, permit });
+                return Some(Accepted { stream, peer, local, purpose: *purpose, permit });
             }
             lacks_descriptors = true;
         }

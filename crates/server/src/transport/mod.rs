@@ -12,9 +12,9 @@ mod incoming;
 mod listener;
 mod stream;
 
-pub(crate) use handshake::{Handshakes, Side};
+pub(crate) use handshake::{Handshakes, Side, is_certified};
 pub(crate) use incoming::{ConnectionInfo, incoming};
 pub(crate) use listener::{
     Accepted, Listener, Purpose, addresses_of, bind, listen_on, warn_of_few_descriptors,
 };
-pub(crate) use stream::Transport;
+pub(crate) use stream::{Socket, Transport};

@@ -4,6 +4,7 @@
 mod certificates;
 pub(super) mod certs;
 mod client_certificates;
+mod neighbours;
 mod protocols;
 mod refusals;
 mod secrets;

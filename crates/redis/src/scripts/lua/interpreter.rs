@@ -5,15 +5,16 @@
 //! token.
 
 use std::sync::{Arc, Mutex, mpsc};
+use std::time::Instant;
 
 use pentad_keyspace::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::sandbox::Sandbox;
+use super::sandbox::{Sandbox, TIME_MAX};
 use crate::batcher::check_size;
 use crate::commands::{Access, find, perform, perform_stateless};
-use crate::databases::{Attempt, namespace_of};
+use crate::databases::{Attempt, ScriptTime, namespace_of};
 use crate::invocation::Invocation;
 use crate::permission;
 use crate::pubsub::Message;
@@ -82,8 +83,16 @@ fn run(
         let Some((Invocation { command, arguments, mut namespace, .. }, key_count)) = call else {
             return Ok(Reply::OK);
         };
+        let begun = Instant::now();
+        let time = if let ScriptTime::Left(left) = attempt.script_time { left } else { TIME_MAX };
         let execute = |request| runtime.block_on(execute(request, &mut namespace, command.writes(), attempt));
-        sandbox.run(&function, &script.digest, arguments[2..].split_at(key_count), execute)
+        let outcome =
+            sandbox.run(&function, &script.digest, arguments[2..].split_at(key_count), time, execute);
+        if attempt.script_time != ScriptTime::Full {
+            let left = time.saturating_sub(begun.elapsed());
+            attempt.script_time = if left.is_zero() { ScriptTime::Exceeded } else { ScriptTime::Left(left) };
+        }
+        outcome
     });
     *kept = Some(sandbox).filter(Sandbox::is_reusable);
     outcome

@@ -22,7 +22,7 @@ use crate::scripts::cache::{Script, digest_of};
 use crate::session::info::REDIS_VERSION;
 
 /// How long a script may run. Redis calls a script busy after the same time.
-const TIME_MAX: Duration = Duration::from_secs(5);
+pub(super) const TIME_MAX: Duration = Duration::from_secs(5);
 /// A state that holds more memory, or more compiled scripts, is replaced.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 const KEPT_SCRIPTS_MAX: usize = 1_000;
@@ -86,10 +86,11 @@ impl Sandbox {
         function: &Function,
         digest: &str,
         (keys, arguments): (&[Bytes], &[Bytes]),
+        time: Duration,
         mut execute: impl FnMut(Request) -> Outcome,
     ) -> Outcome {
         let mut failure = None;
-        self.deadline.set(Instant::now() + TIME_MAX);
+        self.deadline.set(Instant::now() + time);
         let result = self.lua.scope(|scope| {
             self.globals.set_readonly(false);
             for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
@@ -112,7 +113,7 @@ impl Sandbox {
         });
         let why = match (failure, result) {
             (Some(error), _) => return Err(error.into()),
-            _ if Instant::now() >= self.deadline.get() => format!("the script ran longer than {TIME_MAX:?}"),
+            _ if Instant::now() >= self.deadline.get() => format!("the script ran longer than {time:?}"),
             (None, Ok(reply)) => return Ok(reply),
             (None, Err(error)) => match cause_of(&error) {
                 mlua::Error::MemoryError(_) => format!("the script needs more than {MEMORY_BYTES_MAX} bytes"),
@@ -172,7 +173,7 @@ mod tests {
         ] {
             let source = Bytes::from(format!("{read} return redis.pcall('set', 'a', 1)"));
             let function = sandbox.compile(&Script { digest: digest_of(&source), source }).unwrap();
-            let outcome = sandbox.run(&function, "", (&[], &[]), |request| match &*request[0] {
+            let outcome = sandbox.run(&function, "", (&[], &[]), TIME_MAX, |request| match &*request[0] {
                 b"get" => Err(Error::new(ErrorKind::Unavailable, "no answer").into()),
                 _ => Ok(Reply::OK),
             });

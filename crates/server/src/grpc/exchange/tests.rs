@@ -7,7 +7,7 @@ use pentad_client::wire::GetRequest;
 use tokio::time::sleep;
 
 use super::*;
-use crate::grpc::call_budget::CallBudget;
+use crate::accounts::{Account, Accounts};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MESSAGE: usize = 40 << 20;
@@ -31,10 +31,13 @@ impl Handler for Delayed {
 }
 
 /// An open stream that has received `calls`, and the count of its answers.
-fn start(calls: Vec<Call>, budget: &StreamBudget) -> (Exchange, Arc<AtomicUsize>) {
-    let incoming = stream::iter([Ok(Calls { calls, ..Calls::default() })]).chain(stream::pending());
+fn start(calls: Vec<Call>, account: &Arc<Account>) -> (Exchange, Arc<AtomicUsize>) {
+    let message = Calls { calls, ..Calls::default() };
+    let mut held = account.reservation();
+    held.set(message.encoded_len());
+    let incoming = stream::iter([Ok((message, held))]).chain(stream::pending());
     let answers = Arc::default();
-    (exchange(Box::new(Delayed(Arc::clone(&answers))), incoming.boxed(), budget.clone()), answers)
+    (exchange(Box::new(Delayed(Arc::clone(&answers))), incoming.boxed()), answers)
 }
 
 fn get(number: u64, bytes: usize) -> Call {
@@ -46,33 +49,20 @@ fn write(number: u64) -> Call {
     Call { number, timeout_ms: 0, kind: Some(call::Kind::Write(Default::default())) }
 }
 
-fn budget() -> StreamBudget {
-    CallBudget::new(u32::MAX).of_stream()
-}
-
-#[tokio::test(start_paused = true)]
-async fn f24_a_message_waits_until_the_budget_allows_it() {
-    let budget = budget();
-    let held = budget.try_take(MESSAGE).unwrap();
-    let (mut replies, answers) = start(vec![get(2, MESSAGE)], &budget);
-    sleep(3 * SECOND).await;
-    assert_eq!(answers.load(Ordering::Relaxed), 0, "the budget is used up");
-    drop(held);
-    sleep(SECOND).await;
-    assert!(budget.try_take(MESSAGE).is_none(), "the call holds its bytes");
-    replies.next().await.unwrap().unwrap();
+fn account() -> Arc<Account> {
+    Arc::<Accounts>::default().unlisted()
 }
 
 /// Regression: a client that sent calls and never read the replies held its budget for ever, and blocked
 /// everybody else.
 #[tokio::test(start_paused = true)]
 async fn f24_calls_with_unread_answers_release_their_budget() {
-    let budget = budget();
-    let (mut replies, _) = start(vec![get(1, 0), get(2, MESSAGE)], &budget);
+    let account = account();
+    let (mut replies, _) = start(vec![get(1, 0), get(2, MESSAGE)], &account);
     sleep(UNREAD_MAX).await;
-    assert!(budget.try_take(MESSAGE).is_none(), "their time is not over");
+    assert!(account.held_bytes() >= MESSAGE, "their time is not over");
     sleep(2 * SECOND).await;
-    assert!(budget.try_take(MESSAGE).is_some());
+    assert_eq!(account.held_bytes(), 0);
     replies.next().await.unwrap().unwrap();
     let status = replies.next().await.unwrap().unwrap_err();
     assert_eq!(Failure::from(status).kind(), FailureKind::Overloaded);
@@ -81,7 +71,7 @@ async fn f24_calls_with_unread_answers_release_their_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn f35_only_the_writes_of_a_client_that_does_not_read_continue() {
-    let (mut replies, answers) = start(vec![get(1, 0), get(2, 0), write(3), write(4)], &budget());
+    let (mut replies, answers) = start(vec![get(1, 0), get(2, 0), write(3), write(4)], &account());
     sleep(5 * SECOND).await;
     assert_eq!(answers.load(Ordering::Relaxed), 3);
     for numbers in [&[1][..], &[3, 4, 2]] {
@@ -92,7 +82,7 @@ async fn f35_only_the_writes_of_a_client_that_does_not_read_continue() {
 
 #[tokio::test(start_paused = true)]
 async fn f35_a_call_ends_with_its_stream_and_not_before() {
-    let (mut replies, answers) = start(vec![write(100), write(200)], &budget());
+    let (mut replies, answers) = start(vec![write(100), write(200)], &account());
     replies.next().await.unwrap().unwrap();
     drop(replies);
     sleep(SECOND).await;

@@ -1,0 +1,175 @@
+//! CLIENT: describes and closes connections. LIST and KILL cover every port of this node, and need the scope `admin`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pentad_server::accounts::{Account, Activity};
+
+use super::Session;
+use crate::arguments::{integer, is, shown};
+use crate::databases::database_of;
+use crate::refusal::{Outcome, Refusal, wrong};
+use crate::reply::{Reply, Version};
+
+/// The list and the log show this much of a client's name.
+const NAME_BYTES_MAX: usize = 256;
+/// The most arguments of LIST and KILL. Each is compared with every connection.
+const ARGUMENTS_MAX: usize = 1_024;
+
+impl Session {
+    pub(super) fn client(&mut self, arguments: &[Bytes]) -> Outcome {
+        if arguments.len() > ARGUMENTS_MAX {
+            return wrong("syntax error");
+        }
+        Ok(match arguments {
+            [verb] if is(verb, "ID") => Reply::count(self.id),
+            [verb] if is(verb, "GETNAME") => {
+                Reply::value(Some(self.name.clone()).filter(|name| !name.is_empty()))
+            }
+            [verb, name] if is(verb, "SETNAME") => self.set_name(name).err().unwrap_or(Reply::OK),
+            [verb] if is(verb, "INFO") => {
+                self.update_account();
+                let version = if self.version == Version::Resp3 { 3 } else { 2 };
+                Reply::Verbatim(format!("{} resp={version}\n", describe(self.gateway.account())))
+            }
+            [verb, options @ ..] if is(verb, "LIST") => self.list_clients(options)?,
+            [verb, address] if is(verb, "KILL") => {
+                match self.kill_clients(&["ADDR".into(), address.clone(), "SKIPME".into(), "NO".into()])? {
+                    0 => Reply::error("No such client"),
+                    _ => Reply::OK,
+                }
+            }
+            [verb, filters @ ..] if is(verb, "KILL") => Reply::count(self.kill_clients(filters)?),
+            // SETINFO: the names and versions of client libraries are ignored.
+            _ => Reply::OK,
+        })
+    }
+
+    /// Copies the state of the session to its account, where operators see it.
+    pub(super) fn update_account(&self) {
+        let mut activity = self.gateway.account().activity();
+        activity.name =
+            String::from_utf8_lossy(&self.name[..self.name.len().min(NAME_BYTES_MAX)]).into_owned();
+        activity.database = one_word(database_of(&self.namespace));
+        activity.subscriptions = self.subscriptions.len();
+    }
+
+    fn list_clients(&self, options: &[Bytes]) -> Outcome {
+        let mut accounts = self.caller().connections()?;
+        match options {
+            [] => {}
+            [name, value] if is(name, "TYPE") => filter(&mut accounts, name, value)?,
+            [name, ids @ ..] if is(name, "ID") && !ids.is_empty() => {
+                let ids = ids.iter().map(|id| integer(id)).collect::<Result<Vec<_>, _>>()?;
+                accounts.retain(|account| ids.contains(&account.id().cast_signed()));
+            }
+            _ => return wrong("syntax error"),
+        }
+        Ok(Reply::Verbatim(accounts.iter().map(|account| describe(account) + "\n").collect()))
+    }
+
+    /// Closes the connections that pass all filters, except those of other nodes. Returns their number.
+    fn kill_clients(&mut self, filters: &[Bytes]) -> Result<usize, Refusal> {
+        let mut accounts = self.caller().connections()?;
+        let mut spared = Some(self.id);
+        for pair in filters.chunks(2) {
+            match pair {
+                [name, value] if is(name, "SKIPME") && is(value, "YES") => spared = Some(self.id),
+                [name, value] if is(name, "SKIPME") && is(value, "NO") => spared = None,
+                [name, value] => filter(&mut accounts, name, value)?,
+                _ => return wrong("syntax error"),
+            }
+        }
+        accounts
+            .retain(|account| Some(account.id()) != spared && account.activity().protocol != Account::PEER);
+        for account in &accounts {
+            // The own connection gets its reply first.
+            if account.id() == self.id { self.has_ended = true } else { account.close() }
+        }
+        if !accounts.is_empty() {
+            tracing::info!(
+                count = accounts.len(),
+                token = self.caller().id(),
+                "CLIENT KILL has closed connections"
+            );
+        }
+        Ok(accounts.len())
+    }
+}
+
+fn filter(accounts: &mut Vec<Arc<Account>>, name: &[u8], value: &[u8]) -> Result<(), Refusal> {
+    match &name.to_ascii_uppercase()[..] {
+        b"ID" => {
+            let Ok(id @ 1..) = integer(value) else { return wrong("client-id should be greater than 0") };
+            accounts.retain(|account| account.id() == id.cast_unsigned());
+        }
+        b"ADDR" => accounts.retain(|account| address(account.peer()).as_bytes() == value),
+        b"LADDR" => accounts.retain(|account| address(account.local()).as_bytes() == value),
+        b"USER" => accounts.retain(|account| user(&account.activity()).as_bytes() == value),
+        b"MAXAGE" => {
+            let seconds = integer(value)?;
+            accounts.retain(|account| account.activity().opened.elapsed().as_secs().cast_signed() >= seconds);
+        }
+        b"TYPE" => {
+            let wanted = match &value.to_ascii_uppercase()[..] {
+                b"NORMAL" => 'N',
+                b"PUBSUB" => 'P',
+                b"REPLICA" | b"SLAVE" => 'S',
+                b"MASTER" => 'M',
+                _ => return wrong(format!("Unknown client type '{}'", shown(value))),
+            };
+            accounts.retain(|account| flag(&account.activity()) == wanted);
+        }
+        _ => return wrong("syntax error"),
+    }
+    Ok(())
+}
+
+fn describe(account: &Account) -> String {
+    let activity = account.activity().clone();
+    let fields = [
+        ("id", account.id().to_string()),
+        ("addr", address(account.peer())),
+        ("laddr", address(account.local())),
+        ("name", activity.name.clone()),
+        ("age", activity.opened.elapsed().as_secs().to_string()),
+        ("idle", activity.last_call_ended.elapsed().as_secs().to_string()),
+        ("flags", flag(&activity).to_string()),
+        ("db", activity.database.clone()),
+        ("sub", activity.subscriptions.to_string()),
+        ("tot-mem", account.held_bytes().to_string()),
+        ("tot-net-in", account.received_bytes().to_string()),
+        ("tot-net-out", account.sent_bytes().to_string()),
+        ("tot-cmds", activity.calls.to_string()),
+        ("slow-cmds", activity.slow_calls.to_string()),
+        ("cmd", one_word(&activity.last_call)),
+        ("user", user(&activity)),
+        ("protocol", activity.protocol.to_owned()),
+    ];
+    fields.map(|(name, value)| format!("{name}={value}")).join(" ")
+}
+
+fn flag(activity: &Activity) -> char {
+    match activity {
+        Activity { protocol: Account::PEER, .. } => 'S',
+        Activity { subscriptions: 1.., .. } => 'P',
+        _ => 'N',
+    }
+}
+
+fn user(activity: &Activity) -> String {
+    match activity.user.as_deref() {
+        Some("") => "default".to_owned(),
+        user => one_word(user.unwrap_or_default()),
+    }
+}
+
+fn address(address: Option<SocketAddr>) -> String {
+    address.map(|address| address.to_string()).unwrap_or_default()
+}
+
+/// Keeps a text from ending its field or its line.
+fn one_word(text: &str) -> String {
+    text.replace(|character: char| character.is_whitespace() || character.is_control(), "_")
+}

@@ -1,0 +1,227 @@
+//! `Account`: the figures of one connection, and the switch that closes it.
+//!
+//! Invariant: a closed account stays closed, and every read and write of its connection fails.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Context;
+use std::time::{Duration, Instant};
+
+use futures_util::task::AtomicWaker;
+use tokio::sync::{Notify, Semaphore};
+
+use super::Accounts;
+use super::requests::WAITING_BYTES_MAX;
+use crate::telemetry::Reason;
+
+/// How long a connection may stay open without a valid token or certificate.
+const AUTHENTICATION_MAX: Duration = Duration::from_secs(10);
+/// A call that takes this long is slow.
+const SLOW_CALL_MIN: Duration = Duration::from_secs(1);
+/// A client of gRPC chooses the name of its call.
+const CALL_NAME_BYTES_MAX: usize = 64;
+
+pub struct Account {
+    pub(super) all: Arc<Accounts>,
+    id: u64,
+    /// The address of the client, and the address of the port; `None` for the server's own account.
+    addresses: Option<(SocketAddr, SocketAddr)>,
+    activity: Mutex<Activity>,
+    pub(super) held_bytes: AtomicUsize,
+    /// The part of `held_bytes` that only the client can free.
+    pub(super) awaited_bytes: AtomicUsize,
+    /// The part of the connection's HTTP/2 window that waiting requests may still fill.
+    pub(super) window: Semaphore,
+    pub(crate) received_bytes: AtomicU64,
+    pub(crate) sent_bytes: AtomicU64,
+    is_closed: AtomicBool,
+    closing: Notify,
+    transport: AtomicWaker,
+}
+
+/// The description of a connection for operators.
+#[derive(Clone, Debug)]
+pub struct Activity {
+    pub protocol: &'static str,
+    /// The id of the last valid token or certificate: empty for full access, `None` before the first.
+    pub user: Option<String>,
+    pub opened: Instant,
+    pub last_call: String,
+    pub last_call_ended: Instant,
+    pub calls: u64,
+    pub slow_calls: u64,
+    /// The name, the database and the subscriptions of a Redis client.
+    pub name: String,
+    pub database: String,
+    pub subscriptions: usize,
+}
+
+impl Account {
+    /// The protocol of a connection that another node has opened.
+    pub const PEER: &str = "peer";
+
+    pub(super) fn new(
+        all: Arc<Accounts>,
+        id: u64,
+        protocol: &'static str,
+        addresses: Option<(SocketAddr, SocketAddr)>,
+    ) -> Self {
+        let opened = Instant::now();
+        let activity = Activity {
+            protocol,
+            user: None,
+            opened,
+            last_call: String::new(),
+            last_call_ended: opened,
+            calls: 0,
+            slow_calls: 0,
+            name: String::new(),
+            database: "0".to_owned(),
+            subscriptions: 0,
+        };
+        Self {
+            all,
+            id,
+            addresses,
+            activity: Mutex::new(activity),
+            held_bytes: AtomicUsize::new(0),
+            awaited_bytes: AtomicUsize::new(0),
+            window: Semaphore::new(WAITING_BYTES_MAX as usize),
+            received_bytes: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
+            closing: Notify::new(),
+            transport: AtomicWaker::new(),
+        }
+    }
+
+    /// A number from 1 on, unique over all ports.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub fn peer(&self) -> Option<SocketAddr> {
+        self.addresses.map(|(peer, _)| peer)
+    }
+
+    pub fn local(&self) -> Option<SocketAddr> {
+        self.addresses.map(|(_, local)| local)
+    }
+
+    /// The sum of the connection's reservations.
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes.load(Relaxed)
+    }
+
+    pub fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Relaxed)
+    }
+
+    pub fn sent_bytes(&self) -> u64 {
+        self.sent_bytes.load(Relaxed)
+    }
+
+    pub fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Measures calls that run together, until the result is dropped. So a call counts even if its client gives up.
+    pub fn begin_call<'a>(&'a self, name: &'a str, count: u64) -> impl Sized + 'a {
+        RunningCall { account: self, name, count, begun: Instant::now() }
+    }
+
+    fn record_calls(&self, call: &str, count: u64, begun: Instant) {
+        let now = Instant::now();
+        let mut activity = self.activity();
+        activity.calls += count;
+        activity.last_call_ended = now;
+        let call = &call[..call.floor_char_boundary(CALL_NAME_BYTES_MAX)];
+        call.clone_into(&mut activity.last_call);
+        if now - begun < SLOW_CALL_MIN {
+            return;
+        }
+        activity.slow_calls += 1;
+        let Some(total) = self.all.count_slow_call(now) else { return };
+        let Activity { protocol, user, name, .. } = activity.clone();
+        drop(activity);
+        tracing::warn!(
+            call,
+            duration_ms = u64::try_from((now - begun).as_millis()).unwrap_or(u64::MAX),
+            client = self.id,
+            from = self.peer().map(tracing::field::display),
+            protocol,
+            token = user.filter(|user| !user.is_empty()),
+            name = Some(name).filter(|name| !name.is_empty()),
+            total,
+            "a call was slow"
+        );
+    }
+
+    pub(crate) fn authenticate(&self, user: &str) {
+        user.clone_into(self.activity().user.get_or_insert_default());
+    }
+
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.activity().user.is_some()
+    }
+
+    /// Closes the connection unless its client authenticates in time.
+    pub(crate) fn require_authentication(self: &Arc<Self>) {
+        let account = Arc::downgrade(self);
+        tokio::spawn(async move {
+            tokio::time::sleep(AUTHENTICATION_MAX).await;
+            let Some(account) = account.upgrade() else { return };
+            if account.all.is_open(account.id) && !account.is_authenticated() {
+                let why = format!("it showed no valid token within {AUTHENTICATION_MAX:?}");
+                account.all.refusals.record(Reason::Unauthenticated, account.peer(), &why);
+                account.close();
+            }
+        });
+    }
+
+    /// Ends the connection. Its running writes may still take effect.
+    pub fn close(&self) {
+        self.is_closed.store(true, SeqCst);
+        self.closing.notify_waiters();
+        self.transport.wake();
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(SeqCst)
+    }
+
+    pub(crate) async fn closed(&self) {
+        let closing = self.closing.notified();
+        if !self.is_closed() {
+            closing.await;
+        }
+    }
+
+    /// Fails once the account is closed, and wakes the task of the connection then.
+    pub(crate) fn check_open(&self, context: &Context<'_>) -> io::Result<()> {
+        self.transport.register(context.waker());
+        if self.is_closed() { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+    }
+}
+
+impl std::fmt::Debug for Account {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Account").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+struct RunningCall<'a> {
+    account: &'a Account,
+    name: &'a str,
+    count: u64,
+    begun: Instant,
+}
+
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        self.account.record_calls(self.name, self.count, self.begun);
+    }
+}

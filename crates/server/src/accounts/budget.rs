@@ -1,0 +1,273 @@
+//! The memory budget for the requests and replies of all clients.
+//!
+//! Invariants:
+//! - A small call never waits, and large calls leave a quarter of the budget to connections that hold little.
+//! - Other calls wait in order, and for at most [`WAIT_MAX`].
+//! - One reservation at a time may lie outside of the budget: the *overdraft*. So a call of any size can run, and
+//!   half-received requests cannot deadlock.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Duration;
+
+use pentad_client::MESSAGE_BYTES_MAX;
+use tokio::sync::{Mutex, Notify};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::Account;
+use crate::error::{Failure, FailureKind, Result, stopped};
+use crate::telemetry::Reason;
+
+/// A reservation of this size always succeeds. The limits on streams and calls bound their number.
+const SMALL_BYTES_MAX: usize = 4 << 10;
+/// Every connection may hold this much, however full the budget is.
+pub(super) const ALLOWANCE_BYTES: usize = 64 << 10;
+/// A connection that holds no more skips the queue, and may use the last quarter of the budget.
+const LIGHT_BYTES_MAX: usize = 4 << 20;
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// How often a waiting call checks whether its connection may skip the queue by now.
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    pub(super) bytes_max: usize,
+    /// The reserved bytes, without the overdraft.
+    pub(super) used: AtomicUsize,
+    /// The id of the connection with the overdraft, or 0.
+    pub(super) overdrawn_by: AtomicU64,
+    /// Whether a call has lacked memory since the last search for stalled clients.
+    pub(super) was_short: AtomicBool,
+    /// The first waiter holds this lock, and only it listens to `released`.
+    queue: Mutex<()>,
+    released: Notify,
+}
+
+impl Budget {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max: bytes_max.max(MESSAGE_BYTES_MAX), ..Self::default() }
+    }
+
+    fn take(&self, bytes: usize, limit: usize) -> bool {
+        let sum = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= limit);
+        self.used.try_update(SeqCst, SeqCst, sum).is_ok()
+    }
+
+    fn large_bytes_max(&self) -> usize {
+        self.bytes_max / 4 * 3
+    }
+}
+
+/// Where the bytes of a reservation count, besides in its account.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Source {
+    Budget,
+    Overdraft,
+    /// Nowhere, because another reservation covers them.
+    Shared,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Priority {
+    Normal,
+    /// For replies that have to leave before their stream frees its requests. They skip the queue, and may use half
+    /// of the last quarter.
+    Urgent,
+}
+
+/// Memory that a connection holds until this value is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    account: Arc<Account>,
+    bytes: usize,
+    source: Source,
+    pub(super) priority: Priority,
+    awaits_client: bool,
+}
+
+impl Account {
+    /// An empty reservation.
+    pub fn reservation(self: &Arc<Self>) -> Reservation {
+        Reservation {
+            account: Arc::clone(self),
+            bytes: 0,
+            priority: Priority::Normal,
+            source: Source::Budget,
+            awaits_client: false,
+        }
+    }
+
+    /// The same for unread messages that the budget counts once for all their receivers.
+    pub fn shared_reservation(self: &Arc<Self>) -> Reservation {
+        Reservation {
+            account: Arc::clone(self),
+            bytes: 0,
+            priority: Priority::Normal,
+            source: Source::Shared,
+            awaits_client: true,
+        }
+    }
+
+    /// The size of the budget.
+    pub fn call_bytes_max(&self) -> usize {
+        self.all.budget.bytes_max
+    }
+
+    /// Whether the budget is used up. If so, the server begins to disconnect stalled clients.
+    pub fn lacks_memory(&self) -> bool {
+        let budget = &self.all.budget;
+        let is_full = budget.used.load(SeqCst) >= budget.bytes_max;
+        if is_full {
+            budget.was_short.store(true, SeqCst);
+        }
+        is_full
+    }
+
+    /// Counts and logs the refusal of a call for which the budget has no room.
+    pub fn refuse_for_memory(&self) -> Failure {
+        let text =
+            "the server has no memory left for a call of this size; try again, or raise --call-bytes-max";
+        self.all.refusals.record(Reason::Memory, self.peer(), text);
+        Failure::new(FailureKind::Overloaded, text)
+    }
+}
+
+impl Reservation {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Says whether only the client can free the memory, by sending or by reading.
+    pub fn set_awaits_client(&mut self, awaits_client: bool) {
+        match (self.awaits_client, awaits_client) {
+            (false, true) => adjust(&self.account.awaited_bytes, 0, self.bytes),
+            (true, false) => adjust(&self.account.awaited_bytes, self.bytes, 0),
+            _ => {}
+        }
+        self.awaits_client = awaits_client;
+    }
+
+    /// Sets the size without a check: to shrink, or to count memory that exists already.
+    pub fn set(&mut self, bytes: usize) {
+        let budget = &self.account.all.budget;
+        let shrinks = bytes < self.bytes;
+        match self.source {
+            Source::Budget => adjust(&budget.used, self.bytes, bytes),
+            Source::Overdraft if shrinks => {
+                let limit = if bytes <= ALLOWANCE_BYTES { usize::MAX } else { budget.large_bytes_max() };
+                if budget.take(bytes, limit) {
+                    self.source = Source::Budget;
+                    budget.overdrawn_by.store(0, SeqCst);
+                }
+            }
+            Source::Overdraft | Source::Shared => {}
+        }
+        if shrinks {
+            budget.released.notify_one();
+        }
+        self.record(bytes);
+    }
+
+    /// Sets the size, if that needs no wait.
+    pub fn try_resize(&mut self, bytes: usize) -> bool {
+        if self.try_before_queue(bytes) {
+            return true;
+        }
+        let has_waiters = self.account.all.budget.queue.try_lock().is_err();
+        !has_waiters && self.try_as_first(bytes)
+    }
+
+    /// Waits until the budget allows this size. Fails with `Overloaded` if that takes too long.
+    pub async fn resize(&mut self, bytes: usize) -> Result<()> {
+        if self.try_resize(bytes) {
+            return Ok(());
+        }
+        // A task waits, because a caller that stops polling would block the queue. The set aborts it with the caller.
+        let mut waiting = std::mem::replace(self, self.account.reservation());
+        let mut task = JoinSet::new();
+        task.spawn(async move { (waiting.wait(bytes).await, waiting) });
+        let Some(Ok((result, reservation))) = task.join_next().await else { return Err(stopped()) };
+        *self = reservation;
+        result
+    }
+
+    async fn wait(&mut self, bytes: usize) -> Result<()> {
+        let all = Arc::clone(&self.account.all);
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut queued = pin!(all.budget.queue.lock());
+        let mut first = None;
+        while Instant::now() < deadline {
+            tokio::select! {
+                lock = &mut queued, if first.is_none() => first = Some(lock),
+                () = all.budget.released.notified(), if first.is_some() => {}
+                () = sleep(RECHECK_INTERVAL) => {}
+            }
+            if self.try_before_queue(bytes) {
+                return Ok(());
+            }
+            if first.is_some() && self.try_as_first(bytes) {
+                return Ok(());
+            }
+            all.budget.was_short.store(true, SeqCst);
+        }
+        Err(self.account.refuse_for_memory())
+    }
+
+    fn try_before_queue(&mut self, bytes: usize) -> bool {
+        let budget = &self.account.all.budget;
+        let more = bytes.saturating_sub(self.bytes);
+        let held = self.account.held_bytes().saturating_add(more);
+        if more == 0 || bytes <= SMALL_BYTES_MAX || held <= ALLOWANCE_BYTES || self.source != Source::Budget {
+            self.set(bytes);
+            return true;
+        }
+        let limit = match self.priority {
+            _ if held <= LIGHT_BYTES_MAX => budget.bytes_max,
+            Priority::Urgent => budget.bytes_max / 8 * 7,
+            Priority::Normal => return false,
+        };
+        if !budget.take(more, limit) {
+            return false;
+        }
+        self.record(bytes);
+        true
+    }
+
+    fn try_as_first(&mut self, bytes: usize) -> bool {
+        let budget = &self.account.all.budget;
+        if !budget.take(bytes - self.bytes, budget.large_bytes_max()) {
+            if budget.overdrawn_by.compare_exchange(0, self.account.id(), SeqCst, SeqCst).is_err() {
+                budget.was_short.store(true, SeqCst);
+                return false;
+            }
+            self.source = Source::Overdraft;
+            adjust(&budget.used, self.bytes, 0);
+        }
+        self.record(bytes);
+        true
+    }
+
+    /// Updates the figures of the account.
+    fn record(&mut self, bytes: usize) {
+        adjust(&self.account.held_bytes, self.bytes, bytes);
+        if self.awaits_client {
+            adjust(&self.account.awaited_bytes, self.bytes, bytes);
+        }
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// Replaces one term of a sum.
+fn adjust(sum: &AtomicUsize, old: usize, new: usize) {
+    if old != new {
+        sum.fetch_add(new.wrapping_sub(old), SeqCst);
+    }
+}

@@ -1,0 +1,171 @@
+//! `Accounts`: the open connections of a server.
+//!
+//! Invariant: the server disconnects a client for its memory only if that client stalls, and a call lacks memory.
+//! A client that waits for the server does not stall.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::Account;
+use super::budget::{ALLOWANCE_BYTES, Budget};
+use crate::telemetry::{Reason, Refusals};
+
+const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// A client stalls after this many sweeps without progress. A clock would blame clients for a pause of the server.
+const STALLED_SWEEPS_MIN: u32 = 8;
+/// A client makes progress if it transfers this much, or an eighth of its memory.
+const PROGRESS_BYTES: usize = 2 << 20;
+/// The least time between two lines about slow calls.
+const SLOW_CALL_LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub struct Accounts {
+    pub(super) budget: Budget,
+    pub(crate) refusals: Arc<Refusals>,
+    open: Mutex<BTreeMap<u64, Arc<Account>>>,
+    last_id: AtomicU64,
+    slow_calls: AtomicU64,
+    slow_call_logged: Mutex<Option<Instant>>,
+}
+
+/// Lists an account until its connection ends.
+#[derive(Debug)]
+pub(crate) struct Registration(pub(crate) Arc<Account>);
+
+/// The last progress of a client for which the server waits.
+struct Progress {
+    transferred_bytes: u64,
+    sweeps_since: u32,
+}
+
+impl Accounts {
+    pub(crate) fn new(call_bytes_max: usize, refusals: Arc<Refusals>) -> Arc<Self> {
+        Arc::new(Self { budget: Budget::new(call_bytes_max), refusals, ..Self::default() })
+    }
+
+    fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, SeqCst) + 1
+    }
+
+    pub(crate) fn register(
+        self: &Arc<Self>,
+        protocol: &'static str,
+        peer: SocketAddr,
+        local: SocketAddr,
+    ) -> Registration {
+        let id = self.next_id();
+        let account = Arc::new(Account::new(Arc::clone(self), id, protocol, Some((peer, local))));
+        locked(&self.open).insert(id, Arc::clone(&account));
+        Registration(account)
+    }
+
+    /// An account for memory that belongs to no single connection.
+    pub fn unlisted(self: &Arc<Self>) -> Arc<Account> {
+        Arc::new(Account::new(Arc::clone(self), self.next_id(), "", None))
+    }
+
+    /// The open connections, oldest first.
+    pub(crate) fn list(&self) -> Vec<Arc<Account>> {
+        locked(&self.open).values().filter(|account| !account.is_closed()).cloned().collect()
+    }
+
+    pub(super) fn is_open(&self, id: u64) -> bool {
+        locked(&self.open).contains_key(&id)
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        locked(&self.open).len() as u64
+    }
+
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.budget.used.load(SeqCst) as u64
+    }
+
+    pub(crate) fn slow_calls(&self) -> u64 {
+        self.slow_calls.load(SeqCst)
+    }
+
+    /// Returns the new total if the call should be logged.
+    pub(super) fn count_slow_call(&self, now: Instant) -> Option<u64> {
+        let total = self.slow_calls.fetch_add(1, SeqCst) + 1;
+        let mut logged = locked(&self.slow_call_logged);
+        if logged.is_some_and(|last| now < last + SLOW_CALL_LOG_INTERVAL) {
+            return None;
+        }
+        *logged = Some(now);
+        Some(total)
+    }
+
+    /// Disconnects stalled clients whenever calls lack memory. Never returns.
+    pub(crate) async fn sweep(self: Arc<Self>) {
+        let mut progress = HashMap::new();
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            let stalled = self.find_stalled(&mut progress);
+            if self.budget.was_short.swap(false, SeqCst) {
+                self.evict(stalled);
+            }
+        }
+    }
+
+    /// The stalled clients, each with the bytes that it holds.
+    fn find_stalled(&self, progress: &mut HashMap<u64, Progress>) -> Vec<(usize, Arc<Account>)> {
+        let mut earlier = std::mem::take(progress);
+        let mut stalled = Vec::new();
+        for (id, account) in &*locked(&self.open) {
+            let bytes = account.awaited_bytes.load(SeqCst);
+            let allowance = if self.is_overdrawn_by(account) { 0 } else { ALLOWANCE_BYTES };
+            if bytes <= allowance || account.is_closed() {
+                continue;
+            }
+            let transferred_bytes = account.received_bytes() + account.sent_bytes();
+            let expected = PROGRESS_BYTES.min(bytes / 8) as u64;
+            let last = match earlier.remove(id) {
+                Some(last) if transferred_bytes <= last.transferred_bytes + expected => {
+                    Progress { sweeps_since: last.sweeps_since.saturating_add(1), ..last }
+                }
+                _ => Progress { transferred_bytes, sweeps_since: 0 },
+            };
+            if last.sweeps_since >= STALLED_SWEEPS_MIN {
+                stalled.push((account.held_bytes(), Arc::clone(account)));
+            }
+            progress.insert(*id, last);
+        }
+        stalled
+    }
+
+    /// Spares the smallest clients, up to an eighth of the budget, because their memory would help nobody.
+    fn evict(&self, mut stalled: Vec<(usize, Arc<Account>)>) {
+        stalled.sort_by_key(|(bytes, _)| *bytes);
+        let mut sum = 0;
+        for (bytes, account) in stalled {
+            sum += bytes;
+            if sum > self.budget.bytes_max / 8 || self.is_overdrawn_by(&account) {
+                let why = format!(
+                    "it stalls with {bytes} bytes of requests or replies, and other calls need the memory"
+                );
+                self.refusals.record(Reason::Stalled, account.peer(), &why);
+                account.close();
+            }
+        }
+    }
+
+    fn is_overdrawn_by(&self, account: &Account) -> bool {
+        self.budget.overdrawn_by.load(SeqCst) == account.id()
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        locked(&self.0.all.open).remove(&self.0.id());
+    }
+}
+
+/// No change under these locks can panic halfway.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
