@@ -50,7 +50,14 @@ impl Servers {
             processes.push(Process::serve(&mut serve).0);
         }
         let (client, begun) = (Client::connect(&addresses[..1]).await?, Instant::now());
-        while client.cluster().members().await?.members.iter().filter(|member| member.role() != Role::Learner).count()
+        while client
+            .cluster()
+            .members()
+            .await?
+            .members
+            .iter()
+            .filter(|member| member.role() != Role::Learner)
+            .count()
             < count
         {
             if begun.elapsed() > PATIENCE {

@@ -10,9 +10,10 @@ use std::time::Duration;
 use futures_util::TryFutureExt as _;
 use pentad_client::wire::complete as wire;
 use pentad_client::wire::complete::{call, command, reply};
+use pentad_server::accounts::off_workers;
 use pentad_server::error::timed_out;
 use pentad_server::peers::{AGAIN, forward};
-use pentad_server::writes::{RequestIds, Turns, check_write, is_long, off_worker_if};
+use pentad_server::writes::{RequestIds, Turns, check_write, is_long};
 use tokio::time::Instant;
 
 use super::turns::NodeTimers;
@@ -58,7 +59,7 @@ impl Writes {
             let (change, group) = (Change::of(kind, deadline)?, self.node.group()?);
             self.propose_in_order(&group, change, deadline).await
         };
-        env::timeout_at(deadline, off_worker_if(is_long, pin!(proposed))).await.map_err(|_| out_of_time())?
+        env::timeout_at(deadline, off_workers(|| is_long, pin!(proposed))).await.map_err(|_| out_of_time())?
     }
 
     /// Has a command applied, by this node or by the leader.

@@ -14,11 +14,12 @@ use pentad_keyspace::{Consistency, Namespaces, yield_periodically};
 
 use super::handle::Guest;
 use super::watch::GuestWatch;
+use crate::accounts::off_workers;
 use crate::backend::{CALL_MAX, Read, Source, offset_of_commits, reply_to, within};
 use crate::error::{Failure, FailureKind, failure_of, stopped};
 use crate::reads::{self, check_answer, consistency_of};
 use crate::telemetry::Timer;
-use crate::writes::{is_long, off_worker_if};
+use crate::writes::is_long;
 
 impl Guest {
     /// Executes a call on the threads of the server.
@@ -43,7 +44,8 @@ impl Guest {
     }
 
     async fn execute(&self, kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
-        off_worker_if(is_long(&kind), pin!(self.check_and_dispatch(kind, limit))).await
+        let is_long = is_long(&kind);
+        off_workers(|| is_long, pin!(self.check_and_dispatch(kind, limit))).await
     }
 
     async fn check_and_dispatch(

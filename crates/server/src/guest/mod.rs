@@ -6,6 +6,7 @@
 //! | `calls` | checks and executes the calls of the wire protocol |
 //! | `rights` | checks the other reads in the same way |
 //! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
+//! | `many` | reads many values within the memory budget |
 //! | `held_views`, `cursor` | the views that the server holds for a remote client, and the reads on them |
 //! | `held_turns` | ends the turns of a remote client with its stream |
 
@@ -15,6 +16,7 @@ mod handle;
 mod held_turns;
 mod held_views;
 mod keyspace;
+mod many;
 mod rights;
 #[cfg(test)]
 mod tests;
