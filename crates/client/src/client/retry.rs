@@ -91,7 +91,12 @@ impl Client {
                 };
             }
             let pause = self.learn(&mut attempts, &link);
-            if Instant::now() + pause >= self.due(until) {
+            // An overloaded node could admit a late write and not finish it, which would leave its outcome unknown.
+            let is_overloaded =
+                attempts.last.as_ref().is_some_and(|last| last.kind() == FailureKind::Overloaded);
+            let last_start =
+                if is_write && is_overloaded { until - self.deadline / 4 } else { self.due(until) };
+            if Instant::now() + pause >= last_start {
                 return Err(attempts.give_up(self.deadline));
             }
             sleep(pause).await;

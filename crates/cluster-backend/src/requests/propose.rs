@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, command, command_result, operation, reply, stage::Step};
 use prost::Message as _;
+use tokio::sync::oneshot;
 
 use super::write::Change;
 use crate::command::{convert_deadlines, fix_times, may_delete_many};
@@ -60,28 +61,32 @@ async fn append_staged(
     };
     let upload = Bytes::from(random::id()?.to_vec());
     let step = |offset, step| {
-        let stage = wire::Stage { upload: upload.clone(), offset, step: Some(step) };
-        append(group, alone(operation::Kind::Stage(stage)), None)
+        alone(operation::Kind::Stage(wire::Stage { upload: upload.clone(), offset, step: Some(step) }))
     };
-    let committed = async {
-        let mut length = 0;
-        for part in write.into_parts() {
-            let part = part.encode_to_vec();
-            let offset = length;
-            length += part.len() as u64;
-            step(offset, Step::Part(part.into()))
-                .await
-                .map_err(|error| Error::new(error.kind(), error.to_string()))?;
-        }
-        let staged = wire::Staged { upload: upload.clone(), length, keep: false };
-        append(group, alone(operation::Kind::StagedWrite(staged)), request).await
+    // A refused, repeated or cancelled write leaves its parts behind. If their discard fails too, they expire.
+    let (mut ended, _running) = oneshot::channel::<()>();
+    let (owner, discard) = (group.clone(), step(0, Step::Discard(wire::Nothing {})));
+    env::spawn(async move {
+        ended.closed().await;
+        drop(append(&owner, discard, None).await);
+    });
+    let mut length = 0;
+    for part in write.into_parts() {
+        let (offset, part) = (length, part.encode_to_vec());
+        length += part.len() as u64;
+        append(group, step(offset, Step::Part(part.into())), None).await.map_err(|error| of_part(&error))?;
+    }
+    let staged = wire::Staged { upload, length, keep: false };
+    append(group, alone(operation::Kind::StagedWrite(staged)), request).await
+}
+
+/// The error of a part says nothing about earlier attempts, so it must not look like a refusal of the write itself.
+fn of_part(error: &Error) -> Error {
+    let kind = match error.kind() {
+        ErrorKind::InvalidInput | ErrorKind::LimitExceeded => ErrorKind::Unavailable,
+        kind => kind,
     };
-    let result = committed.await;
-    // A refused or repeated write leaves its parts behind. If this fails too, they expire.
-    let discard = wire::Stage { upload, offset: 0, step: Some(Step::Discard(wire::Nothing {})) };
-    let (group, discard) = (group.clone(), alone(operation::Kind::Stage(discard)));
-    env::spawn(async move { drop(append(&group, discard, None).await) });
-    result
+    Error::new(kind, error.to_string())
 }
 
 /// Proposes one entry, after replacing all durations by times.

@@ -157,3 +157,24 @@ async fn watches_work_after_the_runtime_of_the_first_one_has_ended() {
     tokio::task::spawn_blocking(first).await.unwrap().unwrap();
     watch(&client, "").await.unwrap();
 }
+
+/// Regression: the task of the heartbeats encoded and decoded such a write as one entry.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn f35_a_write_with_many_rows_takes_several_entries_and_is_one_commit() {
+    let (_dir, node, client) = start(|builder| builder).await;
+    client.put("first", "v").await.unwrap();
+    let before =
+        eventually("the put is applied", async || Some(node.status()).filter(|it| it.applied_sequence == 1))
+            .await;
+    let mut batch = Batch::new();
+    for number in 0..20_000_u32 {
+        batch.put(number.to_be_bytes(), [7; 250]);
+    }
+    assert_eq!(client.keyspace().commit(batch).await.unwrap().sequence, Some(2));
+    eventually("the log has three parts and their commit", async || {
+        let status = node.status();
+        status.live_keys == 20_001 && status.last_log_index >= before.last_log_index.map(|index| index + 4)
+    })
+    .await;
+    node.shutdown().await;
+}

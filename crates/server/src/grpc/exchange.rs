@@ -73,7 +73,7 @@ struct Work {
     /// The replies for the next messages.
     finished: VecDeque<Reply>,
     is_first: bool,
-    /// The final status of the stream, sent after all replies.
+    /// The final status of the stream, sent after the replies that are ready.
     end: Option<Status>,
 }
 
@@ -219,7 +219,9 @@ impl Work {
         if !replies.is_empty() {
             return Poll::Ready(Some(Replies { replies }));
         }
-        if self.incoming.is_none() && self.calls() == 0 { Poll::Ready(None) } else { Poll::Pending }
+        // After an error the client must learn at once that its further calls are not read.
+        let is_over = self.end.is_some() || (self.incoming.is_none() && self.calls() == 0);
+        if is_over { Poll::Ready(None) } else { Poll::Pending }
     }
 }
 

@@ -68,7 +68,8 @@ impl Admission {
 
 fn slots_of(write: &Write) -> u32 {
     let slots = 1 + write.operations.len() / OPERATIONS_PER_SLOT + write.encoded_len() / BYTES_PER_SLOT;
-    u32::try_from(slots).unwrap_or(u32::MAX).min(CLIENT_SLOTS)
+    // The clients of other protocols count as one, so no write may take all of its slots.
+    u32::try_from(slots).unwrap_or(u32::MAX).min(CLIENT_SLOTS / 4)
 }
 
 #[cfg(test)]
