@@ -32,7 +32,9 @@ pub(crate) struct Servers {
 
 impl Servers {
     pub(crate) async fn start(command: &Path, place: Place) -> Result<Self> {
-        let (directory, log, redis) = (tempfile::tempdir()?, io::pipe()?, free_address());
+        let directory = tempfile::tempdir()?;
+        let log = io::pipe()?;
+        let redis = free_address();
         let (count, first) = match place {
             Place::Directory => (1, "--standalone"),
             Place::Cluster => (3, "--new-cluster"),

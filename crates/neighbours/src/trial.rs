@@ -39,7 +39,9 @@ pub(crate) async fn run(servers: Servers, neighbour: Neighbour) -> Result<String
     let beside = Samples::take(&servers, &store, key, goes_on).await?;
 
     let growth = beside.memory_mib.saturating_sub(alone.memory_mib);
-    let (before, after, slowest) = (alone.percentile(99), beside.percentile(99), beside.percentile(100));
+    let before = alone.percentile(99);
+    let after = beside.percentile(99);
+    let slowest = beside.percentile(100);
     let row =
         format!("{before:.1} ms | {after:.1} ms | {:.1} | {slowest:.0} ms | {growth} MiB", after / before);
     if servers.term().await? != term {
