@@ -107,6 +107,10 @@ impl Task {
         if env::var_os("CARGO_INCREMENTAL").is_none() {
             self.command.env("CARGO_INCREMENTAL", "0");
         }
+        // The compiler's allocator then takes huge pages, which saves up to a tenth of its time.
+        if cfg!(target_os = "linux") && env::var_os("MALLOC_CONF").is_none() {
+            self.command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+        }
         self
     }
 

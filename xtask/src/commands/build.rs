@@ -62,6 +62,8 @@ impl Scope {
             return self.targets(workspace, &[&["--tests"]]);
         }
         if env::var_os(BUILT).is_none() {
+            // All targets first, because the command alone is a chain of crates that leaves a processor idle.
+            self.cargo(workspace, &["build", "--keep-going", "--all-targets"]).run()?;
             // With an example, the dependencies have the features of the tests.
             let build = ["build", "--locked", "--bin=pentad", "--example=anywhere"];
             workspace.cargo(&[&build, WORKSPACE].concat()).with_clippy().run()?;

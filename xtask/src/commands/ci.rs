@@ -93,7 +93,7 @@ const FETCH: Step =
 
 /// How many steps of a stage run at once. In the lists below, checks that wait alternate with checks that compile,
 /// so that no processor is idle.
-const STEPS_AT_ONCE: usize = 3;
+const STEPS_AT_ONCE: usize = 4;
 
 /// The checks of one run, after [`FIRST`].
 struct Suite {
@@ -116,8 +116,8 @@ const QUICK: Suite = Suite {
 
 const ALL: Suite = Suite {
     stages: &[
-        &[FETCH],
         &[
+            FETCH,
             Step { name: "links", remedy: INSTALL, check: tidy::check_links },
             Step { name: "workflows", remedy: INSTALL, check: check_workflows },
         ],
@@ -138,6 +138,11 @@ const OWN_PROGRAMS: &[Step] = &[
         check: python::check,
     },
     Step {
+        name: "packages",
+        remedy: "a file is outside its crate, only tests use some code, or a new release of a dependency needs a pin",
+        check: packages::check,
+    },
+    Step {
         name: "crash",
         remedy: "the seed is printed above, and `cargo xtask crash --quick --seed S PART` repeats the run",
         check: crash::check,
@@ -151,11 +156,6 @@ const OWN_PROGRAMS: &[Step] = &[
         name: "soak",
         remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
         check: soak::check,
-    },
-    Step {
-        name: "packages",
-        remedy: "a file is outside its crate, only tests use some code, or a new release of a dependency needs a pin",
-        check: packages::check,
     },
     Step {
         name: "compat",

@@ -1,12 +1,21 @@
 //! A running store in each backend.
 
+use std::time::Duration;
+
 use pentad_any::keyspace::wait;
 use pentad_any::{Client, Database, Options};
-use pentad_cluster_backend::NodeBuilder;
+use pentad_cluster_backend::{NodeBuilder, Timing};
 use pentad_server::Server;
 use pentad_testkit::{PATIENCE, free_address, until};
 use pentad_testkit_nodes::Cluster;
 use tempfile::TempDir;
+
+/// Many unoptimised nodes share the machine, and the default heartbeats would take much of it.
+const TIMING: Timing = Timing {
+    heartbeat: Duration::from_millis(500),
+    election_min: Duration::from_millis(1_500),
+    election_max: Duration::from_millis(2_500),
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
@@ -66,7 +75,7 @@ impl Site {
                     pentad_any::ObjectOptions::new().shared(format!("file://{}", directory.path().display()));
                 return Node::bucket_builder(bucket.unwrap(), BucketRole::Writer).listen(_address).threads(1);
             }
-            builder.threads(1)
+            builder.threads(1).timing(TIMING)
         };
         let cluster = runtime.block_on(Cluster::start(place.nodes(), &options));
         let mut site =

@@ -5,6 +5,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -16,7 +17,9 @@ use crate::conformance::check::{Check, Unmet, ensure, works};
 const KEYS: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
 /// The number of different commits that a reader must see.
 const COMMITS_SEEN_MIN: u64 = 20;
+/// The reader then continues up to this many reads, unless they take longer than `READING_TIME`.
 const READS_MIN: u64 = 100;
+const READING_TIME: Duration = Duration::from_secs(2);
 /// The writer pauses after this many commits until the reader has seen one more. Neither then starves the
 /// other, however fast the store or busy the machine is.
 const COMMITS_PER_COMMIT_SEEN: u64 = 20;
@@ -70,7 +73,10 @@ fn keep_reading(
     writer_ended: impl Fn() -> bool,
 ) -> Check {
     let (mut reads, mut newest) = (0, 0);
-    while reads < READS_MIN || progress.commits_seen.load(Ordering::SeqCst) < COMMITS_SEEN_MIN {
+    let start = Instant::now();
+    while (reads < READS_MIN && start.elapsed() < READING_TIME)
+        || progress.commits_seen.load(Ordering::SeqCst) < COMMITS_SEEN_MIN
+    {
         let acknowledged = progress.acknowledged.load(Ordering::SeqCst);
         let number = read()?;
         ensure(

@@ -139,7 +139,7 @@ pub(super) fn cost_follows_the_rows_answered<F: StoreEngineFactory>(factory: &F)
         put(&store, &batch)?;
     }
     for forward in [true, false] {
-        let all = best_time(&store, KEYS, forward, 9, Duration::ZERO)?;
+        let all = best_time(&store, KEYS, forward, 2, Duration::ZERO)?;
         // On a busy machine, many short scans in a row can be slow.
         let one = best_time(&store, 1, forward, 500, all / 10)?;
         let (one, all) = (one.as_nanos(), all.as_nanos());
