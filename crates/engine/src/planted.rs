@@ -131,6 +131,10 @@ bugs! {
     GapHidesOlder,
     /// Keeps skipping a gap after a key in it was written.
     GapOutlivesPut,
+    /// Lets the first key of a block share bytes with the previous block, which seeks do not read.
+    BlockWithoutRestart,
+    /// Sorts a new version behind the older ones in the write buffer.
+    BufferOldestFirst,
     /// Removes the entries under a range tombstone that a live snapshot sees.
     RangeSweptTooEarly,
     /// Removes a range tombstone from the log while a segment still has entries that it hides.

@@ -29,7 +29,7 @@ pub(crate) use memory::large_vec::{large_vec, reserve_large};
 pub(crate) use memory::limit::memory_limit;
 pub use memory::mapping::{Map, WeakMap};
 pub(crate) use memory::mapping::{StoreMap, WeakStoreMap, zeroed_words};
-pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, blocks_read, extents};
+pub(crate) use memory::page_cache::{EXTENT_BYTES, Pages, extents};
 pub(crate) use memory::prefetch::{BURST, prefetch, prefetch_all, prefetch_bytes};
 pub use memory::private_map::PrivateMap;
 #[cfg(not(loom))]

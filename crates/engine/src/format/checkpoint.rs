@@ -9,10 +9,12 @@ use bytes::{Bytes, BytesMut};
 
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::checksum::{self, Nonce};
-use super::{CHUNK_BYTES, NUMBERS_END, VERSION, magic};
+use super::{CHUNK_BYTES, NUMBERS_END, magic};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 const MAGIC: [u8; 16] = magic(b"CKPT");
+/// The version of new checkpoints. Version 1 has the same head and table, but its runs hold no keys.
+pub(crate) const VERSION: u32 = 2;
 /// Length of the head; the sections follow it.
 pub(crate) const HEAD_BYTES: usize = 256;
 /// The alignment of sections.
@@ -26,6 +28,7 @@ const CHUNK_MAX: u64 = 2 * CHUNK_BYTES;
 /// The beginning of a checkpoint file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
+    pub(crate) version: u32,
     /// Length of the file.
     pub(crate) length: u64,
     /// The offset of the table, which reaches to the end of the file.
@@ -124,7 +127,7 @@ pub(crate) struct Section {
     pub(crate) kind: SectionKind,
     pub(crate) offset: u64,
     pub(crate) length: u64,
-    /// For a run, the lengths of its parts; otherwise zeros.
+    /// For a run, the number of its records comes first. Only version 1 uses the other two.
     pub(crate) shape: [u64; 3],
     pub(crate) chunks: Chunks,
 }
@@ -211,6 +214,7 @@ impl Head {
     /// A head that covers nothing yet.
     pub(crate) fn new(store_id: [u8; 16], id: SegmentId) -> Self {
         Self {
+            version: VERSION,
             length: 0,
             table_at: 0,
             table_sum: 0,
@@ -235,7 +239,7 @@ impl Head {
     pub(crate) fn encode(&self) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
         put_at(&mut bytes, 0, &MAGIC);
-        put_at(&mut bytes, 16, &VERSION.to_le_bytes());
+        put_at(&mut bytes, 16, &self.version.to_le_bytes());
         put_at(&mut bytes, 20, &self.epoch.to_le_bytes());
         put_at(&mut bytes, 24, &self.length.to_le_bytes());
         put_at(&mut bytes, 32, &self.table_at.to_le_bytes());
@@ -268,7 +272,7 @@ impl Head {
 
     /// Decodes a head; `None` if the bytes are not a valid one.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() < HEAD_BYTES || bytes[..16] != MAGIC || u32_at(bytes, 16) != VERSION {
+        if bytes.len() < HEAD_BYTES || bytes[..16] != MAGIC || !(1..=VERSION).contains(&u32_at(bytes, 16)) {
             return None;
         }
         if checksum::plain(&bytes[..252]) != u32_at(bytes, 252) || !is_zero(&bytes[168..252]) {
@@ -276,6 +280,7 @@ impl Head {
         }
         let number = |place: usize| u64_at(bytes, 56 + 8 * place);
         let head = Self {
+            version: u32_at(bytes, 16),
             epoch: u32_at(bytes, 20),
             length: u64_at(bytes, 24),
             table_at: u64_at(bytes, 32),

@@ -6,7 +6,7 @@
 use super::entries::Entries;
 use super::hash::{Bucket, Set};
 use super::key::Change;
-use super::ordered::record_kind;
+use super::sort::sort_positions;
 use super::state::Index;
 use super::version::{Extent, Version, View};
 use crate::env::large_vec;
@@ -45,9 +45,9 @@ impl<E: Entries> Index<E> {
                 order
                     .iter()
                     .map(|&(_, at)| &changes[at])
-                    .map(|change| (change.key, change.version.address, record_kind(change.version.kind))),
+                    .map(|change| (change.key, change.version.address, change.version.kind)),
             );
-            self.ordered(space).push(&records, &self.keys_of(space), &self.merge_filter());
+            self.ordered(space).push(&records, &self.keys_of(space), &self.merge_filter(space));
         }
         let mut hidden = hidden.into_iter().peekable();
         let mut last = Sequence(0);
@@ -195,42 +195,4 @@ fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -
         is_hidden
     });
     order
-}
-
-/// Sorts positions by their keys; of equal keys the last position comes first. Each position is returned with eight
-/// bytes of its key.
-pub(crate) fn sort_positions<'k>(
-    positions: impl Iterator<Item = usize> + Clone,
-    key: impl Fn(usize) -> &'k [u8],
-) -> Vec<(u64, usize)> {
-    let Some(first) = positions.clone().next().map(&key) else { return Vec::new() };
-    // The common prefix does not distinguish the keys.
-    let shared = positions.clone().map(&key).try_fold(first.len(), |shared, key| {
-        let ours = &first[..shared];
-        Some(if key.starts_with(ours) { shared } else { common(ours, key) }).filter(|left| *left > 0)
-    });
-    let rest = |at| &key(at)[shared.unwrap_or(0)..];
-    let mut order = large_vec(positions.size_hint().1.unwrap_or(0));
-    order.extend(positions.map(|at| (key_word(rest(at)), at)));
-    // Sorting numbers is fast. The whole keys are compared only where the numbers tie, which is rare.
-    order.sort_unstable_by_key(|(key_word, _)| *key_word);
-    for ties in order.chunk_by_mut(|(key_word, _), (next, _)| key_word == next).filter(|ties| ties.len() > 1)
-    {
-        ties.sort_unstable_by(|(_, at), (_, other)| rest(*at).cmp(rest(*other)).then(other.cmp(at)));
-    }
-    order
-}
-
-/// The first eight bytes, padded with zeros.
-fn key_word(rest: &[u8]) -> u64 {
-    if let Some(bytes) = rest.first_chunk() {
-        return u64::from_be_bytes(*bytes);
-    }
-    let mut bytes = [0; 8];
-    bytes[..rest.len()].copy_from_slice(rest);
-    u64::from_be_bytes(bytes)
-}
-
-fn common(left: &[u8], right: &[u8]) -> usize {
-    left.iter().zip(right).take_while(|(left, right)| left == right).count()
 }

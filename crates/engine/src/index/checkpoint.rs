@@ -15,6 +15,7 @@ use super::state::Index;
 use super::version::Extent;
 use crate::env::{Helpers, Slab, Trigger};
 use crate::format::address::Address;
+use crate::format::bytes::length_u64;
 use crate::format::range::RangeId;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
@@ -68,7 +69,7 @@ impl FrozenIndex {
     /// The number of records in its runs.
     pub(crate) fn records(&self) -> u64 {
         let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
-        spaces.into_iter().flatten().map(|run| run.layout().records).sum()
+        spaces.into_iter().flatten().map(|run| length_u64(run.len())).sum()
     }
 
     /// Whether its runs and deadlines are free of damage. Reads those that are in files.

@@ -1,5 +1,4 @@
-//! The interface through which the index reads the log. The index holds addresses, and reads all other facts
-//! about an entry from the log.
+//! The interface through which the index reads the log.
 //!
 //! Invariant: the entry at an address never changes while its segment exists. Compaction removes a segment
 //! only after it has moved every needed entry and updated the index. So an address without an entry is stale,
@@ -66,9 +65,6 @@ pub(crate) trait Entries: Debug + Send + Sync {
         Scratch::unbounded()
     }
 
-    /// The bytes that this thread has read from the disk so far.
-    fn disk_bytes(&self) -> u64;
-
     /// A reader for many reads in a row. Each read is as cheap as possible.
     fn reader(&self) -> impl LogReader;
 
@@ -90,6 +86,10 @@ pub(crate) trait LogReader: Debug {
     /// The entry at an address, if it is a contiguous value of a user key without a deadline. After `None`,
     /// the caller must use [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
+
+    /// The commit position of an entry in a log segment, or else the last commit of its compacted segment. Does not
+    /// read the entry. Returns `None` if this reader lacks the segment.
+    fn latest_position(&self, address: Address) -> Option<CommitPosition>;
 
     /// Prefetches the memory that an immediate read of this entry needs besides its first cache line, so that
     /// the cache misses overlap.

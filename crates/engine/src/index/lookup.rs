@@ -92,32 +92,6 @@ impl<E: Entries> Index<E> {
         found.into_iter().map(|(space, key, _)| (space, key)).collect()
     }
 
-    /// Calls `show` with about `limit` live rows between the bounds in key order, fewer only at the end. To
-    /// read a long range, call again with the last key as an excluded bound. An unreadable row has the key
-    /// `""`, and ends a page only at the end of the range. The cost is proportional to the rows and the dead
-    /// keys between them.
-    pub(crate) fn page_in(
-        &self,
-        space: Space,
-        bounds: (Bound<&[u8]>, Bound<&[u8]>),
-        view: View,
-        limit: usize,
-        direction: Direction,
-        mut show: impl FnMut(Address, &Entry<'_>),
-    ) {
-        if limit == 0 {
-            return;
-        }
-        let mut rows = 0;
-        self.scan(space, bounds, view, direction, |address, entry| {
-            show(address, entry);
-            rows += 1;
-            // The caller could not resume after an unreadable key.
-            let is_end = rows >= limit && !entry.is_damaged;
-            if is_end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        });
-    }
-
     /// The most recently written live entry of a keyspace. Scans all keys.
     pub(crate) fn newest_live_in(
         &self,

@@ -10,7 +10,7 @@
 //! | [`expiry`] | the count of live keys, their deadlines, and the log of recent expiries |
 //! | [`gc`] | the garbage queue and the list of range tombstones |
 //!
-//! The two indexes hold [addresses](crate::format::address) instead of whole keys, and read keys from the log
+//! The two indexes hold [addresses](crate::format::address), and read entries from the log
 //! through [`Entries`]. Entries have no links to their older versions, because compaction moves entries. A
 //! *slot* is always a slot of the hash table here. The part of an address that names a segment is a
 //! *segment slot*.
@@ -31,7 +31,7 @@
 //!
 //! **Locks**, in order: `writer` (one mutation at a time), then the lock of a collision bucket or of the
 //! ordered index. A lock of the live keys is taken alone or inside `writer`. Lookups take only the lock of a
-//! collision bucket, and scans that of the gaps, if any exist.
+//! collision bucket, and scans those of the gaps and of the write buffer, unless they are empty.
 
 mod apply;
 mod checkpoint;
@@ -42,6 +42,7 @@ mod expiry;
 mod gc;
 mod hash;
 mod key;
+mod key_scan;
 mod lookup;
 mod lookup_fast_path;
 mod memory;
@@ -51,6 +52,7 @@ mod relocate;
 mod resolve;
 mod scan;
 mod scan_fast_path;
+mod sort;
 mod state;
 mod sweep_deleted;
 mod system;
@@ -61,7 +63,6 @@ mod version;
 mod versions_page;
 mod visibility;
 
-pub(crate) use apply::sort_positions;
 pub(crate) use checkpoint::{FrozenIndex, IndexParts};
 pub(crate) use entries::{Entries, Entry, LogReader, Rank};
 pub(crate) use expiry::KeyCount;
@@ -69,11 +70,12 @@ pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
 pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};
 pub(crate) use lookup_fast_path::{Newest, PendingLookup};
-pub(crate) use ordered::{Direction, Item, KeyWord, Run, RunLayout, Runs, Sorter};
+pub(crate) use ordered::{Direction, Run, Runs};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;
 pub(crate) use resolve::PreviousVersion;
 pub(crate) use scan_fast_path::NewestVersions;
+pub(crate) use sort::{Item, Sorter, sort_positions};
 pub(crate) use state::Index;
 pub(crate) use version::{CommitPosition, Extent, Version, VersionKind, View};
 pub(crate) use versions_page::VersionsPage;

@@ -15,7 +15,8 @@ use super::entries::{Entries, Rank};
 use super::expiry::Deltas;
 use super::hash::Set;
 use super::key::Change;
-use super::ordered::{Item, Keys, OrderedIndex, Run, RunBuilder, Sorter, SpaceKeys, record_kind};
+use super::ordered::{Keys, OrderedIndex, Run, RunBuilder, SpaceKeys};
+use super::sort::{Item, Sorter};
 use super::state::Index;
 use super::version::{CommitPosition, Extent, Version, VersionKind};
 use crate::env::Scratch;
@@ -26,6 +27,8 @@ use crate::numbers::{Sequence, Timestamp};
 
 /// This many keys enter the hash index together, so that their cache misses overlap.
 const TOGETHER: usize = 32;
+/// A guess at the length of a key in a run.
+const KEY_BYTES: usize = 18;
 const STAYS: &str = "no segment is removed while a store opens";
 
 /// An entry that the scan of the log found.
@@ -97,7 +100,7 @@ impl ScannedEntries {
             let keys = SpaceKeys { entries, space };
             let mut current = CurrentKey::default();
             scanned.finish().merge(
-                |scanned| keys.key(scanned.address, <[u8]>::to_vec).map(Some).map_err(|_| unreadable()),
+                |scanned| keys.key(scanned.address).map(Some).map_err(|_| unreadable()),
                 |key, scanned| match current.advance(key, scanned.sequence) {
                     Some(None) => visit(space, key, &scanned),
                     _ => Ok(()),
@@ -116,13 +119,13 @@ impl ScannedEntries {
     ) -> Option<Vec<Run>> {
         let run_of = |(space, scanned): (Space, Sorter<ScannedEntry>)| {
             let (scanned, mut current) = (scanned.finish(), CurrentKey::default());
-            let mut run = RunBuilder::new(scanned.prefix(), scanned.len(), entries.scratch());
+            let mut run = RunBuilder::new(scanned.len(), KEY_BYTES * scanned.len(), entries.scratch());
             let merged = scanned.merge(
-                |scanned| SpaceKeys { entries, space }.key(scanned.address, <[u8]>::to_vec).map(Some),
+                |scanned| SpaceKeys { entries, space }.key(scanned.address).map(Some),
                 |key, scanned| {
                     let is_newest = current.advance(key, scanned.sequence) == Some(None);
                     if is_newest && scanned.kind != VersionKind::Tombstone && keeps(space, key, &scanned) {
-                        run.push(key, scanned.address, record_kind(scanned.kind));
+                        run.push((key, scanned.address, scanned.kind));
                     }
                     Ok(())
                 },
@@ -158,7 +161,7 @@ impl<E: Entries> Index<E> {
         let mut index = Self::new(secret, entries);
         let mut waiting_versions = Vec::new();
         for (space, scanned) in Space::ALL.into_iter().zip(scanned.0.map(Sorter::finish)) {
-            let mut run = RunBuilder::new(scanned.prefix(), scanned.len(), index.entries.scratch());
+            let mut run = RunBuilder::new(scanned.len(), KEY_BYTES * scanned.len(), index.entries.scratch());
             let (mut current, mut newest) = (CurrentKey::default(), Vec::with_capacity(TOGETHER));
             let mut take = |key: &[u8], scanned: ScannedEntry| {
                 let Some(address) = readdress(scanned.address) else { return };
@@ -185,10 +188,10 @@ impl<E: Entries> Index<E> {
                         index.enter_newest(space, &mut newest);
                     }
                 }
-                run.push(key, address, record_kind(kind));
+                run.push((key, address, kind));
                 kept(&version.extent());
             };
-            let key_at = |address| index.keys_of(space).key(address, <[u8]>::to_vec).expect(STAYS);
+            let key_at = |address| index.keys_of(space).key(address).expect(STAYS);
             let Ok(()) = scanned.merge::<Infallible>(
                 |scanned| Ok(readdress(scanned.address).map(key_at)),
                 |key, scanned| {

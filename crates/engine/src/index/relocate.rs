@@ -6,7 +6,6 @@
 use std::ops::Range;
 
 use super::entries::{Entries, Entry, LogReader};
-use super::ordered::{KeyWord, sort};
 use super::state::Index;
 use super::version::{Extent, VersionKind};
 use crate::format::address::Address;
@@ -113,18 +112,6 @@ impl<E: Entries> Index<E> {
         self.entries.show(address, read)
     }
 
-    /// Sorts entries of one space by key. Each entry must start with [`KeyWord::of`] its key. Afterwards
-    /// [`KeyWord::is_same_key`] identifies adjacent entries with equal keys.
-    pub(crate) fn sort_by_key<T: Copy>(
-        &self,
-        space: Space,
-        entries: &mut [T],
-        address: impl Fn(&T) -> Address,
-        key_word: impl Fn(&mut T) -> &mut KeyWord,
-    ) {
-        sort(entries, &self.keys_of(space), address, key_word);
-    }
-
     /// Records a few moves under one hold of the lock. It is fastest if they are in key order.
     ///
     /// Calls `count_live` with the position and the new size of each move whose version the index holds. The index
@@ -154,7 +141,7 @@ impl<E: Entries> Index<E> {
         for copies in copies.chunk_by(|copy, next| copy.space == next.space) {
             let records =
                 copies.iter().map(|copy| (key(copy), moves[copy.number].from, moves[copy.number].to));
-            self.ordered(copies[0].space).relocate(records);
+            self.ordered(copies[0].space).relocate(records, &self.keys_of(copies[0].space));
         }
         for copy in copies.iter().filter(|copy| copy.is_newest) {
             let Move { from, to, .. } = moves[copy.number];

@@ -1,14 +1,12 @@
-//! Scans of the ordered index: the live entries of a view, all versions of each key, and the check of a
-//! transaction that a range is unchanged.
+//! Scans of the ordered index: the live entries of a view, and all versions of each key.
 //!
-//! Invariants: a scan returns each key once and in order, even during compactions and merges. The check of a
-//! range misses no version that is newer than the view.
+//! Invariant: a scan returns each key once and in order, even during compactions and merges.
 
 use std::ops::{Bound, ControlFlow};
 
 use super::entries::{Entries, Entry, LogReader};
 use super::gc::RangeTombstoneSet;
-use super::ordered::{Direction, RecordKind, Visited, Visitor};
+use super::ordered::{Direction, Row, Step, Visited, Visitor};
 use super::state::Index;
 use super::version::{Version, View};
 use super::visibility::Visibility;
@@ -91,7 +89,7 @@ impl<E: Entries> Index<E> {
     /// Estimates the number of keys between the bounds. Older versions and recently deleted keys count too.
     /// Costs a few seeks, whatever the size of the range.
     pub(crate) fn count_about(&self, space: Space, (lower, upper): (Bound<&[u8]>, Bound<&[u8]>)) -> u64 {
-        let count = self.ordered(space).count_between(lower, upper, &self.keys_of(space));
+        let count = self.ordered(space).count_between((lower, upper), &self.keys_of(space));
         u64::try_from(count).expect("lengths are at most 64 bits")
     }
 
@@ -102,22 +100,7 @@ impl<E: Entries> Index<E> {
         (lower, upper): (Bound<&[u8]>, Bound<&[u8]>),
         parts: usize,
     ) -> Vec<Vec<u8>> {
-        self.ordered(space).dividers(lower, upper, parts, &self.keys_of(space))
-    }
-
-    /// Whether no key between the bounds was written after `view`, which must be in use. Visits every key in
-    /// the range, except in known gaps.
-    pub(crate) fn is_unchanged_between(
-        &self,
-        space: Space,
-        bounds: (Bound<&[u8]>, Bound<&[u8]>),
-        view: View,
-    ) -> bool {
-        let (entries, range_deletes) = (&self.entries, self.range_tombstones());
-        let (is_decided, is_unchanged, key) = (false, true, None);
-        let mut visitor = UnchangedCheck { entries, range_deletes, view, is_decided, is_unchanged, key };
-        self.ordered(space).walk(Some(&view), bounds, Direction::Forward, &self.keys_of(space), &mut visitor);
-        visitor.is_unchanged
+        self.ordered(space).dividers((lower, upper), parts, &self.keys_of(space))
     }
 }
 
@@ -139,7 +122,7 @@ struct LiveVisitor<'a, E, L, V> {
 impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> LiveVisitor<'_, E, L, V> {
     /// The slow path of [`Visitor::version`], for entries that are not plain or that the log reader lacks.
     #[cold]
-    fn version_slow_path(&mut self, address: Address, record_kind: RecordKind) -> Visited {
+    fn version_slow_path(&mut self, Row { address, is_tombstone, .. }: Row) -> Visited {
         if !self.reader.is_current() {
             self.copy_reached();
             self.reader.renew();
@@ -157,7 +140,7 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
                 copy_key(reached, entry.key);
             }
             // The index remembers that a damaged entry was a tombstone.
-            let was_tombstone = entry.is_damaged && record_kind == RecordKind::Tombstone;
+            let was_tombstone = entry.is_damaged && is_tombstone;
             if visibility == Visibility::Live && !was_tombstone {
                 visit(address, entry)
             } else {
@@ -191,13 +174,14 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
     for LiveVisitor<'_, E, L, V>
 {
     #[inline]
-    fn version(&mut self, address: Address, record_kind: RecordKind, is_new_key: bool) -> Visited {
+    fn version(&mut self, Step { row, is_new_key, .. }: Step<'_>) -> Visited {
+        let address = row.address;
         if self.is_decided && !is_new_key {
             return Visited::Older;
         }
         self.is_decided = false;
         let Some(entry) = self.reader.plain(address) else {
-            return self.version_slow_path(address, record_kind);
+            return self.version_slow_path(row);
         };
         let visibility = entry.visibility(self.view, &self.range_deletes);
         if visibility == Visibility::TooNew {
@@ -263,7 +247,8 @@ impl<E, L, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> KeyVisitor<'
 impl<E: Entries, L: LogReader, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> Visitor
     for KeyVisitor<'_, E, L, V>
 {
-    fn version(&mut self, address: Address, _mark: RecordKind, is_new_key: bool) -> Visited {
+    fn version(&mut self, Step { row, is_new_key, .. }: Step<'_>) -> Visited {
+        let address = row.address;
         if is_new_key && self.show().is_break() {
             return Visited::Stop;
         }
@@ -298,53 +283,5 @@ impl<E: Entries, L: LogReader, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + 
         self.key.clear();
         self.has_key = false;
         self.shown.as_deref()
-    }
-}
-
-struct UnchangedCheck<'a, E> {
-    entries: &'a E,
-    range_deletes: RangeTombstoneSet,
-    view: View,
-    /// Whether the newest version of the current key was seen.
-    is_decided: bool,
-    is_unchanged: bool,
-    /// The last key whose newest version was seen.
-    key: Option<Vec<u8>>,
-}
-
-impl<E: Entries> Visitor for UnchangedCheck<'_, E> {
-    fn version(&mut self, address: Address, _mark: RecordKind, is_new_key: bool) -> Visited {
-        if self.is_decided && !is_new_key {
-            return Visited::Older;
-        }
-        let Self { entries, range_deletes, view, is_decided, is_unchanged, key } = self;
-        *is_decided = false;
-        let seen = entries.show(address, |entry| {
-            if entry.is_damaged {
-                // It may belong to another key, so the newest version of this key may follow.
-                return Visited::Continue;
-            }
-            *is_decided = true;
-            copy_key(key, entry.key);
-            *is_unchanged = view.includes(entry.commit_position)
-                && !range_deletes.since(entry.space, entry.key, entry.commit_position, *view);
-            match (*is_unchanged, entry.is_live_at(view.time)) {
-                (false, _) => Visited::Stop,
-                (true, true) => Visited::Continue,
-                (true, false) => Visited::Dead,
-            }
-        });
-        seen.unwrap_or(Visited::Missing)
-    }
-
-    fn key(&mut self) -> Option<&[u8]> {
-        self.key.as_deref()
-    }
-
-    fn fetch(&mut self, _address: Address) {}
-
-    fn reached(&mut self) -> Option<&[u8]> {
-        self.is_decided = false;
-        self.key.as_deref()
     }
 }

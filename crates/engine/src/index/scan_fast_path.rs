@@ -1,5 +1,4 @@
-//! The fast path of scans: yields the address of the newest version of each key in a range. It reads the log
-//! only where the partial keys of two runs tie.
+//! The fast path of scans: yields the address of the newest version of each key in a range.
 //!
 //! Invariant: it skips no key. If it cannot determine the next key, it stops, and [`Index::scan`] must
 //! continue.
@@ -15,7 +14,7 @@ use crate::format::address::Address;
 use crate::format::space::Space;
 
 /// The number of addresses taken from the runs at a time. Most ranges are short, so it starts small.
-const FILL_FIRST: usize = 8;
+const FILL_FIRST: usize = 12;
 const FILL_MAX: usize = 32;
 /// How many keys ahead the log is prefetched: about the time of a cache miss.
 const AHEAD: usize = 8;
@@ -37,8 +36,7 @@ pub(crate) struct NewestVersions {
 }
 
 impl<E: Entries> Index<E> {
-    /// Starts at one end of a range. Returns `None` if the view includes a range tombstone, or the range
-    /// starts in a known gap.
+    /// Starts at one end of a range. Returns `None` if the view includes a range tombstone.
     pub(crate) fn newest_versions(
         &self,
         space: Space,
@@ -49,7 +47,7 @@ impl<E: Entries> Index<E> {
         if !self.range_tombstones().seen_by(space, view).is_empty() {
             return None;
         }
-        let cursor = self.ordered(space).cursor(&view, bounds, direction, &self.keys_of(space))?;
+        let cursor = self.ordered(space).live_cursor(&view, bounds, direction, &self.keys_of(space));
         let (filled, addresses) = (Filled::More, Vec::with_capacity(AHEAD + BURST + FILL_MAX));
         Some(NewestVersions { space, cursor, filled, addresses, given: 0, fetched: 0, due: 0, before: 0 })
     }

@@ -254,11 +254,12 @@ impl<E: Entries> Index<E> {
     }
 
     /// The filter for merges of small runs. It ignores range tombstones.
-    pub(super) fn merge_filter(&self) -> VisibilityFilter<'_, E> {
+    pub(super) fn merge_filter(&self, space: Space) -> VisibilityFilter<'_, E> {
         let oldest_snapshot = self.oldest_snapshot();
         let current = self.current.get().max(oldest_snapshot);
         VisibilityFilter {
             entries: &self.entries,
+            space,
             oldest_snapshot,
             current,
             range_deletes: RangeTombstoneSet::default(),
@@ -269,7 +270,7 @@ impl<E: Entries> Index<E> {
     /// The filter for merges in one space, including its range tombstones. Only swept ranges count, because
     /// the sweep of the hash index finds its keys in the runs.
     pub(super) fn merge_filter_of(&self, space: Space) -> VisibilityFilter<'_, E> {
-        let merge_filter = self.merge_filter();
+        let merge_filter = self.merge_filter(space);
         let range_deletes = self.range_tombstones().swept().seen_by(space, merge_filter.oldest_snapshot);
         VisibilityFilter { range_deletes, ..merge_filter }
     }

@@ -3,7 +3,6 @@
 //! Invariant: damage in an array is reported to the [`Scratch`](crate::env::Scratch), which stops the store.
 
 use super::entries::Entries;
-use super::ordered::{RecordKind, record_kind};
 use super::rebuild::ScannedEntry;
 use super::state::Index;
 use super::version::View;
@@ -64,13 +63,13 @@ impl<E: Entries> Index<E> {
         is_hashed && self.is_in_runs(space, key, entry, view)
     }
 
-    /// Whether the runs have the record of a value, with the right flags.
+    /// Whether the runs have the record of a value, with the right deadline.
     fn is_in_runs(&self, space: Space, key: &[u8], entry: &ScannedEntry, view: View) -> bool {
         let ordered = self.ordered(space);
-        let kinds = [RecordKind::Expiring, record_kind(entry.kind)];
-        match ordered.all().iter().find_map(|run| Some(run.pointer(run.locate(key, entry.address)?))) {
-            Some(pointer) if !kinds.contains(&pointer.record_kind()) => false,
-            Some(pointer) if !pointer.same_as_before() => true,
+        let runs = ordered.all();
+        match runs.iter().find_map(|run| Some((run, run.locate(key, entry.address, &self.keys_of(space))?))) {
+            Some((run, record)) if run.kind(record) != entry.kind => false,
+            Some((run, record)) if !run.pointer(record).is_same_key() => true,
             _ if space == Space::System => {
                 ordered.versions(key, &self.keys_of(space)).contains(&entry.address)
             }

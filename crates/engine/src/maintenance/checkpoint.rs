@@ -410,8 +410,7 @@ impl Maintenance {
         ];
         for (kind, runs) in runs {
             for run in runs.iter() {
-                let shape = run.layout();
-                writer.begin(kind, [shape.records, shape.arena_bytes, shape.prefix_bytes]);
+                writer.begin(kind, [run.len() as u64, 0, 0]);
                 run.write(|bytes| check_closing().and_then(|()| writer.put(bytes)))?;
                 writer.end_chunk()?;
             }

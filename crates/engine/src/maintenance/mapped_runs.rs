@@ -1,6 +1,6 @@
 //! Replaces large runs of the ordered index by maps of their copies in the last checkpoint.
 //!
-//! This frees 16 bytes of memory per key until the next merge, because the operating system can evict mapped
+//! This frees their memory until the next merge, because the operating system can evict mapped
 //! pages. A mapped run keeps its checkpoint file on the disk, even after the removal of that file, until a
 //! merge or the next checkpoint replaces the run.
 //!
@@ -14,7 +14,7 @@ use super::tasks::Maintenance;
 use crate::error::Result;
 use crate::format::checkpoint::SectionKind;
 use crate::format::space::Space;
-use crate::index::{Run, RunLayout};
+use crate::index::Run;
 use crate::log::checkpoint::reader::CheckpointFile;
 
 /// The spaces that can be large.
@@ -58,15 +58,5 @@ impl Maintenance {
 
 /// The runs of a kind, newest first. Their records are not verified.
 pub(crate) fn runs_of_checkpoint(file: &Arc<CheckpointFile>, kind: SectionKind) -> Option<Vec<Run>> {
-    let run = |number: usize| {
-        let section = &file.table.sections[number];
-        let [records, arena_bytes, prefix_bytes] = section.shape;
-        let shape = RunLayout { records, arena_bytes, prefix_bytes };
-        if shape.bytes() != Some(section.length) {
-            return None;
-        }
-        let rest = file.bytes(number, shape.read_from()..section.length)?;
-        Run::of_checkpoint(shape, file, number, rest)
-    };
-    file.of_kind(kind).map(run).collect()
+    file.of_kind(kind).map(|section| Run::of_checkpoint(file, section)).collect()
 }

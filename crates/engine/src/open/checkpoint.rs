@@ -18,10 +18,10 @@ use crate::env::{Disk, Environment, Helpers, Scratch, Slab};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::catalog::Catalog;
-use crate::format::checkpoint::SectionKind;
+use crate::format::checkpoint::{SectionKind, VERSION};
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
-use crate::index::{BucketEntry, Index, IndexParts, TableHeader};
+use crate::index::{BucketEntry, Index, IndexParts};
 use crate::log::checkpoint;
 use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
 use crate::log::checkpoint::page_sums::PAGE;
@@ -98,11 +98,6 @@ pub(super) fn find(
         };
         found.checkpointed.durable_watermark =
             found.checkpointed.durable_watermark.max(file.head.durable_watermark);
-        if lacks_slots(&file) {
-            let text = "this checkpoint of the indexes lacks some keys; the log replaces it";
-            found.read_error = Some(Error::damaged(&path, 0, text));
-            continue;
-        }
         if found.file.is_none()
             && let Some(covered) = covered_of(&file, &catalog)
             && (file.length() > short_bytes || file.first_fault().is_none())
@@ -114,22 +109,12 @@ pub(super) fn find(
     Ok(found)
 }
 
-/// Whether the hash index has fewer entries than its writer counted. Earlier releases could lose a damaged sector
-/// in this way.
-fn lacks_slots(file: &CheckpointFile) -> bool {
-    let header = TableHeader { state: file.head.slots.0, len: file.head.slots.1 };
-    let entries = |section: usize| header.entries_in(file.table.sections[section].length);
-    file.of_kind(SectionKind::Slots).filter_map(entries).any(|entries| entries < header.len)
-}
-
 /// The checkpoint that an open would try. Its indexes are not verified.
 pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<Arc<CheckpointFile>>> {
     let disk = &*state.environment.disk;
     for (_, path) in checkpoint::reader::list(disk, &state.dir)? {
         let file = CheckpointFile::open(disk, &path, state.log.identity.store_id)?;
-        if let Some(file) =
-            file.map(Arc::new).filter(|file| covered_of(file, catalog).is_some() && !lacks_slots(file))
-        {
+        if let Some(file) = file.map(Arc::new).filter(|file| covered_of(file, catalog).is_some()) {
             return Ok(Some(file));
         }
     }
@@ -190,7 +175,7 @@ pub(super) fn recover_from(
     }
 }
 
-/// The covered part of the log, if the checkpoint matches the catalog.
+/// The covered part of the log, if the checkpoint has the current version and matches the catalog.
 fn covered_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage> {
     let head = &file.head;
     let mut parts = SegmentSections { file: Arc::downgrade(file), end: 0, starts: 0..0, page_sums: 0..0 };
@@ -210,7 +195,7 @@ fn covered_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage>
         end: head.end,
         segments,
     };
-    covered.fits(catalog).then_some(covered)
+    (head.version == VERSION && covered.fits(catalog)).then_some(covered)
 }
 
 /// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.

@@ -24,12 +24,13 @@ use super::snapshot::PinnedView;
 use super::value_reader::ValueReader;
 use crate::error::{Error, Result};
 use crate::format::keyspace::{Bounds, key_hash};
-use crate::index::{Direction, NewestVersions, Version};
+use crate::index::{Direction, Entry, NewestVersions, Version};
 use crate::log::segment_table::Table;
 use crate::value::Value;
 
 /// Rows to fetch from the index at a time: few at first, because most ranges are short, then more and more.
-const PAGE_FIRST: usize = 16;
+const PAGE_FIRST: usize = 3;
+const PAGE_GROWTH: usize = 4;
 const PAGE_MAX: usize = 256;
 /// Neighbouring keys share an allocation of this size. A caller that keeps one key keeps no more than this.
 const SHARED_BYTES: usize = 512;
@@ -55,6 +56,7 @@ pub struct Range {
     /// The buffer for the next keys.
     keys: BytesMut,
     page: usize,
+    needs_values: bool,
     /// Whether the index has no rows left between those fetched from both ends.
     exhausted: bool,
     /// The error that ended the range early.
@@ -66,7 +68,14 @@ pub struct Range {
 struct Row {
     /// With the number of its namespace.
     key: Bytes,
-    version: Version,
+    /// `None` if the index alone gave the key.
+    version: Option<Version>,
+}
+
+impl Row {
+    fn is_readable(&self) -> bool {
+        self.version.is_none_or(|version| version.is_readable())
+    }
 }
 
 /// The fast path at one end, which has no fetched rows. It is valid until the other end moves.
@@ -101,17 +110,18 @@ impl Range {
             fast: None,
             keys,
             page: PAGE_FIRST,
+            needs_values: true,
             exhausted,
             failure: None,
         }
     }
 
-    /// Only the keys. Values are not read, so damaged values cause no errors; damaged keys do.
+    /// Only the keys. They come from the index, so a damaged entry seldom causes an error, and a damaged value never.
     pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
         Rows {
-            range: self,
+            range: Self { needs_values: false, page: PAGE_GROWTH * self.page, ..self },
             read: |range: &Range, row: Row| {
-                if row.version.is_readable() {
+                if row.is_readable() {
                     range.checked(range.own_key(row.key))
                 } else {
                     range.row(row).map(|(key, _)| key)
@@ -160,7 +170,7 @@ impl Range {
         let keyspace = self.pinned.keyspace;
         let is_skipped = |row: &mut Row| {
             let key = keyspace.strip(&row.key);
-            row.version.is_readable() && lower <= key && upper.is_none_or(|upper| key < upper)
+            row.is_readable() && lower <= key && upper.is_none_or(|upper| key < upper)
         };
         let (near, far) = match direction {
             Direction::Forward => (&mut self.front, &mut self.back),
@@ -240,21 +250,25 @@ impl Range {
             return;
         }
         rows.reserve(self.page);
-        self.pinned.state.index.page_in(
-            self.pinned.keyspace.keys(),
-            (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice)),
-            self.pinned.view,
-            self.page,
-            direction,
-            |address, entry| {
-                rows.push_back(Row {
-                    key: shared_key(&mut self.keys, entry.key),
-                    version: Version::of(address, entry),
-                })
-            },
-        );
-        self.exhausted = rows.back().is_none_or(|last| !last.version.is_readable()) || rows.len() < self.page;
-        self.page = (self.page * 2).min(PAGE_MAX);
+        let add = |address, entry: &Entry<'_>| {
+            let version = (self.needs_values || entry.is_damaged).then(|| Version::of(address, entry));
+            rows.push_back(Row { key: shared_key(&mut self.keys, entry.key), version });
+            // The range could not resume after an unreadable key.
+            if rows.len() < self.page || entry.is_damaged {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        };
+        let PinnedView { state, view, keyspace } = &self.pinned;
+        let bounds = (self.lower.as_ref().map(Vec::as_slice), self.upper.as_ref().map(Vec::as_slice));
+        if self.needs_values {
+            state.index.scan(keyspace.keys(), bounds, *view, direction, add);
+        } else {
+            state.index.scan_keys(keyspace.keys(), bounds, *view, direction, add);
+        }
+        self.exhausted = rows.back().is_none_or(|last| !last.is_readable()) || rows.len() < self.page;
+        self.page = (self.page * PAGE_GROWTH).min(PAGE_MAX);
         if let Some(last) = rows.back().map(|last| last.key.clone()) {
             self.advance_past(&last, direction);
         }
@@ -269,17 +283,19 @@ impl Range {
         state.lifecycle.check_open()?;
         let keyspace = self.pinned.keyspace;
         let own = keyspace.strip(&key);
-        let hit = Hit { version, subject: keyspace.keys().owned_subject(&key), hash: key_hash(own) };
-        let item = match state.try_read(&hit, &read) {
-            ControlFlow::Break(result) => result?,
-            // Compaction has moved the entry since the page was fetched. The view still sees it.
-            ControlFlow::Continue(()) => {
-                match PointReader::at(&self.pinned).general_path(Target::Key(own), &read)? {
-                    Some(item) => item,
-                    None => unreachable!("a pinned view keeps the rows that it sees"),
+        let hit =
+            |version| Hit { version, subject: keyspace.keys().owned_subject(&key), hash: key_hash(own) };
+        let item =
+            match version.map_or(ControlFlow::Continue(()), |version| state.try_read(&hit(version), &read)) {
+                ControlFlow::Break(result) => result?,
+                // Compaction has moved the entry since the page was fetched. The view still sees it.
+                ControlFlow::Continue(()) => {
+                    match PointReader::at(&self.pinned).general_path(Target::Key(own), &read)? {
+                        Some(item) => item,
+                        None => unreachable!("a pinned view keeps the rows that it sees"),
+                    }
                 }
-            }
-        };
+            };
         Ok((self.own_key(key), item))
     }
 
@@ -294,12 +310,12 @@ impl Range {
     fn row(&self, row: Row) -> Result<(Bytes, Value)> {
         let state = &self.pinned.state;
         state.lifecycle.check_open()?;
-        let in_place = state.index.show(row.version.address, |entry| {
+        let in_place = |entry: &Entry<'_>| {
             let place = entry.value.filter(|_| *entry.key == *row.key)?;
             place.verified(state.options.verify_reads)?;
             Some(Value::new(place.map, place.start, place.length))
-        });
-        match in_place.flatten() {
+        };
+        match row.version.and_then(|version| state.index.show(version.address, in_place)?) {
             Some(value) => Ok((self.own_key(row.key), value)),
             // The value is large, damaged, or has moved.
             None => self.read(row, |hit| state.value_of(hit)),

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use arc_swap::Guard;
 
-use crate::env::{Scratch, blocks_read};
+use crate::env::Scratch;
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, KeyRevision, Layout, Place, Plain};
-use crate::format::segment_header;
+use crate::format::segment_header::{self, SegmentKind};
 use crate::format::space::Space;
 use crate::index::{
     CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, ScannedEntry, VersionKind, View,
@@ -115,10 +115,6 @@ impl Entries for LogEntries {
         &self.scratch
     }
 
-    fn disk_bytes(&self) -> u64 {
-        512 * blocks_read()
-    }
-
     fn reader(&self) -> impl LogReader {
         PinnedReader { held: self.segments.for_reads(), alignment: self.alignment }
     }
@@ -144,6 +140,11 @@ impl LogReader for PinnedReader<'_> {
     #[inline(always)]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.held.table(), address, self.alignment)
+    }
+
+    #[inline]
+    fn latest_position(&self, address: Address) -> Option<CommitPosition> {
+        latest_position_in(self.held.table(), address)
     }
 
     #[inline]
@@ -198,6 +199,11 @@ impl LogReader for OneShotReader<'_> {
     }
 
     #[inline]
+    fn latest_position(&self, address: Address) -> Option<CommitPosition> {
+        latest_position_in(self.table(), address)
+    }
+
+    #[inline]
     fn reach_key(&self, address: Address) {
         if let Some(map) = self.table().in_slot(address.segment_slot()).and_then(|segment| segment.kept_map())
         {
@@ -225,6 +231,15 @@ impl LogReader for OneShotReader<'_> {
 #[inline(always)]
 fn plain_in(table: &Table, address: Address, alignment: u64) -> Option<Entry<'_>> {
     plain_entry(table.in_slot(address.segment_slot())?, address.offset(), alignment)
+}
+
+#[inline]
+fn latest_position_in(table: &Table, address: Address) -> Option<CommitPosition> {
+    let segment = table.in_slot(address.segment_slot())?;
+    Some(match segment.kind {
+        SegmentKind::Log => CommitPosition::Offset(segment.log_offset(address.offset())),
+        _ => CommitPosition::Sequence(Sequence(segment.last_sequence())),
+    })
 }
 
 fn revision_in(table: &Table, address: Address) -> Option<KeyRevision> {

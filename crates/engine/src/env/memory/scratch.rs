@@ -145,11 +145,6 @@ impl Scratch {
         })
     }
 
-    /// Whether an array of `bytes` would get memory or a file now.
-    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
-        self.has_memory_for(bytes) || self.0.as_ref().is_some_and(|budget| budget.file(bytes).is_some())
-    }
-
     /// The length of all files together.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.0.as_ref().map_or(0, |budget| budget.file_bytes.load(Ordering::Relaxed))

@@ -179,16 +179,20 @@ impl<T> Drop for SpillVec<T> {
     }
 }
 
-impl SpillVec {
-    /// The finished array.
+impl<T: Pod> SpillVec<T> {
+    /// The finished array, which must consist of whole words.
     pub(crate) fn into_words(mut self) -> Slab<u64> {
         let slab = match self.mapping.take() {
-            Some(mapping) => Slab::in_mapping(mapping, self.length, self.sum),
-            None => take(&mut self.heap).into(),
+            Some(mapping) => Slab::in_mapping(mapping, self.length * size_of::<T>() / 8, self.sum),
+            None => bytemuck::try_cast_vec(take(&mut self.heap))
+                .unwrap_or_else(|(_, unaligned)| bytemuck::pod_collect_to_vec(&unaligned))
+                .into(),
         };
         slab.counted(self.charge.take())
     }
+}
 
+impl SpillVec {
     /// The finished array as atomic words.
     pub(crate) fn into_cells(mut self) -> Slab<AtomicU64> {
         let slab = match self.mapping.take() {

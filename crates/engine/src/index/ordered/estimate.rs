@@ -4,11 +4,9 @@
 //! Invariant: all answers describe the current runs. Older versions, tombstones and records that a merge has
 //! yet to drop count as live rows.
 
-use std::ops::{Bound, Range};
-use std::sync::Arc;
-
-use super::list::{List, RunList};
-use super::run::{Keys, Run, SeekReader};
+use super::list::RunList;
+use super::merge::Slice;
+use super::run::{Bounds, KeyDecoder, Keys, Sources, is_long};
 use crate::format::address::Address;
 
 impl RunList {
@@ -25,44 +23,39 @@ impl RunList {
     }
 
     /// The number of records between the bounds. Each version counts. Costs a seek in every run.
-    pub(crate) fn count_between<K: Keys>(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &K) -> usize {
-        let list = self.list();
-        ranges(&list, lower, upper, keys).map(|(_, range)| range.len()).sum()
+    pub(crate) fn count_between(&self, bounds: Bounds<'_>, keys: &dyn Keys) -> usize {
+        self.slices(bounds, keys).1.iter().map(|slice| slice.records.len()).sum()
     }
 
     /// At most `parts - 1` distinct ascending keys that divide the range into about equal parts. They come
-    /// from the run that has the most records in the range.
-    pub(crate) fn dividers<K: Keys>(
-        &self,
-        lower: Bound<&[u8]>,
-        upper: Bound<&[u8]>,
-        parts: usize,
-        keys: &K,
-    ) -> Vec<Vec<u8>> {
-        let list = self.list();
-        let largest = ranges(&list, lower, upper, keys).max_by_key(|(_, range)| range.len());
-        let Some((run, range)) = largest else { return Vec::new() };
-        let mut dividers: Vec<Vec<u8>> = Vec::new();
-        for part in 1..parts {
-            let record = range.start + range.len() / parts * part + range.len() % parts * part / parts;
-            // The first key would make an empty part. Unreadable keys are skipped.
-            if record == range.start || record >= range.end {
-                continue;
+    /// from the source that has the most records in the range.
+    pub(crate) fn dividers(&self, bounds: Bounds<'_>, parts: usize, keys: &dyn Keys) -> Vec<Vec<u8>> {
+        let (sources, slices) = self.slices(bounds, keys);
+        let Slice { source, records } =
+            slices.into_iter().max_by_key(|it| it.records.len()).unwrap_or_default();
+        let parts = parts.min(records.len());
+        let mut decoder = KeyDecoder::default();
+        // Unreadable keys are skipped.
+        let divider = |part| {
+            let record = records.start + records.len() / parts * part + records.len() % parts * part / parts;
+            sources.get(source).decode(record, &mut decoder);
+            if is_long(decoder.key()) {
+                sources.get(source).long_key(record, keys).ok()
+            } else {
+                Some(decoder.key().to_vec())
             }
-            let key = run.key(record, keys, <[u8]>::to_vec);
-            dividers.extend(key.ok().filter(|key| dividers.last().is_none_or(|last| last < key)));
-        }
+        };
+        let mut dividers = Vec::from_iter((1..parts).filter_map(divider));
+        dividers.dedup();
         dividers
     }
-}
 
-/// The current runs, each with its records between the bounds.
-fn ranges<'l, K: Keys>(
-    list: &'l List,
-    lower: Bound<&[u8]>,
-    upper: Bound<&[u8]>,
-    keys: &K,
-) -> impl Iterator<Item = (&'l Arc<Run>, Range<usize>)> {
-    let current = list.iter().filter(|run| !run.is_history());
-    current.map(move |run| (run, run.range(lower, upper, &SeekReader::new(keys))))
+    /// The records between the bounds, in the buffer and in each current run.
+    fn slices(&self, bounds: Bounds<'_>, keys: &dyn Keys) -> (Sources, Vec<Slice>) {
+        let (sources, buffered) = self.sources(bounds);
+        let mut slices = vec![Slice { source: 0, records: buffered }];
+        let current = sources.numbered_runs().filter(|(_, run)| !run.is_history());
+        slices.extend(current.map(|(source, run)| Slice { source, records: run.range(bounds, keys) }));
+        (sources, slices)
+    }
 }

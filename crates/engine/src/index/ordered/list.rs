@@ -5,17 +5,16 @@
 //! - The list is newest first. A record is newer than all records of its key in later runs.
 //! - History runs come last. A reader skips those that its view does not need. A history run is dropped when
 //!   no view before its cutoff is left.
-//! - Readers never wait for a merge. They flush the write buffer first, so they find every appended record.
-//! - The buffer is empty while a thread changes the list under `writer`. So a flush, which does not take that
-//!   lock, loses no change.
+//! - Readers never wait for a merge. A flush moves the buffer into the list under the lock of the buffer, so they
+//!   find each record once.
 //! - A run in the current list has all relocations in its entry pointers.
 //! - A merge loses no relocation. A relocation in one of its inputs is logged, and replayed in the output
 //!   before the output is published. If the log is full, relocations wait for the merge.
-//! - A run whose damaged entry stopped a merge is never merged again. The runs on each side of it are merged
+//! - A run whose damaged long key stopped a merge is never merged again. The runs on each side of it are merged
 //!   separately.
 //!
-//! **Locks**, in order: `merger` for a whole background merge; then `writer` for a push with its small
-//! merges, for a relocation, and for the start and the end of a background merge; then `buffer`. A load takes
+//! **Locks**, in order: `merger` for a whole background merge; then `writer` for a flush, for a push with its
+//! small merges, for a relocation, and for the start and the end of a background merge; then `buffer`. A load takes
 //! `deferred` before `writer`.
 
 mod deferred;
@@ -26,14 +25,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::ArcSwap;
 
 pub(crate) use self::deferred::Runs;
-use super::buffer::WriteBuffer;
 use super::merge::{Abort, MergeFilter, Merged, Scope, merge};
-use super::run::{Keys, RecordKind, Run, build};
+use super::run::{Bounds, Keys, List, Record, Run, Source, Sources, WriteBuffer, build};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::address::Address;
+use crate::format::bytes::length_u64;
 use crate::format::space::Space;
 use crate::index::version::View;
 
@@ -42,8 +41,8 @@ const POISONED: &str = "no thread panicked while changing the list of runs";
 /// At most this many logged relocations are replayed under the `writer` lock.
 const REPLAYED_UNDER_LOCK_MAX: usize = 64;
 
-/// The runs of a list, newest first.
-pub(crate) type List = Vec<Arc<Run>>;
+/// The number of relocations that a merge logs. Further ones wait for the merge. Tests reach a small limit.
+const LOGGED_MAX: usize = if cfg!(test) { 256 } else { 65_536 };
 
 /// How much [`RunList::maintain`] merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +66,8 @@ pub(crate) struct RunList {
     list: ArcSwap<List>,
     writer: Mutex<Writer>,
     merger: Mutex<()>,
-    buffer: Mutex<WriteBuffer>,
+    /// Cursors share it, and an append copies it if one does.
+    buffer: Mutex<Arc<WriteBuffer>>,
     /// The length of `buffer`, readable without its lock. A flush resets it after it has stored the list.
     buffered: AtomicUsize,
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
@@ -94,7 +94,6 @@ struct Merging {
     moved: VecDeque<Relocation>,
     /// The number of relocations logged so far. It is limited, or the merge might never catch up.
     logged: usize,
-    logged_max: usize,
 }
 
 /// A relocation that must be replayed in the output of a merge.
@@ -117,11 +116,12 @@ impl RunList {
         self.end_deferral(|_, _| Vec::new());
         let _merger = self.merger();
         let mut writer = self.writer();
+        self.flush_with(&mut writer);
         writer.damaged.clear();
         self.list.store(Arc::default());
     }
 
-    /// A snapshot of all runs, newest first.
+    /// A snapshot of all runs, newest first. Flushes the buffer.
     pub(crate) fn all(&self) -> Arc<List> {
         self.load_deferred();
         self.flush();
@@ -132,37 +132,34 @@ impl RunList {
     /// cost a third of the commit.
     pub(crate) fn append<K: AsRef<[u8]>>(
         &self,
-        records: &[(K, Address, RecordKind)],
-        keys: &impl Keys,
+        records: &[Record<K>],
+        keys: &dyn Keys,
         filter: &impl MergeFilter,
     ) {
-        let mut writer = self.writer.lock().expect(POISONED);
-        if self.buffered.load(Ordering::Acquire) == 0 {
-            // A flush may have added a run, and it merges nothing.
-            self.merge_small_runs(&mut writer, None, keys, filter);
+        let mut buffer = self.buffer();
+        if !buffer.has_room_for(records) {
+            drop(buffer);
+            if !WriteBuffer::default().has_room_for(records) {
+                return self.push(records, keys, filter);
+            }
+            self.add_run(None, keys, filter);
+            buffer = self.buffer();
         }
-        let mut buffer = self.buffer.lock().expect(POISONED);
-        if buffer.try_extend(records) {
-            self.buffered.store(buffer.len(), Ordering::Release);
-        } else {
-            drop((buffer, writer));
-            self.push(records, keys, filter);
-        }
+        Arc::make_mut(&mut buffer).extend(records);
+        self.buffered.store(buffer.len(), Ordering::Release);
     }
 
     /// Moves the records of the write buffer into a new run.
-    #[inline]
-    fn flush(&self) {
+    pub(crate) fn flush(&self) {
         if self.buffered.load(Ordering::Acquire) > 0 {
-            self.flush_under_lock();
+            self.flush_with(&mut self.writer());
         }
     }
 
-    #[cold]
-    fn flush_under_lock(&self) {
-        let mut buffer = self.buffer.lock().expect(POISONED);
+    fn flush_with(&self, _locked: &mut Writer) {
+        let mut buffer = self.buffer();
         if buffer.len() > 0 {
-            let list = prepended(Some(buffer.take_run()), &self.list.load());
+            let list = prepended(Some(Arc::make_mut(&mut buffer).take_run()), &self.list.load());
             self.list.store(Arc::new(list));
             self.buffered.store(0, Ordering::Release);
         }
@@ -172,32 +169,20 @@ impl RunList {
     /// sorted by key, with the versions of a key newest first. They must be newer than all earlier records.
     pub(crate) fn push<K: AsRef<[u8]>>(
         &self,
-        records: &[(K, Address, RecordKind)],
-        keys: &impl Keys,
+        records: &[Record<K>],
+        keys: &dyn Keys,
         filter: &impl MergeFilter,
     ) {
-        if records.is_empty() {
-            return;
+        if !records.is_empty() {
+            self.add_run(Some(build(records, keys.scratch())), keys, filter);
         }
-        let run = build(records, keys.scratch());
-        self.merge_small_runs(&mut self.writer(), Some(run), keys, filter);
     }
 
-    /// Adds a run, if there is one, and merges the small runs that are due. The buffer must be empty.
-    fn merge_small_runs(
-        &self,
-        writer: &mut Writer,
-        new: Option<Run>,
-        keys: &impl Keys,
-        filter: &impl MergeFilter,
-    ) {
-        let old = self.list.load();
-        let is_due =
-            || writer.can_drop_history(&old, filter) || writer.range_to_merge_at_once(&old).is_some();
-        if new.is_none() && !is_due() {
-            return;
-        }
-        let mut list = prepended(new, &old);
+    /// Flushes the buffer, adds a run if there is one, and merges the small runs that are due.
+    fn add_run(&self, new: Option<Run>, keys: &dyn Keys, filter: &impl MergeFilter) {
+        let writer = &mut *self.writer();
+        self.flush_with(writer);
+        let mut list = prepended(new, &self.list.load());
         writer.drop_history(&mut list, filter);
         while let Some(range) = writer.range_to_merge_at_once(&list) {
             let scope = scope(writer, &list, &range);
@@ -207,34 +192,38 @@ impl RunList {
                 Err(_) => break,
             }
         }
-        drop(old);
         self.list.store(Arc::new(list));
     }
 
     /// Changes the addresses of a few versions. Each move has a key, the old address, and the new address, which
-    /// must already be readable. Returns the number of records that it found. Does not read the log.
+    /// must already be readable. Returns the number of records that it found.
     pub(crate) fn relocate<'k>(
         &self,
         moves: impl IntoIterator<Item = (&'k [u8], Address, Address)>,
+        keys: &dyn Keys,
     ) -> usize {
         let mut writer = self.writer();
         // This guard is held to the end, so that no new merge can begin and fill its log.
         let mut _pause = None;
-        if writer.merging.as_ref().is_some_and(|merging| merging.logged >= merging.logged_max) {
+        if writer.merging.as_ref().is_some_and(|merging| merging.logged >= LOGGED_MAX) {
             drop(writer);
             _pause = Some(self.merger());
             writer = self.writer();
         }
+        self.flush_with(&mut writer);
         let list = self.list.load();
         // Moves in key order find their record right after the last one of its run, without a seek.
-        let (mut next, mut found) = (vec![0; list.len()], 0);
+        let mut next = vec![0; list.len()];
+        let mut found = 0;
         for (key, from, to) in moves {
             // Most moved entries are old, so search the oldest run first.
             let runs = || list.iter().enumerate().rev();
-            let near = runs().find_map(|(at, run)| Some((at, run.relocate_near(next[at], from, to)?)));
-            let sought = || runs().find_map(|(at, run)| Some((at, run.relocate(key, from, to)?)));
+            let near = runs().find_map(|(at, run)| Some((at, run.locate_near(next[at], from)?)));
+            let sought = || runs().find_map(|(at, run)| Some((at, run.locate(key, from, keys)?)));
             let Some((at, record)) = near.or_else(sought) else { continue };
-            (next[at], found) = (record + 1, found + 1);
+            list[at].relocate(record, to);
+            next[at] = record + 1;
+            found += 1;
             if writer.is_merging(&list[at])
                 && let Some(merging) = &mut writer.merging
             {
@@ -247,9 +236,12 @@ impl RunList {
 
     /// Runs one merge in the calling thread, concurrently with pushes, relocations and reads. Returns `true`
     /// if it merged runs or found a damaged one, so that another call may find more work.
-    pub(crate) fn maintain(&self, keys: &impl Keys, filter: &impl MergeFilter, effort: Effort) -> bool {
+    pub(crate) fn maintain(&self, keys: &dyn Keys, filter: &impl MergeFilter, effort: Effort) -> bool {
         if effort != Effort::Due {
             self.load_deferred();
+        }
+        if !matches!(effort, Effort::Due | Effort::Budget(_)) {
+            self.flush();
         }
         let _merger = self.merger();
         let (runs, scope) = {
@@ -260,12 +252,7 @@ impl RunList {
             }
             let Some(range) = writer.range_to_merge(&list, effort) else { return false };
             let runs = list[range.clone()].to_vec();
-            writer.merging = Some(Merging {
-                runs: runs.clone(),
-                moved: VecDeque::new(),
-                logged: 0,
-                logged_max: keys.tuning().relocations_max,
-            });
+            writer.merging = Some(Merging { runs: runs.clone(), moved: VecDeque::new(), logged: 0 });
             (runs, scope(&writer, &list, &range))
         };
         let merged = match merge(&runs, keys, filter, scope) {
@@ -284,10 +271,10 @@ impl RunList {
             let moved = std::mem::take(&mut merging.moved);
             if moved.len() > REPLAYED_UNDER_LOCK_MAX {
                 drop(writer);
-                replay(&merged, moved);
+                replay(&merged, moved, keys);
                 continue;
             }
-            replay(&merged, moved);
+            replay(&merged, moved, keys);
             let mut list = List::clone(&self.list.load());
             let start = list.iter().position(|run| Arc::ptr_eq(run, &runs[0]));
             let start = start.expect("runs that are being merged stay in the list");
@@ -307,7 +294,7 @@ impl RunList {
         let writer = self.writer();
         let mut list = List::clone(&self.list.load());
         if let Some(place) = list.iter_mut().find(|held| Arc::ptr_eq(held, run) && !writer.is_fixed(held)) {
-            *place = Arc::new(Run { is_permanent: run.is_permanent, ..copy });
+            *place = Arc::new(copy);
             self.list.store(Arc::new(list));
         }
     }
@@ -322,16 +309,19 @@ impl RunList {
         !self.writer().damaged.is_empty()
     }
 
-    /// A snapshot of the list.
-    pub(super) fn list(&self) -> Guard<Arc<List>> {
+    /// A snapshot for a reader, and the buffered records between the bounds. It has the buffer only if there are any.
+    pub(super) fn sources(&self, bounds: Bounds<'_>) -> (Sources, Range<usize>) {
         self.load_deferred();
-        self.loaded()
-    }
-
-    /// A snapshot without the deferred runs.
-    fn loaded(&self) -> Guard<Arc<List>> {
-        self.flush();
-        self.list.load()
+        if self.buffered.load(Ordering::Acquire) == 0 {
+            return (Sources { buffer: None, runs: self.list.load_full() }, 0..0);
+        }
+        let mut buffer = self.buffer();
+        if !buffer.is_sorted() {
+            Arc::make_mut(&mut buffer).sort();
+        }
+        let records = buffer.range(bounds);
+        let shared = (!records.is_empty()).then(|| Arc::clone(&buffer));
+        (Sources { buffer: shared, runs: self.list.load_full() }, records)
     }
 
     /// Whether all these runs are still in the list.
@@ -340,20 +330,24 @@ impl RunList {
         runs.iter().all(|run| contains(&list, run))
     }
 
-    /// Whether this run is still in the list, so that its addresses are up to date.
-    pub(super) fn is_current(&self, run: &Arc<Run>) -> bool {
+    /// Whether relocations still reach a source. They reach no buffer, so this flushes it for the caller's next attempt.
+    pub(super) fn is_current(&self, source: Source<'_>) -> bool {
+        let Source::Run(run) = source else {
+            self.flush();
+            return false;
+        };
         contains(&self.list.load(), run)
     }
 
     /// The memory that relocations can take in the runs of a checkpoint.
     pub(crate) fn copy_on_write_bytes(&self) -> u64 {
         let list = self.list.load();
-        list.iter().filter(|run| run.pointers.is_copy_on_write()).map(|run| 8 * run.layout().records).sum()
+        list.iter().filter(|run| run.pointers.is_copy_on_write()).map(|run| 8 * length_u64(run.len())).sum()
     }
 
-    /// Records, runs, and bytes of memory, without the deferred runs.
+    /// Records, runs, and bytes of memory, without the buffer and the deferred runs.
     pub(crate) fn size(&self) -> Size {
-        let list = self.loaded();
+        let list = self.list.load();
         Size {
             records: list.iter().map(|run| run.len()).sum(),
             runs: list.len(),
@@ -361,11 +355,12 @@ impl RunList {
         }
     }
 
-    /// Takes the lock and flushes the buffer. It stays empty, because an append needs the lock.
     fn writer(&self) -> MutexGuard<'_, Writer> {
-        let writer = self.writer.lock().expect(POISONED);
-        self.flush();
-        writer
+        self.writer.lock().expect(POISONED)
+    }
+
+    fn buffer(&self) -> MutexGuard<'_, Arc<WriteBuffer>> {
+        self.buffer.lock().expect(POISONED)
     }
 
     fn merger(&self) -> MutexGuard<'_, ()> {
@@ -450,14 +445,17 @@ fn replace(list: &mut List, range: Range<usize>, merged: Merged, filter: &impl M
     list.splice(range, runs);
 }
 
-pub(super) fn contains(list: &List, run: &Arc<Run>) -> bool {
-    list.iter().any(|other| Arc::ptr_eq(other, run))
+pub(super) fn contains(list: &List, run: &Run) -> bool {
+    list.iter().any(|other| std::ptr::eq(&**other, run))
 }
 
 /// Replays relocations in the outputs of a merge. A record may have been dropped, or have its new address
 /// already.
-fn replay(merged: &Merged, moved: VecDeque<Relocation>) {
+fn replay(merged: &Merged, moved: VecDeque<Relocation>, keys: &dyn Keys) {
     for Relocation { key, from, to } in moved {
-        merged.current.relocate(&key, from, to).or_else(|| merged.history.relocate(&key, from, to));
+        let mut runs = [&merged.current, &merged.history].into_iter();
+        if let Some((run, record)) = runs.find_map(|run| Some((run, run.locate(&key, from, keys)?))) {
+            run.relocate(record, to);
+        }
     }
 }

@@ -7,27 +7,27 @@
 //! A scan of the newest commit walks over the live records and a bounded share of dead ones, because a merge
 //! is due when a quarter of the records in the current runs are dead.
 
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::cursor::{Cursor, Filled};
 use super::gaps::Gaps;
-use super::list::{CurrentSize, Effort, List, RunList, Runs};
+use super::list::{CurrentSize, Effort, RunList, Runs};
 use super::merge::{Direction, MergeFilter};
-use super::run::{Keys, RecordKind, Run, SpaceKeys};
+use super::run::{Bounds, Keys, List, Record, Run, SpaceKeys};
 use super::visibility_filter::VisibilityFilter;
 use crate::format::address::Address;
 use crate::format::space::Space;
 use crate::index::entries::Entries;
-use crate::index::version::{VersionKind, View};
+use crate::index::version::View;
 use crate::planted::{Bug, planted};
 
 /// A scan that has read this many versions from several runs requests a merge.
 pub(super) const SCATTERED: usize = 4096;
 /// A seek in one more run costs about as much as merging this many records.
-pub(super) const SEEK_RECORDS: usize = 4;
+const SEEK_RECORDS: usize = 8;
 /// A store is idle after this time without a write. A shorter time may be a writer that was descheduled.
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
@@ -54,9 +54,6 @@ pub(crate) struct OrderedIndex {
     scan_overhead_before: AtomicUsize,
 }
 
-/// The lower and the upper bound of a range.
-pub(super) type Bounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
-
 /// The share of dead records that current views must skip.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DeadShare {
@@ -80,15 +77,6 @@ pub(crate) struct MergeOutcome {
     pub(crate) is_more: bool,
     /// The number of records that left the current runs, if that was the purpose of the merge.
     pub(crate) removed: Option<usize>,
-}
-
-/// The record kind of a version.
-pub(crate) fn record_kind(kind: VersionKind) -> RecordKind {
-    match kind {
-        VersionKind::Value { deadline: None } => RecordKind::Value,
-        VersionKind::Value { .. } => RecordKind::Expiring,
-        VersionKind::Tombstone => RecordKind::Tombstone,
-    }
 }
 
 impl OrderedIndex {
@@ -137,7 +125,7 @@ impl OrderedIndex {
     /// first.
     pub(crate) fn push<E: Entries>(
         &self,
-        records: &[(&[u8], Address, RecordKind)],
+        records: &[Record<&[u8]>],
         keys: &SpaceKeys<'_, E>,
         merge_filter: &VisibilityFilter<'_, E>,
     ) {
@@ -146,9 +134,13 @@ impl OrderedIndex {
     }
 
     /// See [`RunList::relocate`]. A merge may have removed a record already. Then there is nothing to update.
-    pub(crate) fn relocate<'k>(&self, moves: impl Iterator<Item = (&'k [u8], Address, Address)>) {
+    pub(crate) fn relocate<'k>(
+        &self,
+        moves: impl Iterator<Item = (&'k [u8], Address, Address)>,
+        keys: &dyn Keys,
+    ) {
         if !planted(Bug::RelocationLost) {
-            self.runs.relocate(moves);
+            self.runs.relocate(moves, keys);
         }
     }
 
@@ -156,7 +148,7 @@ impl OrderedIndex {
     /// so that scans read a single run.
     pub(crate) fn maintain(
         &self,
-        keys: &impl Keys,
+        keys: &dyn Keys,
         filter: &impl MergeFilter,
         idle: Duration,
         dead_share: DeadShare,
@@ -164,6 +156,10 @@ impl OrderedIndex {
         let CurrentSize { records, runs, largest } = self.runs.current();
         let is_merge_requested = self.is_merge_requested.swap(false, Ordering::Relaxed);
         let is_quiet = is_merge_requested || idle >= IDLE_MIN;
+        if is_quiet {
+            // Scans then need no lock.
+            self.runs.flush();
+        }
         let is_long = |records: usize| is_quiet && idle.as_nanos() >= IDLE_NS * records as u128;
         let is_due =
             is_quiet && (dead_share.dead * SETTLED >= dead_share.records || is_long(dead_share.records));
@@ -214,14 +210,14 @@ impl OrderedIndex {
 
     /// Rewrites the runs without the versions that no view can see. Returns `false` if damaged runs were
     /// skipped.
-    pub(crate) fn rewrite(&self, keys: &impl Keys, filter: &impl MergeFilter) -> bool {
+    pub(crate) fn rewrite(&self, keys: &dyn Keys, filter: &impl MergeFilter) -> bool {
         self.runs.maintain(keys, filter, Effort::Rewrite);
         !self.runs.has_damaged_runs()
     }
 
     /// Rewrites the runs of a checkpoint if relocations in them could take more memory than is left. Computes
     /// the checksums that relocations update.
-    pub(crate) fn prepare_moves(&self, keys: &impl Keys, filter: &impl MergeFilter) {
+    pub(crate) fn prepare_moves(&self, keys: &dyn Keys, filter: &impl MergeFilter) {
         if !keys.scratch().has_memory_for(self.runs.copy_on_write_bytes()) {
             self.runs.maintain(keys, filter, Effort::Rewrite);
         }
@@ -239,64 +235,51 @@ impl OrderedIndex {
     pub(crate) fn search_version(
         &self,
         key: &[u8],
-        keys: &impl Keys,
+        keys: &dyn Keys,
         is_too_new: impl Fn(Address) -> Option<bool>,
     ) -> Option<Address> {
         self.runs.search_version(key, keys, is_too_new)
     }
 
     /// The versions of a key, newest first.
-    pub(crate) fn versions(&self, key: &[u8], keys: &impl Keys) -> Vec<Address> {
-        self.runs.find(key, keys).into_iter().map(|(address, _)| address).collect()
+    pub(crate) fn versions(&self, key: &[u8], keys: &dyn Keys) -> Vec<Address> {
+        self.runs.versions(key, keys)
     }
 
     /// The number of versions between the bounds; see [`RunList::count_between`].
-    pub(crate) fn count_between(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, keys: &impl Keys) -> usize {
-        self.runs.count_between(lower, upper, keys)
+    pub(crate) fn count_between(&self, bounds: Bounds<'_>, keys: &dyn Keys) -> usize {
+        self.runs.count_between(bounds, keys)
     }
 
     /// Keys that divide a range into parts; see [`RunList::dividers`].
-    pub(crate) fn dividers(
-        &self,
-        lower: Bound<&[u8]>,
-        upper: Bound<&[u8]>,
-        parts: usize,
-        keys: &impl Keys,
-    ) -> Vec<Vec<u8>> {
-        self.runs.dividers(lower, upper, parts, keys)
+    pub(crate) fn dividers(&self, bounds: Bounds<'_>, parts: usize, keys: &dyn Keys) -> Vec<Vec<u8>> {
+        self.runs.dividers(bounds, parts, keys)
     }
 
-    /// A cursor for [`OrderedIndex::fill`]; `None` if the range begins in a known gap.
-    pub(crate) fn cursor(
+    /// See [`RunList::cursor`].
+    pub(super) fn cursor(
         &self,
-        view: &View,
+        view: Option<&View>,
         bounds: Bounds<'_>,
         direction: Direction,
-        keys: &impl Keys,
-    ) -> Option<Cursor> {
-        let start = match if direction == Direction::Forward { bounds.0 } else { bounds.1 } {
-            Bound::Included(key) | Bound::Excluded(key) => Some(key),
-            Bound::Unbounded => (direction == Direction::Forward).then_some(&b""[..]),
-        };
-        if start.is_some_and(|key| self.gaps.around(key, view).is_some()) {
-            return None;
+        keys: &dyn Keys,
+    ) -> Cursor {
+        let cursor = self.runs.cursor(view, keys, bounds, direction);
+        if cursor.seeks > 1 {
+            self.add_scan_overhead(SEEK_RECORDS * (cursor.seeks - 1));
         }
-        let cursor = self.runs.cursor_at(Some(view), keys, bounds, direction).detached();
-        if cursor.merged_runs() > 0 {
-            self.add_scan_overhead(SEEK_RECORDS * cursor.merged_runs());
-        }
-        Some(cursor)
+        cursor
     }
 
     /// See [`Cursor::fill`]. `rows` are the numbers of the wanted keys in their range.
     pub(crate) fn fill(
         &self,
         cursor: &mut Cursor,
-        keys: &impl Keys,
+        keys: &dyn Keys,
         rows: Range<usize>,
         out: &mut Vec<Address>,
     ) -> Filled {
-        if cursor.merged_runs() > 0 {
+        if cursor.is_merging() {
             self.add_scan_overhead(rows.len());
             if rows.contains(&SCATTERED) {
                 self.is_merge_requested.store(true, Ordering::Relaxed);

@@ -7,17 +7,19 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::merge::{MergeFilter, SeenBy};
+use super::run::{is_long, stored};
 use crate::format::address::Address;
 use crate::format::space::Space;
-use crate::index::entries::{Entries, Entry};
-use crate::index::gc::RangeTombstoneSet;
+use crate::index::entries::{Entries, LogReader};
+use crate::index::gc::{RangeTombstone, RangeTombstoneSet};
 use crate::index::version::{CommitPosition, VersionKind, View};
 use crate::planted::{Bug, planted};
 
-/// A merge filter that reads the commit positions and deadlines of versions from the log.
+/// A merge filter that compares the commits of versions with the views in use.
 #[derive(Debug)]
 pub(crate) struct VisibilityFilter<'a, E> {
     pub(crate) entries: &'a E,
+    pub(crate) space: Space,
     /// The oldest view in use.
     pub(crate) oldest_snapshot: View,
     /// A view of the newest commit, at or after the oldest snapshot. It is the cutoff view.
@@ -28,49 +30,60 @@ pub(crate) struct VisibilityFilter<'a, E> {
     pub(crate) stop: Option<&'a AtomicBool>,
 }
 
-impl<E> VisibilityFilter<'_, E> {
-    /// The views that can see a version. The version is gone for a view that includes `commit_position` and satisfies
-    /// `is_over`.
-    fn seen_by(
-        &self,
-        space: Space,
-        commit_position: CommitPosition,
-        is_over: impl Fn(&View) -> bool,
-    ) -> SeenBy {
-        let is_gone =
-            |view: &View| (!space.is_versioned() || view.includes(commit_position)) && is_over(view);
-        if is_gone(&self.oldest_snapshot) {
+impl<E: Entries> VisibilityFilter<'_, E> {
+    /// The views that do not include the commit of an entry, or do not satisfy `is_over`. Returns `None` if the
+    /// segment is gone. Reads the entry only if a snapshot is older than its compacted segment.
+    fn seen_by(&self, address: Address, is_over: impl Fn(&View) -> bool) -> Option<SeenBy> {
+        let latest = self.entries.one_shot_reader().latest_position(address)?;
+        let position = match latest {
+            CommitPosition::Sequence(_)
+                if !self.oldest_snapshot.includes(latest) && is_over(&self.current) =>
+            {
+                self.entries
+                    .show(address, |entry| if entry.is_damaged { latest } else { entry.commit_position })?
+            }
+            _ => latest,
+        };
+        let is_gone = |view: &View| (!self.space.is_versioned() || view.includes(position)) && is_over(view);
+        Some(if is_gone(&self.oldest_snapshot) {
             SeenBy::Nobody
         } else if is_gone(&self.current) {
             SeenBy::Older
         } else {
             SeenBy::Current
+        })
+    }
+
+    fn is_range_deleted(&self, key: &[u8], address: Address) -> bool {
+        let may_cover = |RangeTombstone { span, .. }: &RangeTombstone| {
+            stored(&span.lower) <= key && span.upper.as_deref().is_none_or(|upper| key < upper)
+        };
+        if !self.range_deletes.iter().any(may_cover) {
+            return false;
         }
+        let hides =
+            |key: &[u8], position| self.range_deletes.hides(self.space, key, position, self.oldest_snapshot);
+        let latest = self.entries.one_shot_reader().latest_position(address);
+        // Compaction may just have moved an entry that cannot be found.
+        latest.is_some_and(|latest| !is_long(key) && hides(key, latest))
+            || self
+                .entries
+                .show(address, |entry| !entry.is_damaged && hides(entry.key, entry.commit_position))
+                == Some(true)
     }
 }
 
 impl<E: Entries> MergeFilter for VisibilityFilter<'_, E> {
     fn superseded(&self, newer: Address, _older: Address) -> SeenBy {
-        // Compaction may just have moved an entry that cannot be found, so it hides nothing.
-        self.replaces(newer).unwrap_or(SeenBy::Current)
-    }
-
-    fn replaces(&self, newer: Address) -> Option<SeenBy> {
         if planted(Bug::MergeDropsPinned) {
-            return Some(SeenBy::Nobody);
+            return SeenBy::Nobody;
         }
-        self.entries.show(newer, |entry| self.seen_by(entry.space, entry.commit_position, |_| true))
+        // Compaction may just have moved an entry that cannot be found, so it hides nothing.
+        self.seen_by(newer, |_| true).unwrap_or(SeenBy::Current)
     }
 
-    fn ended(&self, address: Address) -> Option<(SeenBy, bool)> {
-        self.entries.show(address, |entry: &Entry<'_>| {
-            if entry.is_damaged {
-                return (SeenBy::Current, false);
-            }
-            let seen_by =
-                self.seen_by(entry.space, entry.commit_position, |view| !entry.is_live_at(view.time));
-            (seen_by, entry.kind == VersionKind::Value { deadline: None })
-        })
+    fn ended(&self, address: Address, kind: VersionKind) -> Option<SeenBy> {
+        self.seen_by(address, |view| !kind.is_live_at(view.time))
     }
 
     fn cutoff(&self) -> View {
@@ -81,22 +94,9 @@ impl<E: Entries> MergeFilter for VisibilityFilter<'_, E> {
         !self.oldest_snapshot.is_at_or_above(&view)
     }
 
-    fn deleted_ranges(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.range_deletes.iter().map(|one| (one.span.lower.as_slice(), one.span.upper.as_deref()))
-    }
-
-    fn is_deleted(&self, address: Address) -> bool {
-        let deleted = self.entries.show(address, |entry| {
-            !entry.is_damaged
-                && self.range_deletes.hides(
-                    entry.space,
-                    entry.key,
-                    entry.commit_position,
-                    self.oldest_snapshot,
-                )
-        });
-        // Compaction may just have moved an entry that cannot be found.
-        deleted.unwrap_or(false)
+    #[inline]
+    fn is_deleted(&self, key: &[u8], address: Address) -> bool {
+        !self.range_deletes.is_empty() && self.is_range_deleted(key, address)
     }
 
     fn is_stopped(&self) -> bool {

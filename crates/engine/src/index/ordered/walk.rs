@@ -6,14 +6,14 @@
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::cursor::{Cursor, Recheck, Stale};
+use super::cursor::{Cursor, Recheck, Row, Stale};
 use super::merge::Direction;
-use super::ordered_index::{Bounds, OrderedIndex, SCATTERED, SEEK_RECORDS};
-use super::run::{Keys, RecordKind};
+use super::ordered_index::{OrderedIndex, SCATTERED};
+use super::run::{Bounds, KeyDecoder, Keys};
 use crate::env::BURST;
 use crate::format::UNIT;
 use crate::format::address::Address;
-use crate::index::version::View;
+use crate::index::version::{VersionKind, View};
 
 /// This many dead keys in a row are recorded as a gap.
 const GAP_KEYS_MIN: usize = 4;
@@ -23,17 +23,36 @@ const COUNTED_ROWS: usize = 32;
 /// The log is prefetched this many versions ahead: about the time of a cache miss.
 const AHEAD: usize = 16;
 
+/// A version, as a walk passes it to its visitor.
+pub(crate) struct Step<'w> {
+    pub(crate) row: Row,
+    /// Otherwise it is an older version of the previous key.
+    pub(crate) is_new_key: bool,
+    cursor: &'w Cursor,
+    decoders: &'w mut Vec<KeyDecoder>,
+}
+
+impl<'w> Step<'w> {
+    /// The key and the kind of the version, unless the key is long.
+    #[inline]
+    pub(crate) fn record(self) -> Option<(&'w [u8], VersionKind)> {
+        self.cursor.record(&self.row, self.decoders)
+    }
+}
+
 /// The consumer of a walk.
 pub(crate) trait Visitor {
-    /// Visits the newest version of the next key, or an older version of the same key. `record_kind` gives its kind
-    /// in case the entry is unreadable.
-    fn version(&mut self, address: Address, record_kind: RecordKind, is_new_key: bool) -> Visited;
+    /// Whether the walk calls [`Self::fetch`].
+    const READS_ENTRIES: bool = true;
+
+    /// Visits the newest version of the next key, or an older version of the same key.
+    fn version(&mut self, step: Step<'_>) -> Visited;
 
     /// The last key that the visitor found to be live or dead.
     fn key(&mut self) -> Option<&[u8]>;
 
     /// May prefetch a version that will be visited soon.
-    fn fetch(&mut self, address: Address);
+    fn fetch(&mut self, _address: Address) {}
 
     /// Called when the list of runs has changed. Returns the last finished key, if any. The scan resumes
     /// after it, and repeats any versions of the next key that it has already shown.
@@ -126,7 +145,41 @@ fn successor(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
+/// The rest of a range, if the scan resumes at `from`.
+fn resumed<'b>(bounds: Bounds<'b>, from: Option<&'b Bound<Vec<u8>>>, direction: Direction) -> Bounds<'b> {
+    match (from.map(|from| from.as_ref().map(Vec::as_slice)), direction) {
+        (None, _) => bounds,
+        (Some(from), Direction::Forward) => (from, bounds.1),
+        (Some(from), Direction::Backward) => (bounds.0, from),
+    }
+}
+
 impl OrderedIndex {
+    /// A cursor for [`OrderedIndex::fill`]. It skips a known gap at the start of the range.
+    pub(crate) fn live_cursor(
+        &self,
+        view: &View,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        keys: &dyn Keys,
+    ) -> Cursor {
+        let from = self.after_first_gap(view, bounds, direction);
+        self.cursor(Some(view), resumed(bounds, from.as_ref(), direction), direction, keys)
+    }
+
+    fn after_first_gap(
+        &self,
+        view: &View,
+        bounds: Bounds<'_>,
+        direction: Direction,
+    ) -> Option<Bound<Vec<u8>>> {
+        match if direction == Direction::Forward { bounds.0 } else { bounds.1 } {
+            Bound::Included(key) | Bound::Excluded(key) => self.after_gap(key, view, direction),
+            Bound::Unbounded if direction == Direction::Forward => self.after_gap(b"", view, direction),
+            Bound::Unbounded => None,
+        }
+    }
+
     /// Passes the versions between the bounds to `visitor`. The versions of a key are adjacent, newest first.
     /// If compaction moves an entry before the visitor reads it, the visitor gets the new address. With a
     /// `view`, the walk skips the runs that the view does not need.
@@ -135,18 +188,13 @@ impl OrderedIndex {
         view: Option<&View>,
         bounds: Bounds<'_>,
         direction: Direction,
-        keys: &impl Keys,
+        keys: &dyn Keys,
         visitor: &mut impl Visitor,
     ) {
         // The bound at which the walk resumes, after a gap or a change of the list.
-        let mut from: Option<Bound<Vec<u8>>> = None;
+        let mut from = view.and_then(|view| self.after_first_gap(view, bounds, direction));
         loop {
-            let from_here = from.as_ref().map(|from| from.as_ref().map(Vec::as_slice));
-            let left = match (from_here, direction) {
-                (None, _) => bounds,
-                (Some(from), Direction::Forward) => (from, bounds.1),
-                (Some(from), Direction::Backward) => (bounds.0, from),
-            };
+            let left = resumed(bounds, from.as_ref(), direction);
             from = match self.walk_list(view, left, direction, keys, visitor) {
                 Ok(()) => return,
                 Err(Stop::Gap(to)) => Some(to),
@@ -155,29 +203,30 @@ impl OrderedIndex {
         }
     }
 
-    fn walk_list(
+    fn walk_list<V: Visitor>(
         &self,
         view: Option<&View>,
         bounds: Bounds<'_>,
         direction: Direction,
-        keys: &impl Keys,
-        visitor: &mut impl Visitor,
+        keys: &dyn Keys,
+        visitor: &mut V,
     ) -> Result<(), Stop> {
-        let mut cursor = self.runs.cursor_at(view, keys, bounds, direction);
-        cursor.ahead(AHEAD).for_each(|address| visitor.fetch(address));
-        let (mut burst, mut buffered) = ([Address::at(0, UNIT); BURST], 0);
+        let mut cursor = self.cursor(view, bounds, direction, keys);
+        if V::READS_ENTRIES {
+            cursor.ahead(AHEAD).for_each(|address| visitor.fetch(address));
+        }
+        let mut burst = [Address::at(0, UNIT); BURST];
+        let mut buffered = 0;
+        let mut decoders = Vec::new();
         let mut is_new_key = true;
         let mut is_hidden = false;
         let has_no_edge = direction == Direction::Backward && bounds.1 == Bound::Unbounded;
         let mut stretch = Stretch { dead: 0, edge: if has_no_edge { Edge::Unknown } else { Edge::Bound } };
-        let (merged_runs, mut scattered) = (cursor.merged_runs(), 0_usize);
-        if merged_runs > 0 {
-            self.add_scan_overhead(SEEK_RECORDS * merged_runs);
-        }
+        let mut scattered = 0_usize;
         while let Some(mut row) = cursor.next(&self.runs, keys)? {
             #[cfg(any(test, feature = "sim"))]
             crate::env::sim::steps::count();
-            if merged_runs > 0 {
+            if cursor.is_merging() {
                 scattered += 1;
                 if scattered.is_multiple_of(COUNTED_ROWS) {
                     self.add_scan_overhead(COUNTED_ROWS);
@@ -186,17 +235,20 @@ impl OrderedIndex {
                     self.is_merge_requested.store(true, Ordering::Relaxed);
                 }
             }
-            if let Some(address) = cursor.at_distance(AHEAD - 1) {
+            if V::READS_ENTRIES
+                && let Some(address) = cursor.at_distance(AHEAD - 1)
+            {
                 burst[buffered] = address;
                 buffered = (buffered + 1) % BURST;
                 if buffered == 0 {
                     burst.iter().for_each(|address| visitor.fetch(*address));
                 }
             }
-            is_new_key |= !row.same_key_as_before;
-            is_hidden &= row.same_key_as_before;
+            is_new_key |= !row.is_same_key;
+            is_hidden &= row.is_same_key;
             while !is_hidden {
-                let seen = visitor.version(row.address, row.record_kind, is_new_key);
+                let seen =
+                    visitor.version(Step { row, is_new_key, cursor: &cursor, decoders: &mut decoders });
                 is_new_key &= seen == Visited::Missing;
                 match seen {
                     Visited::Older => break,
@@ -262,13 +314,13 @@ impl OrderedIndex {
     }
 
     /// Records a gap from the start of `stretch` to the key `until`.
-    fn record_gap<K: Keys>(
+    fn record_gap(
         &self,
         stretch: &Stretch,
         until: Option<&[u8]>,
         cursor: &Cursor,
         view: Option<&View>,
-        (bounds, direction, keys): (Bounds<'_>, Direction, &K),
+        (bounds, direction, keys): (Bounds<'_>, Direction, &dyn Keys),
     ) {
         let from = match &stretch.edge {
             Edge::Bound => edge(bounds, direction),

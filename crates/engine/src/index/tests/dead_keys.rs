@@ -3,7 +3,7 @@
 //!
 //! They count steps, not time.
 
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
 use super::store::{DELETE, PLAIN, Store, key, keyed, until};
@@ -210,22 +210,24 @@ fn store_of_paths() -> (Store, u64) {
 }
 
 #[test]
-fn a_merge_over_a_cold_log_reads_it_in_order_and_keeps_the_same_versions() {
-    let merge = |is_cold: bool| {
-        let (store, commits) = store_of_paths();
-        store.collect(commits / 2, 0);
-        if is_cold {
-            store.log.evict();
-        }
-        let before = store.log.jumps();
-        while store.index.maintain(store.newest(100), Duration::MAX) {}
-        let jumps = store.log.jumps() - before;
-        let rows = [commits / 2, commits - 3, commits].map(|at| store.rows(at, 100, Direction::Forward));
-        (jumps, (store.index.current_records(), store.held(Space::Keys), rows))
-    };
-    let ((warm_jumps, warm), (cold_jumps, cold)) = (merge(false), merge(true));
-    assert!(cold_jumps * 5 < warm_jumps, "{cold_jumps} jumps, against {warm_jumps}");
-    assert!(warm.0 > 10_000 && cold == warm, "{} and {} records in the present", cold.0, warm.0);
+fn merges_and_scans_of_keys_read_no_entry() {
+    let (store, commits) = store_of_paths();
+    store.collect(commits / 2, 0);
+    let views = [commits / 2, commits - 3, commits];
+    let rows = || views.map(|at| store.rows(at, 100, Direction::Forward));
+    let expected = rows();
+    let before = store.log.reads();
+    while store.index.maintain(store.newest(100), Duration::MAX) {}
+    let mut count = 0;
+    let all = (Bound::Unbounded, Bound::Unbounded);
+    store.index.scan_keys(Space::Keys, all, store.newest(100), Direction::Backward, |_, _| {
+        count += 1;
+        ControlFlow::Continue(())
+    });
+    assert_eq!(store.log.reads(), before);
+    assert_eq!(count, expected[2].len());
+    assert_eq!(store.index.current_records(), count as u64);
+    assert!(rows() == expected);
 }
 
 #[test]

@@ -61,28 +61,14 @@ struct State {
     last: Rank,
     /// The number of appended entries and removed segments.
     changes: u64,
-    /// How often an entry was read, and how often far from the one before.
+    /// How often an entry was read.
     reads: AtomicUsize,
-    jumps: AtomicUsize,
-    last_read: AtomicUsize,
-    /// Whether each jump reads a page from the disk.
-    is_cold: bool,
 }
 
 impl FakeLog {
     /// How often an entry was read.
     pub(super) fn reads(&self) -> usize {
         self.0.read().unwrap().reads.load(Ordering::Relaxed)
-    }
-
-    /// How often an entry was read far from the one before.
-    pub(super) fn jumps(&self) -> usize {
-        self.0.read().unwrap().jumps.load(Ordering::Relaxed)
-    }
-
-    /// From now on, each jump reads a page from the disk.
-    pub(super) fn evict(&self) {
-        self.0.write().unwrap().is_cold = true;
     }
 
     /// Writes an entry of the commit `sequence`.
@@ -191,9 +177,6 @@ impl State {
     }
 
     fn at(&self, address: Address) -> Option<Arc<Stored>> {
-        let place = address.segment_slot() * SEGMENT_ENTRIES + place_of(address);
-        let is_far = self.last_read.swap(place, Ordering::Relaxed).abs_diff(place) > 30;
-        self.jumps.fetch_add(is_far.into(), Ordering::Relaxed);
         self.reads.fetch_add(1, Ordering::Relaxed);
         let segment = self.segments.get(address.segment_slot())?.as_ref()?;
         Some(Arc::clone(&segment[place_of(address)]))
@@ -243,6 +226,17 @@ impl LogReader for FakeReader {
         })
     }
 
+    fn latest_position(&self, address: Address) -> Option<CommitPosition> {
+        let state = self.log.0.read().unwrap();
+        let segment = state.segments.get(address.segment_slot())?.as_ref()?;
+        match segment[place_of(address)].commit_position {
+            CommitPosition::Sequence(_) => {
+                segment.iter().map(|it| it.rank.0).max().map(CommitPosition::Sequence)
+            }
+            offset => Some(offset),
+        }
+    }
+
     fn reach(&self, _: Address) {}
 
     fn revision(&self, address: Address) -> Option<KeyRevision> {
@@ -282,10 +276,6 @@ impl Entries for FakeLog {
             value: None,
             is_damaged: false,
         }))
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        if self.0.read().unwrap().is_cold { 4096 * self.jumps() as u64 } else { 0 }
     }
 
     fn reader(&self) -> impl LogReader {

@@ -1,6 +1,6 @@
 //! A minimal store for tests: an index over an in-memory log. Also shorthands for the default keyspace.
 
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use super::colliding_keys::{colliding_hash, colliding_key};
@@ -200,9 +200,11 @@ impl<E: Entries> Index<E> {
         direction: Direction,
     ) -> Vec<(Arc<[u8]>, Version)> {
         let mut rows = Vec::new();
-        self.page_in(Space::Keys, (lower, upper), view, limit, direction, |address, entry| {
+        self.scan(Space::Keys, (lower, upper), view, direction, |address, entry| {
             rows.push((entry.key.into(), Version::of(address, entry)));
+            if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
+        rows.truncate(limit);
         rows
     }
 }

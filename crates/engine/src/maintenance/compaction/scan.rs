@@ -6,15 +6,17 @@
 //! entry of each key. Compaction keeps it as a tombstone until that segment is removed.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::output::Origin;
 use super::source::{Source, Sources, Visitor};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
+use crate::format::bytes::{put_varint, take_varint};
 use crate::format::entry::{EntryHead, Layout};
 use crate::format::space::Space;
-use crate::index::{CommitPosition, IndexKey, KeyBuffer, KeyWord, View};
+use crate::index::{CommitPosition, IndexKey, Item, KeyBuffer, Sorter, View};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::Sequence;
@@ -27,7 +29,8 @@ const LOOKUP_BATCH: usize = 32;
 /// An entry to be kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kept {
-    piece: KeyWord,
+    /// After the sort: whether the previous entry has the same key.
+    is_same_key: bool,
     pub(super) address: Address,
     /// The index does not hold the entry. A tombstone replaces it, to hide older entries.
     pub(super) as_tombstone: bool,
@@ -37,6 +40,39 @@ impl Kept {
     pub(super) fn origin(self) -> Origin {
         if self.as_tombstone { Origin::Tombstone(self.address) } else { Origin::Indexed(self.address) }
     }
+}
+
+impl Item for Kept {
+    fn rank(&self) -> impl Ord + use<> {
+        self.address
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.address.get() << 1 | u64::from(self.as_tombstone));
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let bits = take_varint(bytes, 10)?;
+        Some(Self { is_same_key: false, address: Address::checked(bits >> 1)?, as_tombstone: bits & 1 == 1 })
+    }
+}
+
+/// Sorts entries of one space by key.
+fn sort(state: &StoreState, entries: &mut Vec<Kept>) {
+    const STAYS: &str = "only this compaction removes its inputs";
+    let mut sorter = Sorter::new(0, &state.scratch);
+    for kept in entries.drain(..) {
+        state.index.show(kept.address, |entry| sorter.push(entry.key, kept)).expect(STAYS);
+    }
+    let mut previous: Option<Vec<u8>> = None;
+    let Ok(()) = sorter.finish().merge::<Infallible>(
+        |kept| Ok(Some(state.index.show(kept.address, |entry| entry.key.to_vec()).expect(STAYS))),
+        |key, kept| {
+            entries.push(Kept { is_same_key: previous.as_deref() == Some(key), ..kept });
+            key.clone_into(previous.get_or_insert_default());
+            Ok(())
+        },
+    );
 }
 
 /// The entries to keep from the inputs, in key order.
@@ -83,11 +119,8 @@ impl Visitor for Scanner<'_> {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout) {
         let mut key_buffer = KeyBuffer::default();
         let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
-        let kept = Kept {
-            piece: KeyWord::of(key),
-            address: self.segment.address(layout.start),
-            as_tombstone: false,
-        };
+        let kept =
+            Kept { is_same_key: false, address: self.segment.address(layout.start), as_tombstone: false };
         let index = &self.state.index;
         // Values without a deadline hide nothing, so they are looked up together later.
         let may_hide = head.is_tombstone() || head.deadline.is_some();
@@ -152,9 +185,8 @@ impl Scan {
         }
         scanner.resolve_pending();
         let mut kept = scanner.kept;
-        for (space, kept) in &mut kept {
-            state.index.sort_by_key(*space, kept, |kept| kept.address, |kept| &mut kept.piece);
-        }
+        kept.values_mut().for_each(|entries| sort(state, entries));
+        state.scratch.check()?;
         Ok(Self { sources, kept })
     }
 
@@ -166,7 +198,7 @@ impl Scan {
     /// The entries to keep, in key order. Among entries that only hide others, returns the newest of each
     /// key.
     pub(super) fn kept(&self) -> impl Iterator<Item = Kept> {
-        let versions = self.kept.values().flat_map(|kept| kept.chunk_by(|_, next| next.piece.is_same_key()));
+        let versions = self.kept.values().flat_map(|kept| kept.chunk_by(|_, next| next.is_same_key));
         versions.flat_map(|versions| {
             let tombstones = versions.iter().filter(|kept| kept.as_tombstone);
             let newest = tombstones.max_by_key(|kept| self.rank(kept.address)).map(|kept| kept.address);

@@ -107,21 +107,9 @@ impl IndexSource {
     }
 
     fn intact_runs(&self, space: Space) -> Option<Vec<Run>> {
-        let (file, kind) = (&self.file, kind_of(space));
-        let sections: Vec<_> =
-            file.of_kind(kind).map(|section| file.section(section, self.helpers)).collect::<Option<_>>()?;
-        let runs = runs_of_checkpoint(file, kind)?;
-        if runs.iter().zip(sections).any(|(run, bytes)| run.layout().has_zeroed_sector(bytes)) {
-            return None;
-        }
-        // Records from older releases lack the flag for values without a deadline. If no key has a deadline,
-        // merges need not read the log to find out.
-        let pairs =
-            |kind| file.of_kind(kind).next().map_or(0, |section| file.table.sections[section].length / 16);
-        let is_named = matches!(space, Space::Named | Space::NamedHashes);
-        let has_deadlines =
-            pairs(SectionKind::Deadlines) > 0 || (is_named && pairs(SectionKind::NamedDeadlines) > 1);
-        Some(if has_deadlines { runs } else { runs.into_iter().map(Run::without_deadlines).collect() })
+        let kind = kind_of(space);
+        let is_intact = self.file.of_kind(kind).all(|section| self.file.verify(section, self.helpers));
+        is_intact.then(|| runs_of_checkpoint(&self.file, kind))?
     }
 }
 

@@ -161,7 +161,7 @@ impl StoreState {
         let (mut count, mut is_readable) = (0, true);
         if self.namespaces.is_visible(keyspace, view) {
             let bounds = keyspace.bounds(bounds);
-            self.index.scan(keyspace.keys(), borrowed(&bounds), view, Direction::Forward, |_, entry| {
+            self.index.scan_keys(keyspace.keys(), borrowed(&bounds), view, Direction::Forward, |_, entry| {
                 count += 1;
                 is_readable &= !entry.is_damaged;
                 ControlFlow::Continue(())

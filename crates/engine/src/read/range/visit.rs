@@ -130,7 +130,10 @@ impl Range {
             let visited = match in_place {
                 Some(value) => Ok(visit(key, value)),
                 None if entry.is_damaged => self
-                    .row(Row { key: Bytes::copy_from_slice(entry.key), version: Version::of(address, entry) })
+                    .row(Row {
+                        key: Bytes::copy_from_slice(entry.key),
+                        version: Some(Version::of(address, entry)),
+                    })
                     .map(|(key, value)| visit(&key, &value)),
                 None => self.value_of(key).map(|value| visit(key, &value)),
             };

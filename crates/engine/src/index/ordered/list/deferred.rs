@@ -59,14 +59,16 @@ impl RunList {
         self.has_deferred.store(false, Ordering::Release);
     }
 
-    /// The size of the current runs, including the deferred ones.
+    /// The size of the current runs, including the deferred ones and the buffer.
     pub(crate) fn current(&self) -> CurrentSize {
-        // The lock keeps a run from counting twice.
+        // The locks keep a record from counting twice.
         let writer = self.has_deferred.load(Ordering::Acquire).then(|| self.writer());
-        let list = self.loaded();
+        let buffer = self.buffer();
+        let list = self.list.load();
         let deferred = writer.as_ref().map_or(&[][..], |writer| &writer.deferred_lengths);
         let runs = || {
-            list.iter().filter(|run| !run.is_history()).map(|run| run.len()).chain(deferred.iter().copied())
+            let loaded = list.iter().filter(|run| !run.is_history()).map(|run| run.len());
+            loaded.chain(deferred.iter().copied()).chain([buffer.len()]).filter(|length| *length > 0)
         };
         CurrentSize { records: runs().sum(), runs: runs().count(), largest: runs().max().unwrap_or(0) }
     }

@@ -1,12 +1,12 @@
 //! The merge filter: tells a merge which views can still see a version, like a compaction filter in an LSM tree.
 //!
-//! Invariant: runs hold no sequences and no deadlines, so every decision about visibility comes from the
+//! Invariant: runs hold no sequences, so every decision about visibility comes from the
 //! filter.
 
 use std::fmt::Debug;
 
 use crate::format::address::Address;
-use crate::index::version::View;
+use crate::index::version::{VersionKind, View};
 
 /// The views that can distinguish a version from absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,15 +26,9 @@ pub(crate) trait MergeFilter {
     /// dropped.
     fn superseded(&self, newer: Address, older: Address) -> SeenBy;
 
-    /// The answer of [`MergeFilter::superseded`] for every older version, if `newer` alone decides it.
-    fn replaces(&self, _newer: Address) -> Option<SeenBy> {
-        None
-    }
-
     /// The views that can distinguish the version at `address` from absence, if its key has no older version.
-    /// The version is a tombstone or a value that may have a deadline. The flag is true for a value without a
-    /// deadline. Returns `None` if the segment is gone.
-    fn ended(&self, address: Address) -> Option<(SeenBy, bool)>;
+    /// Returns `None` if the segment is gone.
+    fn ended(&self, address: Address, kind: VersionKind) -> Option<SeenBy>;
 
     /// The cutoff view: no view at or after it needs the versions that move to a history run.
     fn cutoff(&self) -> View {
@@ -46,15 +40,9 @@ pub(crate) trait MergeFilter {
         true
     }
 
-    /// The deleted ranges, each as its first key and its exclusive end. The merge calls [`MergeFilter::is_deleted`]
-    /// for every version in them.
-    fn deleted_ranges(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        std::iter::empty()
-    }
-
     /// Whether a range delete hides the version at `address`, and all older versions of its key, from every
-    /// view.
-    fn is_deleted(&self, _address: Address) -> bool {
+    /// view. The key may be cut.
+    fn is_deleted(&self, _key: &[u8], _address: Address) -> bool {
         false
     }
 
@@ -75,7 +63,7 @@ impl MergeFilter for KeepAll {
         SeenBy::Current
     }
 
-    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
-        Some((SeenBy::Current, false))
+    fn ended(&self, _address: Address, _kind: VersionKind) -> Option<SeenBy> {
+        Some(SeenBy::Current)
     }
 }

@@ -3,23 +3,17 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`schedule`] | which runs to merge |
-//! | [`strategy`] | chooses the method, and merges by copying keys if the log is not cached |
-//! | [`by_sorting`] | the fast method: sorts partial keys as numbers |
-//! | [`by_comparison`] | the general method, on the merging [`iterator`], which scans use too |
-//! | [`filter`], [`placement`], [`deleted_ranges`] | which versions stay, move to a history run, or are dropped |
+//! | [`iterator`] | the keys of several runs in order, for merges and scans |
+//! | [`output`] | writes the merged runs |
+//! | [`filter`] | which versions stay, move to a history run, or are dropped |
 
-mod by_comparison;
-mod by_sorting;
-mod deleted_ranges;
 mod filter;
 mod iterator;
-mod placement;
+mod output;
 pub(super) mod schedule;
-mod strategy;
 
 #[cfg(test)]
 pub(crate) use filter::KeepAll;
 pub(crate) use filter::{MergeFilter, SeenBy};
-pub(crate) use iterator::{Direction, MergingIterator, RunVersions, UnreadableHead};
-pub(crate) use placement::{Merged, Scope};
-pub(crate) use strategy::{Abort, merge};
+pub(crate) use iterator::{Direction, MergingIterator, Slice};
+pub(crate) use output::{Abort, Merged, Scope, merge};

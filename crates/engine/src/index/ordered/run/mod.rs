@@ -1,30 +1,30 @@
-//! One sorted run. The parent module explains records, blocks and fences.
+//! Sorted runs, and the write buffer. The parent module explains records and blocks.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`partial_key`], [`pointer`](mod@pointer) | the two words of a record |
-//! | [`sorted_run`] | the arrays of a run |
-//! | [`key_source`] | reads whole keys from the log |
-//! | [`seek`] | finds a key, and relocates a record |
-//! | [`writer`], [`builder`] | write a run from partial keys, or from whole keys |
-//! | [`checkpoint`] | a run in a file |
+//! | [`front_coding`], [`pointer`](mod@pointer) | the two parts of a record |
+//! | [`sorted_run`], [`builder`], [`checkpoint`] | a run, its construction, and its form in a file |
+//! | [`fences`], [`seek`] | find the block of a key, and then its record |
+//! | [`long_keys`] | reads the keys that a run has cut |
+//! | [`buffer`] | the newest records |
+//! | [`sources`] | one interface to the buffer and the runs |
 
+mod buffer;
 mod builder;
 mod checkpoint;
-mod key_source;
-mod partial_key;
+mod fences;
+mod front_coding;
+mod long_keys;
 mod pointer;
 mod seek;
 mod sorted_run;
-mod writer;
+mod sources;
 
-pub(crate) use builder::{RunBuilder, build};
-pub(crate) use checkpoint::RunLayout;
-#[cfg(test)]
-pub(crate) use key_source::Tuning;
-pub(crate) use key_source::{Keys, Missing, SpaceKeys};
-pub(crate) use partial_key::{PartialKey, Realigner, shared};
-pub(crate) use pointer::{EntryPointer, RecordKind};
-pub(crate) use seek::{Certainty, SeekReader, partition};
-pub(crate) use sorted_run::{BLOCK, Run};
-pub(crate) use writer::{RunWriter, Separator};
+pub(crate) use buffer::WriteBuffer;
+pub(crate) use builder::{Record, RunBuilder, build};
+pub(crate) use fences::partition;
+pub(crate) use front_coding::{KeyDecoder, is_long, key_word, shared, stored};
+pub(crate) use long_keys::{Keys, Missing, SpaceKeys};
+pub(crate) use seek::{Bounds, Target};
+pub(crate) use sorted_run::Run;
+pub(crate) use sources::{List, Source, Sources};

@@ -7,10 +7,9 @@ use super::model::Pair;
 use crate::index::ordered::list::Effort;
 
 /// One history; `seed` decides everything.
-fn history(shape: Shape, seed: u64, is_cold: bool) {
+fn history(shape: Shape, seed: u64) {
     let mut random = Random::new(seed);
-    let mut pair = Pair::default();
-    (pair.log.is_cold, pair.is_buffered) = (is_cold, is_cold == (seed / 1000).is_multiple_of(2));
+    let mut pair = Pair { is_buffered: seed > 1000, ..Pair::default() };
     let is_heavy = shape == Shape::Longest;
     let variety = [5, 60, 700, 20_000][random.index(4)];
     let push_max = if is_heavy { 12 } else { [1, 4, 90, 700][random.index(4)] };
@@ -56,8 +55,7 @@ fn every_shape_of_key_agrees_with_a_map() {
         for seed in 0..seeds {
             // The test harness prints this if the history fails.
             eprintln!("{shape:?} {seed}");
-            history(shape, seed * 1000 + 7, false);
-            history(shape, seed * 1000 + 7, true);
+            history(shape, seed * 1000 + 7);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Unreadable entries: even if other keys tie with them, no range returns an older version as the newest or
+//! Unreadable entries: even if other long keys tie with them, no range returns an older version as the newest or
 //! loses a version, before or after merges.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,11 +6,10 @@ use std::ops::Bound;
 
 use pentad_testkit::Random;
 
-use super::log::{Log, SHAPES, Shape};
+use super::log::{Log, Shape, VALUE};
 use crate::format::address::Address;
 use crate::index::ordered::list::{Effort, RunList};
 use crate::index::ordered::merge::{Direction, KeepAll};
-use crate::index::ordered::run::RecordKind;
 
 /// Runs with a model: the versions of each key, newest first.
 #[derive(Default)]
@@ -24,8 +23,7 @@ struct Corrupted {
 
 impl Corrupted {
     fn push(&mut self, keys: &BTreeSet<Vec<u8>>) {
-        let records: Vec<_> =
-            keys.iter().map(|key| (key.clone(), self.log.append(key), RecordKind::Value)).collect();
+        let records: Vec<_> = keys.iter().map(|key| (key.clone(), self.log.append(key), VALUE)).collect();
         for (key, address, _) in &records {
             self.versions.entry(key.clone()).or_default().insert(0, *address);
             self.keys.insert(*address, key.clone());
@@ -43,11 +41,11 @@ impl Corrupted {
 
     /// The result of a scan: for each key, its addresses, newest first.
     fn read(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, direction: Direction) -> Vec<Vec<Address>> {
-        let mut cursor = self.runs.cursor(&self.log, lower, upper, direction);
+        let mut cursor = self.runs.cursor(None, &self.log, (lower, upper), direction);
         let mut groups: Vec<Vec<Address>> = Vec::new();
         while let Some(row) = cursor.next(&self.runs, &self.log).unwrap() {
             match groups.last_mut() {
-                Some(group) if row.same_key_as_before => group.push(row.address),
+                Some(group) if row.is_same_key => group.push(row.address),
                 _ => groups.push(vec![row.address]),
             }
         }
@@ -104,7 +102,7 @@ impl Corrupted {
             }
         }
         for (key, versions) in &self.versions {
-            let found: Vec<_> = self.runs.find(key, &self.log).into_iter().map(|found| found.0).collect();
+            let found: Vec<_> = self.runs.versions(key, &self.log);
             let first = found.first().unwrap();
             assert!(self.damaged.contains(first) || *first == versions[0], "an older version of {key:?}");
             assert!(versions.iter().all(|version| found.contains(version)), "{key:?}: {found:?}");
@@ -114,7 +112,7 @@ impl Corrupted {
 
 #[test]
 fn nothing_old_shows_and_nothing_is_lost_where_entries_are_damaged() {
-    for shape in SHAPES {
+    for shape in [Shape::Path, Shape::Shared, Shape::Far, Shape::Longest, Shape::Any] {
         // Comparing the longest keys takes most of the time.
         for seed in 0..if shape == Shape::Longest { 2 } else { 12 } {
             let mut random = Random::new(seed);
@@ -141,9 +139,8 @@ fn nothing_old_shows_and_nothing_is_lost_where_entries_are_damaged() {
 fn a_list_with_damaged_runs_stays_short() {
     let mut random = Random::new(5);
     let mut corrupted = Corrupted::default();
-    let keys: BTreeSet<Vec<u8>> = (0..40)
-        .map(|number| format!("group {} of many keys, number {number}", number % 3).into_bytes())
-        .collect();
+    let keys: BTreeSet<Vec<u8>> =
+        (0..40).map(|number| format!("group {:200}, number {number}", number % 3).into_bytes()).collect();
     for round in 0..600 {
         corrupted.push(&keys.iter().filter(|_| random.index(3) == 0).cloned().collect());
         if round == 7 {

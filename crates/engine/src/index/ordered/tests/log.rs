@@ -8,14 +8,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use pentad_testkit::Random;
 
 use crate::format::address::Address;
-use crate::index::ordered::run::{Keys, Missing, Tuning};
+use crate::index::VersionKind;
+use crate::index::ordered::run::{Keys, Missing};
+
+pub(super) const VALUE: VersionKind = VersionKind::Value { deadline: None };
 
 #[derive(Debug, Default)]
 pub(super) struct Log {
     keys: RwLock<Vec<Option<Box<[u8]>>>>,
     damaged: RwLock<BTreeSet<Address>>,
     reads: AtomicUsize,
-    pub(super) is_cold: bool,
 }
 
 impl Log {
@@ -52,23 +54,12 @@ fn index(address: Address) -> usize {
 }
 
 impl Keys for Log {
-    fn tuning(&self) -> Tuning {
-        Tuning { slice_records: 200, relocations_max: 256, tries_sorting: |records| records % 2 == 0 }
-    }
-
-    /// In some logs nothing is cached, so that merges copy the keys.
-    fn disk_bytes(&self) -> u64 {
-        if self.is_cold { 4096 * self.reads.load(Ordering::Relaxed) as u64 } else { 0 }
-    }
-
-    fn key<R>(&self, address: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing> {
+    fn key(&self, address: Address) -> Result<Vec<u8>, Missing> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        // The callback may read another key: a waiting writer must not come between.
         if self.damaged.read().unwrap().contains(&address) {
             return Err(Missing::Damaged);
         }
-        let key = self.key_at(address).ok_or(Missing::Gone)?;
-        Ok(read(&key))
+        self.key_at(address).ok_or(Missing::Gone)
     }
 }
 
@@ -83,9 +74,9 @@ pub(super) enum Shape {
     User,
     /// A path of several levels.
     Path,
-    /// Forty bytes in common, then a few of two kinds.
+    /// Many bytes in common, then a few of two kinds. A run cuts some of these keys.
     Shared,
-    /// A common prefix that is longer than a block prefix may be.
+    /// A common prefix that is longer than the part that a run stores.
     Far,
     /// As long as keys may be.
     Longest,
@@ -127,12 +118,12 @@ impl Shape {
             }
             Self::Shared => {
                 let length = random.index(20);
-                [vec![b'x'; 40], random.picks(length, &[0, 0xFF])].concat()
+                [vec![b'x'; 120], random.picks(length, &[0, 0xFF])].concat()
             }
             Self::Far => {
                 let (length, fork) = (random.index(4), random.index(3));
-                let block_prefix = [vec![b'y'; 10 + fork], vec![b'z'; 600]].concat();
-                [block_prefix, random.picks(length, &[0, 7, 9, 0xFF])].concat()
+                let prefix = [vec![b'y'; 10 + fork], vec![b'z'; 600]].concat();
+                [prefix, random.picks(length, &[0, 7, 9, 0xFF])].concat()
             }
             Self::Longest => {
                 let number = random.index(variety.min(9));

@@ -1,17 +1,18 @@
 //! Applies the same changes to the runs and to a plain map, and compares them.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound;
 
 use pentad_testkit::Random;
 
-use super::log::{Log, Shape};
+use super::log::{Log, Shape, VALUE};
 use crate::format::address::Address;
+use crate::index::VersionKind;
+use crate::index::ordered::Filled;
 use crate::index::ordered::list::{Effort, RunList};
 use crate::index::ordered::merge::{Direction, MergeFilter, SeenBy};
-use crate::index::ordered::run::RecordKind;
 
-type Versions = Vec<(Address, RecordKind)>;
+type Versions = Vec<(Address, VersionKind)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Pair {
@@ -32,25 +33,23 @@ impl MergeFilter for MayGo {
         if self.0.contains(&older) { SeenBy::Nobody } else { SeenBy::Current }
     }
 
-    fn ended(&self, address: Address) -> Option<(SeenBy, bool)> {
-        Some((if self.0.contains(&address) { SeenBy::Nobody } else { SeenBy::Current }, false))
+    fn ended(&self, address: Address, kind: VersionKind) -> Option<SeenBy> {
+        Some(if kind != VALUE && self.0.contains(&address) { SeenBy::Nobody } else { SeenBy::Current })
     }
 }
 
 impl Pair {
     /// Pushes versions of these keys, in their order; a key may come several times.
-    pub(super) fn push(&mut self, keys: &[(Vec<u8>, RecordKind)]) {
+    pub(super) fn push(&mut self, keys: &[(Vec<u8>, VersionKind)]) {
         let mut commit: BTreeMap<Vec<u8>, Versions> = BTreeMap::new();
-        for (key, record_kind) in keys {
-            let version = (self.log.append(key), *record_kind);
+        for (key, kind) in keys {
+            let version = (self.log.append(key), *kind);
             commit.entry(key.clone()).or_default().insert(0, version);
             self.keys.entry(key.clone()).or_default().insert(0, version);
         }
         let records: Vec<_> = commit
             .iter()
-            .flat_map(|(key, versions)| {
-                versions.iter().map(move |(address, record_kind)| (key, *address, *record_kind))
-            })
+            .flat_map(|(key, versions)| versions.iter().map(move |(address, kind)| (key, *address, *kind)))
             .collect();
         if self.is_buffered {
             self.runs.append(&records, &self.log, &self.may_go);
@@ -63,9 +62,12 @@ impl Pair {
     pub(super) fn push_random(&mut self, random: &mut Random, shape: Shape, count: usize, variety: usize) {
         let keys: Vec<_> = (0..count)
             .map(|_| {
-                let record_kind =
-                    if random.index(5) == 0 { RecordKind::Tombstone } else { RecordKind::Value };
-                (shape.key(random, variety), record_kind)
+                let kind = match random.index(5) {
+                    0 => VersionKind::Tombstone,
+                    1 => VersionKind::Value { deadline: Some(crate::Timestamp(random.bits())) },
+                    _ => VALUE,
+                };
+                (shape.key(random, variety), kind)
             })
             .collect();
         self.push(&keys);
@@ -75,7 +77,7 @@ impl Pair {
     pub(super) fn relocate(&mut self, key: &[u8], version: usize) {
         let from = self.keys[key][version].0;
         let to = self.log.append(key);
-        let is_there = self.runs.relocate([(key, from, to)]) == 1;
+        let is_there = self.runs.relocate([(key, from, to)], &self.log) == 1;
         assert!(is_there || self.may_go.0.contains(&from), "a version that is there was not found");
         if self.may_go.0.contains(&from) {
             self.may_go.0.insert(to);
@@ -113,7 +115,7 @@ impl Pair {
                 }
             }
             for end in &ends {
-                let found = self.runs.find(end, &self.log);
+                let found = self.runs.versions(end, &self.log);
                 self.compare(end, &found, self.keys.get(end).map_or(&[], Vec::as_slice));
             }
             let [lower, upper] = &ends;
@@ -156,29 +158,35 @@ impl Pair {
         lower: Bound<&[u8]>,
         upper: Bound<&[u8]>,
         direction: Direction,
-    ) -> Vec<(Vec<u8>, Versions)> {
-        let mut cursor = self.runs.cursor(&self.log, lower, upper, direction);
-        let mut shown: Vec<(Vec<u8>, Versions)> = Vec::new();
+    ) -> Vec<(Vec<u8>, Vec<Address>)> {
+        let mut cursor = self.runs.cursor(None, &self.log, (lower, upper), direction);
+        let mut shown: Vec<(Vec<u8>, Vec<Address>)> = Vec::new();
+        let mut decoders = Vec::new();
         while let Some(row) = cursor.next(&self.runs, &self.log).unwrap() {
             let key = self.log.key_at(row.address).expect("the entry is there");
+            if let Some((stored, kind)) = cursor.record(&row, &mut decoders) {
+                assert_eq!(stored, key);
+                assert!(self.keys[&key].contains(&(row.address, kind)));
+            }
             match shown.last_mut() {
-                Some((last, versions)) if row.same_key_as_before => {
+                Some((last, versions)) if row.is_same_key => {
                     assert_eq!(*last, key, "said to be the same key");
-                    versions.push((row.address, row.record_kind));
+                    versions.push(row.address);
                 }
-                _ => shown.push((key, vec![(row.address, row.record_kind)])),
+                _ => shown.push((key, vec![row.address])),
             }
         }
+        let mut cursor = self.runs.cursor(None, &self.log, (lower, upper), direction);
+        let mut newest = Vec::new();
+        while cursor.fill(&self.runs, &self.log, 7, &mut newest) == Filled::More {}
+        assert!(shown.iter().map(|(_, versions)| versions[0]).eq(newest), "the fast path differs");
         shown
     }
 
     /// Compares the returned versions with the model. Only versions that a merge may drop can be missing.
-    fn compare(&self, key: &[u8], shown: &[(Address, RecordKind)], expected: &[(Address, RecordKind)]) {
-        let there: HashMap<_, _> = shown.iter().copied().collect();
-        let stays = |(address, _): &&(Address, RecordKind)| {
-            there.contains_key(address) || !self.may_go.0.contains(address)
-        };
-        let expected: Versions = expected.iter().filter(stays).copied().collect();
+    fn compare(&self, key: &[u8], shown: &[Address], expected: &[(Address, VersionKind)]) {
+        let stays = |address: &Address| !self.may_go.0.contains(address) || shown.contains(address);
+        let expected = Vec::from_iter(expected.iter().map(|(address, _)| *address).filter(stays));
         let key = String::from_utf8_lossy(&key[..key.len().min(100)]);
         assert_eq!(shown, expected, "versions of {key:?}");
     }

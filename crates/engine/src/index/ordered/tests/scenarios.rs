@@ -7,22 +7,23 @@ use std::ops::Bound;
 
 use pentad_testkit::Random;
 
-use super::log::{Log, SHAPES, Shape};
+use super::log::{Log, SHAPES, Shape, VALUE};
 use super::model::{MayGo, Pair};
 use crate::env::Scratch;
 use crate::format::address::Address;
+use crate::index::VersionKind;
 use crate::index::ordered::cursor::{Cursor, Recheck, Row, Stale};
 use crate::index::ordered::list::{Effort, RunList, Size};
 use crate::index::ordered::merge::schedule::TINY_FAN_IN;
 use crate::index::ordered::merge::{Direction, KeepAll, MergeFilter, SeenBy};
-use crate::index::ordered::run::{RecordKind, RunBuilder, shared};
+use crate::index::ordered::run::RunBuilder;
 
-fn apply_deltas(pair: &Pair) {
+fn settle(pair: &Pair) {
     while pair.maintain(Effort::Full) {}
 }
 
-fn records<'a>(log: &Log, keys: &[&'a [u8]]) -> Vec<(&'a [u8], Address, RecordKind)> {
-    keys.iter().map(|key| (*key, log.append(key), RecordKind::Value)).collect()
+fn records<'a>(log: &Log, keys: &[&'a [u8]]) -> Vec<(&'a [u8], Address, VersionKind)> {
+    keys.iter().map(|key| (*key, log.append(key), VALUE)).collect()
 }
 
 #[test]
@@ -30,9 +31,9 @@ fn nothing_is_found_in_an_empty_list_and_an_empty_push_changes_nothing() {
     let (runs, log) = (RunList::default(), Log::default());
     runs.push::<&[u8]>(&[], &log, &KeepAll);
     assert_eq!(runs.size().runs, 0);
-    assert!(runs.find(b"", &log).is_empty());
+    assert!(runs.versions(b"", &log).is_empty());
     for direction in [Direction::Forward, Direction::Backward] {
-        let mut cursor: Cursor = runs.cursor(&log, Bound::Unbounded, Bound::Unbounded, direction);
+        let mut cursor: Cursor = runs.cursor(None, &log, (Bound::Unbounded, Bound::Unbounded), direction);
         assert_eq!(cursor.next(&runs, &log), Ok(None));
         assert_eq!(cursor.at_distance(0), None);
         assert_eq!(cursor.ahead(9).count(), 0);
@@ -41,16 +42,13 @@ fn nothing_is_found_in_an_empty_list_and_an_empty_push_changes_nothing() {
 }
 
 #[test]
-fn small_commits_share_a_run_and_a_reader_after_each_commit_leaves_few_runs() {
+fn small_commits_share_a_run_although_a_reader_follows_each() {
     let mut pair = Pair { is_buffered: true, ..Pair::default() };
-    let put =
-        |pair: &mut Pair, number: usize| pair.push(&[((number % 7).to_string().into(), RecordKind::Value)]);
-    (0..TINY_FAN_IN - 1).for_each(|number| put(&mut pair, number));
-    assert_eq!(pair.runs.size().runs, 1);
+    let put = |pair: &mut Pair, number: usize| pair.push(&[((number % 7).to_string().into(), VALUE)]);
     for number in 0..500 {
         put(&mut pair, number);
         pair.check();
-        assert!(pair.runs.size().runs <= 3 * TINY_FAN_IN, "{:?}", pair.runs.size());
+        assert!(pair.runs.size().runs <= 1, "{:?}", pair.runs.size());
     }
     // These fill the buffer twice.
     (0..600).for_each(|number| put(&mut pair, number));
@@ -64,13 +62,13 @@ fn versions_of_one_key_fill_many_blocks_and_stay_together() {
         let mut pair = Pair::default();
         let neighbours = [b"a".to_vec(), [&hot[..], b"\0"].concat(), [&hot[..], b"z"].concat()];
         for round in 0..4 {
-            let mut keys = vec![(hot.clone(), RecordKind::Value); 200 + round];
-            keys.extend(neighbours.iter().map(|key| (key.clone(), RecordKind::Tombstone)));
+            let mut keys = vec![(hot.clone(), VALUE); 200 + round];
+            keys.extend(neighbours.iter().map(|key| (key.clone(), VersionKind::Tombstone)));
             pair.push(&keys);
         }
         for _ in 0..2 {
             pair.check();
-            assert_eq!(pair.runs.find(&hot, &pair.log).len(), 806);
+            assert_eq!(pair.runs.versions(&hot, &pair.log).len(), 806);
             for bound in [Bound::Included(&hot[..]), Bound::Excluded(&hot[..])] {
                 for direction in [Direction::Forward, Direction::Backward] {
                     pair.check_range(bound, Bound::Unbounded, direction);
@@ -80,7 +78,7 @@ fn versions_of_one_key_fill_many_blocks_and_stay_together() {
             }
             pair.relocate(&hot, 777);
             pair.relocate(&hot, 3);
-            apply_deltas(&pair);
+            settle(&pair);
         }
         assert_eq!(pair.runs.size().runs, 1);
     }
@@ -90,37 +88,40 @@ fn versions_of_one_key_fill_many_blocks_and_stay_together() {
 fn a_merge_drops_replaced_versions_and_tombstones_only_with_the_oldest_run() {
     let mut pair = Pair::default();
     let key = b"key".to_vec();
-    for record_kind in [RecordKind::Value, RecordKind::Value, RecordKind::Tombstone] {
-        pair.push(&[(key.clone(), record_kind)]);
+    for kind in [VALUE, VALUE, VersionKind::Tombstone] {
+        pair.push(&[(key.clone(), kind)]);
     }
     let [tombstone, middle, oldest] = pair.keys[&key][..] else { panic!("three versions") };
     pair.may_go = MayGo(HashSet::from([tombstone.0, middle.0]));
-    apply_deltas(&pair);
-    assert_eq!(pair.runs.find(&key, &pair.log), [tombstone, oldest], "it covers a version that stays");
+    settle(&pair);
+    assert_eq!(
+        pair.runs.versions(&key, &pair.log),
+        [tombstone.0, oldest.0],
+        "it covers a version that stays"
+    );
 
     pair.may_go.0.insert(oldest.0);
     assert!(pair.maintain(Effort::Rewrite));
-    assert!(pair.runs.find(&key, &pair.log).is_empty(), "the tombstone covers nothing any more");
+    assert!(pair.runs.versions(&key, &pair.log).is_empty(), "the tombstone covers nothing any more");
     assert_eq!(pair.runs.size().runs, 0, "a run without records is not kept");
 
     // The same tombstone, with a larger and older run that the merge does not include.
-    let many: Vec<_> =
-        (0..100).map(|number| (format!("m{number}").into_bytes(), RecordKind::Value)).collect();
+    let many: Vec<_> = (0..100).map(|number| (format!("m{number}").into_bytes(), VALUE)).collect();
     pair.push(&many);
     pair.may_go.0.extend((1..1000).map(Address::new));
     for _ in 0..TINY_FAN_IN {
-        pair.push(&[(key.clone(), RecordKind::Tombstone)]);
+        pair.push(&[(key.clone(), VersionKind::Tombstone)]);
     }
     let newest = pair.keys[&key][0];
-    assert_eq!(pair.runs.find(&key, &pair.log), [newest], "an older run may hold what it covers");
-    apply_deltas(&pair);
-    assert!(pair.runs.find(&key, &pair.log).is_empty());
+    assert_eq!(pair.runs.versions(&key, &pair.log), [newest.0], "an older run may hold what it covers");
+    settle(&pair);
+    assert!(pair.runs.versions(&key, &pair.log).is_empty());
     pair.check();
 }
 
 #[test]
 fn records_of_removed_segments_are_skipped_and_dropped() {
-    // The keys differ only after their partial keys, so every comparison reads the log.
+    // The keys differ only after their stored parts, so every comparison reads the log.
     let keys: Vec<Vec<u8>> = (0..300)
         .map(|number| format!("{}{}{number:04}", number / 150, "x".repeat(300)).into_bytes())
         .collect();
@@ -144,7 +145,7 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
     }
     left.sort();
     let scan = |direction: Direction| {
-        let mut cursor = runs.cursor(&log, Bound::Unbounded, Bound::Unbounded, direction);
+        let mut cursor = runs.cursor(None, &log, (Bound::Unbounded, Bound::Unbounded), direction);
         let mut rows = Vec::new();
         while let Some(mut row) = cursor.next(&runs, &log).unwrap() {
             match log.key_at(row.address) {
@@ -160,7 +161,7 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
         backward.reverse();
         assert!(backward == left);
         for (key, address) in &left {
-            assert!(runs.find(key, &log).contains(&(*address, RecordKind::Value)));
+            assert!(runs.versions(key, &log).contains(address));
         }
         while runs.maintain(&log, &KeepAll, Effort::Full) {}
     }
@@ -171,7 +172,7 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
 fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {
     let (runs, log) = (RunList::default(), Log::default());
     let keys: Vec<Vec<u8>> =
-        (0..40).map(|number| format!("{number:02} {}", "x".repeat(20)).into_bytes()).collect();
+        (0..40).map(|number| format!("{number:02} {}", "x".repeat(200)).into_bytes()).collect();
     for part in 0..2 {
         let part: Vec<&[u8]> = keys.iter().skip(part).step_by(2).map(Vec::as_slice).collect();
         runs.push(&records(&log, &part), &log, &KeepAll);
@@ -181,19 +182,19 @@ fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {
     runs.push(&records(&log, &all), &log, &KeepAll);
     let move_all = || {
         for key in &keys {
-            for (from, _) in runs.find(key, &log) {
+            for from in runs.versions(key, &log) {
                 let to = log.append(key);
-                assert!(runs.relocate([(&key[..], from, to)]) == 1);
+                assert!(runs.relocate([(&key[..], from, to)], &log) == 1);
                 log.remove(from);
             }
         }
     };
-    let mut cursor = runs.cursor(&log, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+    let mut cursor = runs.cursor(None, &log, (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
     let mut first: Row = cursor.next(&runs, &log).unwrap().unwrap();
     move_all();
     assert_eq!(cursor.recheck(&runs, &mut first), Recheck::Moved);
     assert_eq!(log.key_at(first.address).as_ref(), Some(&keys[0]));
-    assert!(cursor.next(&runs, &log).unwrap().unwrap().same_key_as_before, "the run shows relocations");
+    assert!(cursor.next(&runs, &log).unwrap().unwrap().is_same_key, "the run shows relocations");
 
     while runs.maintain(&log, &KeepAll, Effort::Full) {}
     move_all();
@@ -209,8 +210,8 @@ fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {
         }
     }
     assert_eq!(outcome, Err(Stale));
-    assert_eq!(cursor.next(&runs, &log), Err(Stale), "and again");
-    let mut cursor = runs.cursor(&log, Bound::Excluded(&keys[0]), Bound::Unbounded, Direction::Forward);
+    let mut cursor =
+        runs.cursor(None, &log, (Bound::Excluded(&keys[0]), Bound::Unbounded), Direction::Forward);
     assert_eq!(log.key_at(cursor.next(&runs, &log).unwrap().unwrap().address).as_ref(), Some(&keys[1]));
 }
 
@@ -231,7 +232,7 @@ impl MergeFilter for Relocating<'_> {
         // Move some keys twice, in both the merged half and the unmerged half.
         for number in (0..moves).map(|step| step * 7 % (self.keys.len() / 2) * 2) {
             let to = self.log.append(&self.keys[number]);
-            assert!(self.runs.relocate([(&self.keys[number][..], newest[number], to)]) == 1);
+            assert!(self.runs.relocate([(&self.keys[number][..], newest[number], to)], self.log) == 1);
             self.log.remove(newest[number]);
             newest[number] = to;
         }
@@ -239,8 +240,8 @@ impl MergeFilter for Relocating<'_> {
         SeenBy::Current
     }
 
-    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
-        Some((SeenBy::Current, false))
+    fn ended(&self, _address: Address, _kind: VersionKind) -> Option<SeenBy> {
+        Some(SeenBy::Current)
     }
 }
 
@@ -268,59 +269,54 @@ fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
         let newest = restless.newest.into_inner();
         assert_eq!(newest.len(), keys.len() + 1, "it was asked once");
         for (number, key) in keys.iter().enumerate() {
-            let mut expected = vec![(newest[number], RecordKind::Value)];
+            let mut expected = vec![newest[number]];
             if number == middle {
-                expected.push((older[0].1, RecordKind::Value));
+                expected.push(older[0].1);
             }
-            assert_eq!(runs.find(key, &log), expected, "{shape:?} {number}");
+            assert_eq!(runs.versions(key, &log), expected, "{shape:?} {number}");
         }
     }
 }
 
 #[test]
-fn a_record_takes_eighteen_bytes_at_most_and_a_seek_few_reads() {
-    for shape in [Shape::Random, Shape::User, Shape::Path] {
-        let mut random = Random::new(11);
+fn a_record_takes_28_bytes_at_most_and_neither_merges_nor_seeks_read_the_log() {
+    let shapes: [fn(u64) -> Vec<u8>; 2] = [
+        |number| Random::new(number).bytes(16),
+        |number| {
+            let user = Random::new(number % 3000).bits();
+            format!("tenant/{:03}/user/{user:016x}/order/{:08}", number % 100, number / 3000).into_bytes()
+        },
+    ];
+    for key in shapes {
         let mut pair = Pair::default();
-        for _ in 0..30 {
-            pair.push_random(&mut random, shape, 1000, 1 << 40);
+        for batch in 0..30 {
+            pair.push(&Vec::from_iter((0..1000).map(|row| (key(batch * 1000 + row), VALUE))));
         }
-        apply_deltas(&pair);
+        settle(&pair);
         let size: Size = pair.runs.size();
-        assert!(size.bytes <= size.records * 18, "{shape:?} {size:?}");
-        pair.log.take_reads();
-        for _ in 0..1000 {
-            let key = pair.some_key(&mut random);
-            let mut cursor =
-                pair.runs.cursor(&pair.log, Bound::Included(&key), Bound::Unbounded, Direction::Forward);
-            assert!(cursor.next(&pair.runs, &pair.log).unwrap().is_some());
+        assert!(size.bytes <= size.records * 28, "{size:?}");
+        for (key, versions) in &pair.keys {
+            assert_eq!(pair.runs.versions(key, &pair.log), [versions[0].0]);
         }
-        let reads = pair.log.take_reads();
-        let limit = if shape == Shape::Path { 6000 } else { 1000 };
-        assert!(reads <= limit, "{shape:?}: {reads} reads for 1000 seeks");
+        assert_eq!(pair.log.take_reads(), 0);
     }
 }
 
 #[test]
-fn keys_that_share_very_much_do_not_fill_the_memory() {
-    let (runs, log) = (RunList::default(), Log::default());
-    let mut keys: Vec<Vec<u8>> = (0..2000_u16)
-        .map(|number| {
-            let kind = u8::from(number % 2 == 1);
-            [vec![kind; 9000], number.to_be_bytes().to_vec()].concat()
-        })
-        .collect();
-    keys.sort();
-    keys.dedup();
-    let all: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-    runs.push(&records(&log, &all), &log, &KeepAll);
-    for _ in 0..2 {
-        let size = runs.size();
-        assert!(size.bytes <= size.records * 21 + 1000, "{size:?}");
-        for key in keys.iter().step_by(17) {
-            assert_eq!(runs.find(key, &log).len(), 1);
+fn long_keys_do_not_fill_the_memory() {
+    let alike: fn(u64) -> Vec<u8> = |number| [&[7; 3000][..], &number.to_le_bytes()].concat();
+    for (key, bytes_max) in [(alike, 21), (|number| Random::new(number).bytes(3000), 140)] {
+        let mut pair = Pair::default();
+        for half in 0..2 {
+            pair.push(&Vec::from_iter((0..500).map(|row| (key(2 * row + half), VALUE))));
         }
-        assert!(runs.maintain(&log, &KeepAll, Effort::Rewrite));
+        settle(&pair);
+        let size = pair.runs.size();
+        assert!(size.bytes <= size.records * bytes_max, "{size:?}");
+        pair.log.take_reads();
+        pair.relocate(&key(777), 0);
+        assert!(pair.log.take_reads() <= 12);
+        pair.check();
     }
 }
 
@@ -332,7 +328,7 @@ fn a_lookahead_returns_the_next_addresses_without_advancing() {
     runs.push(&records, &log, &KeepAll);
     let mut expected: Vec<Address> = records.iter().map(|(_, address, _)| *address).collect();
     for direction in [Direction::Forward, Direction::Backward] {
-        let mut cursor = runs.cursor(&log, Bound::Unbounded, Bound::Unbounded, direction);
+        let mut cursor = runs.cursor(None, &log, (Bound::Unbounded, Bound::Unbounded), direction);
         for at in 0..expected.len() {
             let end = expected.len().min(at + 16);
             assert_eq!(cursor.ahead(16).collect::<Vec<_>>(), expected[at..end]);
@@ -356,13 +352,12 @@ fn entries_of_every_shape_are_built_into_a_run() {
         }
         expected.sort();
         // The builder knows only a bound of the count.
-        let prefix = &expected[0].0[..shared(&expected[0].0, &expected[count - 1].0)];
-        let mut run = RunBuilder::new(prefix, 3 * count, Scratch::unbounded());
-        expected.iter().for_each(|(key, address)| run.push(key, address.0, RecordKind::Value));
+        let mut run = RunBuilder::new(3 * count, 0, Scratch::unbounded());
+        expected.iter().for_each(|(key, address)| run.push((key, address.0, VALUE)));
         let runs = RunList::of([run.finish()]);
         let mut pair = Pair { runs, log, ..Pair::default() };
         for (key, address) in expected {
-            pair.keys.entry(key).or_default().push((address.0, RecordKind::Value));
+            pair.keys.entry(key).or_default().push((address.0, VALUE));
         }
         pair.check();
         pair.check_at_random(&mut random, shape, 7000, 10);
@@ -384,8 +379,8 @@ impl MergeFilter for Replaced<'_> {
         }
     }
 
-    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
-        Some((SeenBy::Current, false))
+    fn ended(&self, _address: Address, _kind: VersionKind) -> Option<SeenBy> {
+        Some(SeenBy::Current)
     }
 }
 
@@ -393,7 +388,7 @@ impl MergeFilter for Replaced<'_> {
 /// came before a newer version in the history run, which older views no longer found.
 #[test]
 fn versions_stay_in_order_when_some_move_to_the_history_and_others_are_gone() {
-    for key in [&b"key"[..], b"a key that is longer than eight bytes"] {
+    for key in [&b"key"[..], &[7; 200]] {
         let (runs, log) = (RunList::default(), Log::default());
         let versions: Vec<Address> = (0..4)
             .map(|_| {
@@ -405,7 +400,7 @@ fn versions_stay_in_order_when_some_move_to_the_history_and_others_are_gone() {
         versions[..2].iter().for_each(|gone| log.remove(*gone));
         let replaced = Replaced { log: &log, newest: versions[3] };
         assert!(runs.maintain(&log, &replaced, Effort::MoveHistory));
-        let found: Vec<Address> = runs.find(key, &log).into_iter().map(|(address, _)| address).collect();
+        let found: Vec<Address> = runs.versions(key, &log);
         assert_eq!(found[..2], [versions[3], versions[2]]);
         assert_eq!(runs.current().records, 1, "the others are seen by older views alone, if by any");
     }
@@ -424,8 +419,8 @@ fn f12_a_rewrite_with_an_older_cutoff_hides_nothing_from_later_views() {
             SeenBy::Older
         }
 
-        fn ended(&self, address: Address) -> Option<(SeenBy, bool)> {
-            KeepAll.ended(address)
+        fn ended(&self, address: Address, _kind: VersionKind) -> Option<SeenBy> {
+            KeepAll.ended(address, VALUE)
         }
 
         fn cutoff(&self) -> View {
@@ -436,7 +431,7 @@ fn f12_a_rewrite_with_an_older_cutoff_hides_nothing_from_later_views() {
     let view = |sequence| View { sequence: crate::Sequence(sequence), ..View::default() };
     let (log, runs) = (Log::default(), RunList::default());
     for _ in 0..2 {
-        runs.push(&[(b"key", log.append(b"key"), RecordKind::Value)], &log, &KeepAll);
+        runs.push(&[(b"key", log.append(b"key"), VALUE)], &log, &KeepAll);
     }
     runs.maintain(&log, &CutoffAt(view(2)), Effort::MoveHistory);
     runs.maintain(&log, &CutoffAt(view(1)), Effort::Rewrite);

@@ -8,12 +8,12 @@ use std::thread;
 
 use pentad_testkit::Random;
 
-use super::log::{Log, Shape};
+use super::log::{Log, Shape, VALUE};
 use crate::format::address::Address;
+use crate::index::VersionKind;
 use crate::index::ordered::cursor::Recheck;
 use crate::index::ordered::list::{Effort, RunList};
 use crate::index::ordered::merge::{Direction, KeepAll, MergeFilter, SeenBy};
-use crate::index::ordered::run::RecordKind;
 
 const KEYS: usize = 1500;
 
@@ -25,8 +25,8 @@ impl MergeFilter for NewestOnly {
         SeenBy::Nobody
     }
 
-    fn ended(&self, _address: Address) -> Option<(SeenBy, bool)> {
-        Some((SeenBy::Nobody, false))
+    fn ended(&self, _address: Address, _kind: VersionKind) -> Option<SeenBy> {
+        Some(SeenBy::Current)
     }
 }
 
@@ -45,10 +45,9 @@ impl World {
         let mut keys: Vec<_> = (0..KEYS).map(|_| shape.key(&mut random, 1 << 30)).collect();
         keys.sort();
         keys.dedup();
-        let (runs, mut log) = (RunList::default(), Log::default());
-        // So entries also move while a merge copies their keys.
-        log.is_cold = shape == Shape::Path;
-        let records: Vec<_> = keys.iter().map(|key| (key, log.append(key), RecordKind::Value)).collect();
+        let runs = RunList::default();
+        let log = Log::default();
+        let records: Vec<_> = keys.iter().map(|key| (key, log.append(key), VALUE)).collect();
         runs.push(&records, &log, &KeepAll);
         let newest = records.iter().map(|(_, address, _)| *address).collect();
         Self { runs, log, keys, newest: Mutex::new(newest), is_over: AtomicBool::new(false) }
@@ -66,9 +65,9 @@ impl World {
             let mut records = Vec::new();
             for number in numbers {
                 newest[number] = self.log.append(&self.keys[number]);
-                records.push((&self.keys[number], newest[number], RecordKind::Value));
+                records.push((&self.keys[number], newest[number], VALUE));
             }
-            self.runs.push(&records, &self.log, &NewestOnly);
+            self.runs.append(&records, &self.log, &NewestOnly);
             drop(newest);
             thread::yield_now();
         }
@@ -90,7 +89,7 @@ impl World {
             for number in number..self.keys.len().min(number + 300) {
                 let mut newest = self.newest.lock().unwrap();
                 let (from, to) = (newest[number], self.log.append(&self.keys[number]));
-                let is_there = self.runs.relocate([(&self.keys[number][..], from, to)]) == 1;
+                let is_there = self.runs.relocate([(&self.keys[number][..], from, to)], &self.log) == 1;
                 assert!(is_there, "the newest version of {number} was not found");
                 newest[number] = to;
                 drop(newest);
@@ -121,7 +120,7 @@ impl World {
                 Direction::Forward => (last, Bound::Unbounded),
                 Direction::Backward => (Bound::Unbounded, last),
             };
-            let mut cursor = self.runs.cursor(&self.log, lower, upper, direction);
+            let mut cursor = self.runs.cursor(None, &self.log, (lower, upper), direction);
             loop {
                 let Ok(row) = cursor.next(&self.runs, &self.log) else {
                     stale += 1;
@@ -141,7 +140,7 @@ impl World {
                         }
                     }
                 };
-                if row.same_key_as_before {
+                if row.is_same_key {
                     assert_eq!(seen.last(), Some(&key));
                 } else {
                     seen.push(key);
@@ -170,7 +169,7 @@ fn scans_are_whole_while_runs_are_pushed_merged_and_their_entries_moved() {
             scope.spawn(|| world.maintain(Effort::Full));
             scope.spawn(|| world.maintain(Effort::Due));
             scope.spawn(|| world.compact());
-            world.push(150);
+            world.push(80);
             let scans = readers.map(|reader| reader.join().unwrap());
             eprintln!("{shape:?}: scans and stale cursors {scans:?}");
         });
@@ -178,7 +177,7 @@ fn scans_are_whole_while_runs_are_pushed_merged_and_their_entries_moved() {
         world.runs.maintain(&world.log, &NewestOnly, Effort::Rewrite);
         let newest = world.newest.into_inner().unwrap();
         for (key, address) in world.keys.iter().zip(newest) {
-            assert_eq!(world.runs.find(key, &world.log), [(address, RecordKind::Value)]);
+            assert_eq!(world.runs.versions(key, &world.log), [address]);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! An external merge sort of items by their keys.
+//! Sorts by key: in memory, and with an external merge sort on top of that.
 //!
 //! If the log is larger than memory, reading it in key order costs one disk read for each entry. So a
-//! rebuild, a repair and some merges of runs read the log sequentially and sort copies of the keys, about 30
+//! rebuild, a repair and a compaction read the log sequentially and sort copies of the keys, about 30
 //! bytes for each entry.
 //!
 //! Batches of items are sorted in memory and appended, with their keys, to one array that [`Scratch`] may put
@@ -18,11 +18,9 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
-use super::by_key::{KeyWord, sort};
-use crate::env::{Scratch, SpillVec, will_read_now};
-use crate::format::address::Address;
+use super::ordered::{key_word, shared};
+use crate::env::{Scratch, SpillVec, large_vec, will_read_now};
 use crate::format::bytes::{length_u64, put_varint, take_varint};
-use crate::index::ordered::run::{Keys, Missing, shared};
 
 /// The average number of key bytes that are copied for an item, at most. It bounds the space for very long
 /// keys.
@@ -33,6 +31,40 @@ const FIRST_BATCH_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 const STEP_BYTES: usize = FIRST_BATCH_BYTES / 32;
 /// This many entries are prefetched ahead of the current one.
 const AHEAD: usize = 64;
+/// Whole keys are compared in groups of at most this size, and after this many equal words.
+const FEW_KEYS: usize = 6;
+const WORDS_MAX: usize = 4;
+
+/// Sorts positions by their keys; of equal keys the last position comes first. Each position is returned with a word
+/// that is equal for equal keys.
+pub(crate) fn sort_positions<'k>(
+    positions: impl Iterator<Item = usize>,
+    key: impl Fn(usize) -> &'k [u8],
+) -> Vec<(u64, usize)> {
+    let mut order = large_vec(positions.size_hint().1.unwrap_or(0));
+    order.extend(positions.map(|at| (0, at)));
+    sort_by_words(&mut order, &key, WORDS_MAX);
+    order
+}
+
+/// Sorts by the word after the common prefix, and then each group of equal words in the same way.
+fn sort_by_words<'k>(order: &mut [(u64, usize)], key: &impl Fn(usize) -> &'k [u8], words_left: usize) {
+    if order.len() <= FEW_KEYS || words_left == 0 {
+        return order
+            .sort_unstable_by(|(_, one), (_, other)| key(*one).cmp(key(*other)).then(other.cmp(one)));
+    }
+    let shorten = |prefix: &'k [u8], (_, at): &(u64, usize)| {
+        Some(&prefix[..shared(prefix, key(*at))]).filter(|prefix| !prefix.is_empty())
+    };
+    let depth = order.iter().try_fold(key(order[0].1), shorten).map_or(0, <[u8]>::len);
+    for (word, at) in &mut *order {
+        *word = key_word(key(*at), depth);
+    }
+    order.sort_unstable_by_key(|(word, _)| *word);
+    for ties in order.chunk_by_mut(|one, next| one.0 == next.0).filter(|ties| ties.len() > 1) {
+        sort_by_words(ties, key, words_left - 1);
+    }
+}
 
 /// An item that is sorted by a key.
 pub(crate) trait Item: Copy {
@@ -121,24 +153,22 @@ impl<T: Item> Sorter<T> {
 impl<T: Item> Unsorted<T> {
     /// The memory that the items take while they are sorted.
     fn bytes(&self) -> usize {
-        self.items.len() * size_of::<(T, Range<usize>, Address, KeyWord)>() + self.keys.len()
+        self.items.len() * size_of::<(T, Range<usize>, u64, usize)>() + self.keys.len()
     }
 
-    /// For the sort of a batch, the address of an item is its position, counted from 1.
-    fn at(&self, position: Address) -> (&T, &[u8]) {
-        let (item, key) = &self.items[usize::try_from(position.get()).expect("it is in memory") - 1];
+    fn at(&self, position: usize) -> (&T, &[u8]) {
+        let (item, key) = &self.items[position];
         (item, &self.keys[key.clone()])
     }
 
     fn write_sorted(&self, records: &mut SpillVec<u8>) {
-        let positions = (1..=length_u64(self.items.len())).map(Address::new);
-        let mut order: Vec<_> = positions.map(|at| (at, KeyWord::of(self.at(at).1))).collect();
-        sort(&mut order, self, |entry| entry.0, |entry| &mut entry.1);
-        for same in order.chunk_by_mut(|_, next| next.1.is_same_key()) {
-            same.sort_unstable_by_key(|(at, _)| self.at(*at).0.rank());
+        let key = |position| self.at(position).1;
+        let mut order = sort_positions(0..self.items.len(), key);
+        for same in order.chunk_by_mut(|one, next| one.0 == next.0 && key(one.1) == key(next.1)) {
+            same.sort_unstable_by_key(|(_, at)| self.at(*at).0.rank());
         }
         let (mut record, mut copied, mut credit) = (Vec::new(), &b""[..], 0);
-        for (item, key) in order.iter().map(|(at, _)| self.at(*at)) {
+        for (item, key) in order.iter().map(|(_, at)| self.at(*at)) {
             let (common, own) = key.split_at(shared(copied, key));
             credit += KEY_BYTES;
             record.clear();
@@ -157,20 +187,9 @@ impl<T: Item> Unsorted<T> {
     }
 }
 
-impl<T: Item> Keys for Unsorted<T> {
-    fn key<R>(&self, position: Address, read: impl FnOnce(&[u8]) -> R) -> Result<R, Missing> {
-        Ok(read(self.at(position).1))
-    }
-}
-
 impl<T: Item> Sorted<T> {
     pub(crate) fn len(&self) -> usize {
         self.count
-    }
-
-    /// The bytes with which all keys begin.
-    pub(crate) fn prefix(&self) -> &[u8] {
-        &self.prefix
     }
 
     /// Calls `show` with the items in the order of their keys and ranks, until a callback fails. `key_of`
@@ -180,8 +199,7 @@ impl<T: Item> Sorted<T> {
         key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
         mut show: impl FnMut(&[u8], T) -> Result<(), E>,
     ) -> Result<(), E> {
-        let key_word =
-            |reader: &Reader<'_>| KeyWord::of(reader.key().get(self.prefix.len()..).unwrap_or_default());
+        let key_word = |reader: &Reader<'_>| key_word(reader.key(), self.prefix.len());
         let mut heads = BinaryHeap::with_capacity(self.batches.len());
         for batch in &self.batches {
             let mut reader = Reader::new(&self.records[batch.clone()]);
@@ -277,7 +295,7 @@ impl<'r> Reader<'r> {
 #[derive(Debug)]
 struct Head<'r, T> {
     /// The first bytes of its key after the common prefix.
-    key_word: KeyWord,
+    key_word: u64,
     item: T,
     reader: Reader<'r>,
 }
@@ -305,3 +323,6 @@ impl<T: Item> PartialEq for Head<'_, T> {
 }
 
 impl<T: Item> Eq for Head<'_, T> {}
+
+#[cfg(all(test, not(loom)))]
+mod tests;

@@ -1,0 +1,158 @@
+//! Scans that need no values: keys, counts, and the check of a transaction that a range is unchanged.
+//!
+//! A record has the key and the deadline, and its address bounds the commit. So these scans read the log only for
+//! long keys, and for compacted entries that the bound does not decide.
+//!
+//! Invariants: they find the same keys as [`Index::scan`], and also the short keys of damaged entries. The check of
+//! a range misses no version that is newer than the view.
+
+use std::ops::ControlFlow;
+
+use super::entries::{Entries, Entry, LogReader};
+use super::ordered::{Bounds, Direction, Row, Step, Visited, Visitor};
+use super::state::Index;
+use super::version::{CommitPosition, View};
+use super::visibility::Visibility;
+use crate::format::address::Address;
+use crate::format::space::Space;
+
+impl<E: Entries> Index<E> {
+    /// Like [`Index::scan`], but only the key, the kind and the damage of each entry are meaningful.
+    pub(crate) fn scan_keys(
+        &self,
+        space: Space,
+        bounds: Bounds<'_>,
+        view: View,
+        direction: Direction,
+        mut visit: impl FnMut(Address, &Entry<'_>) -> ControlFlow<()>,
+    ) {
+        let range_deletes = self.range_tombstones().seen_by(space, view);
+        self.decide_keys(space, bounds, view, direction, !range_deletes.is_empty(), |row, entry| {
+            match entry.visibility(view, &range_deletes) {
+                Visibility::TooNew => None,
+                Visibility::Dead => Some(Visited::Dead),
+                // The entry is damaged, so its key is unknown.
+                Visibility::Live if row.is_tombstone => Some(Visited::Continue),
+                Visibility::Live if visit(row.address, entry).is_break() => Some(Visited::Stop),
+                Visibility::Live => Some(Visited::Continue),
+            }
+        });
+    }
+
+    /// Whether no key between the bounds was written after `view`, which must be in use. Visits every key in
+    /// the range, except in known gaps.
+    pub(crate) fn is_unchanged_between(&self, space: Space, bounds: Bounds<'_>, view: View) -> bool {
+        let range_deletes = self.range_tombstones();
+        let mut is_unchanged = true;
+        self.decide_keys(space, bounds, view, Direction::Forward, !range_deletes.is_empty(), |_, entry| {
+            // It may belong to another key, so the newest version of this key may follow.
+            if entry.is_damaged {
+                return None;
+            }
+            is_unchanged = view.includes(entry.commit_position)
+                && !range_deletes.since(space, entry.key, entry.commit_position, view);
+            Some(match (is_unchanged, entry.is_live_at(view.time)) {
+                (false, _) => Visited::Stop,
+                (true, true) => Visited::Continue,
+                (true, false) => Visited::Dead,
+            })
+        });
+        is_unchanged
+    }
+
+    /// Passes the versions of each key to `decide`, until it gives an answer for that key.
+    fn decide_keys(
+        &self,
+        space: Space,
+        bounds: Bounds<'_>,
+        view: View,
+        direction: Direction,
+        needs_exact_commits: bool,
+        decide: impl FnMut(&Row, &Entry<'_>) -> Option<Visited>,
+    ) {
+        let mut visitor = RecordVisitor {
+            entries: &self.entries,
+            reader: self.entries.reader(),
+            space,
+            view,
+            needs_exact_commits,
+            decide,
+            is_decided: false,
+            key: None,
+        };
+        self.ordered(space).walk(Some(&view), bounds, direction, &self.keys_of(space), &mut visitor);
+        self.wake_merger_if_requested(space);
+    }
+}
+
+struct RecordVisitor<'a, E, L, D> {
+    entries: &'a E,
+    reader: L,
+    space: Space,
+    view: View,
+    /// Range tombstones need more than the fact that the view includes a commit.
+    needs_exact_commits: bool,
+    decide: D,
+    /// Whether the current key has its answer.
+    is_decided: bool,
+    /// The last key with an answer.
+    key: Option<Vec<u8>>,
+}
+
+impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> RecordVisitor<'_, E, L, D> {
+    #[inline]
+    fn show(&mut self, row: &Row, entry: &Entry<'_>) -> Visited {
+        let Some(visited) = (self.decide)(row, entry) else { return Visited::Continue };
+        self.is_decided = true;
+        if !entry.is_damaged {
+            entry.key.clone_into(self.key.get_or_insert_default());
+        }
+        visited
+    }
+}
+
+impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Visitor
+    for RecordVisitor<'_, E, L, D>
+{
+    const READS_ENTRIES: bool = false;
+
+    #[inline]
+    fn version(&mut self, step: Step<'_>) -> Visited {
+        if self.is_decided && !step.is_new_key {
+            return Visited::Older;
+        }
+        self.is_decided = false;
+        if !self.reader.is_current() {
+            self.reader.renew();
+        }
+        let row = step.row;
+        if let Some(commit_position) = self.reader.latest_position(row.address)
+            && (matches!(commit_position, CommitPosition::Offset(_))
+                || self.view.includes(commit_position) && !self.needs_exact_commits)
+            && let Some((key, kind)) = step.record()
+        {
+            let space = self.space;
+            let entry = Entry {
+                space,
+                key,
+                kind,
+                commit_position,
+                bytes: 0,
+                revision: None,
+                value: None,
+                is_damaged: false,
+            };
+            return self.show(&row, &entry);
+        }
+        self.entries.show(row.address, |entry| self.show(&row, entry)).unwrap_or(Visited::Missing)
+    }
+
+    fn key(&mut self) -> Option<&[u8]> {
+        self.key.as_deref()
+    }
+
+    fn reached(&mut self) -> Option<&[u8]> {
+        self.is_decided = false;
+        self.key.as_deref()
+    }
+}

@@ -1,0 +1,218 @@
+//! Merges runs, and puts each version into the current run, into the history run, or nowhere.
+//!
+//! Invariants, for every view in use:
+//! - The newest version that the view includes stays in a run that the view reads: a current run, or a
+//!   history run with a later cutoff.
+//! - If that version is a tombstone or has expired, it is dropped only when no run has an older version of
+//!   its key.
+//!
+//! Versions move to a history run only in merges that include the oldest current run. So history runs hold
+//! older versions than current runs, and the whole list stays in version order.
+
+use std::sync::Arc;
+
+use super::filter::{MergeFilter, SeenBy};
+use super::iterator::{Direction, MergingIterator, Slice};
+use crate::index::ordered::run::{Keys, Missing, Run, RunBuilder, Sources, shared};
+use crate::index::version::VersionKind;
+
+const PERMANENT: VersionKind = VersionKind::Value { deadline: None };
+
+/// The part of the list that a merge covers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Scope {
+    /// The merge includes the oldest current run.
+    pub(crate) moves_history: bool,
+    /// The merge includes the oldest run of the whole list.
+    pub(crate) has_oldest: bool,
+}
+
+/// The two output runs of a merge.
+#[derive(Debug)]
+pub(crate) struct Merged {
+    pub(crate) current: Run,
+    pub(crate) history: Run,
+}
+
+/// Why a merge ended without a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Abort {
+    /// The order depends on a damaged long key in the run at this position.
+    Damaged(usize),
+    /// See [`MergeFilter::is_stopped`]. A damaged run stops the merge too, and the store with it.
+    Stopped,
+}
+
+/// Merges runs, newest first.
+pub(crate) fn merge(
+    runs: &[Arc<Run>],
+    keys: &dyn Keys,
+    filter: &impl MergeFilter,
+    scope: Scope,
+) -> Result<Merged, Abort> {
+    // The merge relies on sorted inputs, and damage may also arrive while it runs.
+    verify(runs, keys)?;
+    let sources = Sources { buffer: None, runs: Arc::new(runs.to_vec()) };
+    let slices = sources.numbered_runs().map(|(source, run)| Slice { source, records: 0..run.len() });
+    let outer_keys = runs.iter().flat_map(|run| run.outer_keys());
+    let prefix = outer_keys.reduce(|prefix, key| &prefix[..shared(prefix, key)]).unwrap_or_default();
+    let mut iterator = MergingIterator::new(slices, prefix.len(), Direction::Forward);
+    let mut output = Output::new(runs, keys, filter, scope);
+    let mut versions = Vec::new();
+    loop {
+        match iterator.next(&sources, keys, &mut versions) {
+            _ if filter.is_stopped() => return Err(Abort::Stopped),
+            Ok(()) if versions.is_empty() => break,
+            Ok(()) => output.add(iterator.key(), &versions),
+            Err(Missing::Gone) => {}
+            Err(Missing::Damaged) => return Err(Abort::Damaged(versions[0].source - 1)),
+        }
+    }
+    verify(runs, keys)?;
+    Ok(Merged { current: output.current.finish(), history: output.history.finish() })
+}
+
+fn verify(runs: &[Arc<Run>], keys: &dyn Keys) -> Result<(), Abort> {
+    if runs.iter().all(|run| run.is_intact()) {
+        return Ok(());
+    }
+    keys.scratch().report_damage();
+    Err(Abort::Stopped)
+}
+
+/// A version that the merge keeps so far.
+struct Kept<'a> {
+    run: &'a Run,
+    record: usize,
+    kind: VersionKind,
+    is_history: bool,
+    /// A newer version hides it from some views.
+    is_replaced: bool,
+}
+
+struct Output<'a, F> {
+    runs: &'a [Arc<Run>],
+    filter: &'a F,
+    scope: Scope,
+    current: RunBuilder,
+    history: RunBuilder,
+    /// The versions of one key, newest first.
+    kept: Vec<Kept<'a>>,
+    /// A cache of the segment slots that the merge has found in use.
+    live_slots: [usize; 256],
+}
+
+impl<'a, F: MergeFilter> Output<'a, F> {
+    fn new(runs: &'a [Arc<Run>], keys: &dyn Keys, filter: &'a F, scope: Scope) -> Self {
+        let builder = |is_history| {
+            let runs = runs.iter().filter(|run| run.is_history() == is_history);
+            let key_bytes: usize = runs.clone().map(|run| run.key_bytes()).sum();
+            // The blocks begin at other keys, which may take a little more space.
+            RunBuilder::new(runs.map(|run| run.len()).sum(), key_bytes + key_bytes / 16, keys.scratch())
+        };
+        Self {
+            runs,
+            filter,
+            scope,
+            current: builder(false),
+            history: builder(true),
+            kept: Vec::new(),
+            live_slots: [usize::MAX; _],
+        }
+    }
+
+    /// Adds the versions of a key.
+    #[inline(always)]
+    fn add(&mut self, key: &[u8], versions: &[Slice]) {
+        if let [Slice { source, records }] = versions
+            && let run = &*self.runs[source - 1]
+            && let address = run.pointer(records.start).address()
+            && records.len() == 1
+            && run.kind(records.start) == PERMANENT
+            && !run.is_history()
+            && (!self.is_last() || self.is_in_live_segment(run, records.start))
+            && !self.filter.is_deleted(key, address)
+        {
+            self.current.push_stored((key, address, PERMANENT), false);
+        } else {
+            self.add_any(key, versions);
+        }
+    }
+
+    fn add_any(&mut self, key: &[u8], versions: &[Slice]) {
+        self.keep_visible(key, versions);
+        if self.is_last() {
+            self.remove_ended();
+        }
+        let mut has_key = [false; 2];
+        for Kept { run, record, kind, is_history, .. } in self.kept.drain(..) {
+            let builder = if is_history { &mut self.history } else { &mut self.current };
+            let is_same_key = std::mem::replace(&mut has_key[usize::from(is_history)], true);
+            builder.push_stored((key, run.pointer(record).address(), kind), is_same_key);
+        }
+    }
+
+    /// Whether the merge may remove tombstones and expired values from its runs.
+    #[inline(always)]
+    fn is_last(&self) -> bool {
+        self.scope.moves_history || self.scope.has_oldest
+    }
+
+    /// The keys of a dropped namespace leave the runs only through this test.
+    #[inline(always)]
+    fn is_in_live_segment(&mut self, run: &Run, record: usize) -> bool {
+        let address = run.pointer(record).address();
+        let slot = address.segment_slot();
+        let cached = &mut self.live_slots[slot % self.live_slots.len()];
+        if *cached != slot && self.filter.ended(address, PERMANENT).is_some() {
+            *cached = slot;
+        }
+        *cached == slot
+    }
+
+    /// Collects the versions that no newer version or range delete hides from all views.
+    fn keep_visible(&mut self, key: &[u8], versions: &[Slice]) {
+        let mut newer = None;
+        let mut is_replaced = false;
+        for Slice { source, records } in versions {
+            let run = &*self.runs[source - 1];
+            for record in records.clone() {
+                let address = run.pointer(record).address();
+                if self.filter.is_deleted(key, address) {
+                    return;
+                }
+                let seen_by = newer
+                    .replace(address)
+                    .map_or(SeenBy::Current, |newer| self.filter.superseded(newer, address));
+                // A version that hides another also hides all older ones, even if the version between them is
+                // dropped.
+                is_replaced |= seen_by != SeenBy::Current;
+                if seen_by != SeenBy::Nobody {
+                    let is_history = run.is_history() || is_replaced && self.scope.moves_history;
+                    self.kept.push(Kept { run, record, kind: run.kind(record), is_history, is_replaced });
+                }
+            }
+        }
+    }
+
+    /// Drops or moves the tombstones and expired values that hide nothing, starting with the oldest version.
+    fn remove_ended(&mut self) {
+        for position in (0..self.kept.len()).rev() {
+            let Kept { run, record, kind, is_history, is_replaced } = self.kept[position];
+            if is_history && is_replaced {
+                continue;
+            }
+            if kind == PERMANENT && self.is_in_live_segment(run, record) {
+                return;
+            }
+            let hides_nothing = self.scope.has_oldest && position + 1 == self.kept.len();
+            match run.follow(record, |address| self.filter.ended(address, kind)).unwrap_or(SeenBy::Nobody) {
+                SeenBy::Nobody if hides_nothing => self.kept.truncate(position),
+                SeenBy::Nobody | SeenBy::Older if self.scope.moves_history => {
+                    self.kept[position].is_history = true;
+                }
+                _ => return,
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! One interface to the sorted records of the write buffer and of the runs.
+//!
+//! Invariant: a source with a lower number has newer versions.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::buffer::WriteBuffer;
+use super::front_coding::KeyDecoder;
+use super::long_keys::{Keys, Missing};
+use super::pointer::{EntryPointer, versions};
+use super::sorted_run::Run;
+use crate::index::version::VersionKind;
+
+/// Runs, newest first.
+pub(crate) type List = Vec<Arc<Run>>;
+
+/// A snapshot of the buffer and the runs. The buffer has the number 0.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    pub(crate) buffer: Option<Arc<WriteBuffer>>,
+    pub(crate) runs: Arc<List>,
+}
+
+impl Sources {
+    #[inline(always)]
+    pub(crate) fn get(&self, number: usize) -> Source<'_> {
+        match &self.buffer {
+            Some(buffer) if number == 0 => Source::Buffer(buffer),
+            _ => Source::Run(&self.runs[number - 1]),
+        }
+    }
+
+    /// The runs with their numbers.
+    #[inline]
+    pub(crate) fn numbered_runs(&self) -> impl Iterator<Item = (usize, &Arc<Run>)> {
+        (1..).zip(self.runs.iter())
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source<'a> {
+    Buffer(&'a WriteBuffer),
+    Run(&'a Run),
+}
+
+impl Source<'_> {
+    #[inline(always)]
+    pub(crate) fn pointer(self, record: usize) -> EntryPointer {
+        match self {
+            Self::Buffer(buffer) => buffer.pointer(record),
+            Self::Run(run) => run.pointer(record),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn kind(self, record: usize) -> VersionKind {
+        match self {
+            Self::Buffer(buffer) => buffer.record(record).2,
+            Self::Run(run) => run.kind(record),
+        }
+    }
+
+    /// The records in `within` that have the key of `record`.
+    #[inline(always)]
+    pub(crate) fn versions(self, record: usize, within: &Range<usize>) -> Range<usize> {
+        versions(record, within, |record| self.pointer(record))
+    }
+
+    /// Puts the stored part of a key into a decoder that serves only this source.
+    #[inline(always)]
+    pub(crate) fn decode(self, record: usize, decoder: &mut KeyDecoder) {
+        match self {
+            Self::Buffer(buffer) => decoder.set(buffer.record(record).0),
+            Self::Run(run) => decoder.decode(&run.keys, record),
+        }
+    }
+
+    /// See [`Run::long_key`].
+    pub(crate) fn long_key(self, record: usize, keys: &dyn Keys) -> Result<Vec<u8>, Missing> {
+        match self {
+            Self::Buffer(buffer) => Ok(buffer.record(record).0.to_vec()),
+            Self::Run(run) => run.long_key(record, keys),
+        }
+    }
+}
