@@ -297,7 +297,7 @@ impl Options {
         self
     }
 
-    /// The most memory for the ordered index, which has 16 bytes per key, for deadlines and the history, and
+    /// The most memory for the ordered index, which has about 25 bytes per key, for deadlines and the history, and
     /// for the long lists of opens, merges, compactions and repairs. The rest lives in unnamed, mapped files
     /// beside the store, of which the system keeps the pages in use. Default: a sixteenth of the memory of
     /// the machine or its control group, at most 512 MiB; no limit for a store that is open for reading only.

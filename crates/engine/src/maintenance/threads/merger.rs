@@ -15,7 +15,7 @@ use crate::state::store_state::StoreState;
 const BUSY: Duration = Duration::from_millis(5);
 /// The least pause without writes.
 const TICK: Duration = Duration::from_millis(100);
-/// If the store exceeds memory, a merge reads the keys of replaced versions from the disk and evicts hot
+/// If the store exceeds memory, a merge rewrites its spilled runs and evicts hot
 /// pages. So the writers must be idle this many times longer before a merge starts.
 const DISK_FACTOR: u32 = 32;
 
