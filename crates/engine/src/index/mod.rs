@@ -1,7 +1,7 @@
 //! The index: maps keys to the addresses of their versions in the log.
 //!
 //! The store uses [`Index`]. The files of this folder implement its operations, and the subfolders hold
-//! its data structures. No subfolder uses [`Index`].
+//! its data structures. None of these uses [`Index`].
 //!
 //! | folder | contents |
 //! | --- | --- |
@@ -42,7 +42,6 @@ mod expiry;
 mod gc;
 mod hash;
 mod key;
-mod key_scan;
 mod lookup;
 mod lookup_fast_path;
 mod memory;
@@ -51,7 +50,6 @@ mod rebuild;
 mod relocate;
 mod resolve;
 mod scan;
-mod scan_fast_path;
 mod sort;
 mod state;
 mod sweep_deleted;
@@ -74,7 +72,7 @@ pub(crate) use ordered::{Direction, Run, Runs};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;
 pub(crate) use resolve::PreviousVersion;
-pub(crate) use scan_fast_path::NewestVersions;
+pub(crate) use scan::NewestVersions;
 pub(crate) use sort::{Item, Sorter, sort_positions};
 pub(crate) use state::Index;
 pub(crate) use version::{CommitPosition, Extent, Version, VersionKind, View};

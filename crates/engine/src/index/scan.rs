@@ -2,8 +2,12 @@
 //!
 //! Invariant: a scan returns each key once and in order, even during compactions and merges.
 
+mod fast_path;
+mod keys;
+
 use std::ops::{Bound, ControlFlow};
 
+pub(crate) use self::fast_path::NewestVersions;
 use super::entries::{Entries, Entry, LogReader};
 use super::gc::RangeTombstoneSet;
 use super::ordered::{Direction, Row, Step, Visited, Visitor};

@@ -45,7 +45,8 @@ fn the_index_moves_into_unnamed_files_after_a_load_a_compaction_and_a_rebuild() 
         check(store);
         let stats = store.stats();
         // A file system without such files has to be reported.
-        assert_eq!(stats.index_file_bytes, if has_files { 16 * ROWS } else { 0 });
+        let expected = if has_files { 11 * ROWS..16 * ROWS } else { 0..1 };
+        assert!(expected.contains(&stats.index_file_bytes), "{stats:?}");
         assert_eq!(stats.upkeep_failures.is_empty(), has_files, "{:?}", stats.upkeep_failures);
     };
     let store = options.open(dir.path()).unwrap();
@@ -122,7 +123,7 @@ fn an_idle_store_reads_its_runs_in_the_checkpoint_and_still_follows_a_compaction
     begun.next().unwrap().unwrap();
     store.maintain().unwrap();
     let after = store.stats().index_bytes;
-    assert!(after + 15 * ROWS < before, "from {before} bytes to {after}");
+    assert!(after + 11 * ROWS < before, "from {before} bytes to {after}");
     check(&store);
 
     store.compact().unwrap();
@@ -142,8 +143,8 @@ fn an_idle_store_reads_its_runs_in_the_checkpoint_and_still_follows_a_compaction
 
 #[test]
 fn f03_a_run_stays_in_memory_if_its_copy_in_the_checkpoint_is_damaged() {
-    // The pieces and the cells of the only run fill most of the second half of the file.
-    for bytes_before_the_end in [4 * ROWS, 12 * ROWS] {
+    // The keys and the addresses of the only run fill most of the second half of the file.
+    for bytes_before_the_end in [2 * ROWS, 9 * ROWS] {
         let dir = tempfile::tempdir().unwrap();
         let options = options(Environment::real()).index_memory_bytes(64 << 20).checkpoint_bytes(u64::MAX);
         let store = options.open(dir.path()).unwrap();

@@ -123,24 +123,28 @@ impl RunList {
 }
 
 impl Merge {
-    /// Puts the versions of the next key into `older`.
-    fn next_key(&mut self, sources: &Sources, runs: &RunList, keys: &dyn Keys) -> Result<(), Stale> {
-        loop {
+    /// Returns the newest versions of the next key, and puts the others into `older`.
+    #[inline]
+    fn next_key(&mut self, sources: &Sources, runs: &RunList, keys: &dyn Keys) -> Result<Slice, Stale> {
+        self.older.clear();
+        let newest = loop {
             match self.iterator.next(sources, keys, &mut self.older) {
-                Err(Missing::Gone) if runs.is_current(sources.get(self.older[0].source)) => continue,
-                Err(Missing::Gone) => return Err(Stale),
-                Ok(()) if self.damaged.is_empty() || self.older.is_empty() => {}
-                ordered => self.add_damaged(ordered.is_err()),
+                Ok(Some(newest)) if !self.damaged.is_empty() => break self.add_damaged(newest, false),
+                Ok(newest) => break newest.unwrap_or_default(),
+                Err((Missing::Damaged, versions)) => break self.add_damaged(versions, true),
+                Err((Missing::Gone, versions)) if runs.is_current(sources.get(versions.source)) => {}
+                Err((Missing::Gone, _)) => return Err(Stale),
             }
-            self.older.reverse();
-            return Ok(());
-        }
+        };
+        self.older.reverse();
+        Ok(newest)
     }
 
     /// A damaged version comes alone first. It then joins each key up to the next readable one of its run, so
     /// that no older version shows through.
     #[cold]
-    fn add_damaged(&mut self, is_key_damaged: bool) {
+    fn add_damaged(&mut self, newest: Slice, is_key_damaged: bool) -> Slice {
+        self.older.push(newest);
         if self.damaged_key != self.iterator.key() {
             self.iterator.key().clone_into(&mut self.damaged_key);
             self.damaged.clear();
@@ -152,6 +156,7 @@ impl Merge {
             self.older.extend_from_slice(&self.damaged);
             self.older.sort_by_key(|slice| slice.source);
         }
+        self.older.remove(0)
     }
 }
 
@@ -190,8 +195,7 @@ impl Cursor {
             let Some(merge) = &mut self.merge else { return Ok(()) };
             let streak = if merge.damaged.is_empty() { merge.iterator.streak(&self.sources) } else { None };
             let Some(streak) = streak else {
-                merge.next_key(&self.sources, runs, keys)?;
-                self.versions = merge.older.pop().unwrap_or_default();
+                self.versions = merge.next_key(&self.sources, runs, keys)?;
                 return Ok(());
             };
             self.streak = streak;

@@ -7,7 +7,7 @@ use std::path::Path;
 use pentad_engine::{Compression, Options, Retention};
 
 use super::histories::{STORE, create, files};
-use super::{Image, TODAY, committed, is_regenerating, open, regenerate};
+use super::{Image, TODAY, committed, open};
 
 fn rows() -> impl Iterator<Item = (String, String)> {
     (10..99).map(|number| (format!("key {number}"), format!("{number} bottles ").repeat(20)))
@@ -33,9 +33,6 @@ fn write() -> Image {
 
 #[test]
 fn an_image_with_compressed_values_opens_and_agrees_with_the_format_page() {
-    if is_regenerating() {
-        regenerate(TODAY, "compressed", &write());
-    }
     for image in [committed(TODAY, "compressed"), write()] {
         let (store, _) = open(&image);
         assert!(rows().all(|(key, value)| store.get(key).unwrap().unwrap() == value));

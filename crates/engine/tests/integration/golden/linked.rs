@@ -38,12 +38,13 @@ fn write() -> Image {
 #[test]
 fn an_image_with_a_linked_segment_opens_and_agrees_with_the_format_page() {
     if is_regenerating() {
-        regenerate(TODAY, "linked-buffered", &write());
+        regenerate(TODAY, "linked-checkpoint-2", &write());
     }
-    let image = committed(TODAY, "linked-buffered");
+    let image = committed(TODAY, "linked-checkpoint-2");
     assert!(image == write(), "the same history gives other bytes");
     check(&image);
-    // The checkpoint of this older image has a run for each commit.
+    // These have checkpoints of version 1.
+    check(&committed(TODAY, "linked-buffered"));
     check(&committed(TODAY, "linked"));
 }
 

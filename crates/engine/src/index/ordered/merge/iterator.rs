@@ -1,14 +1,15 @@
 //! The merging iterator: yields the keys of several sources in order, each with all its versions.
 //!
-//! Invariant: the heads that are not taken are sorted by their stored keys, and equal ones newest first.
+//! Invariant: the heads that are not taken are sorted by their ranks.
 
 use std::cmp::Ordering;
+use std::hint::select_unpredictable;
 use std::ops::Range;
 
 use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long};
 
-/// If a run has this many times the records of the next source, a seek for that source's key saves comparisons.
-const STREAK_RATIO: usize = 16;
+/// If a run has this many times the records of all other sources, a seek for their next key saves comparisons.
+const STREAK_RATIO: usize = 8;
 
 /// The order of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,10 +74,32 @@ impl Slice {
 struct Head {
     rest: Slice,
     decoder: KeyDecoder,
-    /// The key after the common prefix, as a number that ascends in the direction of the iterator.
-    rank: u128,
     /// The whole key of a record, once a tie has needed it.
     long_key: Option<(usize, Vec<u8>)>,
+}
+
+/// Fourteen bytes of a head's key after the common prefix, and the number of the head. Ranks ascend in the
+/// direction of the iterator, and sorting them needs no branch.
+#[derive(Clone, Copy, Debug)]
+struct Rank(u128);
+
+impl Rank {
+    const HEAD: u128 = 0xffff;
+
+    #[inline(always)]
+    fn new(word: u128, head: usize) -> Self {
+        Self(word & !Self::HEAD | head as u128)
+    }
+
+    #[inline(always)]
+    fn head(self) -> usize {
+        (self.0 & Self::HEAD) as usize
+    }
+
+    #[inline(always)]
+    fn ties(self, other: Self) -> bool {
+        self.0 ^ other.0 <= Self::HEAD
+    }
 }
 
 #[derive(Debug)]
@@ -84,8 +107,8 @@ pub(crate) struct MergingIterator {
     direction: Direction,
     prefix_len: usize,
     heads: Vec<Head>,
-    /// The numbers of the heads that have not ended.
-    order: Vec<usize>,
+    /// The heads that have not ended.
+    order: Vec<Rank>,
     /// This many heads at the front have given records, and need their next keys.
     taken: usize,
 }
@@ -93,44 +116,48 @@ pub(crate) struct MergingIterator {
 impl MergingIterator {
     /// Merges slices, newest first, whose keys have a common prefix of at least this length.
     pub(crate) fn new(slices: impl Iterator<Item = Slice>, prefix_len: usize, direction: Direction) -> Self {
-        let head = |rest| Head { rest, decoder: KeyDecoder::default(), rank: 0, long_key: None };
-        let heads = Vec::from_iter(slices.map(head));
-        Self { direction, prefix_len, order: (0..heads.len()).collect(), taken: heads.len(), heads }
+        let heads =
+            Vec::from_iter(slices.map(|rest| Head { rest, decoder: KeyDecoder::default(), long_key: None }));
+        assert!(heads.len() as u128 <= Rank::HEAD, "a list has a few dozen runs");
+        let order = (0..heads.len()).map(|head| Rank::new(0, head)).collect();
+        Self { direction, prefix_len, order, taken: heads.len(), heads }
     }
 
     /// The remaining records of each source. The source that has given the last records comes first.
     pub(crate) fn rests(&self) -> impl Iterator<Item = &Slice> {
-        self.order.iter().map(|head| &self.heads[*head].rest)
+        self.order.iter().map(|rank| &self.heads[rank.head()].rest)
     }
 
     /// The stored part of the key of the last [`Self::next`].
     #[inline(always)]
     pub(crate) fn key(&self) -> &[u8] {
-        self.heads[self.order[0]].decoder.key()
+        self.heads[self.order[0].head()].decoder.key()
     }
 
-    /// Replaces `versions` by those of the next key, newest first. They are empty at the end.
+    /// The versions of the next key in its newest source. Appends those in other sources to `older`, newest first.
     ///
     /// # Errors
     ///
-    /// If the order depends on an unavailable long key. `versions` then has its records, and the iterator can continue.
+    /// If the order depends on an unavailable long key. The error has its records, and the iterator can continue.
     #[inline(always)]
     pub(crate) fn next(
         &mut self,
         sources: &Sources,
         keys: &dyn Keys,
-        versions: &mut Vec<Slice>,
-    ) -> Result<(), Missing> {
-        versions.clear();
+        older: &mut Vec<Slice>,
+    ) -> Result<Option<Slice>, (Missing, Slice)> {
         self.advance(sources);
-        let Some((&first, others)) = self.order.split_first() else { return Ok(()) };
-        self.taken = 1 + others.iter().take_while(|other| self.compare(first, **other).is_eq()).count();
-        let ordered =
-            if self.taken > 1 && is_long(self.key()) { self.break_tie(sources, keys) } else { Ok(()) };
-        for head in &self.order[..self.taken] {
-            versions.push(self.heads[*head].rest.take_key(sources, self.direction));
+        match self.order[..] {
+            [] => return Ok(None),
+            [first, second, ..] if first.ties(second) => self.break_tie(sources, keys, older)?,
+            _ => self.taken = 1,
         }
-        ordered
+        Ok(Some(self.take_key(0, sources)))
+    }
+
+    #[inline(always)]
+    fn take_key(&mut self, place: usize, sources: &Sources) -> Slice {
+        self.heads[self.order[place].head()].rest.take_key(sources, self.direction)
     }
 
     /// Takes the next records at once, if one source probably has many of them.
@@ -138,17 +165,20 @@ impl MergingIterator {
     pub(crate) fn streak(&mut self, sources: &Sources) -> Option<Slice> {
         self.advance(sources);
         let first = *self.order.first()?;
+        let rest = &self.heads[first.head()].rest;
         let Some(&second) = self.order.get(1) else {
             self.order.clear();
-            return Some(self.heads[first].rest.clone());
+            return Some(rest.clone());
         };
-        let Slice { source, records } = &self.heads[first].rest;
-        let Source::Run(run) = sources.get(*source) else { return None };
-        let next = &self.heads[second];
-        if records.len() < STREAK_RATIO * next.rest.records.len() || self.compare(first, second).is_eq() {
+        let records = &rest.records;
+        if records.len() < STREAK_RATIO * self.rests().skip(1).map(|rest| rest.records.len()).sum::<usize>()
+            || first.ties(second)
+            || self.order.get(2).is_some_and(|third| second.ties(*third))
+        {
             return None;
         }
-        let key = next.decoder.key();
+        let Source::Run(run) = sources.get(rest.source) else { return None };
+        let key = self.heads[second.head()].decoder.key();
         // With damaged keys the seek may return any position, and the streak must still advance.
         let position = match self.direction {
             Direction::Forward => {
@@ -159,7 +189,7 @@ impl MergingIterator {
             }
         };
         self.taken = 1;
-        Some(self.heads[first].rest.take_until(position, self.direction))
+        Some(self.heads[first.head()].rest.take_until(position, self.direction))
     }
 
     /// Sorts the taken heads in again, by their next keys.
@@ -167,41 +197,64 @@ impl MergingIterator {
     fn advance(&mut self, sources: &Sources) {
         while self.taken > 0 {
             self.taken -= 1;
-            let mut place = self.taken;
-            let number = self.order[place];
-            let Head { rest, decoder, rank, .. } = &mut self.heads[number];
+            let order = &mut self.order[self.taken..];
+            let head = order[0].head();
+            let Head { rest, decoder, .. } = &mut self.heads[head];
             if rest.records.is_empty() {
-                self.order.remove(place);
+                self.order.remove(self.taken);
                 continue;
             }
             sources.get(rest.source).decode(rest.front(self.direction), decoder);
             let word = decoder.double_word(self.prefix_len);
-            *rank = if self.direction == Direction::Forward { word } else { !word };
-            while let Some(&other) = self.order.get(place + 1)
-                && self.compare(other, number).then(other.cmp(&number)).is_lt()
-            {
-                self.order[place] = other;
-                place += 1;
+            let mut greatest =
+                Rank::new(if self.direction == Direction::Forward { word } else { !word }, head).0;
+            for place in 1..order.len() {
+                let other = order[place].0;
+                order[place - 1].0 = select_unpredictable(other < greatest, other, greatest);
+                greatest = select_unpredictable(other < greatest, greatest, other);
             }
-            self.order[place] = number;
+            order[order.len() - 1].0 = greatest;
         }
     }
 
-    /// Orders two heads by their stored keys.
-    #[inline(always)]
-    fn compare(&self, one: usize, other: usize) -> Ordering {
-        let one = &self.heads[one];
-        let other = &self.heads[other];
-        one.rank
-            .cmp(&other.rank)
-            .then_with(|| self.direction.order(one.decoder.key().cmp(other.decoder.key())))
+    /// Among the heads with the first rank, takes those with the first key.
+    fn break_tie(
+        &mut self,
+        sources: &Sources,
+        keys: &dyn Keys,
+        older: &mut Vec<Slice>,
+    ) -> Result<(), (Missing, Slice)> {
+        self.taken = self.order.iter().take_while(|rank| rank.ties(self.order[0])).count();
+        self.keep_first_by(|head| head.decoder.key());
+        if self.taken > 1 && is_long(self.key()) {
+            self.read_long_keys(sources, keys)?;
+            self.keep_first_by(|head| head.long_key.as_ref().map_or(&[], |(_, key)| key));
+        }
+        older.extend((1..self.taken).map(|place| self.take_key(place, sources)));
+        Ok(())
     }
 
-    /// Reduces the taken heads, whose stored keys are equal, to those with the first whole key.
+    /// Reduces the taken heads to those with the first key. Both groups stay in the order of their ranks.
+    #[inline]
+    fn keep_first_by(&mut self, key: impl Fn(&Head) -> &[u8]) {
+        let key = |rank: Rank| key(&self.heads[rank.head()]);
+        let tied = &mut self.order[..self.taken];
+        self.taken = 1;
+        for place in 1..tied.len() {
+            match self.direction.order(key(tied[place]).cmp(key(tied[0]))) {
+                Ordering::Less => self.taken = 1,
+                Ordering::Equal => self.taken += 1,
+                Ordering::Greater => continue,
+            }
+            tied.swap(self.taken - 1, place);
+        }
+        self.order[self.taken..].sort_unstable_by_key(|rank| rank.0);
+    }
+
     #[cold]
-    fn break_tie(&mut self, sources: &Sources, keys: &dyn Keys) -> Result<(), Missing> {
+    fn read_long_keys(&mut self, sources: &Sources, keys: &dyn Keys) -> Result<(), (Missing, Slice)> {
         for place in 0..self.taken {
-            let Head { rest, long_key, .. } = &mut self.heads[self.order[place]];
+            let Head { rest, long_key, .. } = &mut self.heads[self.order[place].head()];
             let record = rest.front(self.direction);
             if long_key.as_ref().is_some_and(|(known, _)| *known == record) {
                 continue;
@@ -209,17 +262,13 @@ impl MergingIterator {
             match sources.get(rest.source).long_key(record, keys) {
                 Ok(key) => *long_key = Some((record, key)),
                 Err(missing) => {
-                    self.order[..=place].rotate_right(1);
+                    self.order.swap(0, place);
+                    self.order[1..].sort_unstable_by_key(|rank| rank.0);
                     self.taken = 1;
-                    return Err(missing);
+                    return Err((missing, self.take_key(0, sources)));
                 }
             }
         }
-        let key = |head: &usize| self.heads[*head].long_key.as_ref().map(|(_, key)| key);
-        let tied = &mut self.order[..self.taken];
-        let first = tied.iter().filter_map(key).min_by(|one, other| self.direction.order(one.cmp(other)));
-        tied.sort_by_key(|head| key(head) != first);
-        self.taken = tied.partition_point(|head| key(head) == first);
         Ok(())
     }
 }

@@ -58,14 +58,14 @@ pub(crate) fn merge(
     let prefix = outer_keys.reduce(|prefix, key| &prefix[..shared(prefix, key)]).unwrap_or_default();
     let mut iterator = MergingIterator::new(slices, prefix.len(), Direction::Forward);
     let mut output = Output::new(runs, keys, filter, scope);
-    let mut versions = Vec::new();
+    let mut older = Vec::new();
     loop {
-        match iterator.next(&sources, keys, &mut versions) {
+        match iterator.next(&sources, keys, &mut older) {
             _ if filter.is_stopped() => return Err(Abort::Stopped),
-            Ok(()) if versions.is_empty() => break,
-            Ok(()) => output.add(iterator.key(), &versions),
-            Err(Missing::Gone) => {}
-            Err(Missing::Damaged) => return Err(Abort::Damaged(versions[0].source - 1)),
+            Ok(None) => break,
+            Ok(Some(newest)) => output.add(iterator.key(), newest, &mut older),
+            Err((Missing::Gone, _)) => {}
+            Err((Missing::Damaged, versions)) => return Err(Abort::Damaged(versions.source - 1)),
         }
     }
     verify(runs, keys)?;
@@ -121,12 +121,13 @@ impl<'a, F: MergeFilter> Output<'a, F> {
         }
     }
 
-    /// Adds the versions of a key.
+    /// Adds the versions of a key, and empties `older`.
     #[inline(always)]
-    fn add(&mut self, key: &[u8], versions: &[Slice]) {
-        if let [Slice { source, records }] = versions
-            && let run = &*self.runs[source - 1]
-            && let address = run.pointer(records.start).address()
+    fn add(&mut self, key: &[u8], newest: Slice, older: &mut Vec<Slice>) {
+        let Slice { source, records } = &newest;
+        let run = &*self.runs[source - 1];
+        let address = run.pointer(records.start).address();
+        if older.is_empty()
             && records.len() == 1
             && run.kind(records.start) == PERMANENT
             && !run.is_history()
@@ -135,11 +136,12 @@ impl<'a, F: MergeFilter> Output<'a, F> {
         {
             self.current.push_stored((key, address, PERMANENT), false);
         } else {
-            self.add_any(key, versions);
+            self.add_any(key, [newest].into_iter().chain(older.drain(..)));
         }
     }
 
-    fn add_any(&mut self, key: &[u8], versions: &[Slice]) {
+    #[inline(never)]
+    fn add_any(&mut self, key: &[u8], versions: impl Iterator<Item = Slice>) {
         self.keep_visible(key, versions);
         if self.is_last() {
             self.remove_ended();
@@ -171,12 +173,12 @@ impl<'a, F: MergeFilter> Output<'a, F> {
     }
 
     /// Collects the versions that no newer version or range delete hides from all views.
-    fn keep_visible(&mut self, key: &[u8], versions: &[Slice]) {
+    fn keep_visible(&mut self, key: &[u8], versions: impl Iterator<Item = Slice>) {
         let mut newer = None;
         let mut is_replaced = false;
         for Slice { source, records } in versions {
             let run = &*self.runs[source - 1];
-            for record in records.clone() {
+            for record in records {
                 let address = run.pointer(record).address();
                 if self.filter.is_deleted(key, address) {
                     return;

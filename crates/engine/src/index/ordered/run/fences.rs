@@ -46,8 +46,15 @@ impl Fences {
     }
 
     /// The last block that begins before `key`, which must lie within the run. `is_before` decides that for one block.
+    /// `prefetch` gets that block or a near one before it.
     #[inline]
-    pub(super) fn block_of(&self, key: &[u8], starts: &[u64], is_before: impl Fn(usize) -> bool) -> usize {
+    pub(super) fn block_of(
+        &self,
+        key: &[u8],
+        starts: &[u64],
+        prefetch: impl Fn(usize),
+        is_before: impl Fn(usize) -> bool,
+    ) -> usize {
         let mut number = 0;
         for (height, level) in self.levels.iter().enumerate().rev() {
             let Node { prefix_len, words } = &level[number];
@@ -59,6 +66,9 @@ impl Fences {
             let last_child = (((starts.len() - 1) >> shift) - first).min(words.len());
             let word = key_word(key, *prefix_len);
             let mut child = words.iter().filter(|other| **other < word).count().min(last_child);
+            if height == 0 {
+                prefetch(first + child);
+            }
             if words.get(child) == Some(&word) {
                 let ties = words[child..last_child].iter().take_while(|other| **other == word).count();
                 child = partition(child..child + ties, |child| is_before((first + child + 1) << shift));

@@ -9,7 +9,7 @@
 //!
 //! Invariant: decoding never panics, because a mapped page can go bad after its verification.
 
-use crate::env::Slab;
+use crate::env::{Slab, prefetch};
 use crate::numbers::Timestamp;
 
 /// The number of records in a block. The last block of a run may have fewer.
@@ -19,6 +19,7 @@ const KEY_BYTES_MAX: usize = 127;
 const HAS_DEADLINE: u8 = 128;
 /// A suffix of at most this length is copied with a fixed length, which needs no call.
 const SHORT_SUFFIX: usize = 32;
+const BYTES_AHEAD: usize = 256;
 
 /// The part of a key that a run stores.
 #[inline]
@@ -177,6 +178,7 @@ impl KeyDecoder {
         }
         while self.next <= record {
             let coded = keys.take(&mut self.offset);
+            coded.rest.get(BYTES_AHEAD).into_iter().for_each(prefetch);
             let place = &mut self.bytes[coded.shared..];
             match coded.rest.first_chunk::<SHORT_SUFFIX>() {
                 Some(bytes) if coded.suffix_len <= SHORT_SUFFIX => {

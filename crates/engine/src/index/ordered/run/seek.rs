@@ -60,8 +60,8 @@ impl Run {
             return 0;
         }
         let is_before = |block| target.follows(self.keys.first_key(block));
-        let block = self.fences.block_of(target.key, &self.keys.starts, is_before);
-        self.prefetch(block);
+        let block =
+            self.fences.block_of(target.key, &self.keys.starts, |block| self.prefetch(block), is_before);
         self.seek_in_block(block, target)
     }
 

@@ -10,7 +10,10 @@ use super::front_coding::KeyDecoder;
 use super::long_keys::{Keys, Missing};
 use super::pointer::{EntryPointer, versions};
 use super::sorted_run::Run;
+use crate::env::prefetch;
 use crate::index::version::VersionKind;
+
+const POINTERS_AHEAD: usize = 16;
 
 /// Runs, newest first.
 pub(crate) type List = Vec<Arc<Run>>;
@@ -72,7 +75,11 @@ impl Source<'_> {
     pub(crate) fn decode(self, record: usize, decoder: &mut KeyDecoder) {
         match self {
             Self::Buffer(buffer) => decoder.set(buffer.record(record).0),
-            Self::Run(run) => decoder.decode(&run.keys, record),
+            Self::Run(run) => {
+                // Several runs take turns, so the processor does not foresee their reads.
+                run.pointers.get(record + POINTERS_AHEAD).into_iter().for_each(prefetch);
+                decoder.decode(&run.keys, record);
+            }
         }
     }
 

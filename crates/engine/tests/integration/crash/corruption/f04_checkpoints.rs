@@ -94,7 +94,7 @@ fn f03_f04_a_flip_in_every_byte_of_a_store_with_a_checkpoint_is_found_and_never_
 }
 
 #[test]
-fn f03_a_damaged_key_fails_membership_conditions_and_counts() {
+fn f03_a_damaged_key_fails_membership_and_conditions() {
     let mut world = World::new(5);
     world.checkpoint_bytes = 0;
     world.open().unwrap();
@@ -110,15 +110,14 @@ fn f03_a_damaged_key_fails_membership_conditions_and_counts() {
         }
     }
     let store = world.options_on(&SimDisk::from_image(0, &image)).whole_history(false).open(STORE).unwrap();
-    let count = store.snapshot().unwrap().count("a".."e");
+    assert_eq!(store.snapshot().unwrap().count("a".."e").unwrap(), 1, "the index has the key");
     let ensure = |expect| {
         let mut batch = Batch::new();
         batch.ensure("damaged", expect).put("other", "value");
         store.commit(batch).err()
     };
-    let errors =
-        [count.err(), store.contains_key("damaged").err(), ensure(Expect::Absent), ensure(Expect::Present)];
-    assert_eq!(errors.map(|error| error.map(|it| it.kind())), [Some(ErrorKind::Damaged); 4]);
+    let errors = [store.contains_key("damaged").err(), ensure(Expect::Absent), ensure(Expect::Present)];
+    assert_eq!(errors.map(|error| error.map(|it| it.kind())), [Some(ErrorKind::Damaged); 3]);
     assert!(store.contains_key("sound").unwrap() && !store.contains_key("other").unwrap());
 }
 

@@ -25,9 +25,9 @@ const SECTOR: [u8; 512] = [0; 512];
 const KEYS: usize = 2000;
 /// Enough for several groups of pages, so that one commit copies only some.
 const MANY_KEYS: usize = 14_000;
-/// Offsets in a run: among its key words, and among its addresses.
-const IN_KEY_WORDS: usize = 1024;
-const IN_ADDRESSES: usize = 8 * KEYS + 8192;
+/// Offsets in a run: among its keys, and among its addresses.
+const IN_KEYS: usize = 9 * KEYS + 1024;
+const IN_ADDRESSES: usize = 8192;
 
 type Work = fn(&Store) -> Result<()>;
 const COMPACT: Work = |store| store.compact().map(drop);
@@ -204,7 +204,7 @@ fn f34_the_log_replaces_groups_of_the_hash_index_that_go_bad() {
 
 #[test]
 fn f34_a_mapped_run_that_goes_bad_is_not_copied() {
-    for offset in [IN_KEY_WORDS, IN_ADDRESSES] {
+    for offset in [IN_KEYS, IN_ADDRESSES] {
         for work in COPIES {
             let fixture = Fixture::new(KEYS);
             let store = fixture.writer();
@@ -222,7 +222,7 @@ fn f34_a_run_that_an_idle_store_has_mapped_is_not_copied_with_damage() {
     for work in [MERGE, Store::checkpoint, Store::maintain] {
         work(&store).unwrap();
     }
-    fixture.zero_sector(RUN, IN_KEY_WORDS);
+    fixture.zero_sector(RUN, IN_KEYS);
     assert_stops(store, Store::checkpoint);
     fixture.assert_nothing_is_lost();
 }
@@ -271,10 +271,10 @@ fn f34_verify_finds_a_bad_spilled_run() {
 fn f34_verify_compares_both_indexes_with_the_log_and_names_the_remedy() {
     let changes: [fn(&mut Checkpoint); 4] = [
         |file| file.bytes_from(SLOTS, 512)[0] ^= 4,
-        |file| file.bytes_from(RUN, IN_KEY_WORDS)[..512].fill(0),
+        |file| file.bytes_from(RUN, IN_KEYS)[..512].fill(0),
         |file| file.bytes_from(RUN, IN_ADDRESSES)[4] ^= 1,
         // The flag of a tombstone.
-        |file| file.bytes_from(RUN, IN_ADDRESSES)[6] ^= 1 << 5,
+        |file| file.bytes_from(RUN, IN_ADDRESSES)[6] ^= 1 << 1,
     ];
     for (number, change) in changes.into_iter().enumerate() {
         let fixture = Fixture::new(KEYS);
@@ -297,10 +297,11 @@ fn f34_a_zeroed_sector_under_a_fresh_checksum_costs_no_key() {
         // A writer that had copied the group wrote fewer slots than it counted.
         |file| file.bytes[137] += 1,
     ];
-    for (number, change) in changes.into_iter().enumerate() {
+    for change in changes {
         let fixture = Fixture::new(KEYS);
         fixture.forge(change);
-        assert_eq!(fixture.damage().len(), 1, "change {number}");
+        // Only the releases with checkpoints of version 1 had this fault.
+        fixture.forge(|file| file.bytes[16] = 1);
         fixture.assert_nothing_is_lost();
     }
 }

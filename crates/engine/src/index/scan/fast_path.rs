@@ -5,13 +5,13 @@
 
 use std::ops::Bound;
 
-use super::entries::Entries;
-use super::ordered::{Cursor, Direction, Filled};
-use super::state::Index;
-use super::version::View;
 use crate::env::BURST;
 use crate::format::address::Address;
 use crate::format::space::Space;
+use crate::index::entries::Entries;
+use crate::index::ordered::{Cursor, Direction, Filled};
+use crate::index::state::Index;
+use crate::index::version::View;
 
 /// The number of addresses taken from the runs at a time. Most ranges are short, so it starts small.
 const FILL_FIRST: usize = 12;

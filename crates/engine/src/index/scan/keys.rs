@@ -8,13 +8,13 @@
 
 use std::ops::ControlFlow;
 
-use super::entries::{Entries, Entry, LogReader};
-use super::ordered::{Bounds, Direction, Row, Step, Visited, Visitor};
-use super::state::Index;
-use super::version::{CommitPosition, View};
-use super::visibility::Visibility;
 use crate::format::address::Address;
 use crate::format::space::Space;
+use crate::index::entries::{Entries, Entry, LogReader};
+use crate::index::ordered::{Bounds, Direction, Row, Step, Visited, Visitor};
+use crate::index::state::Index;
+use crate::index::version::{CommitPosition, View};
+use crate::index::visibility::Visibility;
 
 impl<E: Entries> Index<E> {
     /// Like [`Index::scan`], but only the key, the kind and the damage of each entry are meaningful.
