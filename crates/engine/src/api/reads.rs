@@ -194,15 +194,11 @@ impl Store {
 
     /// The exact number of live entries, hash-only ones included. Expired entries do not count.
     ///
+    /// Takes constant time, also in a namespace.
     /// Damaged keys count until a repair, even if they were deleted or overwritten.
-    /// If both checkpoint and log are damaged, a namespace may count too few. A snapshot's `len` fails then.
     pub fn len(&self) -> u64 {
-        if self.keyspace.is_own() {
-            let state = self.state();
-            return state.len_at(state.time.now());
-        }
-        let pinned = self.pinned();
-        pinned.state.count_live(pinned.keyspace, pinned.view)
+        let state = self.state();
+        state.len_at(self.keyspace, state.time.now())
     }
 
     /// Whether there is no live entry.

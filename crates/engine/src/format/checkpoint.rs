@@ -51,7 +51,7 @@ pub(crate) struct Head {
     pub(crate) durable_watermark: FrameNumber,
     /// The state of the hash index, and the number of its entries.
     pub(crate) slots: (u64, u64),
-    /// The number of live keys, including those with a deadline.
+    /// The number of live keys in all keyspaces, including those with a deadline.
     pub(crate) live: u64,
     /// The next slot to assign in the segment table.
     pub(crate) next_slot: u32,
@@ -98,7 +98,7 @@ pub(crate) enum SectionKind {
     KeyRun,
     /// A run of hash-only entries. Newer runs come first.
     HashRun,
-    /// Pairs of a deadline and a key hash, ascending.
+    /// The deadline, the hash and the keyspace of each expiring key, ascending.
     Deadlines,
     /// The keys whose hashes collide: hash, address, sequence, and number within the commit.
     Collisions,
@@ -112,9 +112,8 @@ pub(crate) enum SectionKind {
     NamedRun,
     /// A run of hash-only entries in namespaces. Newer runs come first.
     NamedHashRun,
-    /// Like the deadlines, for namespaces. The first pair is the number of live keys in all namespaces, and
-    /// 0.
-    NamedDeadlines,
+    /// For each keyspace with keys: its number, its keys, and its keys with a deadline.
+    KeyCounts,
     /// The range tombstones that still hide entries in the runs or the hash index: sequence and number.
     HidingRanges,
     /// The checksums of the whole pages of the covered segments, segment by segment.
@@ -182,7 +181,7 @@ impl SectionKind {
         (Self::SystemRun, 8),
         (Self::NamedRun, 9),
         (Self::NamedHashRun, 10),
-        (Self::NamedDeadlines, 11),
+        (Self::KeyCounts, 11),
         (Self::HidingRanges, 12),
         (Self::PageSums, 13),
     ];

@@ -84,7 +84,7 @@ impl<E: Entries> Index<E> {
             }
             // An expired key counts until it is reaped. A key in a deleted range has already left the count.
             let counted = before.filter(|before| !ranges.hides_from_any(change.space, change.key, before));
-            deltas.replace(change.space, change.hash, counted, Some(change.version));
+            deltas.replace(change.space.keyspace(change.key), change.hash, counted, Some(change.version));
         }
         // Update the count under the lock, so that it agrees with the versions for every holder of the lock.
         self.apply_deltas(last, deltas);

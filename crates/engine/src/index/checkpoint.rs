@@ -34,9 +34,7 @@ pub(crate) struct FrozenIndex {
     pub(crate) system: List,
     pub(crate) named: List,
     pub(crate) named_hashes: List,
-    /// The live keys and deadlines of the default keyspace, and of all namespaces.
     pub(crate) live_keys: FrozenLiveKeys,
-    pub(crate) named_live_keys: FrozenLiveKeys,
     /// The keys in collision buckets.
     pub(crate) buckets: Vec<BucketEntry>,
     /// The hashes and addresses of the tombstones that only the views of that moment needed.
@@ -55,12 +53,9 @@ pub(crate) struct IndexParts {
     /// The runs of the system entries, newest first, and the source of all other runs.
     pub(crate) system: Vec<Run>,
     pub(crate) runs: Arc<dyn Runs>,
-    pub(crate) live: u64,
-    /// Pairs of a deadline and a hash, ascending.
+    /// See [`FrozenLiveKeys::counts`] and [`FrozenLiveKeys::deadlines`].
+    pub(crate) counts: Vec<[u64; 3]>,
     pub(crate) deadlines: Slab<u64>,
-    /// The number of live keys in all namespaces, and their deadlines.
-    pub(crate) named_live: u64,
-    pub(crate) named_deadlines: Slab<u64>,
     pub(crate) buckets: Vec<BucketEntry>,
     pub(crate) tombstones: Vec<(u64, Address)>,
 }
@@ -75,9 +70,7 @@ impl FrozenIndex {
     /// Whether its runs and deadlines are free of damage. Reads those that are in files.
     pub(crate) fn is_intact(&self) -> bool {
         let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
-        spaces.into_iter().flatten().all(|run| run.is_intact())
-            && self.live_keys.is_intact()
-            && self.named_live_keys.is_intact()
+        spaces.into_iter().flatten().all(|run| run.is_intact()) && self.live_keys.is_intact()
     }
 
     /// The state of the hash index, and how many entries it has.
@@ -99,8 +92,6 @@ impl<E: Entries> Index<E> {
         let garbage = self.writer();
         let (waiting_bytes, tombstones) = garbage.summary();
         let live_keys = self.live_keys().freeze(garbage.expired());
-        // The call above counts the queued expired keys of every keyspace; they later leave the same count.
-        let named_live_keys = self.named_live_keys().freeze(std::iter::empty());
         FrozenIndex {
             slots: self.slots.freeze(self.entries.scratch()),
             keys: self.keys.current(),
@@ -109,7 +100,6 @@ impl<E: Entries> Index<E> {
             named: self.named.current(),
             named_hashes: self.named_hashes.current(),
             live_keys,
-            named_live_keys,
             buckets: self.buckets.all(),
             tombstones,
             ranges: self.range_ids(),
@@ -194,16 +184,9 @@ impl<E: Entries> Index<E> {
     /// Restores the index from the parts of a checkpoint. Returns `None` if they are inconsistent. Reads only
     /// the keys in collision buckets from the log.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
-        let IndexParts { slots, groups, live, deadlines, named_live, named_deadlines, buckets, .. } = parts;
-        let expiring = u64::try_from(deadlines.len() / 2).ok()?;
-        let named_expiring = u64::try_from(named_deadlines.len() / 2).ok()?;
-        let are_pairs = deadlines.len().is_multiple_of(2) && named_deadlines.len().is_multiple_of(2);
-        if live < expiring || named_live < named_expiring || !are_pairs {
-            return None;
-        }
-        let live_keys = LiveKeys::new(live, deadlines, entries.scratch());
-        let named_live_keys = LiveKeys::new(named_live, named_deadlines, entries.scratch());
-        let mut index = Self::with_live_keys(secret, entries, live_keys, named_live_keys);
+        let IndexParts { slots, groups, counts, deadlines, buckets, .. } = parts;
+        let mut index = Self::new(secret, entries);
+        *index.live_keys() = LiveKeys::restore(&counts, deadlines, index.entries.scratch())?;
         index.slots = SlotTable::of_checkpoint(secret, slots, groups, helpers)?;
         index.system = OrderedIndex::of_runs(parts.system);
         for space in Space::ALL.into_iter().filter(|space| *space != Space::System) {

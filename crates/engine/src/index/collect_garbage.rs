@@ -22,8 +22,7 @@ impl<E: Entries> Index<E> {
         loop {
             // Lock first, so that a checkpoint finds each expired key among the live keys or in the queue.
             let mut garbage = self.writer();
-            let mut expired = self.live_keys().take_expired(oldest_snapshot.time, SLICE);
-            expired.extend(self.named_live_keys().take_expired(oldest_snapshot.time, SLICE));
+            let expired = self.live_keys().take_expired(oldest_snapshot.time, SLICE);
             self.fetch_expired(&expired);
             for &deadline in &expired {
                 for version in self.newest_until(deadline) {
@@ -70,7 +69,7 @@ impl<E: Entries> Index<E> {
     /// The total size of the replaced, deleted and expired versions that are kept only for older views.
     pub(crate) fn held_bytes(&self) -> u64 {
         let replaced = self.writer().bytes();
-        let expired = self.live_keys().expired_bytes() + self.named_live_keys().expired_bytes();
+        let expired = self.live_keys().expired_bytes();
         replaced + expired + self.range_deleted_bytes()
     }
 

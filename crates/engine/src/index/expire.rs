@@ -3,71 +3,86 @@
 //! Invariant: expiries are handled in slices, so their memory does not depend on how many keys expire at
 //! once.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
 use super::entries::{Entries, LogReader};
-use super::expiry::{Deadline, Expiry, Forgotten, KeyCount, LiveKeys, Multiset};
-use super::state::{Index, POISONED, SLICE};
-use super::version::Version;
-use crate::env::lock::Mutex;
+use super::expiry::{Deadline, Expiry, Forgotten, LiveKeys, Multiset};
+use super::state::{Index, SLICE};
+use super::version::{Version, View};
 use crate::format::address::Address;
 use crate::format::bytes::length_u64;
+use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
-use crate::numbers::Timestamp;
+use crate::numbers::{Sequence, Timestamp};
 
 impl<E: Entries> Index<E> {
-    /// The number of live keys of the default keyspace at `now`, including hash-only keys.
+    /// The number of live keys of a keyspace at `now`, including hash-only keys.
     ///
     /// The count is exact: it includes only whole commits, and no expired key. The cost is proportional to
     /// the keys that expired since the last call. Waits while a commit adds its deadlines.
-    pub(crate) fn len(&self, now: Timestamp) -> u64 {
+    pub(crate) fn len_in(&self, keyspace: Keyspace, now: Timestamp) -> u64 {
         loop {
             self.reap(now);
             let live_keys = self.live_keys();
             // A commit may have added expired keys in between.
             if !live_keys.is_due(now) {
-                return live_keys.live();
+                return live_keys.counts.live(keyspace);
             }
         }
     }
 
-    /// The count of the default keyspace after the last applied commit.
-    pub(crate) fn key_count(&self) -> KeyCount {
-        self.live_keys().count()
+    /// [`Self::len_in`] for the default keyspace.
+    #[cfg(all(test, not(loom)))]
+    pub(super) fn len(&self, now: Timestamp) -> u64 {
+        self.len_in(Keyspace::OWN, now)
     }
 
-    /// The number of keys in all namespaces. It may include expired keys.
-    pub(crate) fn named_len(&self) -> u64 {
-        self.named_live_keys().live()
+    /// The number of keys that a view sees in a keyspace, if it is known without a scan.
+    pub(crate) fn recorded_len(&self, keyspace: Keyspace, view: View) -> Option<u64> {
+        self.live_keys().live_at(keyspace, view)
+    }
+
+    /// The number of keys in all keyspaces. It may include expired keys and keys of dropped namespaces.
+    pub(crate) fn total_len(&self) -> u64 {
+        self.live_keys().counts.total()
+    }
+
+    /// Assigns the current counts to the commit `sequence`, before it is published. Older counts stay while
+    /// `is_pinned` accepts their commits.
+    pub(crate) fn publish_counts(
+        &self,
+        sequence: Sequence,
+        is_pinned: impl Fn(&RangeInclusive<Sequence>) -> bool,
+    ) {
+        self.live_keys().counts.publish(sequence, is_pinned);
     }
 
     /// Removes the keys that have expired at `now` from the count, and returns their number. The cost is
     /// proportional to that number.
     pub(crate) fn reap(&self, now: Timestamp) -> u64 {
         let is_due = {
-            let mut own = self.live_keys();
-            own.expiry_log.advance(now);
-            own.is_due(now)
+            let mut live_keys = self.live_keys();
+            live_keys.expiry_log.advance(now);
+            live_keys.is_due(now)
         };
-        if !is_due && !self.named_live_keys().is_due(now) {
+        if !is_due {
             return 0;
         }
         // The lock keeps the expiries in order, and before any later write to their keys.
         let _writer = self.writer();
         let mut count = 0;
-        for live_keys in [&self.live_keys, &self.named_live_keys] {
-            while let reaped @ 1.. = self.reap_slice(live_keys, now) {
-                count += length_u64(reaped);
-            }
+        while let reaped @ 1.. = self.reap_slice(now) {
+            count += length_u64(reaped);
         }
         count
     }
 
     /// Reaps one slice of keys. Returns their number.
-    fn reap_slice(&self, live_keys: &Mutex<LiveKeys>, now: Timestamp) -> usize {
-        let reaped = live_keys.lock().expect(POISONED).reap(now, SLICE);
+    fn reap_slice(&self, now: Timestamp) -> usize {
+        let reaped = self.live_keys().reap(now, SLICE);
         self.fetch_expired(&reaped);
         let is_logging = self.live_keys().expiry_log.is_on();
         let (mut logged_expiries, mut sized) = (Vec::new(), Vec::with_capacity(reaped.len()));
@@ -83,45 +98,35 @@ impl<E: Entries> Index<E> {
                 logged_expiries.extend(key.flatten().map(|key| (key, same[0])));
             }
         }
-        let mut locked = live_keys.lock().expect(POISONED);
-        sized.into_iter().for_each(|(deadline, bytes)| locked.hold_expired(deadline, bytes));
-        drop(locked);
-        let mut own = self.live_keys();
-        logged_expiries.into_iter().for_each(|(key, deadline)| own.log_expiry(key, deadline));
-        self.logged_expiries.store(own.expiry_log.end(), Ordering::Release);
+        let mut live_keys = self.live_keys();
+        sized.into_iter().for_each(|(deadline, bytes)| live_keys.hold_expired(deadline, bytes));
+        logged_expiries.into_iter().for_each(|(key, deadline)| live_keys.log_expiry(key, deadline));
+        self.logged_expiries.store(live_keys.expiry_log.end(), Ordering::Release);
         reaped.len()
     }
 
     /// Runs one round of merges of long runs of deadlines. Returns whether it merged any.
     pub(super) fn merge_deadlines(&self) -> bool {
-        let mut is_merged = false;
-        for live_keys in [&self.live_keys, &self.named_live_keys] {
-            is_merged |= self.merge_set(live_keys, |live_keys| &mut live_keys.deadlines);
-            is_merged |= self.merge_set(live_keys, |live_keys| &mut live_keys.expired);
-        }
-        is_merged
+        let merged_deadlines = self.merge_set(|live_keys| &mut live_keys.deadlines);
+        let merged_expired = self.merge_set(|live_keys| &mut live_keys.expired);
+        merged_deadlines || merged_expired
     }
 
     /// Merges long runs of one multiset, without holding the lock. Returns whether it merged any.
-    fn merge_set<const N: usize>(
-        &self,
-        live_keys: &Mutex<LiveKeys>,
-        set: fn(&mut LiveKeys) -> &mut Multiset<N>,
-    ) -> bool {
-        let Some(inputs) = set(&mut live_keys.lock().expect(POISONED)).plan_merge() else { return false };
+    fn merge_set<const N: usize>(&self, set: fn(&mut LiveKeys) -> &mut Multiset<N>) -> bool {
+        let Some(inputs) = set(&mut self.live_keys()).plan_merge() else { return false };
         let mut merge = inputs.merge(self.entries.scratch());
         // Commits wait for the last step, so most removals are repeated before it.
-        let later = set(&mut live_keys.lock().expect(POISONED)).snapshot();
+        let later = set(&mut self.live_keys()).snapshot();
         merge.follow(&later);
-        set(&mut live_keys.lock().expect(POISONED)).finish_merge(merge);
+        set(&mut self.live_keys()).finish_merge(merge);
         true
     }
 
     /// The first deadline after `now` in any keyspace. Reaps the expired keys first.
     pub(crate) fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
         self.reap(now);
-        let own = self.live_keys().next_deadline();
-        own.into_iter().chain(self.named_live_keys().next_deadline()).min()
+        self.live_keys().next_deadline()
     }
 
     /// Turns the expiry log on or off.
@@ -154,9 +159,9 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The newest versions that have this hash and this deadline. Usually there is at most one.
+    /// The newest versions that have this hash, keyspace and deadline. Usually there is at most one.
     pub(super) fn newest_until(&self, deadline: Deadline) -> Vec<Version> {
-        let Deadline { at, hash } = deadline;
+        let Deadline { at, hash, keyspace } = deadline;
         let mut held = Vec::new();
         let in_bucket =
             self.buckets.read(hash, |bucket| held.extend(bucket.by_rank().map(|(_, address)| address)));
@@ -165,7 +170,8 @@ impl<E: Entries> Index<E> {
         }
         let newest = |address: Address| {
             let shown = self.entries.show(address, |entry| {
-                let is_match = !entry.is_damaged && entry.hash() == hash;
+                let is_match =
+                    !entry.is_damaged && entry.hash() == hash && entry.space.keyspace(entry.key) == keyspace;
                 is_match.then(|| Version::of(address, entry))
             });
             shown.flatten().filter(|version| version.deadline() == Some(at))

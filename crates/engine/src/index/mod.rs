@@ -30,7 +30,7 @@
 //! since. Without a checkpoint, an open [rebuilds](rebuild) the index.
 //!
 //! **Locks**, in order: `writer` (one mutation at a time), then the lock of a collision bucket or of the
-//! ordered index. A lock of the live keys is taken alone or inside `writer`. Lookups take only the lock of a
+//! ordered index. The lock of the live keys is taken alone or inside `writer`. Lookups take only the lock of a
 //! collision bucket, and scans those of the gaps and of the write buffer, unless they are empty.
 
 mod apply;
@@ -65,7 +65,6 @@ mod visibility;
 
 pub(crate) use checkpoint::{FrozenIndex, IndexParts};
 pub(crate) use entries::{Entries, Entry, LogReader, Rank};
-pub(crate) use expiry::KeyCount;
 pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
 pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};

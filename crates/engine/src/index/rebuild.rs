@@ -22,6 +22,7 @@ use super::version::{CommitPosition, Extent, Version, VersionKind};
 use crate::env::Scratch;
 use crate::format::address::Address;
 use crate::format::bytes::{put_varint, take_varint};
+use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
 use crate::numbers::{Sequence, Timestamp};
 
@@ -183,7 +184,13 @@ impl<E: Entries> Index<E> {
                     waiting_versions.push(Waiting { due, hash: None, extent: version.extent() });
                 }
                 if newer.is_none() {
-                    newest.push(Newest { hash: space.hash(key), rank: (sequence, scanned.ordinal), version });
+                    let rank = (sequence, scanned.ordinal);
+                    newest.push(Newest {
+                        keyspace: space.keyspace(key),
+                        hash: space.hash(key),
+                        rank,
+                        version,
+                    });
                     if newest.len() == TOGETHER {
                         index.enter_newest(space, &mut newest);
                     }
@@ -223,8 +230,8 @@ impl<E: Entries> Index<E> {
     fn enter_newest(&self, space: Space, newest: &mut Vec<Newest>) {
         newest.iter().for_each(|newest| self.slots.fetch(newest.hash));
         let (mut deltas, mut last) = (Deltas::default(), Sequence(0));
-        for Newest { hash, rank, version } in newest.drain(..) {
-            deltas.replace(space, hash, None, Some(version));
+        for Newest { keyspace, hash, rank, version } in newest.drain(..) {
+            deltas.replace(keyspace, hash, None, Some(version));
             last = last.max(rank.0);
             let key = || self.entries.show(version.address, |entry| entry.key.to_vec()).unwrap_or_default();
             // Each key comes once, so nothing is replaced, and no key has to be compared.
@@ -270,6 +277,7 @@ impl CurrentKey {
 /// The newest version of a key before a write.
 #[derive(Debug)]
 struct Newest {
+    keyspace: Keyspace,
     hash: u64,
     rank: Rank,
     version: Version,

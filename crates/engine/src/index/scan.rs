@@ -38,10 +38,12 @@ impl<E: Entries> Index<E> {
         self.wake_merger_if_requested(space);
     }
 
-    /// Whether a view may see a hash-only entry in the default keyspace. Costs one seek.
-    pub(crate) fn may_have_hash_only(&self, view: View) -> bool {
-        let (all, mut is_found) = ((Bound::Unbounded, Bound::Unbounded), false);
-        self.each(Space::Hashes, Some(&view), all, Direction::Forward, &mut |_, _| {
+    /// Whether a view may see a hash-only entry in a keyspace. Costs one seek.
+    pub(crate) fn may_have_hash_only(&self, keyspace: Keyspace, view: View) -> bool {
+        let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
+        let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+        let mut is_found = false;
+        self.each(keyspace.hashes(), Some(&view), bounds, Direction::Forward, &mut |_, _| {
             is_found = true;
             ControlFlow::Break(())
         });

@@ -12,10 +12,11 @@ use super::gc::{GarbageQueue, RangeTombstoneSet, RangeTombstones};
 use super::hash::{CollisionBuckets, SlotTable};
 use super::ordered::{DeadShare, OrderedIndex, SpaceKeys, VisibilityFilter};
 use super::version::{Version, View, Watermark};
+use crate::env::Trigger;
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::env::{Slab, Trigger};
 use crate::format::address::Address;
 use crate::format::bytes::length_u64;
+use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 
@@ -51,10 +52,7 @@ pub(crate) struct Index<E> {
     pub(super) ranges: RangeTombstones,
     /// A thread holds this lock while it changes the parts, so that they all change in the same order.
     writer: Mutex<GarbageQueue>,
-    /// The live keys of the default keyspace, and of all namespaces. A thread holds only one of the two
-    /// locks.
-    pub(super) live_keys: Mutex<LiveKeys>,
-    pub(super) named_live_keys: Mutex<LiveKeys>,
+    live_keys: Mutex<LiveKeys>,
     /// The end of the expiry log, readable without a lock.
     pub(super) logged_expiries: AtomicU64,
     /// The highest oldest snapshot that a caller has passed.
@@ -79,19 +77,9 @@ impl<E: Entries> Index<E> {
     /// An empty index; a store gets its index from [`Index::rebuild`]. `secret` is a random number private to
     /// the store. An attacker who knows it can make lookups slow.
     pub(crate) fn new(secret: u64, entries: E) -> Self {
-        let [own, named] = [(); 2].map(|()| LiveKeys::new(0, Slab::default(), entries.scratch()));
-        Self::with_live_keys(secret, entries, own, named)
-    }
-
-    /// An index that is empty except for its live keys.
-    pub(super) fn with_live_keys(
-        secret: u64,
-        entries: E,
-        live_keys: LiveKeys,
-        named_live_keys: LiveKeys,
-    ) -> Self {
         Self {
             writer: Mutex::new(GarbageQueue::new(entries.scratch())),
+            live_keys: Mutex::new(LiveKeys::new(entries.scratch())),
             entries,
             slots: SlotTable::new(secret),
             buckets: CollisionBuckets::default(),
@@ -101,8 +89,6 @@ impl<E: Entries> Index<E> {
             named: OrderedIndex::default(),
             named_hashes: OrderedIndex::default(),
             ranges: RangeTombstones::default(),
-            live_keys: Mutex::new(live_keys),
-            named_live_keys: Mutex::new(named_live_keys),
             logged_expiries: AtomicU64::new(0),
             oldest_snapshot: Watermark::default(),
             current: Watermark::default(),
@@ -121,10 +107,7 @@ impl<E: Entries> Index<E> {
         self.slots.release();
         Space::ALL.into_iter().for_each(|space| self.ordered(space).clear());
         *self.writer() = GarbageQueue::new(scratch);
-        for live_keys in [Self::live_keys, Self::named_live_keys] {
-            let mut live_keys = live_keys(self);
-            *live_keys = LiveKeys::new(live_keys.live(), Slab::default(), scratch);
-        }
+        self.live_keys().release(scratch);
     }
 
     /// Runs one round of merges in the ordered indexes and the deadlines. Returns whether more work may
@@ -210,7 +193,8 @@ impl<E: Entries> Index<E> {
     fn dead_shares(&self) -> [DeadShare; GROUPS.len()] {
         // The lock ensures that no commit is half applied.
         let _writer = self.writer();
-        let (own, named) = (self.live_keys().live(), self.named_live_keys().live());
+        let own = self.live_keys().counts.live(Keyspace::OWN);
+        let named = self.total_len() - own;
         let mut live = [own, named].map(|live| usize::try_from(live).unwrap_or(usize::MAX)).into_iter();
         GROUPS.map(|spaces| {
             let records: usize = spaces.iter().map(|space| self.ordered(*space).current_records()).sum();
@@ -230,7 +214,7 @@ impl<E: Entries> Index<E> {
     /// An estimate of the memory that the index takes, in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let garbage = self.writer().memory_bytes();
-        let live_keys = self.live_keys().memory_bytes() + self.named_live_keys().memory_bytes();
+        let live_keys = self.live_keys().memory_bytes();
         let ordered = Space::ALL.iter().map(|space| self.ordered(*space).memory_bytes()).sum::<u64>();
         self.slots.memory_bytes() + self.buckets.memory_bytes() + ordered + garbage + live_keys
     }
@@ -312,14 +296,7 @@ impl<E: Entries> Index<E> {
     }
 
     pub(super) fn apply_deltas(&self, commit: Sequence, deltas: Deltas) {
-        // Update the namespaces first, because no reader looks at them in between. Expiries are logged after
-        // the commits that are counted here.
-        self.named_live_keys().apply_deltas(commit, deltas.named);
-        self.live_keys().apply_deltas(commit, deltas.own);
-    }
-
-    pub(super) fn named_live_keys(&self) -> MutexGuard<'_, LiveKeys> {
-        self.named_live_keys.lock().expect(POISONED)
+        self.live_keys().apply_deltas(commit, deltas);
     }
 
     pub(super) fn writer(&self) -> MutexGuard<'_, GarbageQueue> {

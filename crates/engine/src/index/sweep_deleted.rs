@@ -54,7 +54,7 @@ impl<E: Entries> Index<E> {
                         // A key in a deleted range has already left the count.
                         let counted =
                             Some(newest).filter(|newest| !ranges.hides_from_any(space, key, newest));
-                        deltas.replace(space, hash, counted, None);
+                        deltas.replace(keyspace, hash, counted, None);
                     }
                 }
                 self.apply_deltas(Sequence(0), deltas);
@@ -67,6 +67,7 @@ impl<E: Entries> Index<E> {
             }
         }
         self.raise_oldest_snapshot(oldest_snapshot);
+        self.live_keys().counts.remove(keyspace);
     }
 
     /// The current range tombstones. Take them before looking up the versions to check against them.

@@ -20,11 +20,9 @@ impl<E: Entries> Index<E> {
     }
 
     pub(crate) fn verify_deadlines(&self) -> Result<()> {
-        for live_keys in [Self::live_keys, Self::named_live_keys] {
-            let frozen = live_keys(self).freeze(std::iter::empty());
-            if !frozen.is_intact() {
-                self.entries.scratch().report_damage();
-            }
+        let frozen = self.live_keys().freeze(std::iter::empty());
+        if !frozen.is_intact() {
+            self.entries.scratch().report_damage();
         }
         self.entries.scratch().check()
     }

@@ -415,30 +415,18 @@ impl Maintenance {
                 writer.end_chunk()?;
             }
         }
-        let pairs = |writer: &mut CheckpointWriter, kind, pairs: &mut dyn Iterator<Item = [u64; 2]>| {
-            writer.begin(kind, [0; 3]);
-            for [one, other] in pairs {
-                writer.put(&one.to_le_bytes())?;
-                writer.put(&other.to_le_bytes())?;
-            }
-            writer.end_chunk()
-        };
-        pairs(writer, SectionKind::Deadlines, &mut image.live_keys.deadlines())?;
-        let named = &image.named_live_keys;
-        if named.live > 0 {
-            let mut named = std::iter::once([named.live, 0]).chain(named.deadlines());
-            pairs(writer, SectionKind::NamedDeadlines, &mut named)?;
-        }
+        writer.tuples(SectionKind::Deadlines, image.live_keys.deadlines())?;
+        writer.tuples(SectionKind::KeyCounts, image.live_keys.counts())?;
         let buckets = image.buckets.iter().flat_map(|entry| {
             let (sequence, ordinal) = entry.rank;
             [[entry.hash, entry.address.get()], [sequence.0, u64::from(ordinal)]]
         });
-        pairs(writer, SectionKind::Collisions, &mut { buckets })?;
+        writer.tuples(SectionKind::Collisions, buckets)?;
         let tombstones = image.tombstones.iter().map(|(hash, address)| [*hash, address.get()]);
-        pairs(writer, SectionKind::Tombstones, &mut { tombstones })?;
+        writer.tuples(SectionKind::Tombstones, tombstones)?;
         if !image.ranges.is_empty() {
             let ranges = image.ranges.iter().map(|(sequence, number)| [sequence.0, u64::from(*number)]);
-            pairs(writer, SectionKind::HidingRanges, &mut { ranges })?;
+            writer.tuples(SectionKind::HidingRanges, ranges)?;
         }
         writer.begin(SectionKind::PageSums, [0; 3]);
         for (covered, segment) in segments {

@@ -201,13 +201,13 @@ fn covered_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage>
 /// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.
 fn live_ranges_of(file: &CheckpointFile) -> Option<Vec<RangeId>> {
     let id = |[sequence, number]: [u64; 2]| Some((Sequence(sequence), u32::try_from(number).ok()?));
-    file.pairs(SectionKind::HidingRanges)?.into_iter().map(id).collect()
+    file.tuples(SectionKind::HidingRanges)?.into_iter().map(id).collect()
 }
 
 /// The index in a checkpoint; `None` if it cannot be built.
 fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     let file = &source.file;
-    let mapped = [SectionKind::SystemRun, SectionKind::Deadlines, SectionKind::NamedDeadlines];
+    let mapped = [SectionKind::SystemRun, SectionKind::Deadlines];
     if !mapped
         .into_iter()
         .flat_map(|kind| file.of_kind(kind))
@@ -215,7 +215,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     {
         return None;
     }
-    let buckets = file.pairs(SectionKind::Collisions)?;
+    let buckets = file.tuples(SectionKind::Collisions)?;
     let (buckets, []) = buckets.as_chunks::<2>() else { return None };
     let bucket_entry = |[[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]| {
         let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
@@ -228,25 +228,23 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
         }
         None => Slab::default(),
     };
-    let (named_live, named_deadlines) = match file.of_kind(SectionKind::NamedDeadlines).next() {
-        Some(section) => {
-            let live = u64::from_le_bytes(*file.bytes(section, 0..8)?.first_chunk()?);
-            let count = usize::try_from(file.table.sections[section].length / 8).ok()?.checked_sub(2)?;
-            (live, file.words(section, 16, count)?)
-        }
-        None => (0, Slab::default()),
-    };
+    let counts: Vec<[u64; 3]> = file.tuples(SectionKind::KeyCounts)?;
+    if counts.iter().try_fold(file.head.live, |rest, [_, live, _]| rest.checked_sub(*live)) != Some(0) {
+        return None;
+    }
     let parts = IndexParts {
         slots: source.header,
         groups: Arc::<IndexSource>::clone(source),
         runs: Arc::<IndexSource>::clone(source),
         system: runs_of_checkpoint(file, SectionKind::SystemRun)?,
-        live: file.head.live,
+        counts,
         deadlines,
-        named_live,
-        named_deadlines,
         buckets: buckets.iter().map(bucket_entry).collect::<Option<_>>()?,
-        tombstones: file.pairs(SectionKind::Tombstones)?.into_iter().map(tombstone).collect::<Option<_>>()?,
+        tombstones: file
+            .tuples(SectionKind::Tombstones)?
+            .into_iter()
+            .map(tombstone)
+            .collect::<Option<_>>()?,
     };
     Index::of_parts(source.secret, source.entries.clone(), parts, source.helpers)
 }

@@ -283,7 +283,7 @@ pub(super) fn load(
         followed: OnceLock::new(),
         compaction_lock: Mutex::default(),
     };
-    state.pins.record_key_count(log_state.last_sequence, state.index.key_count());
+    state.index.publish_counts(log_state.last_sequence, |_| false);
     load_namespaces(&state)?;
     let settings = Mutex::new(state.load_settings());
     let committer = Committer {

@@ -6,11 +6,12 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::PoisonError;
 
 use crate::env::Trigger;
 use crate::env::sync::{Mutex, MutexGuard};
-use crate::index::{KeyCount, View};
+use crate::index::View;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
 
@@ -41,10 +42,6 @@ struct PinState {
     /// The commit that was the newest one when the last history ended; `None` once the next history has moved
     /// its beginning.
     base: Option<Base>,
-    /// The numbers of keys after the last two groups, newest first. The newest may not be published yet.
-    recent_key_counts: [Option<(Sequence, KeyCount)>; 2],
-    /// The numbers of keys after older commits that are pinned.
-    pinned_key_counts: BTreeMap<Sequence, KeyCount>,
 }
 
 /// The state on which a history builds. Readers may have learned its sequence while it was the present one.
@@ -63,11 +60,6 @@ impl Base {
 }
 
 impl PinState {
-    fn is_pinned(&self, sequence: Sequence) -> bool {
-        let mut later = self.views.range((sequence, LogOffset(0), Timestamp(0))..);
-        later.next().is_some_and(|((pinned, ..), _)| *pinned == sequence)
-    }
-
     fn readable_base(&self, retention_watermark: Sequence) -> Option<Base> {
         self.base.filter(|base| retention_watermark <= base.retention_watermark_max)
     }
@@ -82,16 +74,13 @@ impl PinState {
 impl Pins {
     /// Begins without pins, and without a history before the commit `begin`.
     pub(crate) fn new(begin: Sequence) -> Self {
-        let (views, by_time, recent_key_counts, pinned_key_counts) = Default::default();
         let held = Mutex::new(PinState {
-            views,
-            by_time,
+            views: BTreeMap::new(),
+            by_time: BTreeSet::new(),
             count: 0,
             begin,
             before: None,
             base: None,
-            recent_key_counts,
-            pinned_key_counts,
         });
         Self { held, oldest_released: Trigger::default() }
     }
@@ -187,9 +176,6 @@ impl Pins {
             held.count -= 1;
             if pinned.get().0 == 0 {
                 pinned.remove();
-                if !held.pinned_key_counts.is_empty() && !held.is_pinned(view.sequence) {
-                    held.pinned_key_counts.remove(&view.sequence);
-                }
                 held.by_time.remove(&(view.time, view.sequence, view.tail));
                 if held.by_time.first().is_none_or(|(time, ..)| *time > view.time)
                     || held.views.keys().next().is_none_or(|(_, tail, _)| *tail > view.tail)
@@ -218,21 +204,11 @@ impl Pins {
         })
     }
 
-    /// Records the number of keys after a commit, before that commit is published.
-    pub(crate) fn record_key_count(&self, sequence: Sequence, count: KeyCount) {
-        let mut held = self.held();
-        let [last, older] = held.recent_key_counts;
-        held.recent_key_counts = [Some((sequence, count)), last];
-        if let Some((sequence, count)) = older.filter(|(sequence, _)| held.is_pinned(*sequence)) {
-            held.pinned_key_counts.insert(sequence, count);
-        }
-    }
-
-    /// The number of keys after a commit that was pinned while it was the newest one.
-    pub(crate) fn key_count(&self, sequence: Sequence) -> Option<KeyCount> {
+    /// Whether a view of one of these commits is pinned.
+    pub(crate) fn is_pinned(&self, commits: &RangeInclusive<Sequence>) -> bool {
         let held = self.held();
-        let recent = held.recent_key_counts.iter().flatten().find(|(counted, _)| *counted == sequence);
-        recent.map(|(_, count)| count).or_else(|| held.pinned_key_counts.get(&sequence)).copied()
+        let mut later = held.views.range((*commits.start(), LogOffset(0), Timestamp(0))..);
+        later.next().is_some_and(|((pinned, ..), _)| commits.contains(pinned))
     }
 
     /// The number of pins.

@@ -165,7 +165,7 @@ impl StoreState {
 
     /// Makes the commits up to `sequence` visible. The index must have exactly those.
     pub(crate) fn publish(&self, sequence: Sequence, tail: LogOffset) {
-        self.pins.record_key_count(sequence, self.index.key_count());
+        self.index.publish_counts(sequence, |commits| self.pins.is_pinned(commits));
         self.published.publish(sequence, tail);
     }
 
@@ -203,10 +203,15 @@ impl StoreState {
         }
     }
 
-    /// The number of live entries at `now`. Handles expired ones like [`StoreState::note_expiries`].
-    pub(crate) fn len_at(&self, now: Timestamp) -> u64 {
+    /// The number of live entries of a keyspace at `now`. Handles expired ones like
+    /// [`StoreState::note_expiries`].
+    pub(crate) fn len_at(&self, keyspace: Keyspace, now: Timestamp) -> u64 {
         self.note_expiries_at(now);
-        self.index.len(now)
+        let len = self.index.len_in(keyspace, now);
+        // Checked last, because the sweep of a dropped namespace lowers its count step by step.
+        let is_dropped =
+            self.namespaces.dropped_by(keyspace).is_some_and(|by| by <= self.published.sequence());
+        if is_dropped { 0 } else { len }
     }
 
     /// Records that no reader can reach an entry any more.

@@ -190,7 +190,7 @@ impl<'g> Evaluation<'g> {
         if let Some(limit) = batch.keys_max
             && self.added_to(batch.keyspace) > before
         {
-            let held = self.state.len_in(batch.keyspace, self.view);
+            let held = self.state.len_at(batch.keyspace, self.view.time);
             let keys = held.saturating_add_signed(self.added_to(batch.keyspace));
             if keys > limit {
                 return Err(Error::new(

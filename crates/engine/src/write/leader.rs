@@ -89,10 +89,7 @@ impl Leader<Job, JobResult> for Committer {
     fn is_quick(&self, job: &Job) -> bool {
         let Job::Commit(batch) = job else { return false };
         let summary = &batch.contents.summary;
-        // A namespace counts its keys with a scan.
-        let scans = summary.has_ranges
-            || batch.reads.is_some()
-            || (batch.keys_max.is_some() && !batch.keyspace.is_own());
+        let scans = summary.has_ranges || batch.reads.is_some();
         let adds_files = summary.has_stream || summary.has_shared;
         // A declined job is evaluated again, and the caller's function must not run twice for that.
         !self.waits_for_disk(job)

@@ -59,13 +59,7 @@ pub(crate) async fn answer(
         Read::Extent(_) => {
             // Clients read this sequence at this time. A time after a later commit would expire keys that it renewed.
             let view = view(keyspace, None).await?;
-            let source = Arc::clone(source);
-            let read = async move { source.status(Consistency::Eventual).await };
-            // Only a namespace counts its keys.
-            let status = match keyspace.name() {
-                "" => read.await?,
-                _ => threads.visit(&*view, KeyRange::ALL, read).await?,
-            };
+            let status = source.status(Consistency::Eventual).await?;
             Reply::Extent(wire::ExtentResponse {
                 sequence: status.sequence,
                 oldest_batch: status.oldest_commit,

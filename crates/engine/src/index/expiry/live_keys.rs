@@ -1,83 +1,73 @@
 //! Counts the live keys, and keeps the deadlines of the keys that expire.
 //!
-//! An expiring key is stored as its deadline and its hash, 16 bytes. Two keys with the same hash and deadline
-//! are counted twice but not distinguished, because they expire together. *Reaping* a key removes it from the
-//! count after its deadline.
+//! An expiring key is stored as its deadline, its hash and its keyspace, 24 bytes. Two keys that agree in all
+//! three are counted twice but not distinguished, because they expire together. *Reaping* a key removes it from
+//! its count after its deadline.
 //!
-//! Invariant: `live` is the number of keys whose newest version is a value, minus the reaped keys. Every key
+//! Invariant: a count is the number of keys whose newest version is a value, minus the reaped keys. Every key
 //! with a deadline is in `deadlines` exactly once until it is reaped. A commit is counted as a whole. Time
 //! only moves forward: a query for an earlier time gets the answer for the latest time queried.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
+use super::counts::{Count, KeyCounts, Step};
 use super::log::ExpiryLog;
 use super::multiset::{Multiset, Snapshot, ascending};
 use crate::env::{Scratch, Slab};
+use crate::format::bytes::length_u64;
+use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
-use crate::index::memory::bytes_of;
-use crate::index::version::{Version, VersionKind};
+use crate::index::version::{Version, VersionKind, View};
 use crate::numbers::{Sequence, Timestamp};
 
-/// The deadline of a key, and the hash of the key.
+/// The deadline of a key, with the hash and the keyspace of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deadline {
     pub(crate) at: Timestamp,
     pub(crate) hash: u64,
+    pub(crate) keyspace: Keyspace,
 }
 
 impl Deadline {
-    fn words(self) -> [u64; 2] {
-        [self.at.0, self.hash]
+    fn words(self) -> [u64; 3] {
+        [self.at.0, self.hash, self.keyspace.number().into()]
+    }
+
+    fn of_words([at, hash, keyspace]: [u64; 3]) -> Self {
+        Self { at: Timestamp(at), hash, keyspace: keyspace_of(keyspace) }
     }
 }
 
-/// The live keys of the default keyspace, or of all namespaces together.
+fn keyspace_of(word: u64) -> Keyspace {
+    u32::try_from(word).ok().and_then(Keyspace::numbered).unwrap_or(Keyspace::OWN)
+}
+
+/// The live keys of all keyspaces.
 #[derive(Debug)]
 pub(crate) struct LiveKeys {
-    live: u64,
-    /// Pairs of a deadline and a hash.
-    pub(crate) deadlines: Multiset<2>,
-    /// The deadline, hash and size of each reaped version that may still be in the index.
-    pub(crate) expired: Multiset<3>,
+    pub(crate) counts: KeyCounts,
+    /// The words of each [`Deadline`].
+    pub(crate) deadlines: Multiset<3>,
+    /// The deadline and the size of each reaped version that may still be in the index.
+    pub(crate) expired: Multiset<4>,
     /// The total size of the versions in `expired`.
     expired_bytes: u64,
     /// The last commit that was counted.
     last_commit: Sequence,
-    /// How many deltas were applied.
-    deltas: u64,
-    /// The latest deadline that was reaped.
-    last_reaped: Timestamp,
     pub(crate) expiry_log: ExpiryLog,
-}
-
-/// The number of live keys between two expiries.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct KeyCount {
-    live: u64,
-    deltas: u64,
-    from: Timestamp,
-    until: Option<Timestamp>,
-}
-
-impl KeyCount {
-    /// The number, if it is the one at `time`.
-    pub(crate) fn at(&self, time: Timestamp) -> Option<u64> {
-        (self.from <= time && self.until.is_none_or(|until| time < until)).then_some(self.live)
-    }
-
-    /// Whether only expiries lie between the two counts.
-    pub(crate) fn has_same_commits(&self, other: &Self) -> bool {
-        self.deltas == other.deltas
-    }
 }
 
 /// A copy of the live keys for a checkpoint. Reaped keys that may still be in the index count as live.
 #[derive(Debug)]
 pub(crate) struct FrozenLiveKeys {
+    /// The keys of all keyspaces.
     pub(crate) live: u64,
-    deadlines: Snapshot<2>,
-    expired: Snapshot<3>,
-    waiting: Vec<[u64; 2]>,
+    counts: Vec<(Keyspace, Count)>,
+    deadlines: Snapshot<3>,
+    expired: Snapshot<4>,
+    waiting: Vec<[u64; 3]>,
 }
 
 impl FrozenLiveKeys {
@@ -86,49 +76,42 @@ impl FrozenLiveKeys {
         self.deadlines.is_intact() && self.expired.is_intact()
     }
 
-    /// Pairs of a deadline and a hash, ascending.
-    pub(crate) fn deadlines(&self) -> impl Iterator<Item = [u64; 2]> {
-        let expired = self.expired.iter().map(|[at, hash, _]| [at, hash]);
+    /// The deadline, the hash and the keyspace of each expiring key, ascending.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = [u64; 3]> {
         ascending::<_, Box<dyn Iterator<Item = _>>>(vec![
             Box::new(self.deadlines.iter()),
-            Box::new(expired),
+            Box::new(self.expired()),
             Box::new(self.waiting.iter().copied()),
         ])
+    }
+
+    /// For each keyspace with keys, ascending: its number, its keys, and its keys with a deadline.
+    pub(crate) fn counts(&self) -> impl Iterator<Item = [u64; 3]> {
+        let mut counts: BTreeMap<_, _> = self.counts.iter().copied().collect();
+        for reaped in self.expired().chain(self.waiting.iter().copied()) {
+            let count = counts.entry(Deadline::of_words(reaped).keyspace).or_default();
+            count.live += 1;
+            count.expiring += 1;
+        }
+        counts.retain(|_, count| count.live > 0);
+        counts.into_iter().map(|(keyspace, count)| [keyspace.number().into(), count.live, count.expiring])
+    }
+
+    fn expired(&self) -> impl Iterator<Item = [u64; 3]> {
+        self.expired.iter().map(|[deadline @ .., _]| deadline)
     }
 }
 
 /// The changes of a commit to the live keys, collected while the commit is applied.
 #[derive(Debug, Default)]
-pub(crate) struct Delta {
-    /// The number of added keys without a deadline, minus the removed ones.
-    plain: i64,
+pub(crate) struct Deltas {
+    /// The added keys without a deadline minus the removed ones, in the keyspace that changed last. Most
+    /// commits change one keyspace, and so allocate nothing.
+    plain: (Keyspace, i64),
+    /// The same for the keyspaces before it, in order.
+    earlier: Vec<(Keyspace, i64)>,
     /// The added and removed keys with a deadline, in order.
     expiring: Vec<(Deadline, Transition)>,
-}
-
-/// The deltas of a commit for the default keyspace and for the namespaces.
-#[derive(Debug, Default)]
-pub(crate) struct Deltas {
-    pub(crate) own: Delta,
-    pub(crate) named: Delta,
-}
-
-impl Deltas {
-    /// Records that the newest version of a key changed. System entries are not counted.
-    #[inline]
-    pub(crate) fn replace(
-        &mut self,
-        space: Space,
-        hash: u64,
-        before: Option<Version>,
-        after: Option<Version>,
-    ) {
-        match space {
-            Space::Keys | Space::Hashes => self.own.replace(hash, before, after),
-            Space::Named | Space::NamedHashes => self.named.replace(hash, before, after),
-            Space::System => {}
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -138,73 +121,106 @@ enum Transition {
 }
 
 impl Deltas {
-    /// Appends the changes of `others`.
-    pub(crate) fn add(&mut self, others: Self) {
-        for (delta, other) in [(&mut self.own, others.own), (&mut self.named, others.named)] {
-            delta.plain += other.plain;
-            delta.expiring.extend(other.expiring);
-        }
-    }
-}
-
-impl Delta {
     /// Records that the newest version of a key changed.
     #[inline]
-    pub(crate) fn replace(&mut self, hash: u64, before: Option<Version>, after: Option<Version>) {
-        let mut note = |version: Option<Version>, step, direction| {
+    pub(crate) fn replace(
+        &mut self,
+        keyspace: Keyspace,
+        hash: u64,
+        before: Option<Version>,
+        after: Option<Version>,
+    ) {
+        let mut note = |version: Option<Version>, keys, transition| {
             let Some(version) = version else { return };
             match version.kind {
                 VersionKind::Value { deadline: Some(at) } => {
-                    self.expiring.push((Deadline { at, hash }, direction));
+                    self.expiring.push((Deadline { at, hash, keyspace }, transition));
                 }
-                VersionKind::Value { deadline: None } => self.plain += step,
+                VersionKind::Value { deadline: None } => self.add_plain(keyspace, keys),
                 VersionKind::Tombstone => {}
             }
         };
         note(before, -1, Transition::Removed);
         note(after, 1, Transition::Added);
     }
+
+    /// Appends the changes of `others`.
+    pub(crate) fn add(&mut self, others: Self) {
+        others.plain().for_each(|(keyspace, keys)| self.add_plain(keyspace, keys));
+        self.expiring.extend(others.expiring);
+    }
+
+    #[inline]
+    fn add_plain(&mut self, keyspace: Keyspace, keys: i64) {
+        let (last, sum) = self.plain;
+        if last == keyspace || sum == 0 {
+            self.plain = (keyspace, sum + keys);
+        } else {
+            self.earlier.push(self.plain);
+            self.plain = (keyspace, keys);
+        }
+    }
+
+    fn plain(&self) -> impl Iterator<Item = (Keyspace, i64)> {
+        self.earlier.iter().copied().chain([self.plain]).filter(|(_, keys)| *keys != 0)
+    }
 }
 
 impl LiveKeys {
-    /// Starts with `live` keys. `deadlines` has pairs of a deadline and a hash, ascending.
-    pub(crate) fn new(live: u64, deadlines: Slab<u64>, scratch: &Scratch) -> Self {
+    pub(crate) fn new(scratch: &Scratch) -> Self {
         Self {
-            live,
-            deadlines: Multiset::new(deadlines, scratch),
+            counts: KeyCounts::default(),
+            deadlines: Multiset::new(Slab::default(), scratch),
             expired: Multiset::new(Slab::default(), scratch),
             expired_bytes: 0,
             last_commit: Sequence::default(),
-            deltas: 0,
-            last_reaped: Timestamp::default(),
             expiry_log: ExpiryLog::default(),
         }
     }
 
+    /// Restores [`FrozenLiveKeys`]. Returns `None` if the counts and the deadlines contradict each other.
+    pub(crate) fn restore(counts: &[[u64; 3]], deadlines: Slab<u64>, scratch: &Scratch) -> Option<Self> {
+        let mut uncounted_words = length_u64(deadlines.len());
+        let mut restored = Self { deadlines: Multiset::new(deadlines, scratch), ..Self::new(scratch) };
+        for &[keyspace, live, expiring] in counts {
+            uncounted_words = uncounted_words.checked_sub(expiring.checked_mul(3)?)?;
+            restored.counts.total().checked_add(live)?;
+            let plain = Step::Plain(live.checked_sub(expiring)?.try_into().ok()?);
+            for step in [plain, Step::Expiring(expiring.try_into().ok()?)] {
+                restored.counts.apply(keyspace_of(keyspace), step, None);
+            }
+        }
+        (uncounted_words == 0).then_some(restored)
+    }
+
+    /// Drops everything but the counts.
+    pub(crate) fn release(&mut self, scratch: &Scratch) {
+        *self = Self { counts: std::mem::take(&mut self.counts), ..Self::new(scratch) };
+    }
+
     /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
-    pub(crate) fn apply_deltas(&mut self, commit: Sequence, delta: Delta) {
+    pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: Deltas) {
         self.last_commit = self.last_commit.max(commit);
-        self.deltas += 1;
-        self.add(delta.plain);
-        for (deadline, direction) in delta.expiring {
-            match direction {
+        let next_deadline = self.next_deadline();
+        for (keyspace, keys) in deltas.plain() {
+            self.counts.apply(keyspace, Step::Plain(keys), next_deadline);
+        }
+        for (deadline, transition) in deltas.expiring {
+            let keys = match transition {
                 Transition::Added => {
                     self.deadlines.insert(deadline.words());
-                    self.add(1);
+                    1
                 }
                 // A missing deadline was reaped, so its key has already left the count.
-                Transition::Removed => {
-                    if self.deadlines.remove(deadline.words()) {
-                        self.add(-1);
-                    }
-                }
-            }
+                Transition::Removed => -i64::from(self.deadlines.remove(deadline.words())),
+            };
+            self.counts.apply(deadline.keyspace, Step::Expiring(keys), next_deadline);
         }
     }
 
     /// The first deadline that was not reaped.
     pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.first().map(|[at, _]| Timestamp(at))
+        self.deadlines.first().map(|[at, ..]| Timestamp(at))
     }
 
     /// Whether a counted key has expired at `now`.
@@ -217,11 +233,10 @@ impl LiveKeys {
     pub(crate) fn reap(&mut self, now: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut reaped: Vec<Deadline> = Vec::new();
         while (reaped.len() < limit || self.deadlines.first() == reaped.last().map(|last| last.words()))
-            && let Some([at, hash]) = self.deadlines.pop_until(now.0)
+            && let Some(deadline) = self.deadlines.pop_until(now.0).map(Deadline::of_words)
         {
-            self.add(-1);
-            self.last_reaped = self.last_reaped.max(Timestamp(at));
-            reaped.push(Deadline { at: Timestamp(at), hash });
+            self.counts.apply(deadline.keyspace, Step::Reaped(deadline.at), Some(deadline.at));
+            reaped.push(deadline);
         }
         reaped
     }
@@ -229,7 +244,8 @@ impl LiveKeys {
     /// Records a reaped key whose version, of size `bytes`, may still be in the index.
     pub(crate) fn hold_expired(&mut self, deadline: Deadline, bytes: u64) {
         self.expired_bytes += bytes;
-        self.expired.insert([deadline.at.0, deadline.hash, bytes]);
+        let [at, hash, keyspace] = deadline.words();
+        self.expired.insert([at, hash, keyspace, bytes]);
     }
 
     /// Appends an expiry to the expiry log, after the last counted commit.
@@ -241,10 +257,10 @@ impl LiveKeys {
     pub(crate) fn take_expired(&mut self, time: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut due = Vec::new();
         while due.len() < limit
-            && let Some([at, hash, bytes]) = self.expired.pop_until(time.0)
+            && let Some([deadline @ .., bytes]) = self.expired.pop_until(time.0)
         {
             self.expired_bytes -= bytes;
-            due.push(Deadline { at: Timestamp(at), hash });
+            due.push(Deadline::of_words(deadline));
         }
         due
     }
@@ -254,12 +270,9 @@ impl LiveKeys {
         self.expired_bytes
     }
 
-    pub(crate) fn live(&self) -> u64 {
-        self.live
-    }
-
-    pub(crate) fn count(&self) -> KeyCount {
-        KeyCount { live: self.live, deltas: self.deltas, from: self.last_reaped, until: self.next_deadline() }
+    /// The live keys that a view sees in a keyspace, if their number is known.
+    pub(crate) fn live_at(&self, keyspace: Keyspace, view: View) -> Option<u64> {
+        self.counts.live_at(keyspace, view, self.next_deadline())
     }
 
     /// Copies the state for a checkpoint. `waiting` supplies the reaped keys in the garbage queue.
@@ -267,16 +280,12 @@ impl LiveKeys {
         let mut waiting: Vec<_> = waiting.map(Deadline::words).collect();
         waiting.sort_unstable();
         let (deadlines, expired) = (self.deadlines.snapshot(), self.expired.snapshot());
-        let live = self.live + bytes_of(waiting.len() + expired.len(), 1);
-        FrozenLiveKeys { live, deadlines, expired, waiting }
+        let live = self.counts.total() + length_u64(waiting.len() + expired.len());
+        FrozenLiveKeys { live, counts: self.counts.iter().collect(), deadlines, expired, waiting }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.deadlines.memory_bytes() + self.expired.memory_bytes()
-    }
-
-    fn add(&mut self, step: i64) {
-        self.live = self.live.checked_add_signed(step).expect("a removed key was counted");
+        self.counts.memory_bytes() + self.deadlines.memory_bytes() + self.expired.memory_bytes()
     }
 }
 
@@ -287,9 +296,10 @@ mod tests {
     /// Otherwise a watch would report keys with the same hash and deadline twice.
     #[test]
     fn a_slice_does_not_end_between_equal_deadlines() {
-        let pairs = [[1, 7], [2, 7], [2, 7], [2, 7], [2, 8], [3, 7]];
-        let mut live_keys = LiveKeys::new(6, pairs.as_flattened().to_vec().into(), Scratch::unbounded());
+        let deadlines = [[1, 7, 0], [2, 7, 0], [2, 7, 0], [2, 7, 0], [2, 8, 0], [3, 7, 0]];
+        let deadlines = deadlines.as_flattened().to_vec().into();
+        let mut live_keys = LiveKeys::restore(&[[0, 6, 6]], deadlines, Scratch::unbounded()).unwrap();
         assert_eq!([(); 3].map(|()| live_keys.reap(Timestamp(2), 2).len()), [4, 1, 0]);
-        assert_eq!(live_keys.live(), 1);
+        assert_eq!(live_keys.counts.total(), 1);
     }
 }

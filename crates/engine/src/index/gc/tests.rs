@@ -16,7 +16,7 @@ fn oldest_snapshot(sequence: u64, tail: u64) -> View {
 }
 
 fn named(name: u64) -> Deadline {
-    Deadline { at: Timestamp(5), hash: name }
+    Deadline { at: Timestamp(5), hash: name, keyspace: Default::default() }
 }
 
 #[test]

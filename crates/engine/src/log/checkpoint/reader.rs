@@ -213,13 +213,13 @@ impl CheckpointFile {
         self.map.slice(offset + part.start, part.end.checked_sub(part.start)?)
     }
 
-    /// The words of the section of a kind in pairs; `None` if it is damaged or has an odd number of words.
-    pub(crate) fn pairs(&self, kind: SectionKind) -> Option<Vec<[u64; 2]>> {
+    /// The words of the section of a kind in tuples; `None` if it is damaged or ends inside a tuple.
+    pub(crate) fn tuples<const N: usize>(&self, kind: SectionKind) -> Option<Vec<[u64; N]>> {
         let Some(section) = self.of_kind(kind).next() else { return Some(Vec::new()) };
         let bytes = self.bytes(section, 0..self.table.sections[section].length)?;
-        let (pairs, rest) = bytes.as_chunks::<16>();
-        let word = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).unwrap_or_default();
-        rest.is_empty().then(|| pairs.iter().map(|pair| [word(&pair[..8]), word(&pair[8..])]).collect())
+        let (words, []) = bytes.as_chunks::<8>() else { return None };
+        let (tuples, []) = words.as_chunks::<N>() else { return None };
+        Some(tuples.iter().map(|tuple| tuple.map(u64::from_le_bytes)).collect())
     }
 
     /// Some 32-bit words of the section of a kind; `None` if they are missing or damaged.

@@ -84,6 +84,19 @@ impl CheckpointWriter {
         Ok(())
     }
 
+    /// Writes a whole section of tuples of 64-bit words.
+    pub(crate) fn tuples<const N: usize>(
+        &mut self,
+        kind: SectionKind,
+        tuples: impl Iterator<Item = [u64; N]>,
+    ) -> Result<()> {
+        self.begin(kind, [0; 3]);
+        for tuple in tuples {
+            self.put(tuple.map(u64::to_le_bytes).as_flattened())?;
+        }
+        self.end_chunk()
+    }
+
     /// Ends the current chunk, if there is one.
     pub(crate) fn end_chunk(&mut self) -> Result<()> {
         let chunk = &self.buffer[self.chunk_at..];

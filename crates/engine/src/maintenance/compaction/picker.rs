@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::sort::SortState;
 use crate::error::Result;
+use crate::format::keyspace::Keyspace;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{UNIT, segment_header};
 use crate::log::segment::Segment;
@@ -274,7 +275,7 @@ impl Maintenance {
     /// that the earlier copies left. Deleted entries may lie far after live ones.
     fn frees_space(&self, logs: &[Arc<Segment>], mut free_bytes: u64) -> bool {
         let state = &self.state;
-        let entries = state.len_at(state.time.now()).max(1);
+        let entries = state.len_at(Keyspace::OWN, state.time.now()).max(1);
         let entry_bytes = (state.live_bytes() / entries).max(1);
         let (mut before, mut after) = (0, 0);
         for segment in logs {

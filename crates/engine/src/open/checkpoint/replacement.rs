@@ -55,21 +55,21 @@ impl Replacement {
                 scanned.push(space, key, entry);
             })?;
         }
-        let pairs = |kind| file.pairs(kind).ok_or_else(mismatch);
-        let in_buckets: BTreeSet<_> =
-            pairs(SectionKind::Collisions)?.iter().step_by(2).map(|[hash, _]| *hash).collect();
-        let deadlines =
-            pairs(SectionKind::NamedDeadlines)?.into_iter().skip(1).chain(pairs(SectionKind::Deadlines)?);
-        let uncollected: BTreeSet<_> = deadlines.filter(|[at, _]| *at <= file.head.time.0).collect();
+        let collisions = file.tuples::<4>(SectionKind::Collisions).ok_or_else(mismatch)?;
+        let in_buckets: BTreeSet<_> = collisions.into_iter().map(|[hash, ..]| hash).collect();
+        let deadlines = file.tuples::<3>(SectionKind::Deadlines).ok_or_else(mismatch)?;
+        let uncollected: BTreeSet<_> =
+            deadlines.into_iter().filter(|[at, ..]| *at <= file.head.time.0).collect();
         let mut all_fit = true;
         let runs = scanned.into_runs(entries, |space, key, entry| {
             if swept.iter().any(|range| entry.sequence < range.id.0 && range.span.holds(space, key)) {
                 return false;
             }
             let hash = space.hash(key);
+            let keyspace = space.keyspace(key).number();
             let is_collected = matches!(entry.kind, VersionKind::Value { deadline: Some(at) }
-                if at <= file.head.time && !uncollected.contains(&[at.0, hash]));
-            let is_dropped = dropped.contains(&space.keyspace(key).number().to_be_bytes());
+                if at <= file.head.time && !uncollected.contains(&[at.0, hash, keyspace.into()]));
+            let is_dropped = dropped.contains(&keyspace.to_be_bytes());
             if !is_collected && !is_dropped && !in_buckets.contains(&hash) {
                 all_fit &= groups.insert(hash, entry.address);
             }

@@ -24,8 +24,8 @@ pub struct Estimate {
 impl Snapshot {
     /// The exact number of entries, hash-only ones included, like [`Store::len`](crate::Store::len).
     ///
-    /// Takes constant time, also after later commits. It counts key by key in a namespace, in a view of the
-    /// history, and sometimes if keys have expired since the snapshot's commit.
+    /// Takes constant time, also after later commits. It may count key by key in a view of the history, or if
+    /// keys have expired since the snapshot's commit.
     ///
     /// # Errors
     ///
@@ -50,15 +50,17 @@ impl Snapshot {
     /// The number of entries, if it is known without a scan.
     fn recorded_len(&self) -> Option<u64> {
         let (state, view) = (&self.pinned.state, self.pinned.view);
-        let recorded = state.pins.key_count(view.sequence).filter(|_| self.pinned.keyspace.is_own())?;
-        recorded.at(view.time).or_else(|| {
+        let keyspace = self.pinned.keyspace;
+        if !state.namespaces.is_visible(keyspace, view) {
+            return Some(0);
+        }
+        state.index.recorded_len(keyspace, view).or_else(|| {
             state.note_expiries_at(view.time.min(state.time.now()));
-            let current = state.index.key_count();
-            current.at(view.time).filter(|_| current.has_same_commits(&recorded))
+            state.index.recorded_len(keyspace, view)
         })
     }
 
-    /// The exact number of keys in `bounds`. Takes time in proportion to them, but reads no value. In a store
+    /// The exact number of keys in `bounds`. Takes time in proportion to them, but reads no value. In a keyspace
     /// without hash-only entries, the count of all keys is as fast as [`Snapshot::len`].
     ///
     /// # Errors
@@ -70,7 +72,7 @@ impl Snapshot {
         let bounds = bounds_of(&bounds);
         if matches!(borrowed(&bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded))
             && let Some(len) = self.recorded_len()
-            && !state.index.may_have_hash_only(self.pinned.view)
+            && !state.index.may_have_hash_only(self.pinned.keyspace, self.pinned.view)
         {
             return state.lifecycle.check_open().map(|()| len);
         }
@@ -92,7 +94,8 @@ impl Snapshot {
             return Ok(Estimate::default());
         }
         let bounds = keyspace.bounds(bounds_of(&bounds));
-        let live = state.len_at(state.time.now()) + state.index.named_len();
+        state.note_expiries();
+        let live = state.index.total_len();
         let keys = state.index.count_about(keyspace.keys(), borrowed(&bounds)).min(live);
         let bytes = u128::from(state.live_bytes()) * u128::from(keys) / u128::from(live.max(1));
         Ok(Estimate { keys, bytes: u64::try_from(bytes).unwrap_or(u64::MAX) })
@@ -172,18 +175,12 @@ impl StoreState {
 
     /// The number of entries of a keyspace that a view sees, hash-only ones included. Takes time in
     /// proportion to them.
-    pub(crate) fn count_live(&self, keyspace: Keyspace, view: View) -> u64 {
+    fn count_live(&self, keyspace: Keyspace, view: View) -> u64 {
         let (mut count, _) = self.count_between(keyspace, view, (Bound::Unbounded, Bound::Unbounded));
         if self.namespaces.is_visible(keyspace, view) {
             self.index.scan_hash_only(keyspace, view, |_| count += 1);
         }
         count
-    }
-
-    /// The number of live entries in a keyspace at a view in use. For a namespace this takes time in
-    /// proportion to them.
-    pub(crate) fn len_in(&self, keyspace: Keyspace, view: View) -> u64 {
-        if keyspace.is_own() { self.len_at(view.time) } else { self.count_live(keyspace, view) }
     }
 }
 
@@ -193,9 +190,12 @@ fn borrowed((lower, upper): &Bounds) -> (Bound<&[u8]>, Bound<&[u8]>) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
-    use crate::{Batch, Options, Timestamp};
+    use crate::env::Environment;
+    use crate::env::sim::SimClock;
+    use crate::{Batch, Durability, Options, Snapshot, Timestamp};
 
     /// A snapshot once counted its keys with a scan.
     #[test]
@@ -226,8 +226,62 @@ mod tests {
         }
         assert_eq!(store.snapshot().unwrap().later(Timestamp(u64::MAX)).len().unwrap(), 1);
         assert_eq!(store.len(), 2);
-        let first = snapshots[0].0.sequence();
-        drop(snapshots);
-        assert!(store.state().pins.key_count(first).is_none());
+    }
+
+    /// A namespace once counted its keys with a scan.
+    #[test]
+    #[cfg_attr(windows, ignore = "needs a reader beside a writer")]
+    fn each_keyspace_knows_its_number_of_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let clock = SimClock::new(1_000);
+        let options = Options::new().durability(Durability::Os).range_tombstone_keys(2);
+        let options =
+            options.environment(Environment { clock: Arc::new(clock.clone()), ..Environment::real() });
+        let mut random = pentad_testkit::Random::new(3);
+        let scanned = |snapshot: &Snapshot| {
+            snapshot.pinned.state.count_live(snapshot.pinned.keyspace, snapshot.pinned.view)
+        };
+        for round in 0..4 {
+            let store = options.clone().open(dir.path()).unwrap();
+            let reader = options.clone().open_read_only(dir.path()).unwrap();
+            let mut snapshots = Vec::new();
+            for _ in 0..200 {
+                let name = ["", "a", "b"][usize::try_from(random.below(3)).unwrap()];
+                let handles = [&store, &reader].map(|store| match name {
+                    "" => store.clone(),
+                    _ => store.namespace(name).unwrap(),
+                });
+                let key = format!("{}{}", random.below(2), random.below(8));
+                let mut batch = Batch::new();
+                match random.below(30) {
+                    0 => batch.drop_namespace("a"),
+                    1..3 => batch.delete_prefix(&key[..1]),
+                    3..6 => batch.put_hashed(random.below(4), ""),
+                    6..10 => batch.delete(key),
+                    10..20 => batch.put_expiring(key, "", Duration::from_secs(random.below(40))),
+                    _ => batch.put(key, ""),
+                };
+                handles[0].commit(batch).unwrap();
+                clock.advance(random.below(2) * 1_000_000_000);
+                for handle in handles {
+                    let snapshot = handle.snapshot().unwrap();
+                    let len = scanned(&snapshot);
+                    assert_eq!((snapshot.recorded_len(), handle.len()), (Some(len), len));
+                    if random.below(5) == 0 {
+                        snapshots.push((snapshot, len));
+                    }
+                }
+            }
+            let known = snapshots.iter().filter(|(snapshot, _)| snapshot.recorded_len().is_some()).count();
+            assert!(known > snapshots.len() / 2, "only an expiry may cost a scan");
+            for (snapshot, len) in &snapshots {
+                assert_eq!(snapshot.len().unwrap(), *len);
+                assert_eq!(snapshot.count::<&str>(..).unwrap(), snapshot.iter().count() as u64);
+            }
+            // The snapshots keep expired keys in the checkpoint.
+            if round == 1 {
+                store.checkpoint().unwrap();
+            }
+        }
     }
 }

@@ -1,0 +1,243 @@
+//! The number of live keys in each keyspace, now and for pinned views.
+//!
+//! The first change of a count after a commit saves the old number, with the commits and times for which it
+//! holds. So a commit touches only the keyspaces that it changes, and a snapshot copies nothing.
+//!
+//! Invariant: the saved numbers of a keyspace have ascending, disjoint ranges of commits.
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+
+use crate::format::keyspace::Keyspace;
+use crate::index::memory::table_bytes;
+use crate::index::version::View;
+use crate::numbers::{Sequence, Timestamp};
+
+/// The keys of one keyspace.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Count {
+    pub(super) live: u64,
+    /// The live keys that have a deadline.
+    pub(super) expiring: u64,
+}
+
+/// A change of one count.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// A commit adds or removes keys without a deadline.
+    Plain(i64),
+    /// A commit adds or removes keys with a deadline.
+    Expiring(i64),
+    /// A key expires at this deadline.
+    Reaped(Timestamp),
+}
+
+/// The counts of all keyspaces.
+#[derive(Debug, Default)]
+pub(crate) struct KeyCounts {
+    own: Counter,
+    /// A namespace enters with its first key, and leaves with its sweep.
+    named: HashMap<Keyspace, Counter>,
+    total: u64,
+    /// The commits that were published since the open; `None` during the open.
+    published: Option<RangeInclusive<Sequence>>,
+    /// The keyspaces whose status is not [`Status::Published`].
+    changed: Vec<Keyspace>,
+}
+
+#[derive(Debug, Default)]
+struct Counter {
+    count: Count,
+    status: Status,
+    /// The first commit that was published with this count.
+    since: Sequence,
+    /// The latest deadline that was reaped.
+    last_reaped: Timestamp,
+    saved: Vec<Validity>,
+}
+
+/// How a count differs from its value at the last published commit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Status {
+    #[default]
+    Published,
+    /// Only by expiries.
+    Reaped,
+    /// By a commit that no view includes yet.
+    Written,
+}
+
+/// A number of live keys, and the views that see exactly this number.
+#[derive(Debug)]
+struct Validity {
+    live: u64,
+    commits: RangeInclusive<Sequence>,
+    from: Timestamp,
+    until: Option<Timestamp>,
+}
+
+impl Validity {
+    fn live_at(&self, view: View) -> Option<u64> {
+        let is_in_time = self.from <= view.time && self.until.is_none_or(|until| view.time < until);
+        (is_in_time && self.commits.contains(&view.sequence)).then_some(self.live)
+    }
+}
+
+impl Counter {
+    fn validity(&self, published: Sequence, next_deadline: Option<Timestamp>) -> Validity {
+        Validity {
+            live: self.count.live,
+            commits: self.since..=published,
+            from: self.last_reaped,
+            until: next_deadline.filter(|_| self.count.expiring > 0),
+        }
+    }
+
+    fn apply(&mut self, step: Step) {
+        let (live, expiring, status) = match step {
+            Step::Plain(keys) => (keys, 0, Status::Written),
+            Step::Expiring(keys) => (keys, keys, Status::Written),
+            Step::Reaped(deadline) => {
+                self.last_reaped = self.last_reaped.max(deadline);
+                (-1, -1, Status::Reaped)
+            }
+        };
+        // A damaged key or deadline may have been counted in another keyspace.
+        self.count.live = self.count.live.saturating_add_signed(live);
+        self.count.expiring = self.count.expiring.saturating_add_signed(expiring);
+        self.status = self.status.max(status);
+    }
+
+    /// Drops the saved numbers that no view needs. Runs only when the list is full, so that many snapshots do
+    /// not slow a commit down.
+    fn prune(&mut self, is_needed: impl Fn(&RangeInclusive<Sequence>) -> bool) {
+        if self.saved.len() == self.saved.capacity() {
+            self.saved.retain(|saved| is_needed(&saved.commits));
+            self.saved.shrink_to(4 * self.saved.len());
+            self.saved.reserve(self.saved.len());
+        }
+    }
+}
+
+impl KeyCounts {
+    /// Changes a count. No key of the keyspace had a deadline before `next_deadline` until now.
+    pub(super) fn apply(&mut self, keyspace: Keyspace, step: Step, next_deadline: Option<Timestamp>) {
+        let counter = if keyspace.is_own() { &mut self.own } else { self.named.entry(keyspace).or_default() };
+        if counter.status == Status::Published {
+            self.changed.push(keyspace);
+            if let Some(published) = &self.published {
+                counter.saved.push(counter.validity(*published.end(), next_deadline));
+            }
+        }
+        self.total -= counter.count.live;
+        counter.apply(step);
+        self.total += counter.count.live;
+    }
+
+    /// Assigns the changes so far to the commit `sequence`, before a view can include it. `is_pinned` tells
+    /// whether a view of one of some commits is in use.
+    pub(crate) fn publish(
+        &mut self,
+        sequence: Sequence,
+        is_pinned: impl Fn(&RangeInclusive<Sequence>) -> bool,
+    ) {
+        let previous = self.published.as_ref().map(|published| *published.end());
+        if previous == Some(sequence) {
+            return;
+        }
+        let first = self.published.as_ref().map_or(sequence, |published| *published.start());
+        self.published = Some(first..=sequence);
+        for keyspace in self.changed.drain(..) {
+            let counter = if keyspace.is_own() { Some(&mut self.own) } else { self.named.get_mut(&keyspace) };
+            let Some(counter) = counter else { continue };
+            counter.status = Status::Published;
+            counter.since = sequence;
+            // Readers can still pin the previous commit.
+            counter.prune(|commits| Some(*commits.end()) == previous || is_pinned(commits));
+        }
+    }
+
+    /// Forgets a swept namespace. Its count stays if damaged or unreaped keys remain.
+    pub(crate) fn remove(&mut self, keyspace: Keyspace) {
+        if self.live(keyspace) == 0 {
+            self.named.remove(&keyspace);
+        }
+    }
+
+    /// The live keys of a keyspace after the last applied commit.
+    pub(crate) fn live(&self, keyspace: Keyspace) -> u64 {
+        self.counter(keyspace).map_or(0, |counter| counter.count.live)
+    }
+
+    /// The live keys of all keyspaces.
+    pub(crate) fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// The live keys that a view sees in a keyspace, if their number is known.
+    pub(super) fn live_at(
+        &self,
+        keyspace: Keyspace,
+        view: View,
+        next_deadline: Option<Timestamp>,
+    ) -> Option<u64> {
+        let published = self.published.as_ref().filter(|published| published.contains(&view.sequence))?;
+        let Some(counter) = self.counter(keyspace) else { return Some(0) };
+        if counter.status != Status::Written
+            && let Some(live) = counter.validity(*published.end(), next_deadline).live_at(view)
+        {
+            return Some(live);
+        }
+        let at = counter.saved.partition_point(|saved| *saved.commits.end() < view.sequence);
+        counter.saved.get(at)?.live_at(view)
+    }
+
+    /// The current counts, in no order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Keyspace, Count)> {
+        let named = self.named.iter().map(|(keyspace, counter)| (*keyspace, counter.count));
+        named.chain([(Keyspace::OWN, self.own.count)])
+    }
+
+    /// Omits the saved numbers.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        table_bytes(self.named.capacity(), size_of::<(Keyspace, Counter)>())
+    }
+
+    fn counter(&self, keyspace: Keyspace) -> Option<&Counter> {
+        if keyspace.is_own() { Some(&self.own) } else { self.named.get(&keyspace) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::{KeyCounts, Keyspace, Sequence, Step, Timestamp, View};
+    use crate::numbers::LogOffset;
+
+    #[test]
+    fn the_work_of_a_commit_depends_neither_on_other_namespaces_nor_on_snapshots() {
+        const COMMITS: u64 = 10_000;
+        let mut counts = KeyCounts::default();
+        for keyspace in (1..=100_000).filter_map(Keyspace::numbered) {
+            counts.apply(keyspace, Step::Plain(1), None);
+        }
+        counts.publish(Sequence(1), |_| false);
+        let busy = Keyspace::numbered(7).unwrap();
+        let checks = Cell::new(0);
+        for commit in 2..=COMMITS {
+            counts.apply(busy, Step::Plain(1), None);
+            assert_eq!(counts.changed, [busy]);
+            counts.publish(Sequence(commit), |commits| {
+                checks.set(checks.get() + 1);
+                commits.end().0.is_multiple_of(100)
+            });
+        }
+        assert!(checks.get() < 3 * COMMITS, "{checks:?}");
+        assert!(counts.named[&busy].saved.len() <= 400);
+        for commit in (100..=COMMITS).step_by(100) {
+            let view = View { sequence: Sequence(commit), tail: LogOffset(0), time: Timestamp(0) };
+            assert_eq!(counts.live_at(busy, view, None), Some(commit));
+        }
+    }
+}
