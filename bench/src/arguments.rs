@@ -28,6 +28,9 @@ pub(crate) enum Command {
     /// One group of the headline that times pairs of calls
     #[command(hide = true)]
     Pairs(PairsArguments),
+    /// One workload with transactions on one store
+    #[command(hide = true)]
+    Application(ApplicationArguments),
     /// The writer that the headline kills
     #[command(hide = true)]
     Overwrite(OverwriteArguments),
@@ -80,10 +83,14 @@ pub(crate) struct NodeArguments {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("workloads_of_hours").multiple(true).args(["long", "workloads", "sizes", "shapes", "memory_part"]))]
 pub(crate) struct RunArguments {
-    /// Only these groups of the headline: methods, simd-r-drive, exoware, zlayer, engines, snapshots, crash, node,
-    /// etcd, d-engine. In the first four, GROUP/TEXT chooses the rows whose names contain TEXT
+    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, crash, node,
+    /// etcd, d-engine. Only on request: paths, random, tenfold, transactions. In most groups, GROUP/TEXT chooses
+    /// the rows whose names contain TEXT
     #[arg(long, value_delimiter = ',', value_name = "GROUPS", conflicts_with = "workloads_of_hours")]
     pub(crate) rows: Vec<String>,
+    /// The directory tree whose files are the keys of the group `paths`. It must not change during the run
+    #[arg(long, default_value = "/usr", value_name = "DIR")]
+    pub(crate) paths: PathBuf,
     /// Run the long workloads instead of the headline: hours. --workloads, --sizes, --shapes and --memory-part imply it
     #[arg(long)]
     pub(crate) long: bool,
@@ -121,7 +128,7 @@ pub(crate) struct RunArguments {
     /// Keep the other groups or data sets of the last run, which must be of this machine and commit
     #[arg(long)]
     pub(crate) add: bool,
-    /// Write the headline into docs/benchmarks.md and README.md of this repository
+    /// Write the measured groups into the docs and README.md of this repository
     #[arg(long, value_name = "DIR", conflicts_with = "workloads_of_hours")]
     pub(crate) publish: Option<PathBuf>,
     /// The program of bench/d-engine, for the headline
@@ -138,6 +145,21 @@ pub(crate) struct PairsArguments {
     pub(crate) quick: bool,
     pub(crate) group: Group,
     /// Only the rows whose names contain one of these texts
+    pub(crate) only: Vec<String>,
+}
+
+/// Arguments of the process that runs a workload with transactions.
+#[derive(Debug, Args)]
+pub(crate) struct ApplicationArguments {
+    #[arg(long)]
+    pub(crate) directory: PathBuf,
+    #[arg(long)]
+    pub(crate) quick: bool,
+    #[arg(long, default_value = "/usr")]
+    pub(crate) paths: PathBuf,
+    pub(crate) engine: EngineKind,
+    pub(crate) group: Group,
+    /// Only the load, and the rows whose names contain one of these texts
     pub(crate) only: Vec<String>,
 }
 

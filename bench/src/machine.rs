@@ -113,7 +113,7 @@ fn commit() -> String {
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     // `--publish` changes the docs, and the next run must still count as one of the same commit.
-    let changes = git(&["status", "--porcelain", "--untracked-files=no", "--", ":/", ":(top,exclude)docs"]);
+    let changes = git(&["status", "--porcelain", "--untracked-files=no", "--", ":/", ":(top,exclude)*.md"]);
     match (git(&["rev-parse", "--short=12", "HEAD"]), changes) {
         (Some(commit), Some(changes)) => commit + if changes.is_empty() { "" } else { "+" },
         _ => "unknown".to_owned(),

@@ -4,6 +4,7 @@
 //! Invariant: the stores alternate, and must read the same bytes. Only figures of one run are divided.
 #![deny(unsafe_code)]
 
+mod application;
 mod arguments;
 #[cfg(feature = "cluster")]
 mod cluster;
@@ -47,6 +48,7 @@ fn perform(arguments: &Arguments) -> Result<()> {
         Some(Command::ClusterNode(node)) => cluster::serve_node(node),
         #[cfg(feature = "cluster")]
         Some(Command::ClusterBare) => cluster::serve_bare(),
+        Some(Command::Application(run)) => application::perform(run),
         Some(Command::Pairs(pairs)) => headline::run_pairs(pairs),
         Some(Command::Overwrite(overwrite)) => headline::overwrite_until_killed(overwrite),
         None if arguments.run.is_long() => long::perform(&arguments.run),

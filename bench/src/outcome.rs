@@ -3,6 +3,7 @@
 //! Invariant: all engines have the same sums over the bytes that they read, or the run ends.
 
 use std::collections::HashMap;
+use std::io::{self, Write};
 
 pub(crate) use pentad_bench_results::Unit;
 use pentad_bench_results::{Results, Sample};
@@ -24,6 +25,19 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
+    /// Sends it to the parent process.
+    pub(crate) fn print(&self) -> Result<()> {
+        let line = serde_json::to_string(self).map_err(Error::json("the outcome of a stage"))?;
+        let mut output = io::stdout().lock();
+        writeln!(output, "{line}")
+            .and_then(|()| output.flush())
+            .map_err(|error| Error::System { what: "standard output", reason: error.to_string() })
+    }
+
+    pub(crate) fn add(&mut self, sample: Sample) {
+        self.samples.push(sample);
+    }
+
     /// Adds a figure without processor time.
     pub(crate) fn figure(&mut self, workload: &str, row: &str, unit: Unit, value: f64) {
         self.samples.push(Sample::new(workload, row, unit, value));

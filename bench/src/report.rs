@@ -64,29 +64,49 @@ impl Report {
         println!("{}\nThe figures are also in {}: {json}, {markdown}.", text(self), out.display());
     }
 
-    /// The machine, the passes, and the notes of some groups.
-    pub(crate) fn conditions(&self, has_notes_here: impl Fn(&str) -> bool) -> String {
-        let Machine { processor, processors, memory_mib, file_system, kernel, rustc, .. } = &self.machine;
-        let Machine { commit, load_start, load_end, .. } = &self.machine;
+    /// The same run with only some of its groups; `None` if it has none of them.
+    pub(crate) fn only(&self, is_wanted: impl Fn(&str) -> bool) -> Option<Self> {
+        let rows = self.results.rows.iter().filter(|row| is_wanted(&row.group)).cloned().collect();
+        let notes = self.results.notes.iter().filter(|(group, _)| is_wanted(group)).cloned().collect();
+        let results = Results { rows, notes };
+        let is_empty = results.rows.is_empty() && results.notes.is_empty();
+        (!is_empty).then(|| Self { machine: self.machine.clone(), quick: self.quick, results })
+    }
+
+    /// The commit and the passes, which tell this run from others.
+    pub(crate) fn label(&self) -> String {
         let counts = || self.results.rows.iter().map(|row| row.samples.len());
         let passes = match (counts().min().unwrap_or(0), counts().max().unwrap_or(0)) {
             (fewest, most) if fewest == most => most.to_string(),
             (fewest, most) => format!("{fewest} to {most}"),
         };
         let quick = if self.quick { ", **with a tenth of the rows**" } else { "" };
+        format!("Commit {}. Passes: {passes}{quick}.", self.machine.commit)
+    }
+
+    /// [`Self::list_conditions`] as a section.
+    pub(crate) fn conditions(&self, has_notes_here: impl Fn(&str) -> bool) -> String {
+        format!("## The run\n\n{}", self.list_conditions(has_notes_here))
+    }
+
+    /// The machine, the passes, and the notes of some groups.
+    pub(crate) fn list_conditions(&self, has_notes_here: impl Fn(&str) -> bool) -> String {
+        let Machine { processor, processors, memory_mib, file_system, kernel, rustc, .. } = &self.machine;
+        let Machine { load_start, load_end, .. } = &self.machine;
+        let label = self.label();
         format!(
-            "## The run\n\n- {processors} processors ({processor}), {memory_mib} MiB, {file_system}, \
-             Linux {kernel}, {rustc}.\n- Commit {commit}. Passes: {passes}{quick}. \
+            "- {processors} processors ({processor}), {memory_mib} MiB, {file_system}, \
+             Linux {kernel}, {rustc}.\n- {label} \
              Load average at the start: {load_start:.2}, later at most {load_end:.2}.\n{}",
             self.results.list_notes(has_notes_here)
         )
     }
 }
 
-/// Writes `figures` into a page of the documentation.
-pub(crate) fn publish(page: &Path, figures: &str) -> Result<()> {
+/// Writes `figures` into one block of a page of the documentation.
+pub(crate) fn publish(page: &Path, block: &str, figures: &str) -> Result<()> {
     let old = fs::read_to_string(page).map_err(Error::file(page))?;
-    let new = replace_figures(&old, figures)
+    let new = replace_figures(&old, block, figures)
         .map_err(|reason| Error::Usage(format!("{} {reason}", page.display())))?;
     fs::write(page, new).map_err(Error::file(page))?;
     println!("Published in {}.", page.display());

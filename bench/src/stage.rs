@@ -1,11 +1,10 @@
 //! The process of one engine: does one stage and writes its outcome, one line of JSON, to standard output.
 
 use std::fs;
-use std::io::{self, Write};
 
 use crate::arguments::StageArguments;
 use crate::data::{DataSet, Size};
-use crate::engines::{Engine, EngineKind, Fjall, Limit, Lmdb, Pentad, Place, Redb, SimdRDrive};
+use crate::engines::{Engine, EngineKind, Fjall, Limit, Lmdb, Pentad, PentadEngine, Place, Redb, SimdRDrive};
 use crate::error::{Error, Result};
 use crate::measure::MemoryLimit;
 use crate::outcome::Outcome;
@@ -51,6 +50,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
     };
     let outcome = match arguments.engine {
         EngineKind::Pentad => run::<Pentad>(arguments, &place),
+        EngineKind::Engine => run::<PentadEngine>(arguments, &place),
         EngineKind::Limit => run::<Limit>(arguments, &place),
         EngineKind::SimdRDrive => run::<SimdRDrive>(arguments, &place),
         EngineKind::Lmdb => run::<Lmdb>(arguments, &place),
@@ -61,11 +61,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
         #[cfg(not(feature = "rocksdb"))]
         EngineKind::RocksDb => Err(Error::Usage("this program was built without rocksdb".to_owned())),
     }?;
-    let line = serde_json::to_string(&outcome).map_err(Error::json("the outcome of a stage"))?;
-    let mut output = io::stdout().lock();
-    writeln!(output, "{line}")
-        .and_then(|()| output.flush())
-        .map_err(|error| Error::System { what: "standard output", reason: error.to_string() })
+    outcome.print()
 }
 
 fn run<E: Engine>(arguments: &StageArguments, place: &Place) -> Result<Outcome> {
@@ -76,6 +72,7 @@ fn run<E: Engine>(arguments: &StageArguments, place: &Place) -> Result<Outcome> 
 pub(crate) fn settings(kind: EngineKind) -> &'static str {
     match kind {
         EngineKind::Pentad => Pentad::SETTINGS,
+        EngineKind::Engine => PentadEngine::SETTINGS,
         EngineKind::Limit => Limit::SETTINGS,
         EngineKind::SimdRDrive => SimdRDrive::SETTINGS,
         EngineKind::Lmdb => Lmdb::SETTINGS,

@@ -30,7 +30,7 @@ fn main() -> Result {
         [] => measure().map(drop),
         ["--publish"] => {
             let figures = measure()?;
-            let page = replace_figures(&fs::read_to_string(PAGE)?, &figures);
+            let page = replace_figures(&fs::read_to_string(PAGE)?, "", &figures);
             Ok(fs::write(PAGE, page.map_err(|reason| format!("{PAGE} {reason}"))?)?)
         }
         ["calls", directory] => calls::pentad(tempfile::tempdir_in(directory)?.path()),

@@ -1,19 +1,22 @@
 //! Puts figures into a page of the documentation.
 //!
-//! Invariant: a page changes only between its two marks.
+//! Invariant: a page changes only between the two marks of one block.
 
-/// The rest of this line names the command that writes the figures.
+/// The rest of this line names the block and, after a comma, the command that writes its figures.
 const BEGIN: &str = "<!-- figures: begin";
 const END: &str = "<!-- figures: end -->";
 
-/// The page with new figures. An error continues a sentence that begins with the name of the page.
-pub fn replace_figures(page: &str, figures: &str) -> Result<String, String> {
-    let replaced = page.split_once(BEGIN).and_then(|(before, rest)| {
+/// The page with new figures in `block`, whose name may be empty.
+///
+/// An error continues a sentence that begins with the name of the page.
+pub fn replace_figures(page: &str, block: &str, figures: &str) -> Result<String, String> {
+    let begin = if block.is_empty() { format!("{BEGIN},") } else { format!("{BEGIN} {block},") };
+    let replaced = page.split_once(&begin).and_then(|(before, rest)| {
         let (command, rest) = rest.split_once('\n')?;
         let (_, after) = rest.split_once(END)?;
-        Some(format!("{before}{BEGIN}{command}\n\n{}\n\n{END}{after}", figures.trim()))
+        Some(format!("{before}{begin}{command}\n\n{}\n\n{END}{after}", figures.trim()))
     });
-    replaced.ok_or_else(|| format!("lacks the lines `{BEGIN} -->` and `{END}`, in this order"))
+    replaced.ok_or_else(|| format!("lacks the lines `{begin} … -->` and `{END}`, in this order"))
 }
 
 #[cfg(test)]
@@ -23,10 +26,15 @@ mod tests {
     #[test]
     fn only_the_text_between_the_marks_is_replaced() {
         let page = format!("before\n{BEGIN}, by me -->\nold\n{END}\nafter\n");
-        let once = replace_figures(&page, "new\n").unwrap();
+        let once = replace_figures(&page, "", "new\n").unwrap();
         assert_eq!(once, format!("before\n{BEGIN}, by me -->\n\nnew\n\n{END}\nafter\n"));
-        assert_eq!(replace_figures(&once, "new").unwrap(), once);
-        assert!(replace_figures("no marks", "new").is_err());
-        assert!(replace_figures(&format!("{END}\n{BEGIN} -->\n"), "new").is_err());
+        assert_eq!(replace_figures(&once, "", "new").unwrap(), once);
+        let named = |text: &str| text.replace(BEGIN, &format!("{BEGIN} a"));
+        assert_eq!(
+            replace_figures(&(page.clone() + &named(&page)), "a", "new").unwrap(),
+            page + &named(&once)
+        );
+        assert!(replace_figures("no marks", "", "new").is_err());
+        assert!(replace_figures(&format!("{END}\n{BEGIN}, -->\n"), "", "new").is_err());
     }
 }

@@ -64,6 +64,17 @@ impl Keys {
     }
 }
 
+impl<K: AsRef<[u8]>> FromIterator<K> for Keys {
+    fn from_iter<I: IntoIterator<Item = K>>(all: I) -> Self {
+        let mut keys = Self::default();
+        for key in all {
+            keys.bytes.extend_from_slice(key.as_ref());
+            keys.end();
+        }
+        keys
+    }
+}
+
 /// Appends the key with a number; different numbers have different keys.
 fn write_key(shape: Shape, number: u64, to: &mut Vec<u8>) {
     match shape {

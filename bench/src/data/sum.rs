@@ -21,6 +21,12 @@ impl Sum {
         self.0 = self.0.rotate_left(1).wrapping_add(sum);
     }
 
+    #[inline]
+    pub(crate) fn add_row(&mut self, key: &[u8], value: &[u8]) {
+        self.add(key);
+        self.add(value);
+    }
+
     /// Puts the sums of several threads together, in the order of the threads.
     pub(crate) fn join(sums: &[Self]) -> Self {
         Self(sums.iter().fold(0, |whole, sum| whole.rotate_left(7).wrapping_add(sum.0)))

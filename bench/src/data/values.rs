@@ -26,6 +26,12 @@ impl Values {
         Self { pool, length }
     }
 
+    /// One of a thousand values, which stay in the processor's cache like a value that a program has just encoded.
+    #[inline]
+    pub(crate) fn cached(&self, number: usize) -> &[u8] {
+        self.get(number as u64 % 1_021, 0)
+    }
+
     /// The value of an entry after it was overwritten `version` times.
     #[inline]
     pub(crate) fn get(&self, index: u64, version: u64) -> &[u8] {

@@ -6,8 +6,10 @@ use clap::ValueEnum;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ValueEnum)]
 #[value(rename_all = "kebab-case")]
 pub(crate) enum EngineKind {
-    /// This project's.
+    /// This project's, through `pentad-any`.
     Pentad,
+    /// This project's, through `pentad-engine`.
+    Engine,
     /// The hardware limit of the design.
     Limit,
     /// Append-only, memory-mapped, without order.
@@ -28,8 +30,19 @@ const LOCK: &str = include_str!("../../Cargo.lock");
 
 impl EngineKind {
     /// All, in the order of the columns.
-    pub(crate) const ALL: [Self; 7] =
-        [Self::Pentad, Self::Limit, Self::SimdRDrive, Self::Lmdb, Self::Redb, Self::Fjall, Self::RocksDb];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Pentad,
+        Self::Engine,
+        Self::Limit,
+        Self::SimdRDrive,
+        Self::Lmdb,
+        Self::Redb,
+        Self::Fjall,
+        Self::RocksDb,
+    ];
+    /// The stores that run the workloads with transactions.
+    pub(crate) const TRANSACTIONAL: [Self; 5] =
+        [Self::Pentad, Self::Engine, Self::Lmdb, Self::Redb, Self::Fjall];
 
     /// Whether this program was built with it.
     pub(crate) fn is_built_in(self) -> bool {
@@ -40,6 +53,7 @@ impl EngineKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Pentad => "pentad",
+            Self::Engine => "engine",
             Self::Limit => "limit",
             Self::SimdRDrive => "simd-r-drive",
             Self::Lmdb => "lmdb",
@@ -52,7 +66,7 @@ impl EngineKind {
     /// Name and version of the crate that it comes from; `None` for what is part of this repository.
     pub(crate) fn version(self) -> Option<String> {
         let package = match self {
-            Self::Pentad | Self::Limit => return None,
+            Self::Pentad | Self::Engine | Self::Limit => return None,
             Self::Lmdb => "heed",
             other => other.name(),
         };
@@ -79,7 +93,11 @@ mod tests {
     fn every_outside_engine_has_a_version() {
         for kind in EngineKind::ALL {
             let version = kind.version();
-            assert_eq!(version.is_none(), matches!(kind, EngineKind::Pentad | EngineKind::Limit), "{kind:?}");
+            assert_eq!(
+                version.is_none(),
+                matches!(kind, EngineKind::Pentad | EngineKind::Engine | EngineKind::Limit),
+                "{kind:?}"
+            );
             assert!(version.is_none_or(|version| version.split(' ').nth(1).is_some_and(|v| v.contains('.'))));
         }
     }

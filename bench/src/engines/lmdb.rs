@@ -6,7 +6,7 @@
 //! one read transaction; a mixed load takes one for each read. Transactions belong to no thread (`NO_TLS`), heed's
 //! recommendation for programs that move them.
 
-mod environment;
+pub(super) mod environment;
 
 use std::io::Write;
 use std::ops::Bound;

@@ -7,6 +7,7 @@ mod kind;
 mod limit;
 mod lmdb;
 mod pentad;
+mod pentad_engine;
 mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocksdb;
@@ -21,7 +22,9 @@ pub(crate) use kind::EngineKind;
 pub(crate) use kind::rocksdb_library;
 pub(crate) use limit::Limit;
 pub(crate) use lmdb::Lmdb;
+pub(crate) use lmdb::environment::open as open_lmdb;
 pub(crate) use pentad::Pentad;
+pub(crate) use pentad_engine::PentadEngine;
 pub(crate) use redb::Redb;
 #[cfg(feature = "rocksdb")]
 pub(crate) use rocksdb::RocksDb;

@@ -5,7 +5,9 @@
 //! the pages that they replace until then, which is why its file grows in loads and overwrites; its author's benchmark uses
 //! them in the same way. `compact` is not called: it needs the database to itself.
 
-use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition, WriteTransaction};
+use redb::{
+    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
+};
 
 use super::{Direction, Engine, Place, Reader};
 use crate::data::Sum;
@@ -117,7 +119,7 @@ impl Reader for RedbReader {
         sum: &mut Sum,
     ) -> Result<u64> {
         let range = match (from, direction) {
-            (None, _) => self.table.range::<&[u8]>(..),
+            (None, _) => self.table.range(..),
             (Some(key), Direction::Forward) => self.table.range(key..),
             (Some(key), Direction::Backward) => self.table.range(..=key),
         };

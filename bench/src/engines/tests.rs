@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Ability, Direction, Engine, Fjall, Limit, Lmdb, Pentad, Place, Reader, Redb, SimdRDrive};
+use super::{
+    Ability, Direction, Engine, Fjall, Limit, Lmdb, Pentad, PentadEngine, Place, Reader, Redb, SimdRDrive,
+};
 use crate::data::{DataSet, Shape, Size, Sum};
 
 const ROWS: u64 = 500;
@@ -103,7 +105,8 @@ fn check_calls<E: Engine>(plain_calls: bool) {
 #[test]
 fn pentad_answers_as_a_map_does() {
     check::<Pentad>();
-    check_calls::<Pentad>(true);
+    check::<PentadEngine>();
+    check_calls::<PentadEngine>(true);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! The engine beside LMDB, redb, fjall and RocksDB. Each store runs the short workload in a process of its own.
+//! `pentad-any` beside the engine, LMDB, redb, fjall and RocksDB. Each store runs the short workload in a process
+//! of its own.
 //!
 //! Invariant: the order of the stores changes from pass to pass, and all must read the same bytes.
 
@@ -44,7 +45,7 @@ pub(super) fn run(pass: &mut Pass<'_>) -> Result<()> {
             pass.samples.push(heading.sample(name, unit, value, kind.name(), find(kind).map(|it| it.value)));
         }
     }
-    pass.notes.push(Vec::from_iter(kinds.iter().filter_map(|kind| kind.version())).join(", "));
+    pass.note_versions(&kinds);
     for kind in [EngineKind::Lmdb, EngineKind::Redb, EngineKind::Fjall, EngineKind::RocksDb] {
         if !kind.is_built_in() {
             pass.missing(NO_ROCKSDB);

@@ -1,4 +1,4 @@
-//! The headline: about twenty rows that users decide by, in about 13 minutes.
+//! The headline: the rows that users decide by.
 //!
 //! Invariant: a ratio divides two figures of the same pass. A row shows the median and the range of its ratios.
 //!
@@ -8,8 +8,9 @@
 //! | `page` | the tables, and their places in the documentation |
 //! | `pairs`, `calls` | two calls that alternate in one task, and their arguments |
 //! | `methods`, `origins`, `snapshots` | the groups that use such pairs |
-//! | `engines`, `crash` | the groups that start a process for each store |
+//! | `engines`, `application`, `crash` | the groups that start a process for each store |
 
+mod application;
 mod calls;
 mod crash;
 mod engines;

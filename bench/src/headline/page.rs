@@ -2,22 +2,93 @@
 //!
 //! Invariant: a lost row shows as plainly as a won row. Goals appear in the report of a run, and not in the manual.
 
+use std::path::Path;
+
 use pentad_bench_results::{Goal, Results, Row, Sample, digits, grouped, show, table};
 
 use super::session::Group;
-use crate::report::{Layout, Report};
+use crate::error::Result;
+use crate::report::{Layout, Report, publish};
 
-pub(super) const LAYOUT: Layout = Layout {
-    json: "headline.json",
-    markdown: "headline.md",
-    text: |report| missed_goals(&report.results) + &figures(report),
-};
+pub(super) const LAYOUT: Layout = Layout { json: "headline.json", markdown: "headline.md", text };
 
 const HEAD: &str = "row | beside | Pentad | the other | ratio | range";
 const NOT_MEASURED: &str = "not measured";
 
+fn text(report: &Report) -> String {
+    let mut text = missed_goals(&report.results);
+    for (group, part) in embedded_parts(report) {
+        text += &format!("## {}\n\n{}\n", group.name(), embedded_figures(&part));
+    }
+    text + &other_part(report).map(|part| figures(&part)).unwrap_or_default()
+}
+
+/// Replaces the blocks of the documentation for which the run has figures. Each block names its run.
+pub(super) fn publish_measured(report: &Report, root: &Path) -> Result<()> {
+    let readme = root.join("README.md");
+    for (group, part) in embedded_parts(report).filter(|(_, part)| !part.results.rows.is_empty()) {
+        publish(&root.join("docs/benchmarks/embedded.md"), group.name(), &embedded_figures(&part))?;
+        if matches!(group, Group::Engines | Group::Application) {
+            publish(&readme, group.name(), &(embedded_summary(&part.results, group) + &part.label()))?;
+        }
+    }
+    if let Some(part) = other_part(report).filter(|part| !part.results.rows.is_empty()) {
+        publish(&root.join("docs/benchmarks.md"), "", &figures(&part))?;
+        publish(&readme, "", &(summary(&part.results) + &part.label()))?;
+    }
+    Ok(())
+}
+
+fn embedded_parts(report: &Report) -> impl Iterator<Item = (Group, Report)> {
+    Group::EMBEDDED.into_iter().filter_map(|group| Some((group, report.only(|name| name == group.name())?)))
+}
+
+fn other_part(report: &Report) -> Option<Report> {
+    report.only(|name| Group::EMBEDDED.iter().all(|group| group.name() != name))
+}
+
+/// The speeds of one group of embedded stores. Each line has a row for each rival, in the same order.
+fn embedded_lines(results: &Results) -> Vec<Vec<&Row>> {
+    grouped(results.rows.iter().filter(|row| is_speed(row)), |row| &row.first().name)
+}
+
+/// The cells of a line, each after a bar. Omits the rival `skipped`.
+fn rival_cells(line: &[&Row], skipped: &str, cell: impl Fn(&Row) -> String) -> String {
+    let rows = line.iter().filter(|row| !row.first().rival.is_empty() && row.first().rival != skipped);
+    rows.map(|row| format!(" | {}", cell(row))).collect()
+}
+
+/// One group of embedded stores: its speeds, the size of the index, and its run.
+fn embedded_figures(report: &Report) -> String {
+    let ours = |row: &Row| format!("{} | {}", row.first().name, show(row.values().median, row.first().unit));
+    let cell = |row: &Row| match row.ratios().filter(|_| row.samples.len() > 1) {
+        Some(it) => format!("{} ({}–{})", ratio(row), number(it.low), number(it.high)),
+        None => ratio(row),
+    };
+    let lines = embedded_lines(&report.results);
+    let rivals = lines.first().map(|line| rival_cells(line, "", |row| format!("÷ {}", row.first().rival)));
+    let head = format!("row | `pentad-any`{}", rivals.unwrap_or_default());
+    let sizes = report.results.rows.iter().filter(|row| !is_speed(row));
+    table("", &head, lines.iter().map(|line| ours(line[0]) + &rival_cells(line, "", cell)))
+        + &table("", "both indexes | for each key", sizes.map(ours))
+        + &report.list_conditions(|_| true)
+}
+
+/// Only the ratios of a group, beside the stores of other projects.
+fn embedded_summary(results: &Results, group: Group) -> String {
+    let title = |row: &Row| match row.first().rival.as_str() {
+        "lmdb" => format!("LMDB ({})", with_version(results, group, "heed")),
+        "rocksdb" => format!("RocksDB ({})", with_version(results, group, "rocksdb")),
+        package => with_version(results, group, package),
+    };
+    let lines = embedded_lines(results);
+    let rivals = lines.first().map(|line| rival_cells(line, "engine", title));
+    let lines = lines.iter().map(|line| line[0].first().name.clone() + &rival_cells(line, "engine", ratio));
+    table("", &format!("work{}", rivals.unwrap_or_default()), lines)
+}
+
 /// The headline, the costs, the rows behind the headline, and the conditions of the run.
-pub(super) fn figures(report: &Report) -> String {
+fn figures(report: &Report) -> String {
     let (speeds, costs): (Vec<_>, _) =
         report.results.by_heading().into_iter().partition(|it| is_speed(it[0]));
     let headline = speeds.iter().map(|rows| {
@@ -84,20 +155,12 @@ fn number(ratio: f64) -> String {
     if ratio < 0.01 { format!("{ratio:.4}") } else { digits(ratio) }
 }
 
-/// The ratios of speed, one in each cell: a table for the engines, and a table for the other systems.
-pub(super) fn summary(results: &Results) -> String {
+/// The ratios of speed beside the origins of the traits and beside other clusters.
+fn summary(results: &Results) -> String {
     let speeds = |group: Group| {
         let rows = results.rows.iter().filter(|row| row.group == group.name() && is_speed(row));
         grouped(rows, |row| &row.first().heading)
     };
-    let [heed, redb, fjall, rocksdb] =
-        ["heed", "redb", "fjall", "rocksdb"].map(|package| with_version(results, Group::Engines, package));
-    let engines = speeds(Group::Engines).into_iter().map(|rows| {
-        let cells = ["lmdb", "redb", "fjall", "rocksdb"].map(|rival| {
-            rows.iter().find(|row| row.first().rival == rival).map_or(NOT_MEASURED.into(), |row| ratio(row))
-        });
-        format!("{} | {}", rows[0].first().heading, cells.join(" | "))
-    });
     let mut others = Vec::new();
     for (group, package, remark) in [
         (Group::SimdRDrive, "simd-r-drive", ""),
@@ -115,8 +178,7 @@ pub(super) fn summary(results: &Results) -> String {
             others.push(format!("{name} | {} | {}", rows[0].first().heading, ratio(slowest(rows))));
         }
     }
-    table("", &format!("work | LMDB ({heed}) | {redb} | {fjall} | RocksDB ({rocksdb})"), engines)
-        + &table("", "beside | work | ratio", others)
+    table("", "beside | work | ratio", others)
 }
 
 /// `package`, with the version that follows it in the notes of `group`. A saved run keeps its own versions there.
@@ -178,9 +240,9 @@ mod tests {
         results.note("etcd", "3.5.0");
         results.note("d-engine", "**not measured**: no program");
         let expected = "\
-| work | LMDB (heed 0.1.2) | redb 3.4.5-alpha | fjall | RocksDB (rocksdb) |
-| --- | --- | --- | --- | --- |
-| get | **0.50** | 2.00 | not measured | not measured |
+| work | redb 3.4.5-alpha | LMDB (heed 0.1.2) |
+| --- | --- | --- |
+| get | 2.00 | **0.50** |
 
 | beside | work | ratio |
 | --- | --- | --- |
@@ -190,6 +252,9 @@ mod tests {
 | etcd 3.5.0, three nodes | puts | 1.25 |
 |  | reads | 4.00 |
 | d-engine, three nodes |  | not measured |";
-        assert_eq!(summary(&results).trim_end(), expected);
+        let report = Report { results, ..Report::new("/tmp".as_ref()).unwrap() };
+        let (group, engines) = embedded_parts(&report).next().unwrap();
+        let text = embedded_summary(&engines.results, group) + &summary(&report.results);
+        assert_eq!(text.trim_end(), expected);
     }
 }

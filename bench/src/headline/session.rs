@@ -10,11 +10,12 @@ use clap::ValueEnum;
 use pentad_bench_results::Sample;
 
 use super::page::LAYOUT;
-use super::{crash, engines, page};
+use super::{application, crash, engines, page};
 use crate::arguments::RunArguments;
+use crate::engines::EngineKind;
 use crate::error::{Error, Result};
 use crate::passes::{answer, check_space, scratch, this_program};
-use crate::report::{Report, publish};
+use crate::report::Report;
 
 /// The largest store, with its garbage.
 const SPACE_BYTES: u64 = 5 << 30;
@@ -27,6 +28,11 @@ pub(crate) enum Group {
     Exoware,
     Zlayer,
     Engines,
+    Application,
+    Paths,
+    Random,
+    Tenfold,
+    Transactions,
     Snapshots,
     Crash,
     Node,
@@ -35,6 +41,15 @@ pub(crate) enum Group {
 }
 
 impl Group {
+    /// The groups that compare embedded stores. Each has its own table, so each can come from another run.
+    pub(super) const EMBEDDED: [Self; 6] =
+        [Self::Engines, Self::Application, Self::Paths, Self::Random, Self::Tenfold, Self::Transactions];
+
+    /// Whether a run without `--rows` measures it.
+    fn is_default(self) -> bool {
+        !matches!(self, Self::Paths | Self::Random | Self::Tenfold | Self::Transactions)
+    }
+
     /// As it stands on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -43,6 +58,11 @@ impl Group {
             Self::Exoware => "exoware",
             Self::Zlayer => "zlayer",
             Self::Engines => "engines",
+            Self::Application => "application",
+            Self::Paths => "paths",
+            Self::Random => "random",
+            Self::Tenfold => "tenfold",
+            Self::Transactions => "transactions",
             Self::Snapshots => "snapshots",
             Self::Crash => "crash",
             Self::Node => "node",
@@ -70,6 +90,13 @@ impl Pass<'_> {
         self.notes.push(format!("**not measured**: {reason}"));
     }
 
+    pub(super) fn note_versions(&mut self, kinds: &[EngineKind]) {
+        let versions = Vec::from_iter(kinds.iter().filter_map(|kind| kind.version()));
+        if !versions.is_empty() {
+            self.notes.push(versions.join(", "));
+        }
+    }
+
     fn run(&mut self, group: Group, only: &[&str]) -> Result<()> {
         match group {
             Group::Exoware | Group::Zlayer if !cfg!(feature = "origins") => {
@@ -83,6 +110,9 @@ impl Pass<'_> {
                 self.notes.extend(version(group));
             }
             Group::Engines => engines::run(self)?,
+            Group::Application | Group::Paths | Group::Random | Group::Tenfold | Group::Transactions => {
+                application::run(self, group, only)?;
+            }
             Group::Crash => crash::run(self)?,
             #[cfg(feature = "cluster")]
             Group::Node | Group::Etcd | Group::DEngine => crate::cluster::headline(self, group)?,
@@ -98,8 +128,6 @@ impl Pass<'_> {
 fn version(group: Group) -> Option<String> {
     #[cfg(feature = "origins")]
     use pentad_bench_origins as origins;
-
-    use crate::engines::EngineKind;
     match group {
         Group::SimdRDrive => EngineKind::SimdRDrive.version(),
         #[cfg(all(feature = "origins", feature = "rocksdb"))]
@@ -124,7 +152,7 @@ fn chosen(rows: &[String]) -> Result<Vec<(Group, Vec<&str>)>> {
         };
         texts.push(text);
     }
-    groups.retain(|(_, texts)| rows.is_empty() || !texts.is_empty());
+    groups.retain(|(group, texts)| if rows.is_empty() { group.is_default() } else { !texts.is_empty() });
     Ok(groups)
 }
 
@@ -166,8 +194,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     }
     report.print(&out, &LAYOUT);
     if let Some(root) = &arguments.publish {
-        publish(&root.join("docs/benchmarks.md"), &page::figures(&report))?;
-        publish(&root.join("README.md"), &page::summary(&report.results))?;
+        page::publish_measured(&report, root)?;
     }
     match failures {
         0 => Ok(()),
@@ -181,7 +208,7 @@ mod tests {
 
     #[test]
     fn rows_choose_groups_and_an_unknown_group_is_named() {
-        assert_eq!(chosen(&[]).unwrap().len(), 10);
+        assert_eq!(chosen(&[]).unwrap().len(), 11);
         let rows = ["etcd", "methods/read", "methods/set"].map(str::to_owned);
         assert_eq!(chosen(&rows).unwrap(), [(Group::Methods, vec!["read", "set"]), (Group::Etcd, vec![""])]);
         let error = chosen(&["lmdb".to_owned()]).unwrap_err().to_string();

@@ -23,8 +23,9 @@ const FEATURES: &str = "cluster,origins";
 /// What to run. `cargo xtask bench -- --help` has more.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Only these groups of the headline, separated by commas: methods, simd-r-drive, exoware, zlayer, engines,
-    /// snapshots, crash, node, etcd, d-engine
+    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, crash, node,
+    /// etcd, d-engine. Only on request: paths, random, tenfold, transactions. In most groups, GROUP/TEXT chooses
+    /// the rows whose names contain TEXT
     #[arg(long, value_name = "GROUPS")]
     rows: Option<String>,
     /// Run the long workloads instead of the headline: hours. --workloads, --sizes and --shapes imply it
@@ -33,8 +34,8 @@ pub(crate) struct Arguments {
     /// Use a tenth of the entries
     #[arg(long)]
     quick: bool,
-    /// Only these stores, separated by commas: limit, simd-r-drive, lmdb, redb, fjall, rocksdb; Pentad always
-    /// runs
+    /// Only these stores, separated by commas: engine, limit, simd-r-drive, lmdb, redb, fjall, rocksdb;
+    /// pentad-any always runs
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     engines: Vec<String>,
     /// Only these workloads, separated by commas: W1 to W10, mixed, churn, queue, sessions, stream,
@@ -53,7 +54,7 @@ pub(crate) struct Arguments {
     /// The directory for the data during a run [default: target/bench]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Write the headline into docs/benchmarks.md and README.md
+    /// Write the measured groups into the docs and README.md
     #[arg(long)]
     publish: bool,
     /// Run the long workloads of three nodes instead of the headline: minutes

@@ -6,7 +6,7 @@ use std::path::Path;
 use heed::{Env, EnvFlags, EnvOpenOptions, WithoutTls};
 
 /// Opens the environment in `directory` with a map of `map_bytes`; without `durable`, commits are not synced.
-pub(super) fn open(
+pub(crate) fn open(
     directory: &Path,
     map_bytes: usize,
     durable: bool,

@@ -1,0 +1,132 @@
+//! The process that measures one group of rows on one store.
+//!
+//! Invariant: each row reports a sum of the bytes that it has read. A last scan sums the effects of all writes.
+
+use std::fs;
+
+use pentad_bench_results::{Goal, Heading, Sample, Unit};
+
+use super::keys::KeyKind;
+use super::stores::{self, Store, StoreResult};
+use super::{calls, transactions};
+use crate::arguments::ApplicationArguments;
+use crate::data::Sum;
+use crate::error::{During, Error, Result};
+use crate::headline::Group;
+use crate::measure::Meter;
+use crate::outcome::Outcome;
+
+/// The heading of the sizes of Pentad's index.
+pub(crate) const INDEX: &str = "index";
+
+/// Measures a group, and prints its outcome.
+pub(crate) fn perform(arguments: &ApplicationArguments) -> Result<()> {
+    fs::create_dir_all(&arguments.directory).map_err(Error::file(&arguments.directory))?;
+    let divisor = if arguments.quick { 10 } else { 1 };
+    measure(arguments, divisor).during(arguments.engine.name(), arguments.group.name())?.print()
+}
+
+/// Divides all numbers of rows and calls by `divisor`.
+fn measure(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcome> {
+    let group = arguments.group;
+    let store = stores::open(arguments.engine, &arguments.directory, group == Group::Transactions)?;
+    let mut run = Run { store: &*store, arguments, outcome: Outcome::default() };
+    let rows = calls::ROWS / divisor;
+    let calls = calls::CALLS / divisor;
+    match group {
+        Group::Application => calls::run(&mut run, &KeyKind::Parts, rows, calls)?,
+        Group::Paths => calls::run(&mut run, &KeyKind::paths_below(&arguments.paths)?, rows, calls)?,
+        Group::Random => calls::run(&mut run, &KeyKind::Random, rows, calls)?,
+        Group::Tenfold => calls::run(&mut run, &KeyKind::Parts, 10 * rows, calls)?,
+        Group::Transactions => transactions::run(&mut run, transactions::ROWS / divisor)?,
+        _ => return Err("this group has a process of another kind".into()),
+    }
+    let mut sum = Sum::default();
+    store.list(b"", usize::MAX, &mut sum)?;
+    run.outcome.sum(group.name(), "the rows at the end", sum.number());
+    Ok(run.outcome)
+}
+
+/// A store, and its figures so far.
+pub(super) struct Run<'r> {
+    pub(super) store: &'r dyn Store,
+    arguments: &'r ApplicationArguments,
+    outcome: Outcome,
+}
+
+impl Run<'_> {
+    /// Whether `--rows` chooses a row.
+    pub(super) fn is_chosen(&self, Heading(name, _): Heading) -> bool {
+        let only = &self.arguments.only;
+        only.is_empty() || only.iter().any(|text| name.contains(text))
+    }
+
+    /// Measures a row if it is chosen.
+    pub(super) fn row(
+        &mut self,
+        row: Heading,
+        count: u64,
+        work: impl FnOnce(&mut Sum) -> StoreResult,
+    ) -> StoreResult {
+        if self.is_chosen(row) { self.measure(row, count, work) } else { Ok(()) }
+    }
+
+    /// Records the rate of `work`, which has `count` calls or rows. The goal is for the speed beside LMDB.
+    pub(super) fn measure(
+        &mut self,
+        Heading(name, goal): Heading,
+        count: u64,
+        work: impl FnOnce(&mut Sum) -> StoreResult,
+    ) -> StoreResult {
+        let mut sum = Sum::default();
+        let meter = Meter::start()?;
+        work(&mut sum)?;
+        let rate = count as f64 / meter.stop()?.wall.as_secs_f64();
+        let workload = self.arguments.group.name();
+        self.outcome.add(Sample { goal, ..Sample::new(workload, name, Unit::PerSecond, rate) });
+        self.outcome.sum(workload, name, sum.number());
+        Ok(())
+    }
+
+    /// Records a size of the index, divided by the number of keys.
+    pub(super) fn index_size(&mut self, name: &str, bytes: u64, keys: u64) {
+        let sample = Sample::new(INDEX, name, Unit::BytesPerKey, bytes as f64 / keys as f64);
+        self.outcome.add(Sample { goal: Goal::Cost, ..sample });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pentad_bench_results::Results;
+
+    use super::*;
+    use crate::engines::EngineKind;
+    use crate::outcome::Collector;
+
+    #[test]
+    fn all_stores_give_the_same_answers_in_each_row() {
+        for (group, only, rows) in [
+            (Group::Application, "", 11),
+            (Group::Paths, "list", 3),
+            (Group::Random, "append", 2),
+            (Group::Transactions, "", 13),
+        ] {
+            let workloads = [group.name().to_owned()];
+            let mut collector = Collector::new("test", &workloads);
+            for engine in EngineKind::TRANSACTIONAL {
+                let directory = tempfile::tempdir().unwrap();
+                let arguments = ApplicationArguments {
+                    directory: directory.path().to_owned(),
+                    quick: false,
+                    paths: concat!(env!("CARGO_MANIFEST_DIR"), "/src").into(),
+                    engine,
+                    group,
+                    only: vec![only.to_owned()],
+                };
+                let mut results = Results::default();
+                collector.add(&mut results, engine, measure(&arguments, 10_000).unwrap()).unwrap();
+                assert_eq!(results.rows.len(), rows, "{group:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The calls that these workloads need from a store, and an adapter for each store.
+//!
+//! Invariant: an adapter uses the ordinary calls of its store, and adds every byte that it reads to a sum.
+
+mod fjall;
+mod lmdb;
+mod pentad;
+mod redb;
+
+use std::path::Path;
+
+use crate::data::Sum;
+use crate::engines::{Direction, EngineKind};
+
+pub(super) type StoreResult<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// The cache of redb and of fjall, as in redb's benchmark.
+const CACHE_BYTES: u64 = 4 << 30;
+const NO_ROW: &str = "a row is missing";
+
+/// Creates a store. Its commits are synced only if `is_durable`.
+pub(super) fn open(kind: EngineKind, directory: &Path, is_durable: bool) -> StoreResult<Box<dyn Store>> {
+    Ok(match kind {
+        EngineKind::Pentad => Box::new(pentad::open_any(directory, is_durable)?),
+        EngineKind::Engine => Box::new(pentad::open_engine(directory, is_durable)?),
+        EngineKind::Lmdb => Box::new(lmdb::open(directory, is_durable)?),
+        EngineKind::Redb => Box::new(redb::open(directory, is_durable)?),
+        EngineKind::Fjall => Box::new(fjall::open(directory, is_durable)?),
+        _ => return Err("this store has no adapter for transactions".into()),
+    })
+}
+
+pub(super) trait Store: Sync {
+    fn read(&self, work: &mut dyn FnMut(&dyn Snapshot) -> StoreResult) -> StoreResult;
+
+    /// Runs `work` in a transaction, and commits it.
+    fn write(&self, work: &mut dyn FnMut(&mut dyn Transaction) -> StoreResult) -> StoreResult;
+
+    /// Reads the first rows of a prefix.
+    fn list(&self, prefix: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult;
+
+    fn len(&self) -> StoreResult<u64>;
+
+    /// Reads a value that must exist.
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult {
+        self.read(&mut |snapshot| snapshot.get(key, sum))
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> StoreResult {
+        self.write(&mut |transaction| transaction.put(key, value))
+    }
+
+    /// Pentad's engine, for the size of its index.
+    fn engine(&self) -> Option<&pentad_engine::Store> {
+        None
+    }
+}
+
+pub(super) trait Snapshot {
+    /// Reads a value that must exist.
+    fn get(&self, key: &[u8], sum: &mut Sum) -> StoreResult;
+
+    fn range(&self, from: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult;
+}
+
+pub(super) trait Transaction {
+    /// Reads a value if it exists.
+    fn get(&mut self, key: &[u8], sum: &mut Sum) -> StoreResult;
+
+    fn put(&mut self, key: &[u8], value: &[u8]) -> StoreResult;
+
+    fn delete(&mut self, key: &[u8]) -> StoreResult;
+
+    /// Reads the last row of a prefix.
+    fn last(&mut self, prefix: &[u8], sum: &mut Sum) -> StoreResult;
+
+    /// Reads and deletes the outermost row of a prefix. An adapter may keep its key in `position`, and
+    /// continue there in the next call.
+    fn pop(
+        &mut self,
+        prefix: &[u8],
+        direction: Direction,
+        position: &mut Option<Vec<u8>>,
+        sum: &mut Sum,
+    ) -> StoreResult;
+
+    /// Reads all rows, and deletes the first, the third and so on.
+    fn delete_every_second(&mut self, sum: &mut Sum) -> StoreResult;
+}
+
+fn add_rows<B: AsRef<[u8]>, E: std::error::Error + Send + Sync + 'static>(
+    rows: impl Iterator<Item = Result<(B, B), E>>,
+    sum: &mut Sum,
+) -> StoreResult {
+    for row in rows {
+        let (key, value) = row?;
+        sum.add_row(key.as_ref(), value.as_ref());
+    }
+    Ok(())
+}
