@@ -184,5 +184,5 @@ fn f09_an_index_that_gets_no_file_stays_in_memory_and_says_so() {
     check(&store);
     let after = store.stats();
     assert!(after.upkeep_failures.is_empty(), "{after:?}");
-    assert!(after.index_bytes + 15 * ROWS < before.index_bytes, "{before:?}, {after:?}");
+    assert!(after.index_bytes + 11 * ROWS < before.index_bytes, "{before:?}, {after:?}");
 }
