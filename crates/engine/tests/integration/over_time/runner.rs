@@ -17,8 +17,8 @@ const MINUTES: &str = "PENTAD_OVER_TIME_MINUTES";
 const ROUNDS: u64 = 4;
 /// The size of the retained batch log, and of a segment.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// Index memory for the versions in the retained log: about 60 bytes each, for about 10,000 small versions.
-const WINDOW_INDEX_BYTES: u64 = 1 << 20;
+/// Index memory for the versions in the retained log: about 100 bytes each with a deadline, for about 10,000 small versions.
+const WINDOW_INDEX_BYTES: u64 = 7 << 18;
 /// Mostly dead segments that compaction may not have reached yet.
 const SEGMENTS_UNDER_WAY: u64 = 6;
 /// Dead versions that a range may step over however few rows it returns.
