@@ -1,7 +1,9 @@
-//! `Budget`: makes a stream yield now and then.
+//! `Budget`: makes a task yield now and then, on any executor.
 //!
-//! The streams of a directory are always ready. A loop over one would keep all other tasks from its thread.
+//! The streams and reads of a directory are always ready. A loop over them would keep all other tasks from its thread.
 
+use std::cell::RefCell;
+use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use futures_util::{StreamExt as _, stream};
@@ -11,6 +13,8 @@ use crate::view::Items;
 const POLLS_MAX: usize = 512;
 /// This many bytes cost as much as one poll.
 const POLL_BYTES: usize = 2 << 10;
+/// A single read costs as much as this many polls of a stream.
+const READ_POLLS: usize = 4;
 
 #[derive(Debug, Default)]
 pub struct Budget(usize);
@@ -36,6 +40,15 @@ impl Budget {
     pub fn spend_bytes(&mut self, bytes: usize) {
         self.0 += bytes / POLL_BYTES;
     }
+}
+
+/// Charges a single read to the budget of its thread, and yields if that budget is used up.
+pub async fn yield_periodically() {
+    thread_local! {
+        static BUDGET: RefCell<Budget> = const { RefCell::new(Budget(0)) };
+    }
+    BUDGET.with_borrow_mut(|budget| budget.spend_polls(READ_POLLS - 1));
+    poll_fn(|context| BUDGET.with_borrow_mut(|budget| budget.spend(context))).await;
 }
 
 /// The same items, with a yield now and then. `rows_in` counts the rows within an item, such as the changes of a commit.

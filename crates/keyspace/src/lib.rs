@@ -56,12 +56,13 @@ mod range;
 mod transaction;
 mod view;
 mod watch;
-mod yielding;
 
 pub use address::Address;
 pub use batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Staged, Step};
 pub use blocking::{Blocking, ValueReader, wait, wait_for};
 pub use bucket::SharedBucket;
+#[doc(hidden)]
+pub use budget::yield_periodically;
 pub use copies::{carry, copy, transfer};
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use extended::{ExtendedScan, ExtendedStatus, ExtendedStep};
@@ -84,5 +85,3 @@ pub use bytes::Bytes;
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_turns as turns;
-#[doc(hidden)]
-pub use yielding::yield_periodically;

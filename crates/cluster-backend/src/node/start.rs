@@ -72,8 +72,7 @@ impl NodeBuilder {
         directory: Arc<GroupDirectory>,
         me: Arc<LocalNode>,
     ) -> Result<Arc<RaftBackend>> {
-        let (timing, mut limits) = (self.timing, self.limits);
-        let (group, starting, appends) = Default::default();
+        let mut limits = self.limits;
         // A store that compresses writes other bytes than the log has.
         limits.log.one_copy &= self.compression == Compression::None;
         me.peers.get_or_init(|| Arc::clone(&host.peers));
@@ -81,11 +80,11 @@ impl NodeBuilder {
             host,
             me,
             directory,
-            timing,
+            timing: self.timing,
             limits,
-            group,
-            starting,
-            appends,
+            group: Default::default(),
+            starting: Default::default(),
+            appends: Arc::default(),
         }))
     }
 

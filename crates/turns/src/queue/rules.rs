@@ -234,9 +234,9 @@ impl Rules {
     /// Applies the three rules to an entry.
     fn advance(&mut self, number: u64) {
         let entry = self.table.entry(number);
-        let (kind, state, keys) = (entry.kind, entry.state(), Arc::clone(&entry.keys));
+        let keys = Arc::clone(&entry.keys);
         let overtakes = self.overtakers.contains(&number);
-        let (blocker, next) = match (kind, state) {
+        let (blocker, next) = match (entry.kind, entry.state()) {
             (Kind::Write, _) => (self.blocker_of_write(&keys, None, overtakes), State::Offered),
             (Kind::Turn, State::Waiting) => {
                 let earlier = self.table.waiting.find_before(number, &keys, |_| true);
