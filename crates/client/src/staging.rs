@@ -16,6 +16,8 @@ use crate::wire::complete::{
 
 /// The bytes of a piece, and of a part with more than one operation. Other writers wait for one at most.
 pub(crate) const PIECE_BYTES: usize = 2 << 20;
+/// The most operations or conditions of a part. Short ones take far more memory decoded than encoded.
+const PART_ITEMS_MAX: usize = 32_768;
 /// In a write that does not fit into a message, longer values get uploads of their own.
 const INLINE_BYTES_MAX: usize = 8 << 20;
 
@@ -105,7 +107,7 @@ async fn write_staged(
         if !fits(&write) {
             // The leader has to see a fence, and it does not read the parts.
             let conditions = write.take_fences();
-            let steps = write.into_parts().into_iter().map(|part| Step::Part(part.encode_to_vec().into()));
+            let steps = write.into_parts().map(Step::Part);
             write =
                 Write { conditions, ..alone(Kind::StagedWrite(stage(caller, steps, &mut uploads).await?)) };
         }
@@ -213,34 +215,39 @@ async fn stage_values(
 }
 
 impl Write {
-    /// Splits the write into the parts of a staged write, of about 2 MiB each.
+    /// The encoded parts of a staged write, of about 2 MiB each. The iterator builds one at a time.
     #[doc(hidden)]
-    pub fn into_parts(mut self) -> Vec<Self> {
+    pub fn into_parts(mut self) -> impl Iterator<Item = Bytes> + Send {
         let conditions =
             split(std::mem::take(&mut self.conditions), |it| matches!(it.expect, Some(Expect::Within(_))));
         let operations =
             split(std::mem::take(&mut self.operations), |it| matches!(it.kind, Some(Kind::Within(_))));
-        let of_conditions = conditions.into_iter().map(|conditions| Self { conditions, ..self.clone() });
-        of_conditions
-            .chain(operations.into_iter().map(|operations| Self { operations, ..self.clone() }))
-            .collect()
+        let flags = self.clone();
+        conditions
+            .map(move |conditions| Self { conditions, ..flags.clone() })
+            .chain(operations.map(move |operations| Self { operations, ..self.clone() }))
+            .map(|part| part.encode_to_vec().into())
     }
 }
 
 /// Each part begins in the default keyspace, so it repeats the last item that `selects` a namespace.
-fn split<T: Message + Clone>(items: Vec<T>, selects: fn(&T) -> bool) -> Vec<Vec<T>> {
-    let (mut parts, mut bytes, mut selection) = (Vec::<Vec<T>>::new(), 0, None);
-    for item in items {
-        let length = item.encoded_len();
-        if parts.is_empty() || bytes + length > PIECE_BYTES {
-            parts.push(Vec::from_iter(selection.clone()));
-            bytes = 0;
+fn split<T: Message + Clone>(items: Vec<T>, selects: fn(&T) -> bool) -> impl Iterator<Item = Vec<T>> {
+    let mut items = items.into_iter().map(|item| (item.encoded_len(), item)).peekable();
+    let mut selection = None;
+    std::iter::from_fn(move || {
+        items.peek()?;
+        let mut part = Vec::from_iter(selection.clone());
+        let mut bytes = 0;
+        while part.len() < PART_ITEMS_MAX
+            && let Some((length, item)) =
+                items.next_if(|(length, _)| bytes == 0 || bytes + length <= PIECE_BYTES)
+        {
+            if selects(&item) {
+                selection = Some(item.clone());
+            }
+            bytes += length;
+            part.push(item);
         }
-        if selects(&item) {
-            selection = Some(item.clone());
-        }
-        bytes += length;
-        parts.last_mut().expect("pushed above").push(item);
-    }
-    parts
+        Some(part)
+    })
 }

@@ -8,6 +8,8 @@ use pentad_client::MESSAGE_BYTES_MAX;
 
 /// The most arguments in a request.
 const ARGUMENTS_MAX: usize = 1 << 20;
+/// The memory for an argument until its command has committed, beside its bytes.
+const ARGUMENT_BYTES: usize = 384;
 /// The most bytes in the arguments of a request, without framing.
 const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
 /// The most bytes in a line: a length, or an inline command.
@@ -40,7 +42,7 @@ pub(crate) struct Requests {
 impl Requests {
     /// The memory of the unfinished request, including the announced argument.
     pub(crate) fn bytes(&self) -> usize {
-        if self.missing == 0 { 0 } else { self.bytes + self.arguments.capacity() * size_of::<Bytes>() }
+        if self.missing == 0 { 0 } else { self.bytes + self.arguments.len() * ARGUMENT_BYTES }
     }
 
     /// The bytes that the buffer needs for the announced argument.

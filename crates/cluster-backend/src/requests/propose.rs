@@ -20,7 +20,7 @@ use crate::{env, random};
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 /// A write with more operations and conditions is staged. The task that sends the heartbeats also encodes and decodes
 /// the entries, and it passes the parts of a staged write on as plain bytes.
-const ENTRY_ITEMS_MAX: usize = 16_384;
+pub(super) const ENTRY_ITEMS_MAX: usize = 16_384;
 /// The level of staged writes.
 const STAGING: u32 = 1;
 
@@ -72,9 +72,9 @@ async fn append_staged(
     });
     let mut length = 0;
     for part in write.into_parts() {
-        let (offset, part) = (length, part.encode_to_vec());
+        let offset = length;
         length += part.len() as u64;
-        append(group, step(offset, Step::Part(part.into())), None).await.map_err(|error| of_part(&error))?;
+        append(group, step(offset, Step::Part(part)), None).await.map_err(|error| of_part(&error))?;
     }
     let staged = wire::Staged { upload, length, keep: false };
     append(group, alone(operation::Kind::StagedWrite(staged)), request).await

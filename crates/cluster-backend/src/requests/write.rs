@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use pentad_client::wire::complete as wire;
 use pentad_client::wire::complete::{call, command, reply};
@@ -14,8 +15,10 @@ use pentad_server::accounts::off_workers;
 use pentad_server::error::timed_out;
 use pentad_server::peers::{AGAIN, forward};
 use pentad_server::writes::{RequestIds, Turns, check_write, is_long};
+use prost::Message as _;
 use tokio::time::Instant;
 
+use super::propose::ENTRY_ITEMS_MAX;
 use super::turns::NodeTimers;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
@@ -69,9 +72,10 @@ impl Writes {
         if let Some(open) = &open {
             change.request = Some(open.id.clone());
         }
+        let spare = Spare::of(&change);
         let mut is_unknown = false;
         loop {
-            let attempt = env::timeout_at(deadline, self.attempt(&group, &change, deadline)).await;
+            let attempt = env::timeout_at(deadline, self.attempt(&group, change, deadline)).await;
             let error = match attempt {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(error)) => error,
@@ -88,16 +92,17 @@ impl Writes {
                 return Err(if is_unknown { out_of_time() } else { error });
             }
             env::sleep(AGAIN).await;
+            change = spare.restore();
         }
     }
 
-    async fn attempt(&self, group: &Group, change: &Change, deadline: Instant) -> Result<reply::Kind> {
+    async fn attempt(&self, group: &Group, change: Change, deadline: Instant) -> Result<reply::Kind> {
         if group.is_leader() {
-            return self.propose_in_order(group, change.clone(), deadline).await;
+            return self.propose_in_order(group, change, deadline).await;
         }
         let state = group.state();
         match state.leader_hint() {
-            Some(leader) => Box::pin(self.forward(leader, change.clone().into_call(), deadline)).await,
+            Some(leader) => Box::pin(self.forward(leader, change.into_call(), deadline)).await,
             None => Err(no_leader(&state)),
         }
     }
@@ -180,6 +185,35 @@ impl Change {
     }
 }
 
+/// The copy of a change for further attempts.
+struct Spare {
+    change: Change,
+    /// Replaces the write of `change`. Many short operations take a sixth of the memory in this form.
+    encoded_write: Option<Bytes>,
+}
+
+impl Spare {
+    fn of(change: &Change) -> Self {
+        if let command::Kind::Write(write) = &change.kind {
+            let items = write.operations.len() + write.conditions.len();
+            if items > ENTRY_ITEMS_MAX && write.encoded_len() < items * size_of::<wire::Operation>() {
+                let kind = command::Kind::Write(wire::Write::default());
+                let change = Change { kind, request: change.request.clone(), ..*change };
+                return Self { change, encoded_write: Some(write.encode_to_vec().into()) };
+            }
+        }
+        Self { change: change.clone(), encoded_write: None }
+    }
+
+    fn restore(&self) -> Change {
+        let mut change = self.change.clone();
+        if let Some(bytes) = self.encoded_write.clone() {
+            change.kind = command::Kind::Write(wire::Write::decode(bytes).expect("this node encoded it"));
+        }
+        change
+    }
+}
+
 fn no_leader(state: &State) -> Error {
     match &state.stopped {
         Some(why) => {
@@ -189,5 +223,23 @@ fn no_leader(state: &State) -> Error {
             ErrorKind::Unavailable,
             "the cluster has no leader: a majority of its nodes must be running and reach each other",
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f35_a_write_of_many_short_rows_waits_encoded_for_its_next_attempt() {
+        for (value_bytes, is_encoded) in [(1, true), (200, false)] {
+            let put = wire::Put { value: vec![0; value_bytes].into(), ..Default::default() };
+            let operations = vec![wire::operation::Kind::Put(put).into(); ENTRY_ITEMS_MAX + 1];
+            let kind = command::Kind::Write(wire::Write { operations, always: true, ..Default::default() });
+            let change = Change { request: Some(Default::default()), turn: Some(7), ..kind.into() };
+            let spare = Spare::of(&change);
+            assert_eq!(spare.encoded_write.is_some(), is_encoded);
+            assert!(spare.restore().into_call() == change.into_call());
+        }
     }
 }

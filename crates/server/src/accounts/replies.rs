@@ -17,7 +17,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::budget::{ALLOWANCE_BYTES, RECHECK_INTERVAL};
-use super::requests::{LONG_BYTES_MIN, PREFIX_BYTES};
+use super::reader::PREFIX_BYTES;
+use super::requests::LONG_BYTES_MIN;
 use super::{Account, Priority, Reservation, off_workers};
 
 /// Short messages that are ready together share a frame of about this size.

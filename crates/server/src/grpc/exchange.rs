@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::accounts::Reservation;
+use crate::accounts::{Arrival, Reservation};
 use crate::host::spawn;
 
 /// Maximum number of calls in progress on one stream.
@@ -54,7 +54,7 @@ pub(super) trait Handler: Send {
 /// The stream of replies.
 pub(super) type Exchange = ReceiverStream<Result<Replies, Status>>;
 
-type Incoming = BoxStream<'static, Result<(Calls, Reservation), Status>>;
+type Incoming = BoxStream<'static, Result<Arrival, Status>>;
 type Outgoing = mpsc::Sender<Result<Replies, Status>>;
 type Running = FuturesUnordered<BoxFuture<'static, Reply>>;
 
@@ -147,7 +147,7 @@ impl Work {
             let Some(incoming) = &mut self.incoming else { return };
             match incoming.poll_next_unpin(context) {
                 Poll::Pending => return,
-                Poll::Ready(Some(Ok((calls, held)))) => self.take(calls, held),
+                Poll::Ready(Some(Ok(arrival))) => self.take(arrival),
                 Poll::Ready(Some(Err(status))) => self.end(Some(status)),
                 Poll::Ready(None) => self.end(None),
             }
@@ -167,15 +167,23 @@ impl Work {
         }));
     }
 
-    fn take(&mut self, message: Calls, held: Reservation) {
+    fn take(&mut self, Arrival { message, memory }: Arrival) {
         if std::mem::take(&mut self.is_first)
             && let Err(failure) = self.handler.check(&message)
         {
             return self.end(Some(failure.into()));
         }
         self.waiting = message.calls;
+        match memory {
+            Ok(reservation) => self.held = Some(Arc::new(reservation)),
+            Err(failure) => {
+                for Call { number, .. } in self.waiting.extract_if(.., |call| call.kind.is_none()) {
+                    self.finished
+                        .push_back(Reply { number, kind: Some(reply::Kind::Failure(failure.clone())) });
+                }
+            }
+        }
         self.waiting.reverse();
-        self.held = Some(Arc::new(held));
     }
 
     fn end(&mut self, status: Option<Status>) {

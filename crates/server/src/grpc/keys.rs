@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::exchange::{Handler, exchange};
 use super::long_changes::fit_into_messages;
-use crate::accounts::{Extension, Messages, Priority};
+use crate::accounts::{Arrivals, Extension, Priority};
 use crate::error::failure;
 use crate::guest::{Guest, HeldTurns, HeldViews, ViewLimits};
 use crate::limits::Limits;
@@ -277,9 +277,9 @@ impl Keys for KeysService {
         mut request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let handler = self.session(&request);
-        let messages: Messages =
+        let arrivals: Arrivals =
             Extension::take(request.extensions_mut()).expect("the router reads this stream");
-        let replies = exchange(handler, messages.decoded().boxed());
+        let replies = exchange(handler, arrivals.into_stream().boxed());
         Ok(guest_of(&request).account().stream(Priority::Urgent, replies.boxed()))
     }
 }

@@ -25,7 +25,7 @@ use super::cluster::{ADMIN_BYTES_MAX, answer_cluster};
 use super::keys::KeysService;
 use super::maintenance::MaintenanceService;
 use crate::access::Service;
-use crate::accounts::{CONNECTION_WINDOW_BYTES, Extension, Messages, STREAM_WINDOW_BYTES};
+use crate::accounts::{Arrivals, CONNECTION_WINDOW_BYTES, Extension, STREAM_WINDOW_BYTES};
 use crate::error::{Failure, FailureKind, Result, io_failure};
 use crate::host::spawn;
 use crate::transport::{ConnectionInfo, incoming, warn_of_few_descriptors};
@@ -109,7 +109,7 @@ impl Router {
         if head.uri.path() == "/pentad.v1.Keys/Exchange" {
             Extension::put(
                 &mut head.extensions,
-                Messages::new(Arc::clone(account), std::mem::take(&mut body)),
+                Arrivals::new(Arc::clone(account), std::mem::take(&mut body)),
             );
         }
         let refuse =

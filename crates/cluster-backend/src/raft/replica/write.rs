@@ -54,13 +54,15 @@ impl Machine {
             batch.limit_ranges();
         }
         let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
-        let used: BTreeSet<&Bytes> = used.map(|staged| &staged.upload).collect();
+        let used: BTreeSet<Bytes> = used.map(|staged| staged.upload.clone()).collect();
         used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
         let (last, is_extended) = (self.store.sequence().0, is_extended(entry));
         let offsets = match self.is_extended || is_extended {
             true => self.offsets.record(last, write, |name, value| _ = batch.put_system(name, value)),
             false => self.offsets,
         };
+        // The batch has its own operations, and the commit needs the memory.
+        drop(joined);
         let tail = |offsets| is_extended.then_some(Tail { last, offsets });
         self.add_level(entry, &mut batch);
         add_entry(&mut batch, entry, command, request.as_ref(), tail(offsets));

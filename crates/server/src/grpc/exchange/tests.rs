@@ -2,12 +2,16 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
 use futures_util::stream;
-use pentad_client::wire::GetRequest;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use pentad_client::wire::complete::{GetRequest, Write};
 use tokio::time::sleep;
+use tonic::body::Body;
 
 use super::*;
-use crate::accounts::{Account, Accounts};
+use crate::accounts::{Account, Accounts, Arrivals};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MESSAGE: usize = 40 << 20;
@@ -16,7 +20,8 @@ const MESSAGE: usize = 40 << 20;
 struct Delayed(Arc<AtomicUsize>);
 
 impl Handler for Delayed {
-    fn check(&self, _: &Calls) -> Result<(), Failure> {
+    fn check(&self, first: &Calls) -> Result<(), Failure> {
+        assert_eq!(first.cluster_id, "ours");
         Ok(())
     }
 
@@ -32,12 +37,16 @@ impl Handler for Delayed {
 
 /// An open stream that has received `calls`, and the count of its answers.
 fn start(calls: Vec<Call>, account: &Arc<Account>) -> (Exchange, Arc<AtomicUsize>) {
-    let message = Calls { calls, ..Calls::default() };
+    let message = message_of(calls);
     let mut held = account.reservation();
     held.set(message.encoded_len());
-    let incoming = stream::iter([Ok((message, held))]).chain(stream::pending());
+    let incoming = stream::iter([Ok(Arrival { message, memory: Ok(held) })]).chain(stream::pending());
     let answers = Arc::default();
     (exchange(Box::new(Delayed(Arc::clone(&answers))), incoming.boxed()), answers)
+}
+
+fn message_of(calls: Vec<Call>) -> Calls {
+    Calls { calls, cluster_id: "ours".into(), ..Calls::default() }
 }
 
 fn get(number: u64, bytes: usize) -> Call {
@@ -87,6 +96,48 @@ async fn f35_a_call_ends_with_its_stream_and_not_before() {
     drop(replies);
     sleep(SECOND).await;
     assert_eq!(Arc::strong_count(&answers), 1);
+}
+
+/// Regression: a refusal for memory ended the stream after 10 s, so its writes had an unknown outcome. And the budget
+/// counted only the encoded bytes of a write.
+#[tokio::test(start_paused = true)]
+async fn f35_a_full_budget_refuses_single_calls_early_and_their_stream_goes_on() {
+    let accounts = Accounts::new(0, Arc::default());
+    let address = "127.0.0.1:1".parse().unwrap();
+    let [busy, client] = [(); 2].map(|()| accounts.register("test", address, address));
+    let [mut budget, mut overdraft] = [(); 2].map(|()| busy.0.reservation());
+    budget.set(MESSAGE_BYTES_MAX);
+    assert!(overdraft.try_resize(MESSAGE));
+
+    let rows = Write { operations: vec![Default::default(); 1_000], ..Write::default() };
+    let turn = Call { kind: Some(call::Kind::Turn(Default::default())), ..write(1) };
+    let batch = Call { kind: Some(rows.into()), ..write(302) };
+    let mut bytes = Vec::new();
+    for calls in [vec![get(300, 70_000), turn, write(301)], vec![batch], vec![write(2)]] {
+        let message = message_of(calls).encode_to_vec();
+        bytes.push(0);
+        bytes.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
+        bytes.extend(message);
+    }
+    let frames = bytes.chunks(7).map(|chunk| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(chunk))));
+    let body = Body::new(StreamBody::new(stream::iter(Vec::from_iter(frames))));
+    let arrivals = Arrivals::new(Arc::clone(&client.0), body).into_stream();
+    let replies = exchange(Box::new(Delayed(Arc::default())), arrivals.boxed());
+    let replies = replies.map(|message| message.unwrap().replies).concat();
+    let replies = tokio::time::timeout(7 * SECOND, replies).await.unwrap();
+
+    let outcomes = replies.iter().map(|reply| match &reply.kind {
+        Some(reply::Kind::Failure(failure)) => {
+            (reply.number, Some((failure.kind(), failure.outcome_unknown)))
+        }
+        _ => (reply.number, None),
+    });
+    let refused = Some((FailureKind::Overloaded, false));
+    assert_eq!(
+        Vec::from_iter(outcomes),
+        [(300, refused), (301, refused), (302, refused), (1, None), (2, None)]
+    );
+    assert_eq!(client.0.held_bytes(), 0);
 }
 
 #[test]

@@ -1,0 +1,113 @@
+//! Receives the messages of the stream `Exchange` within the budget.
+//!
+//! Invariant: a lack of memory refuses single calls, with a known outcome. Their stream goes on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, stream};
+use pentad_client::wire::complete::Calls;
+use prost::Message as _;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::cost::CALLS;
+use super::reader::Reader;
+use super::requests::{LONG_BYTES_MIN, is_compressed};
+use super::{Account, Reservation, off_workers};
+use crate::error::Failure;
+
+/// Long enough to disconnect stalled clients, and short enough for a second attempt within the default deadline.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+/// After a wait in vain, messages do not wait for this long. They have already aged behind the refused one.
+const DRAIN_TIME: Duration = Duration::from_millis(500);
+/// `Calls.calls`.
+const CALLS_FIELD: u64 = 1;
+/// `Call.view` and `Call.turn`. Short ones always run, because a client does not repeat a release.
+const RELEASING_FIELDS: [u64; 2] = [13, 14];
+
+/// A message of a stream.
+pub(crate) struct Arrival {
+    pub(crate) message: Calls,
+    /// A failure is the answer to all calls without a kind.
+    pub(crate) memory: Result<Reservation, Failure>,
+}
+
+/// The messages of a client that has been admitted.
+pub(crate) struct Arrivals {
+    account: Arc<Account>,
+    reader: Reader,
+    drains_until: Instant,
+    /// How long the current message has waited for memory.
+    waited: Duration,
+}
+
+impl Arrivals {
+    pub(crate) fn new(account: Arc<Account>, body: Body) -> Self {
+        Self { account, reader: Reader::new(body), drains_until: Instant::now(), waited: Duration::ZERO }
+    }
+
+    pub(crate) fn into_stream(self) -> impl Stream<Item = Result<Arrival, Status>> {
+        stream::try_unfold(Box::new(self), |mut arrivals| async move {
+            match arrivals.reader.begin().await? {
+                None => Ok(None),
+                Some(prefix) if is_compressed(&prefix) => {
+                    Err(Status::unimplemented("this stream takes no compressed messages"))
+                }
+                Some(_) => Ok(Some((arrivals.receive().await?, arrivals))),
+            }
+        })
+    }
+
+    async fn receive(&mut self) -> Result<Arrival, Status> {
+        self.waited = Duration::ZERO;
+        let length = self.reader.unread;
+        let mut reservation = self.account.reservation();
+        if let Err(failure) = self.reserve(&mut reservation, length).await {
+            return refuse(&mut self.reader, failure).await;
+        }
+        let mut bytes = Vec::new();
+        reservation.fill(&mut self.reader, &mut bytes).await?;
+        let bytes = Bytes::from(bytes);
+        let cost = length + off_workers(|| length > LONG_BYTES_MIN, async { CALLS.estimate(&bytes) }).await;
+        if let Err(failure) = self.reserve(&mut reservation, cost).await {
+            return refuse(&mut Reader::of_message(bytes), failure).await;
+        }
+        let mut message = off_workers(|| length > LONG_BYTES_MIN, async { decode(bytes) }).await?;
+        let waited_ms = u32::try_from(self.waited.as_millis()).unwrap_or(u32::MAX);
+        for call in message.calls.iter_mut().filter(|call| call.timeout_ms > 0) {
+            call.timeout_ms = call.timeout_ms.saturating_sub(waited_ms).max(1);
+        }
+        Ok(Arrival { message, memory: Ok(reservation) })
+    }
+
+    async fn reserve(&mut self, reservation: &mut Reservation, bytes: usize) -> Result<(), Failure> {
+        if reservation.try_resize(bytes) {
+            return Ok(());
+        }
+        let begun = Instant::now();
+        if begun >= self.drains_until {
+            let deadline = begun + WAIT_MAX.saturating_sub(self.waited);
+            if let Ok(result) = timeout_at(deadline, self.account.reserve_message(reservation, bytes)).await {
+                self.waited += begun.elapsed();
+                return result;
+            }
+            self.drains_until = Instant::now() + DRAIN_TIME;
+        }
+        Err(self.account.refuse_for_memory())
+    }
+}
+
+/// Discards a message, except for the numbers of its calls. With too many calls, the failure ends the stream.
+async fn refuse(reader: &mut Reader, failure: Failure) -> Result<Arrival, Status> {
+    match reader.outline(CALLS_FIELD, &RELEASING_FIELDS).await? {
+        Some(outline) => Ok(Arrival { message: decode(outline.into())?, memory: Err(failure) }),
+        None => Err(failure.into()),
+    }
+}
+
+fn decode(bytes: Bytes) -> Result<Calls, Status> {
+    Calls::decode(bytes).map_err(|error| Status::internal(error.to_string()))
+}
