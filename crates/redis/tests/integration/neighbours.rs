@@ -56,6 +56,8 @@ async fn f35_the_state_of_a_connection_counts_until_it_ends() {
         other.ask(end).await;
         eventually(end, async || total(&mut client, "tot-mem=").await < 1_024).await;
     }
+    other.send_bytes(format!("*1001\r\n{}", "$1\r\nk\r\n".repeat(1_000)).as_bytes()).await;
+    eventually("each argument counts", async || total(&mut client, "tot-mem=").await > 300_000).await;
     served.node.shutdown().await;
 }
 
