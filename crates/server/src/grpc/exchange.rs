@@ -159,7 +159,8 @@ impl Work {
         let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
         let is_turn = matches!(call.kind, Some(call::Kind::Turn(_)));
         let running = if is_write || is_turn { &self.writes } else { &self.reads };
-        let (answer, held) = (self.handler.call(call), self.held.clone());
+        let answer = within_task_budget(self.handler.call(call));
+        let held = self.held.clone();
         running.push(Box::pin(async move {
             let reply = fit_into_message(answer.await, is_write);
             drop(held);
@@ -231,6 +232,18 @@ impl Work {
         let is_over = self.end.is_some() || (self.incoming.is_none() && self.calls() == 0);
         if is_over { Poll::Ready(None) } else { Poll::Pending }
     }
+}
+
+/// Yields if the task has used up Tokio's budget. Tokio itself defers the wake, so `FuturesUnordered` would go on to
+/// poll all other ready calls in vain, again and again.
+fn within_task_budget(mut call: BoxFuture<'static, Reply>) -> impl Future<Output = Reply> {
+    poll_fn(move |context| {
+        if tokio::task::coop::has_budget_remaining() {
+            return call.as_mut().poll(context);
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
 }
 
 fn unread() -> Status {

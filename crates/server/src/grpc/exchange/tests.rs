@@ -157,3 +157,31 @@ fn f24_an_answer_that_no_message_holds_is_a_failure_of_its_call() {
         assert!(failure.message.contains("67108848"), "{failure}");
     }
 }
+
+/// Answers all calls after a second, and counts their polls.
+struct Counting(Arc<AtomicUsize>);
+
+impl Handler for Counting {
+    fn check(&self, _: &Calls) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn call(&self, Call { number, .. }: Call) -> BoxFuture<'static, Reply> {
+        let polls = Arc::clone(&self.0);
+        let mut commit = Box::pin(sleep(SECOND));
+        Box::pin(poll_fn(move |context| {
+            polls.fetch_add(1, Ordering::Relaxed);
+            commit.as_mut().poll(context).map(|()| Reply { number, kind: None })
+        }))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn f35_the_polls_of_a_call_do_not_grow_with_the_backlog() {
+    let message = message_of((0..).take(CALLS_MAX).map(write).collect());
+    let incoming = stream::iter([Ok(Arrival { message, memory: Ok(account().reservation()) })]);
+    let polls = Arc::<AtomicUsize>::default();
+    let replies = exchange(Box::new(Counting(Arc::clone(&polls))), incoming.boxed());
+    assert_eq!(replies.flat_map(|message| stream::iter(message.unwrap().replies)).count().await, CALLS_MAX);
+    assert!(polls.load(Ordering::Relaxed) <= 3 * CALLS_MAX, "{polls:?} polls");
+}
