@@ -88,8 +88,8 @@ pub(super) trait Transaction {
     fn delete_every_second(&mut self, sum: &mut Sum) -> StoreResult;
 }
 
-fn add_rows<B: AsRef<[u8]>, E: std::error::Error + Send + Sync + 'static>(
-    rows: impl Iterator<Item = Result<(B, B), E>>,
+fn add_rows<K: AsRef<[u8]>, V: AsRef<[u8]>, E: std::error::Error + Send + Sync + 'static>(
+    rows: impl Iterator<Item = Result<(K, V), E>>,
     sum: &mut Sum,
 ) -> StoreResult {
     for row in rows {
