@@ -106,8 +106,9 @@ impl FrozenLiveKeys {
 #[derive(Debug, Default)]
 pub(crate) struct Deltas {
     /// The added keys without a deadline minus the removed ones, in the keyspace that changed last. Most
-    /// commits change one keyspace, and so allocate nothing.
-    plain: (Keyspace, i64),
+    /// commits change one keyspace, and so allocate nothing. A sum of zero counts as a change, because the views
+    /// between the commits of a group may differ.
+    plain: Option<(Keyspace, i64)>,
     /// The same for the keyspaces before it, in order.
     earlier: Vec<(Keyspace, i64)>,
     /// The added and removed keys with a deadline, in order.
@@ -130,6 +131,10 @@ impl Deltas {
         before: Option<Version>,
         after: Option<Version>,
     ) {
+        let is_plain = |version: Version| version.kind == VersionKind::Value { deadline: None };
+        if before.is_some_and(is_plain) && after.is_some_and(is_plain) {
+            return;
+        }
         let mut note = |version: Option<Version>, keys, transition| {
             let Some(version) = version else { return };
             match version.kind {
@@ -152,17 +157,14 @@ impl Deltas {
 
     #[inline]
     fn add_plain(&mut self, keyspace: Keyspace, keys: i64) {
-        let (last, sum) = self.plain;
-        if last == keyspace || sum == 0 {
-            self.plain = (keyspace, sum + keys);
-        } else {
-            self.earlier.push(self.plain);
-            self.plain = (keyspace, keys);
+        match &mut self.plain {
+            Some((last, sum)) if *last == keyspace => *sum += keys,
+            other => self.earlier.extend(other.replace((keyspace, keys))),
         }
     }
 
     fn plain(&self) -> impl Iterator<Item = (Keyspace, i64)> {
-        self.earlier.iter().copied().chain([self.plain]).filter(|(_, keys)| *keys != 0)
+        self.earlier.iter().copied().chain(self.plain)
     }
 }
 

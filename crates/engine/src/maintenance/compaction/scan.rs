@@ -66,7 +66,8 @@ fn sort(state: &StoreState, entries: &mut Vec<Kept>) {
     }
     let mut previous: Option<Vec<u8>> = None;
     let Ok(()) = sorter.finish().merge::<Infallible>(
-        |kept| Ok(Some(state.index.show(kept.address, |entry| entry.key.to_vec()).expect(STAYS))),
+        // Only a damaged file of the sorter gives a wrong address, and the caller checks for that.
+        |kept| Ok(state.index.show(kept.address, |entry| entry.key.to_vec())),
         |key, kept| {
             entries.push(Kept { is_same_key: previous.as_deref() == Some(key), ..kept });
             key.clone_into(previous.get_or_insert_default());

@@ -197,6 +197,21 @@ mod tests {
     use crate::env::sim::SimClock;
     use crate::{Batch, Durability, Options, Snapshot, Timestamp};
 
+    /// A reader applies both commits together, and their changes add up to zero.
+    #[test]
+    #[cfg_attr(windows, ignore = "needs a reader beside a writer")]
+    fn a_view_between_a_put_and_its_delete_counts_the_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Options::new().open(dir.path()).unwrap();
+        store.put("base", "").unwrap();
+        let reader = Options::new().open_read_only(dir.path()).unwrap();
+        let _before = reader.snapshot().unwrap();
+        let between = store.put("a", "").unwrap().sequence.unwrap();
+        store.delete("a").unwrap();
+        assert_eq!(reader.len(), 1);
+        assert_eq!(reader.at(between).unwrap().len().unwrap(), 2);
+    }
+
     /// A snapshot once counted its keys with a scan.
     #[test]
     #[cfg_attr(windows, ignore = "needs a reader beside a writer")]

@@ -157,10 +157,12 @@ impl Run {
         records.find(|record| self.pointer(*record).address() == address)
     }
 
-    /// Like [`Self::locate`], but searches only a few records from `first` on.
+    /// Like [`Self::locate`], but searches only a few records around `first`. The next key follows it, and the next
+    /// newer version lies before it.
     #[inline]
     pub(crate) fn locate_near(&self, first: usize, address: Address) -> Option<usize> {
-        (first..self.len()).take(8).find(|record| self.pointer(*record).address() == address)
+        let mut near = (first..self.len()).take(8).chain((0..first).rev().take(4));
+        near.find(|record| self.pointer(*record).address() == address)
     }
 
     /// Changes the address of a record. Only one thread at a time may call this.
