@@ -86,8 +86,10 @@ impl Transaction {
         prefix: Option<Key>,
         reverse: bool,
     ) -> PyResult<Option<Pair<'py>>> {
-        let (row, running) = (self.end_row(py, prefix, reverse)?, self.running()?);
-        Ok(row.inspect(|(key, _)| _ = running.delete(key.as_bytes())))
+        let prefix = prefix.as_ref().map_or(&[][..], AsRef::as_ref);
+        let running = self.running()?;
+        let row = py.detach(|| wait(running.pop_of_prefix(prefix, reverse)))?.map(Row::into_pair);
+        Ok(row.map(|(key, value)| (PyBytes::new(py, &key), PyBytes::new(py, &value))))
     }
 }
 

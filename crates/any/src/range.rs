@@ -6,7 +6,7 @@ mod scans;
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -112,8 +112,7 @@ impl Source {
                 self.poll_any(reverse, context)
             }
             Self::View(scans) => scans.poll_next(reverse, context),
-            Self::Transaction(rows) if reverse => pin!(rows.next_back()).poll(context).map_ok(Row::into_pair),
-            Self::Transaction(rows) => pin!(rows.next()).poll(context).map_ok(Row::into_pair),
+            Self::Transaction(rows) => rows.poll_row(reverse, context).map_ok(Row::into_pair),
             #[cfg(feature = "directory")]
             Self::Engine(rows) if reverse => poll_back(rows),
             #[cfg(feature = "directory")]

@@ -126,23 +126,22 @@ with_blocking!(
 
         /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
         pub async fn first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.first(Scan::new(KeyRange::prefix(prefix))).await?.map(Row::into_pair))
+            Ok(self.0.first_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], from the other end.
         pub async fn last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            let scan = Scan { reverse: true, ..Scan::new(KeyRange::prefix(prefix)) };
-            Ok(self.0.first(scan).await?.map(Row::into_pair))
+            Ok(self.0.first_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], and deletes the row at the commit.
         pub async fn pop_first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.first(prefix).await?.inspect(|(key, _)| _ = self.delete(key)))
+            Ok(self.0.pop_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::last`], and deletes the row at the commit.
         pub async fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.last(prefix).await?.inspect(|(key, _)| _ = self.delete(key)))
+            Ok(self.0.pop_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
         }
     }
 );
@@ -264,7 +263,7 @@ macro_rules! buffered {
                 value: impl AsRef<[u8]>,
                 expiry: impl Into<Expiry>,
             ) -> &mut Self {
-                self$(.$field)+.put(key, Bytes::copy_from_slice(value.as_ref()), expiry.into());
+                self$(.$field)+.put_copy(key.as_ref(), value.as_ref(), expiry.into());
                 self
             }
 

@@ -339,6 +339,12 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         self.files().ok_or_else(refusal)?.compact(observer)
     }
 
+    /// The direct path of transactions, if the store is in this process. A wrapper must not forward this.
+    #[doc(hidden)]
+    fn direct(&self) -> Option<&dyn crate::direct::DirectKeyspace> {
+        None
+    }
+
     /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
     #[doc(hidden)]
     fn implementation(&self) -> Option<&dyn Any> {

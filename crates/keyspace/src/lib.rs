@@ -41,6 +41,8 @@ mod bucket;
 #[doc(hidden)]
 pub mod budget;
 mod copies;
+#[doc(hidden)]
+pub mod direct;
 mod error;
 #[doc(hidden)]
 pub mod expiries;
@@ -82,6 +84,8 @@ pub use watch::{Change, Commit, Event, Watch, WatchFilter, WatchRequest};
 
 pub use async_trait::async_trait;
 pub use bytes::Bytes;
+#[doc(hidden)]
+pub use pentad_draft as draft;
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_turns as turns;

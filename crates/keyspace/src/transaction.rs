@@ -3,19 +3,20 @@
 //! Invariants: a committed transaction has the same effect as if it had run alone at the moment of its commit.
 //! After a failed read, or a commit that failed or was dropped, no commit succeeds.
 
-mod overlay;
+mod commit;
 mod part;
 mod rows;
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use pentad_turns::{Claim, Retries, Span, Watchdog};
+use pentad_draft::{Dependency, End, Value, Write, prefix_span};
+use pentad_turns::{Claim, Cut, KeySet, Retries, Span, Watchdog};
 
-use self::part::{Part, Write};
-use self::rows::Dependency;
+use self::part::{Part, own_value};
 pub use self::rows::Rows;
-use crate::batch::{Batch, Durability, Expiry, Outcome, Step};
+use self::rows::StoredRows;
+use crate::batch::{Durability, Expiry};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::keyspace::{At, Consistency, Keyspace, Turn};
 use crate::range::KeyRange;
@@ -45,8 +46,8 @@ pub struct Transaction {
     /// The first belongs to `keyspace`.
     parts: Vec<Part>,
     selected: usize,
-    /// The keys of `keyspace` that [`Transaction::commit_with`] has added. The next turn covers them.
-    targets: Vec<Span>,
+    /// Keys of the commit that the parts do not have. The next turn covers them.
+    targets: KeySet,
     /// The error of the first failed read.
     failure: Arc<OnceLock<Error>>,
     stage: Stage,
@@ -101,20 +102,29 @@ impl Transaction {
     /// Begins a transaction on a view of `keyspace`. Transactions in several namespaces can share one
     /// [view](View::namespace), and [one commit](Transaction::join).
     pub fn on_view(keyspace: Arc<dyn Keyspace>, view: Arc<dyn View>) -> Self {
-        let parts = vec![Part::new(keyspace.name(), view)];
-        let (selected, targets, failure, durability, retries, turn) = Default::default();
-        let (stage, dependency) = (Stage::Running, Dependency::Whole);
-        Self { keyspace, parts, selected, targets, failure, stage, dependency, durability, retries, turn }
+        Self {
+            parts: vec![Part::new(keyspace.name(), view)],
+            keyspace,
+            selected: 0,
+            targets: KeySet::default(),
+            failure: Arc::default(),
+            stage: Stage::Running,
+            dependency: Dependency::WholeRange,
+            durability: Durability::Default,
+            retries: Retries::default(),
+            turn: None,
+        }
     }
 
     /// Makes the commit depend only on the part of each later range that is read. The next attempts keep this.
     #[must_use]
     pub fn with_partial_ranges(self) -> Self {
-        Self { dependency: Dependency::ReadPart, ..self }
+        Self { dependency: Dependency::PartRead, ..self }
     }
 
     /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::claim) on the keys that
-    /// this attempt has read or written. From the third attempt on, an expiry of these keys is no conflict.
+    /// this attempt has read or written. After the first attempt in a directory, these are only the keys that it
+    /// has read. From the third attempt on, an expiry of these keys is no conflict.
     ///
     /// # Errors
     ///
@@ -131,7 +141,7 @@ impl Transaction {
         drop(turn);
         let lost = retries.lose(|keys, has_whole_ranges| {
             parts.into_iter().for_each(|part| part.add_keys(keys, has_whole_ranges));
-            targets.into_iter().for_each(|span| keys.add(keyspace.name(), span));
+            keys.extend(targets);
         });
         lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
         let turn = match (retries.claim(), watchdog) {
@@ -184,19 +194,24 @@ impl Transaction {
         &self.parts[self.selected]
     }
 
+    #[inline]
+    fn part_mut(&mut self) -> &mut Part {
+        &mut self.parts[self.selected]
+    }
+
     /// Whether the transaction has changed `key`.
     pub fn has_written(&self, key: impl AsRef<[u8]>) -> bool {
-        self.part().write_of(key.as_ref()).is_some()
+        self.part().lock().writes.get(key.as_ref()).is_some()
     }
 
     /// Whether the transaction has changed any key.
     pub fn has_writes(&self) -> bool {
-        self.parts.iter().any(Part::has_writes)
+        self.parts.iter().any(|part| !part.lock().writes.is_empty())
     }
 
     /// The bytes of the values that the commit will write.
     pub fn written_bytes(&self) -> u64 {
-        self.parts.iter().map(|part| part.written_bytes).sum()
+        self.parts.iter().map(|part| part.lock().writes.value_bytes() as u64).sum()
     }
 
     /// The view of the transaction, without its writes. The commit does not depend on reads from it.
@@ -216,12 +231,6 @@ impl Transaction {
         }
     }
 
-    fn check_committable(&self) -> Result<()> {
-        self.check_running()?;
-        let Some(error) = self.failure.get() else { return Ok(()) };
-        Err(error.clone().context("nothing was written, because a read of the transaction failed"))
-    }
-
     /// Records the failure of a read.
     fn checked<T>(&self, read: Result<T>) -> Result<T> {
         read.inspect_err(|error| _ = self.failure.get_or_init(|| error.clone()))
@@ -234,13 +243,22 @@ impl Transaction {
     ///
     /// As [`View::get`].
     pub async fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let (key, part) = (key.as_ref(), self.part());
-        if part.keys.contains_key(key) || part.own_value(key).is_some() {
-            return self.peek(key).await;
-        }
         self.check_running()?;
-        let (value, info) = self.checked(part.view.entry(Lookup::Key(key)).await)?.unzip();
-        self.parts[self.selected].keys.insert(Bytes::copy_from_slice(key), info);
+        let key = key.as_ref();
+        let part = self.part_mut();
+        if let Some(value) = own_value(part.draft(), key) {
+            return Ok(value);
+        }
+        if let Some(view) = part.view.direct() {
+            let value = view.value(key);
+            part.draft().reads.add_key(key);
+            return self.checked(value);
+        }
+        if part.infos.contains_key(key) {
+            return self.checked(self.view().get(Lookup::Key(key)).await);
+        }
+        let (value, info) = self.checked(self.view().entry(Lookup::Key(key)).await)?.unzip();
+        self.part_mut().add_read(Bytes::copy_from_slice(key), info);
         Ok(value)
     }
 
@@ -255,18 +273,13 @@ impl Transaction {
     ) -> Result<Vec<Option<Bytes>>> {
         self.check_running()?;
         let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
-        let part = self.part();
-        let stored = keys.iter().filter(|key| part.own_value(key).is_none());
-        let lookups = Vec::from_iter(stored.map(|key| Lookup::Key(key)));
-        let mut entries = self.checked(part.view.entry_many(&lookups).await)?.into_iter();
-        let part = &mut self.parts[self.selected];
-        Ok(Vec::from_iter(keys.into_iter().map(|key| {
-            part.own_value(&key).unwrap_or_else(|| {
-                let (value, info) = entries.next().flatten().unzip();
-                part.keys.insert(key, info);
-                value
-            })
-        })))
+        let draft = self.part_mut().draft();
+        let written = Vec::from_iter(keys.iter().map(|key| own_value(draft, key)));
+        let others = keys.into_iter().zip(&written).filter_map(|(key, own)| own.is_none().then_some(key));
+        let others = Vec::from_iter(others);
+        let stored = self.part_mut().read_values(others).await;
+        let mut stored = self.checked(stored)?.into_iter();
+        Ok(written.into_iter().map(|own| own.unwrap_or_else(|| stored.next().flatten())).collect())
     }
 
     /// Like [`Transaction::get`], but the commit does not depend on the value.
@@ -276,7 +289,8 @@ impl Transaction {
     /// As [`View::get`].
     pub async fn peek(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.check_running()?;
-        match self.part().own_value(key.as_ref()) {
+        let own = own_value(&mut self.part().lock(), key.as_ref());
+        match own {
             Some(value) => Ok(value),
             None => self.checked(self.view().get(Lookup::Key(key.as_ref())).await),
         }
@@ -290,24 +304,24 @@ impl Transaction {
     pub async fn info(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
         self.check_running()?;
         let key = key.as_ref();
-        let expiry = match self.part().write_of(key) {
+        let expiry = match self.part_mut().draft().writes.get(key) {
             Some(Write::Delete) => return Ok(None),
             Some(Write::Put(value, expiry)) => {
-                return Ok(Some(Pending { stored: None, length: value.len() as u64, expiry: *expiry }));
+                return Ok(Some(Pending { stored: None, length: value.length() as u64, expiry }));
             }
-            Some(Write::SetExpiry(expiry)) => Some(*expiry),
+            Some(Write::SetExpiry(expiry)) => Some(expiry),
             None => None,
         };
-        if !self.part().keys.contains_key(key) {
+        if !self.part().infos.contains_key(key) {
             let info = self.checked(self.view().info(Lookup::Key(key)).await)?;
-            self.parts[self.selected].keys.insert(Bytes::copy_from_slice(key), info);
+            self.part_mut().add_read(Bytes::copy_from_slice(key), info);
         }
         let pending = |info: Info| Pending {
             stored: Some(info),
             length: info.length,
             expiry: expiry.unwrap_or(info.deadline.into()),
         };
-        Ok(self.part().keys[key].map(pending))
+        Ok(self.part().infos[key].map(pending))
     }
 
     /// Like [`Transaction::info`] for each key, with overlapping reads. Later calls of `info` read nothing for them.
@@ -317,13 +331,13 @@ impl Transaction {
     /// As [`View::info`].
     pub async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
         self.check_running()?;
-        let part = self.part();
-        let unread = keys.iter().filter(|key| !part.keys.contains_key(*key) && part.write_of(key).is_none());
+        let part = self.part_mut();
+        let unread = keys
+            .iter()
+            .filter(|key| !part.infos.contains_key(*key) && part.draft().writes.get(key).is_none());
         let unread = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(key)));
-        let lookups = Vec::from_iter(unread.iter().map(|key| Lookup::Key(key)));
-        let infos = self.checked(part.view.info_many(&lookups).await)?;
-        self.parts[self.selected].keys.extend(unread.into_iter().zip(infos));
-        Ok(())
+        let read = part.read_infos(unread).await;
+        self.checked(read)
     }
 
     /// The rows of the view, merged with the transaction's own writes. The commit depends on the whole range,
@@ -344,8 +358,17 @@ impl Transaction {
     }
 
     fn rows_with(&self, scan: Scan, dependency: Dependency) -> Rows {
-        let view = self.check_running().map(|()| Arc::clone(self.view()));
-        Rows::new(view, self.part().ranges(), Arc::clone(&self.failure), scan, dependency)
+        self.rows_of(Cut::span(&scan.range), &scan, dependency)
+    }
+
+    /// The rows of `span`, with the options of `scan`.
+    fn rows_of(&self, span: Span, scan: &Scan, dependency: Dependency) -> Rows {
+        let merge = self.check_running().map(|()| {
+            let mut draft = self.part().lock();
+            let is_short = dependency == Dependency::PartRead || !draft.writes.is_empty();
+            draft.rows(span, dependency, |span| StoredRows::open(self.view(), span, scan, is_short))
+        });
+        Rows { merge, failure: Arc::clone(&self.failure), is_reverse: scan.reverse, rows_left: scan.limit }
     }
 
     /// The first row of a scan. The commit depends only on the keys up to that row.
@@ -354,7 +377,7 @@ impl Transaction {
     ///
     /// As [`View::scan`].
     pub async fn first(&mut self, scan: Scan) -> Result<Option<Row>> {
-        self.rows_with(Scan { limit: 1, ..scan }, Dependency::ReadPart).next().await.transpose()
+        self.rows_with(Scan { limit: 1, ..scan }, Dependency::PartRead).next().await.transpose()
     }
 
     /// Like [`Transaction::first`], and deletes the row at the commit.
@@ -366,15 +389,40 @@ impl Transaction {
         Ok(self.first(scan).await?.inspect(|row| _ = self.delete(&row.key)))
     }
 
+    /// For the front ends: [`Transaction::first`] for a prefix.
+    #[doc(hidden)]
+    pub async fn first_of_prefix(&mut self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
+        let scan = Scan { reverse, limit: 1, ..Scan::new(KeyRange::ALL) };
+        self.rows_of(prefix_span(prefix), &scan, Dependency::PartRead).next().await.transpose()
+    }
+
+    /// For the front ends: [`Transaction::pop`] for a prefix. In a directory, a series of pops shares one range.
+    #[doc(hidden)]
+    pub async fn pop_of_prefix(&mut self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
+        self.check_running()?;
+        if let Some(row) = self.part_mut().pop_directly(prefix, End::of(reverse)) {
+            return self.checked(row);
+        }
+        // Boxed, so that a direct pop does not move a large future.
+        let row = Box::pin(self.first_of_prefix(prefix, reverse)).await?;
+        Ok(row.inspect(|row| _ = self.delete(&row.key)))
+    }
+
+    /// For the front ends: [`Transaction::put`] with a copy of `value`. A short value needs no allocation.
+    #[doc(hidden)]
+    pub fn put_copy(&mut self, key: &[u8], value: &[u8], expiry: Expiry) -> &mut Self {
+        self.write(key, Write::Put(Value::Borrowed(value), expiry))
+    }
+
     /// Stores `value` under `key` at the commit. A time to live begins then.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: Bytes, expiry: Expiry) -> &mut Self {
-        self.write(key.as_ref(), Write::Put(value, expiry))
+        self.write(key.as_ref(), Write::Put(Value::of(&value), expiry))
     }
 
     /// Changes the deadline of `key` at the commit, if the key exists.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        let write = match self.part().own_value(key.as_ref()) {
-            Some(Some(value)) => Write::Put(value, expiry),
+        let write = match own_value(self.part_mut().draft(), key.as_ref()) {
+            Some(Some(value)) => return self.put(key, value, expiry),
             Some(None) => Write::Delete,
             None => Write::SetExpiry(expiry),
         };
@@ -389,7 +437,7 @@ impl Transaction {
     /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this call.
     /// The commit does not depend on them.
     pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
-        self.parts[self.selected].delete_range(range);
+        self.part_mut().draft().delete_range(Cut::span(&range));
         self
     }
 
@@ -404,124 +452,9 @@ impl Transaction {
         self
     }
 
-    fn write(&mut self, key: &[u8], write: Write) -> &mut Self {
-        self.parts[self.selected].write(key, write);
+    fn write(&mut self, key: &[u8], write: Write<'_, Bytes, Expiry>) -> &mut Self {
+        self.part_mut().draft().write(key, write);
         self
-    }
-
-    /// Commits all writes, or none. A transaction without writes has read one view, and needs no commit. If the
-    /// future is dropped, the outcome is unknown.
-    ///
-    /// # Errors
-    ///
-    /// As [`Keyspace::commit`]. [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was
-    /// added to a range that was read. [`Transaction::again`] then begins the next attempt. The error of a read, if
-    /// one has failed. After an error or a dropped future, all reads and commits of this attempt fail.
-    pub async fn commit(&mut self) -> Result<Outcome> {
-        self.commit_with(Batch::new()).await
-    }
-
-    /// Like [`Transaction::commit`], with the steps of `more` after the transaction's own. If one of their
-    /// conditions does not hold, that is a conflict too.
-    ///
-    /// # Errors
-    ///
-    /// As [`Transaction::commit`].
-    pub async fn commit_with(&mut self, more: Batch) -> Result<Outcome> {
-        let Some((batch, _turn)) = self.prepare(more).await? else { return Ok(nothing_written()) };
-        let outcome = self.keyspace.commit(batch).await;
-        self.settle(outcome)
-    }
-
-    /// Like [`Transaction::commit`], with [`Keyspace::commit_blocking`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Transaction::commit`].
-    pub fn commit_blocking(&mut self) -> Result<Outcome> {
-        let Some((batch, _turn)) = crate::wait(self.prepare(Batch::new()))? else {
-            return Ok(nothing_written());
-        };
-        let outcome = self.keyspace.commit_blocking(batch);
-        self.settle(outcome)
-    }
-
-    /// Takes over the reads and writes of a transaction in other namespaces of the same view. Unlike with
-    /// [`Transaction::append_to`], the next turn covers their keys.
-    ///
-    /// # Errors
-    ///
-    /// `other` cannot commit. [`ErrorKind::InvalidInput`] if it has another view, or one of the same namespaces.
-    pub fn join(&mut self, other: Self) -> Result<()> {
-        self.checked(other.check_committable())?;
-        let is_shared = |part: &Part| self.parts.iter().any(|own| own.name == part.name);
-        if other.view().sequence() != self.view().sequence() || other.parts.iter().any(is_shared) {
-            let text = "only transactions in different namespaces of one view can be joined";
-            return self.checked(Err(Error::new(ErrorKind::InvalidInput, text)));
-        }
-        self.parts.extend(other.parts);
-        Ok(())
-    }
-
-    /// Ends the transaction, and adds its conditions and writes to a batch for [`Transaction::commit_with`].
-    /// The batch then has the namespace of this transaction selected.
-    ///
-    /// # Errors
-    ///
-    /// As [`View::count`]. The error of an earlier read or commit.
-    pub async fn append_to(mut self, batch: &mut Batch) -> Result<()> {
-        self.check_committable()?;
-        let mut own = Batch::new();
-        self.add_steps(&mut own, false).await?;
-        batch.in_namespace(self.keyspace.name()).steps.extend(own.steps);
-        Ok(())
-    }
-
-    async fn add_steps(&mut self, batch: &mut Batch, has_lock: bool) -> Result<()> {
-        let (lock, count) = (self.retries.claim().filter(|_| has_lock), self.parts.len());
-        for at in 0..count {
-            self.parts[at].add_steps(batch, lock).await?;
-            if count > 1 {
-                batch.in_namespace(&self.parts[(at + 1) % count].name);
-            }
-        }
-        Ok(())
-    }
-
-    /// The batch of the commit, and its turn. The turn leaves the transaction, so a dropped commit ends it.
-    async fn prepare(&mut self, mut batch: Batch) -> Result<Option<(Batch, Option<Turn>)>> {
-        (batch.durability, batch.turn) = (self.durability, self.turn_id());
-        let (turn, has_lock) = self.turn.take().unzip();
-        self.check_committable()?;
-        if !self.has_writes() && batch.is_empty() {
-            return Ok(None);
-        }
-        self.stage = Stage::Committing;
-        let more = std::mem::take(&mut batch.steps);
-        for step in more.iter().take_while(|step| !matches!(step, Step::InNamespace(_))) {
-            step.written_spans(|span| self.targets.push(span));
-        }
-        if let Err(error) = self.add_steps(&mut batch, has_lock == Some(true)).await {
-            return self.settle(Err(error)).map(|_| None);
-        }
-        batch.steps.extend(more);
-        self.retries.begin_commit();
-        Ok(Some((batch, turn)))
-    }
-
-    fn settle(&mut self, outcome: Result<Outcome>) -> Result<Outcome> {
-        let text = "another commit changed data that the transaction read; nothing was written, run it again";
-        let error = match outcome {
-            Ok(outcome) if outcome.applied => {
-                self.parts.iter_mut().for_each(Part::forget_writes);
-                self.stage = Stage::Running;
-                return Ok(outcome);
-            }
-            Ok(_) => Error::new(ErrorKind::Conflict, text),
-            Err(error) => error,
-        };
-        self.stage = Stage::Failed(error.clone());
-        Err(error)
     }
 }
 
@@ -547,8 +480,4 @@ async fn guarded_turn(
     let granted = watchdog.wait_for(request).await.unwrap_or(Ok(None))?;
     let Some((Turn { id, guard }, is_lock)) = granted else { return Ok(None) };
     Ok(Some((Turn { id, guard: Box::new(watchdog.guard(guard)) }, is_lock)))
-}
-
-fn nothing_written() -> Outcome {
-    Outcome { applied: true, ..Outcome::default() }
 }

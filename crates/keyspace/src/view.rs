@@ -213,6 +213,12 @@ pub trait View: Debug + Send + Sync + 'static {
         None
     }
 
+    /// The direct path of transactions, if the store is in this process. A wrapper must not forward this.
+    #[doc(hidden)]
+    fn direct(&self) -> Option<&dyn crate::direct::DirectView> {
+        None
+    }
+
     /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
     #[doc(hidden)]
     fn implementation(&self) -> Option<&dyn std::any::Any> {

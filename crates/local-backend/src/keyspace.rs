@@ -4,6 +4,7 @@
 //! clock, even if store time is ahead of it.
 
 mod batch;
+mod direct;
 mod files;
 mod view;
 mod watch;
@@ -225,6 +226,10 @@ impl Keyspace for Directory {
     }
 
     fn files(&self) -> Option<&dyn pentad_keyspace::files::Files> {
+        Some(self)
+    }
+
+    fn direct(&self) -> Option<&dyn pentad_keyspace::direct::DirectKeyspace> {
         Some(self)
     }
 

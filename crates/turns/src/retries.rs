@@ -3,7 +3,7 @@
 //! | run | its turn |
 //! | --- | --- |
 //! | 1 | none |
-//! | 2 | the keys of the first run; in the engine only those that it read |
+//! | 2 | the keys of the first run; in a directory only those that it read |
 //! | 3 | also the unread rest of its ranges; the turn is a lock |
 //! | 5, 7, … | no lock, because a stalled write keeps every lock on its keys from being intact |
 //! | 6 | also the keys between those keys, because each run seems to use others |

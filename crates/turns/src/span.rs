@@ -50,13 +50,31 @@ impl Cut {
     }
 
     /// The bounds of a span that is not empty.
-    pub fn bounds(Span { start, end }: Span) -> (Bound<Bytes>, Bound<Bytes>) {
+    pub fn bounds(span: Span) -> (Bound<Bytes>, Bound<Bytes>) {
+        let (start, end) = Self::borrowed_bounds(&span);
+        let (start, end) = (start.map(drop), end.map(drop));
+        (start.map(|()| span.start.key), end.map(|()| span.end.key))
+    }
+
+    /// For the other crates of Pentad: [`Cut::bounds`] with borrowed keys.
+    #[doc(hidden)]
+    pub fn borrowed_bounds(Span { start, end }: &Span) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let bound = |is_open, is_included, key| match (is_open, is_included) {
             (true, _) => Bound::Unbounded,
             (false, true) => Bound::Included(key),
             (false, false) => Bound::Excluded(key),
         };
-        (bound(start == Self::START, !start.is_after, start.key), bound(end.is_end, end.is_after, end.key))
+        (
+            bound(*start == Self::START, !start.is_after, start.key()),
+            bound(end.is_end, end.is_after, end.key()),
+        )
+    }
+
+    /// For the other crates of Pentad: whether `key` follows this cut.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_before(&self, key: &[u8]) -> bool {
+        !self.is_end && (&self.key[..], self.is_after) <= (key, false)
     }
 
     /// Whether the key of this cut is the only one before `end`.

@@ -132,6 +132,16 @@ fn f31_f32_applications_run_on_a_directory() {
     check_store(&pentad_engine::Store::open(directory.path()).unwrap());
 }
 
+/// A probe hides the direct path to the engine.
+#[test]
+fn f32_applications_run_on_a_directory_without_a_probe() {
+    let database = Database::new(Arc::new(Directory::new(pentad_engine::Store::in_memory().unwrap())));
+    for (number, application) in APPLICATIONS.iter().enumerate() {
+        let store = database.namespace(&number.to_string()).unwrap();
+        application(&App { probed: store.clone(), ..App::new(store, None) });
+    }
+}
+
 #[test]
 fn f31_f32_applications_run_on_a_member_of_a_shared_store() {
     let directory = tempfile::tempdir().unwrap();

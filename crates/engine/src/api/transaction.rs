@@ -13,27 +13,25 @@ mod commit;
 mod retry;
 mod rows;
 mod scope;
-mod span_set;
-#[cfg(test)]
-mod tests;
-mod writes;
 
 use std::collections::HashMap;
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 
 use bytes::Bytes;
+use pentad_draft::{Dependency, End, Memory, Value, Write, prefix_span};
+use pentad_turns::{Cut, Span};
 
-use self::rows::Dependency;
 pub use self::rows::Rows;
 use self::scope::Scope;
 use super::store::Store;
+use crate::env::advise_large;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::keyspace::{Bounds, Keyspace, bounds_of, prefix_bounds};
-use crate::index::Direction;
+use crate::format::keyspace::Keyspace;
+use crate::format::limits::BATCH_BYTES_MAX;
 use crate::numbers::Sequence;
 use crate::options::Durability;
 use crate::read::snapshot::Snapshot;
-use crate::write::batch::{Expiry, Payload, StoreKeyspace};
+use crate::write::batch::{Expiry, Payload, PayloadSource, StoreKeyspace};
 
 /// A running transaction; see [`Store::transaction`].
 ///
@@ -80,6 +78,11 @@ impl Store {
 }
 
 impl Transaction {
+    /// For `pentad-local-backend`. The commit finds repeated keys, so the buffer keeps them up to the size of a batch.
+    #[doc(hidden)]
+    #[expect(clippy::cast_possible_truncation, reason = "the limit fits into 32 bits")]
+    pub const MEMORY: Memory = Memory { unhashed_bytes_max: BATCH_BYTES_MAX as usize, advise: advise_large };
+
     fn begin(store: &Store, dependency: Dependency) -> Result<Self> {
         let state = store.state();
         let last_namespace = state.namespaces.last();
@@ -146,7 +149,7 @@ impl Transaction {
                 self.store.path().display()
             );
             self.scopes.push(Scope::new(Snapshot { pinned: handle.pinned() }));
-            self.scope().reports.fail(Error::new(ErrorKind::InvalidInput, text));
+            self.scope().failure.0.get_or_init(|| Error::new(ErrorKind::InvalidInput, text));
         }
         self
     }
@@ -178,21 +181,21 @@ impl Transaction {
     /// [`Store::transaction`] it depends on the whole range, however many rows are taken: it fails if any of its
     /// keys was written or added.
     pub fn range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> Rows {
-        self.rows(bounds_of(&bounds))
+        self.rows(Cut::span(&bounds))
     }
 
     /// All rows; see [`Transaction::range`].
     pub fn iter(&mut self) -> Rows {
-        self.rows((Bound::Unbounded, Bound::Unbounded))
+        self.rows(Cut::START..Cut::END)
     }
 
     /// The rows whose keys start with `prefix`; see [`Transaction::range`].
     pub fn prefix(&mut self, prefix: impl AsRef<[u8]>) -> Rows {
-        self.rows(prefix_bounds(prefix.as_ref()))
+        self.rows(prefix_span(prefix.as_ref()))
     }
 
-    fn rows(&mut self, bounds: Bounds) -> Rows {
-        self.scopes[self.selected].rows(bounds, self.dependency)
+    fn rows(&mut self, span: Span) -> Rows {
+        self.scopes[self.selected].rows(span, self.dependency)
     }
 
     /// The first row whose key starts with `prefix`. The commit depends on no key after that row.
@@ -201,7 +204,7 @@ impl Transaction {
     ///
     /// As [`Transaction::get`].
     pub fn first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        self.scope().rows(prefix_bounds(prefix.as_ref()), Dependency::PartRead).next().transpose()
+        self.scope().rows(prefix_span(prefix.as_ref()), Dependency::PartRead).next().transpose()
     }
 
     /// The last row whose key starts with `prefix`. The commit depends on no key before that row.
@@ -210,7 +213,7 @@ impl Transaction {
     ///
     /// As [`Transaction::get`].
     pub fn last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        self.scope().rows(prefix_bounds(prefix.as_ref()), Dependency::PartRead).next_back().transpose()
+        self.scope().rows(prefix_span(prefix.as_ref()), Dependency::PartRead).next_back().transpose()
     }
 
     /// Deletes and returns the row of [`Transaction::first`].
@@ -219,7 +222,7 @@ impl Transaction {
     ///
     /// As [`Transaction::get`].
     pub fn pop_first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        self.scope().pop(prefix.as_ref(), Direction::Forward)
+        self.scope().pop(prefix.as_ref(), End::Front)
     }
 
     /// Deletes and returns the row of [`Transaction::last`].
@@ -228,7 +231,7 @@ impl Transaction {
     ///
     /// As [`Transaction::get`].
     pub fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-        self.scope().pop(prefix.as_ref(), Direction::Backward)
+        self.scope().pop(prefix.as_ref(), End::Back)
     }
 
     /// Stores `value` under `key` when the transaction commits, and clears a deadline that the key had.
@@ -244,26 +247,33 @@ impl Transaction {
         value: impl Into<Payload<'v>>,
         expiry: impl Into<Expiry>,
     ) -> &mut Self {
-        self.scope().write(key.as_ref(), Some((value.into(), expiry.into())));
+        let payload = value.into();
+        let value = match &payload.0 {
+            PayloadSource::Borrowed(bytes) => Value::Borrowed(bytes),
+            PayloadSource::Bytes(bytes) => Value::of(bytes),
+            _ => Value::Held(payload.into_owned()),
+        };
+        self.scope().draft.write(key.as_ref(), Write::Put(value, expiry.into()));
         self
     }
 
     /// Deletes `key`, if it exists, when the transaction commits.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.scope().write(key.as_ref(), None);
+        self.scope().draft.write(key.as_ref(), Write::Delete);
         self
     }
 
     /// Deletes every key in `bounds` that exists at the commit, except those that the transaction puts later. The
     /// call reads nothing, so it causes no conflict. [`Batch::delete_range`](crate::Batch::delete_range) has the cost.
     pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
-        self.scope().delete_range(bounds_of(&bounds));
+        self.scope().draft.delete_range(Cut::span(&bounds));
         self
     }
 
     /// Deletes every key that starts with `prefix`; see [`Transaction::delete_range`].
     pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
-        self.delete_range(prefix_bounds(prefix.as_ref()))
+        self.scope().draft.delete_range(prefix_span(prefix.as_ref()));
+        self
     }
 
     /// The durability of the commit instead of the store's default.

@@ -25,7 +25,7 @@ pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
 pub(crate) use fs::memory_disk::{DIRECTORY as MEMORY_DIRECTORY, MemoryDisk};
 pub(crate) use fs::poisoning_disk::PoisoningDisk;
 pub use memory::allocator::give_back_freed_memory;
-pub(crate) use memory::large_vec::{large_vec, reserve_large};
+pub(crate) use memory::large_vec::{advise_large, large_vec, reserve_large};
 pub(crate) use memory::limit::memory_limit;
 pub use memory::mapping::{Map, WeakMap};
 pub(crate) use memory::mapping::{StoreMap, WeakStoreMap, zeroed_words};

@@ -80,6 +80,12 @@ impl<E: Entries> Index<E> {
         count
     }
 
+    /// `false` if no newest version of the keyspace has a deadline after `since` and up to `now`.
+    pub(crate) fn may_have_expired(&self, keyspace: Keyspace, since: Timestamp, now: Timestamp) -> bool {
+        let live_keys = self.live_keys();
+        live_keys.counts.has_reaped_after(keyspace, since) || live_keys.is_due(now)
+    }
+
     /// Reaps one slice of keys. Returns their number.
     fn reap_slice(&self, now: Timestamp) -> usize {
         let reaped = self.live_keys().reap(now, SLICE);

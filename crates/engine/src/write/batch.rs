@@ -25,8 +25,8 @@ pub(crate) use self::operation::{
     Condition, Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue,
 };
 pub use self::payload::Payload;
-pub(crate) use self::reads::{RangeCondition, Reads};
-pub(crate) use self::writes::Write;
+pub(crate) use self::payload::PayloadSource;
+pub(crate) use self::reads::{RangeCondition, Validation, bounds_of_span};
 
 /// When an entry expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub struct Batch {
     /// Whether the caller wants the previous values.
     pub(crate) previous: bool,
     /// The reads of a transaction, which must still hold at the commit.
-    pub(crate) reads: Option<Arc<[Reads]>>,
+    pub(crate) reads: Vec<Validation>,
     /// Whether it is known that no two operations touch the same key.
     pub(crate) has_distinct_keys: bool,
     /// A delete is a conflict if its key has expired since this view. It would write no tombstone, so two
@@ -289,10 +289,10 @@ impl Batch {
     }
 
     /// Makes the batch fail unless the reads of a transaction still hold.
-    pub(crate) fn require_unchanged(&mut self, reads: Arc<[Reads]>) -> &mut Self {
+    pub(crate) fn require_unchanged(&mut self, reads: Validation) -> &mut Self {
         self.contents.summary.reads_state = true;
-        self.contents.summary.condition_bytes += reads.iter().map(Reads::bytes).sum::<u64>();
-        self.reads = Some(reads);
+        self.contents.summary.condition_bytes += reads.bytes();
+        self.reads.push(reads);
         self
     }
 

@@ -18,7 +18,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span};
+use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span, StoreKeyspace};
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::{Overlay, PendingKey};
 use super::stream::StagedStream;
@@ -167,9 +167,9 @@ impl<'g> Evaluation<'g> {
                 return Ok(Plan::default());
             }
         }
-        for reads in batch.reads.as_deref().unwrap_or_default() {
-            self.enter(batch, Some(reads.place), &[])?;
-            if !self.is_unchanged(reads) {
+        for reads in &batch.reads {
+            self.enter(batch, Some(StoreKeyspace::of(&reads.snapshot)), &[])?;
+            if !self.is_unchanged(reads) || (reads.is_expiry_a_conflict && self.has_expired(reads)) {
                 return Ok(Plan::default());
             }
         }

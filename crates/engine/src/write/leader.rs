@@ -89,7 +89,7 @@ impl Leader<Job, JobResult> for Committer {
     fn is_quick(&self, job: &Job) -> bool {
         let Job::Commit(batch) = job else { return false };
         let summary = &batch.contents.summary;
-        let scans = summary.has_ranges || batch.reads.is_some();
+        let scans = summary.has_ranges || batch.reads.iter().any(|reads| !reads.ranges.is_empty());
         let adds_files = summary.has_stream || summary.has_shared;
         // A declined job is evaluated again, and the caller's function must not run twice for that.
         !self.waits_for_disk(job)

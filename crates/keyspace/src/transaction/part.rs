@@ -1,194 +1,192 @@
-//! `Part`: the reads and the writes of a transaction in one namespace, and their steps in its commit.
+//! `Part`: the draft of a transaction in one namespace, and its steps in a commit with conditions.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_turns::{Claim, Cut, FENCE, KeySet, Span, merge};
+use pentad_draft::{End, Memory, Value, Write};
+use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
 
-use super::overlay::{Overlay, Spans};
-use super::rows::{RangeRead, Ranges, lock};
-use crate::batch::{Batch, Content, Expect, Expiry, Step};
+use super::rows::StoredRows;
+use crate::batch::{Batch, Expect, Expiry, Step};
+use crate::direct::NamespaceDraft;
 use crate::error::{ErrorKind, Result};
 use crate::range::KeyRange;
-use crate::view::{Info, Lookup, READS_AT_ONCE, SHORT_BYTES_MAX, Scan, View};
+use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, View};
 
-#[derive(Clone, Debug)]
-pub(super) enum Write {
-    Put(Bytes, Expiry),
-    SetExpiry(Expiry),
-    Delete,
-}
+/// A server counts only the last write of each key against its limits, so the others must go soon.
+const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {} };
 
-impl Write {
-    fn bytes(&self) -> u64 {
-        if let Self::Put(value, _) = self { value.len() as u64 } else { 0 }
-    }
-
-    /// The value after the write, if the write decides it.
-    fn value(&self) -> Option<Option<Bytes>> {
-        match self {
-            Self::Put(value, _) => Some(Some(value.clone())),
-            Self::Delete => Some(None),
-            Self::SetExpiry(_) => None,
-        }
-    }
-}
+pub(super) type Draft = pentad_draft::Draft<Bytes, Expiry, StoredRows>;
 
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) name: String,
     pub(super) view: Arc<dyn View>,
-    /// The keys that the commit depends on.
-    pub(super) keys: BTreeMap<Bytes, Option<Info>>,
-    /// It exists from the first range on.
-    ranges: OnceLock<Arc<Mutex<Ranges>>>,
-    /// Each write has the rank of the first change to its key, so that the commit lists them in that order.
-    writes: BTreeMap<Bytes, (usize, Write)>,
-    last_rank: usize,
-    /// The ranges that the commit deletes before its writes.
-    deleted: Spans,
-    pub(super) written_bytes: u64,
+    /// A read indexes the newest writes, and some reads have only a shared reference.
+    draft: Mutex<Draft>,
+    /// Metadata that the view has returned. A condition on such a key needs no further read.
+    pub(super) infos: HashMap<Bytes, Option<Info>>,
+}
+
+/// The value of `key`, if a write of the transaction decides it.
+pub(super) fn own_value(draft: &mut Draft, key: &[u8]) -> Option<Option<Bytes>> {
+    match draft.writes.get(key)? {
+        Write::Put(value, _) => Some(value.to_bytes()),
+        Write::Delete => Some(None),
+        Write::SetExpiry(_) => None,
+    }
 }
 
 impl Part {
     pub(super) fn new(name: &str, view: Arc<dyn View>) -> Self {
-        let (keys, ranges, writes, last_rank, deleted, written_bytes) = Default::default();
-        Self { name: name.to_owned(), view, keys, ranges, writes, last_rank, deleted, written_bytes }
+        let draft = Draft::new(view.direct().map_or(MEMORY, |view| view.memory()));
+        Self { name: name.to_owned(), view, draft: Mutex::new(draft), infos: HashMap::new() }
     }
 
-    pub(super) fn has_writes(&self) -> bool {
-        !(self.writes.is_empty() && self.deleted.is_empty())
+    #[inline]
+    pub(super) fn draft(&mut self) -> &mut Draft {
+        self.draft.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn write_of(&self, key: &[u8]) -> Option<&Write> {
-        let in_range = || self.deleted.holding(key).map(|_| &Write::Delete);
-        self.writes.get(key).map(|(_, write)| write).or_else(in_range)
+    pub(super) fn lock(&self) -> MutexGuard<'_, Draft> {
+        self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn own_value(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.write_of(key)?.value()
+    /// Makes the commit depend on a key with this metadata.
+    pub(super) fn add_read(&mut self, key: Bytes, info: Option<Info>) {
+        self.draft().reads.add_key(&key);
+        self.infos.insert(key, info);
     }
 
-    pub(super) fn ranges(&self) -> Arc<Mutex<Ranges>> {
-        Arc::clone(self.ranges.get_or_init(|| {
-            let mut overlay = Overlay { hidden: self.deleted.clone(), ..Overlay::default() };
-            let values = self.writes.iter().filter_map(|(key, (_, write))| Some((key, write.value()?)));
-            values.for_each(|(key, value)| overlay.write(key, value));
-            Arc::new(Mutex::new(Ranges { overlay, reads: Vec::new() }))
-        }))
+    /// Reads the metadata of `keys`, and makes the commit depend on them.
+    pub(super) async fn read_infos(&mut self, keys: Vec<Bytes>) -> Result<()> {
+        let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
+        let infos = self.view.info_many(&lookups).await?;
+        keys.into_iter().zip(infos).for_each(|(key, info)| self.add_read(key, info));
+        Ok(())
     }
 
-    pub(super) fn write(&mut self, key: &[u8], write: Write) {
-        let key = Bytes::copy_from_slice(key);
-        if let Some(ranges) = self.ranges.get()
-            && let Some(value) = write.value()
-        {
-            lock(ranges).overlay.write(&key, value);
+    /// Reads the stored values of `keys`, and makes the commit depend on them.
+    pub(super) async fn read_values(&mut self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>> {
+        let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
+        if self.view.direct().is_some() {
+            keys.iter().for_each(|key| self.draft().reads.add_key(key));
+            return self.view.get_many(&lookups).await;
         }
-        self.last_rank += 1;
-        self.written_bytes += write.bytes();
-        let (_, slot) = self.writes.entry(key).or_insert((self.last_rank, Write::Delete));
-        self.written_bytes -= std::mem::replace(slot, write).bytes();
+        let entries = self.view.entry_many(&lookups).await?;
+        let values = keys.into_iter().zip(entries).map(|(key, entry)| {
+            let (value, info) = entry.unzip();
+            self.add_read(key, info);
+            value
+        });
+        Ok(values.collect())
     }
 
-    pub(super) fn delete_range(&mut self, range: KeyRange) {
-        let span = Cut::span(&range);
-        if span.is_empty() {
-            return;
-        }
-        let mut ranges = self.ranges.get().map(|ranges| lock(ranges));
-        for (key, (_, write)) in self.writes.extract_if(range, |_, _| true) {
-            self.written_bytes -= write.bytes();
-            ranges.iter_mut().for_each(|ranges| ranges.overlay.write(&key, None));
-        }
-        ranges.iter_mut().for_each(|ranges| ranges.overlay.hidden.insert(span.clone()));
-        self.deleted.insert(span);
-    }
-
-    /// Forgets the writes that are committed.
-    pub(super) fn forget_writes(&mut self) {
-        (self.writes, self.deleted, self.written_bytes) = Default::default();
-        if let Some(ranges) = self.ranges.get() {
-            lock(ranges).overlay = Overlay::default();
-        }
-    }
-
-    /// The ranges that the commit depends on, or else the whole ones that were asked for.
-    fn read_spans(&self, is_whole: bool) -> Vec<Span> {
-        let (Some(ranges), mut spans) = (self.ranges.get(), Vec::new()) else { return Vec::new() };
-        for RangeRead { whole, unread } in &lock(ranges).reads {
-            match unread.clone().filter(|_| !is_whole) {
-                Some(unread) => {
-                    spans.extend([whole.start.clone()..unread.start, unread.end..whole.end.clone()])
-                }
-                None => spans.push(whole.clone()),
-            }
-        }
-        merge(&mut spans);
-        spans
+    /// Pops a row, if the view has a direct path.
+    #[inline]
+    pub(super) fn pop_directly(&mut self, prefix: &[u8], end: End) -> Option<Result<Option<Row>>> {
+        let view = self.view.direct()?;
+        let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
+        Some(draft.pop(prefix, end, |span| StoredRows::Direct(view.range(span))).transpose())
     }
 
     /// Adds the keys that the next turn needs.
     pub(super) fn add_keys(&self, set: &mut KeySet, has_whole_ranges: bool) {
-        let keys = self.keys.keys().chain(self.writes.keys()).cloned().map(Cut::around);
-        let spans = keys.chain(self.read_spans(has_whole_ranges)).chain(self.deleted.iter());
-        spans.for_each(|span| set.add(&self.name, span));
+        let draft = self.lock();
+        draft
+            .reads
+            .spans(has_whole_ranges)
+            .chain(draft.writes.spans())
+            .for_each(|span| set.add(&self.name, span));
+    }
+
+    /// Gives the writes away, for a direct commit.
+    pub(super) fn take_draft(&mut self) -> NamespaceDraft<'_> {
+        let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
+        NamespaceDraft { view: &*self.view, writes: draft.take_writes(), reads: &draft.reads }
     }
 
     /// Adds the conditions and the writes. An expiry would fail a condition. So a fence replaces the conditions on
     /// keys with deadlines, as far as `lock` covers them.
     pub(super) async fn add_steps(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
-        let is_locked = |span: &Span| lock.is_some_and(|lock| lock.covers(&self.name, span));
+        let fenced = self.add_key_conditions(batch, lock).await?;
+        self.add_range_conditions(batch, lock).await?;
+        batch.steps.extend(fenced.map(fence));
+        let writes = &mut self.draft().writes;
+        for span in writes.deleted_ranges() {
+            batch.delete_range(KeyRange::of(span));
+        }
+        for (key, write) in writes.last_writes().iter() {
+            match write {
+                Write::Put(Value::Borrowed(value), expiry) => batch.put_expiring(key, value, expiry),
+                Write::Put(Value::Held(value), expiry) => batch.put_content(key, value, expiry),
+                Write::SetExpiry(expiry) => batch.set_expiry(key, expiry),
+                Write::Delete => batch.delete(key),
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns a key that needs a fence.
+    async fn add_key_conditions(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<Option<Bytes>> {
+        let keys = Vec::from_iter(self.draft().reads.keys().iter().map(|key| batch.copy(key)));
+        let unknown = Vec::from_iter(keys.iter().filter(|key| !self.infos.contains_key(*key)).cloned());
+        if !unknown.is_empty() {
+            self.read_infos(unknown).await?;
+        }
         let mut fenced = None;
-        for (key, info) in &self.keys {
+        for key in keys {
+            let info = self.infos[&key];
             if let Some(Info { deadline: Some(_), length, .. }) = info
-                && is_locked(&Cut::around(key.clone()))
+                && lock.is_some_and(|lock| lock.covers(&self.name, &Cut::around(key.clone())))
             {
-                // A new deadline has no effect on an expired key, so the commit puts the value again.
-                if let Some((_, write)) = self.writes.get_mut(key).filter(|_| *length <= SHORT_BYTES_MAX)
-                    && let Write::SetExpiry(expiry) = *write
-                {
-                    match self.view.get(Lookup::Key(key)).await {
-                        // A token that only writes keeps its condition.
-                        Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
-                        value => value?.into_iter().for_each(|value| *write = Write::Put(value, expiry)),
-                    }
+                if length <= SHORT_BYTES_MAX {
+                    self.renew_by_put(&key).await?;
                 }
-                if !matches!(self.writes.get(key), Some((_, Write::SetExpiry(_)))) {
-                    fenced = Some(key.clone());
+                if !matches!(self.draft().writes.get(&key), Some(Write::SetExpiry(_))) {
+                    fenced = Some(key);
                     continue;
                 }
             }
             let expect = info.map_or(Expect::Absent, |info| Expect::Unmodified(info.sequence));
-            batch.push(Step::When { key: key.clone(), expect });
+            batch.push(Step::When { key, expect });
         }
-        let spans = self.read_spans(false);
-        if !spans.is_empty() {
-            let renews = |span: &Span| {
-                self.writes
-                    .range(KeyRange::of(span.clone()))
-                    .any(|(_, (_, write))| matches!(write, Write::SetExpiry(_)))
-            };
-            let conditions = stream::iter(spans)
-                .map(|span| condition(&*self.view, is_locked(&span) && !renews(&span), span));
-            batch.steps.extend(conditions.buffered(READS_AT_ONCE).boxed().try_collect::<Vec<_>>().await?);
+        Ok(fenced)
+    }
+
+    /// A new deadline has no effect on an expired key, so the commit puts the value again.
+    async fn renew_by_put(&mut self, key: &[u8]) -> Result<()> {
+        let Some(Write::SetExpiry(expiry)) = self.draft().writes.get(key) else { return Ok(()) };
+        match self.view.get(Lookup::Key(key)).await {
+            Ok(Some(value)) => self.draft().write(key, Write::Put(Value::Held(value), expiry)),
+            Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error),
+            // A token that only writes keeps its condition.
+            _ => {}
         }
-        batch.steps.extend(fenced.map(fence));
-        batch.steps.extend(self.deleted.iter().map(|span| Step::DeleteRange { range: KeyRange::of(span) }));
-        let mut writes =
-            Vec::from_iter(self.writes.iter_mut().map(|(key, (rank, write))| (*rank, key, write)));
-        writes.sort_unstable_by_key(|(rank, ..)| *rank);
-        // The keys stay for the next turn.
-        batch.steps.extend(writes.into_iter().map(|(_, key, write)| {
-            match (key.clone(), std::mem::replace(write, Write::Delete)) {
-                (key, Write::Put(value, expiry)) => Step::Put { key, value: Content::Bytes(value), expiry },
-                (key, Write::SetExpiry(expiry)) => Step::SetExpiry { key, expiry },
-                (key, Write::Delete) => Step::Delete { key },
-            }
-        }));
         Ok(())
+    }
+
+    async fn add_range_conditions(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
+        let spans = self.draft().reads.ranges();
+        if spans.is_empty() {
+            return Ok(());
+        }
+        let renewed = self.renewed_keys();
+        let is_locked = |span: &Span| {
+            lock.is_some_and(|lock| lock.covers(&self.name, span))
+                && renewed.range(KeyRange::of(span.clone())).next().is_none()
+        };
+        let conditions = stream::iter(spans).map(|span| condition(&*self.view, is_locked(&span), span));
+        batch.steps.extend(conditions.buffered(READS_AT_ONCE).boxed().try_collect::<Vec<_>>().await?);
+        Ok(())
+    }
+
+    fn renewed_keys(&mut self) -> BTreeSet<Bytes> {
+        let writes = self.draft().writes.last_writes().iter();
+        let renewals = writes.filter(|(_, write)| matches!(write, Write::SetExpiry(_)));
+        renewals.map(|(key, _)| Bytes::copy_from_slice(key)).collect()
     }
 }
 

@@ -1,219 +1,167 @@
-//! `Rows`: a range of a transaction, which merges the stored rows with its own writes.
+//! `Rows`: a range of a transaction, and the stored rows that it merges with its own writes.
 //!
-//! Invariants: the transaction knows of a row or an error before the caller gets it. A dropped future loses no row.
+//! Invariants: the transaction knows of an error before the caller gets it. A dropped future loses no row.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::future::poll_fn;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use pentad_draft::{End, Merge, Source};
 use pentad_turns::{Cut, Span};
 
-use super::overlay::Overlay;
+use crate::direct::DirectRows;
 use crate::error::{Error, Result};
 use crate::range::KeyRange;
-use crate::view::{Items, Row, Scan, View};
+use crate::view::{Items, Row, Scan, Values, View};
 
 /// A range that is often left early asks for this many rows, and then for this many times more.
 const FIRST_ROWS: usize = 16;
-/// After this many rows of one deleted span, a new seek is cheaper than further rows.
-const SKIPPED_MAX: usize = 16;
-
-/// The state that a transaction shares with its ranges in one namespace.
-#[derive(Debug)]
-pub(super) struct Ranges {
-    pub(super) overlay: Overlay,
-    pub(super) reads: Vec<RangeRead>,
-}
-
-pub(super) fn lock(ranges: &Mutex<Ranges>) -> MutexGuard<'_, Ranges> {
-    ranges.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-#[derive(Debug)]
-pub(super) struct RangeRead {
-    pub(super) whole: Span,
-    /// The commit does not depend on these keys.
-    pub(super) unread: Option<Span>,
-}
-
-/// The keys of a range on which the commit depends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dependency {
-    None,
-    ReadPart,
-    Whole,
-}
 
 /// The rows of a range from both ends, as the transaction saw them when the range began.
 ///
 /// An error is the last item, and the transaction cannot commit after it.
+#[derive(Debug)]
 pub struct Rows {
     /// An error if the transaction has ended.
-    view: Result<Arc<dyn View>>,
-    overlay: Overlay,
-    ranges: Arc<Mutex<Ranges>>,
-    failure: Arc<OnceLock<Error>>,
-    /// The position in [`Ranges::reads`], if the commit depends on the part that was read.
-    read: Option<usize>,
-    /// Its limit counts down.
-    scan: Scan,
-    /// The keys that neither end has passed.
-    rest: Span,
-    /// The ascending and the descending one.
-    cursors: [Cursor; 2],
-}
-
-/// The stored rows in one direction.
-struct Cursor {
-    /// The keys that the cursor has not fetched.
-    rest: Span,
-    /// The open scan, and the number of rows up to its limit.
-    rows: Option<(Items<Row>, usize)>,
-    next_limit: usize,
-    /// A row that is not deleted, and not yet returned.
-    next: Option<Row>,
-    /// It is kept here, so that a dropped future loses no progress.
-    search: Option<Search>,
-}
-
-/// The search for the next row that is not deleted.
-struct Search {
-    /// The rest of the cursor when the search began.
-    gap: Span,
-    /// The last deleted span that the search has met, and how many of its rows.
-    deleted: Option<Span>,
-    skipped: usize,
-}
-
-/// The end of `span` at which a listing begins.
-fn near(span: &mut Span, reverse: bool) -> &mut Cut {
-    if reverse { &mut span.end } else { &mut span.start }
-}
-
-/// The cut that a listing reaches when it has passed `span`.
-fn far(span: Span, reverse: bool) -> Cut {
-    if reverse { span.start } else { span.end }
+    pub(super) merge: Result<Merge<StoredRows>>,
+    pub(super) failure: Arc<OnceLock<Error>>,
+    pub(super) is_reverse: bool,
+    pub(super) rows_left: usize,
 }
 
 impl Rows {
-    pub(super) fn new(
-        view: Result<Arc<dyn View>>,
-        ranges: Arc<Mutex<Ranges>>,
-        failure: Arc<OnceLock<Error>>,
-        scan: Scan,
-        dependency: Dependency,
-    ) -> Self {
-        let (rest, mut shared) = (Cut::span(&scan.range), lock(&ranges));
-        let read = (dependency == Dependency::ReadPart).then_some(shared.reads.len());
-        if dependency != Dependency::None {
-            shared.reads.push(RangeRead { whole: rest.clone(), unread: read.map(|_| rest.clone()) });
-        }
-        let overlay = shared.overlay.clone();
-        drop(shared);
-        let is_short = read.is_some() || !overlay.hidden.is_empty();
-        let next_limit = if is_short { scan.limit.min(FIRST_ROWS) } else { scan.limit };
-        let cursors =
-            [(); 2].map(|()| Cursor { rest: rest.clone(), rows: None, next_limit, next: None, search: None });
-        Self { view, overlay, ranges, failure, read, scan, rest, cursors }
-    }
-
     /// The next row in the direction of the scan.
     pub async fn next(&mut self) -> Option<Result<Row>> {
-        self.next_from(self.scan.reverse).await
+        poll_fn(|context| self.poll_row(false, context)).await
     }
 
     /// The next row from the other end.
     pub async fn next_back(&mut self) -> Option<Result<Row>> {
-        self.next_from(!self.scan.reverse).await
+        poll_fn(|context| self.poll_row(true, context)).await
     }
 
-    pub(super) fn into_items(self) -> Items<Row> {
-        stream::unfold(self, async |mut rows| Some((rows.next().await?, rows))).fuse().boxed()
+    pub(super) fn into_items(mut self) -> Items<Row> {
+        stream::poll_fn(move |context| self.poll_row(false, context)).boxed()
     }
 
-    async fn next_from(&mut self, reverse: bool) -> Option<Result<Row>> {
-        if self.scan.limit == 0 || self.rest.is_empty() {
-            return None;
+    /// For `pentad-any`: [`Rows::next`] or [`Rows::next_back`] without a future.
+    #[doc(hidden)]
+    #[inline]
+    pub fn poll_row(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
+        if self.rows_left == 0 {
+            return Poll::Ready(None);
         }
-        if let Err(error) = self.fetch(reverse).await {
-            self.failure.get_or_init(|| error.clone());
-            self.scan.limit = 0;
-            return Some(Err(error));
-        }
-        let row = self.take_nearest(reverse);
-        let passed = row.as_ref().map_or_else(|| self.rest.clone(), |row| Cut::around(row.key.clone()));
-        *near(&mut self.rest, reverse) = far(passed, reverse);
-        self.scan.limit -= 1;
-        if let Some(read) = self.read {
-            lock(&self.ranges).reads[read].unread = Some(self.rest.clone());
-        }
-        row.map(Ok)
-    }
-
-    /// The nearer of the fetched row and the next own put. The put replaces a row with its key.
-    fn take_nearest(&mut self, reverse: bool) -> Option<Row> {
-        let rest = KeyRange::of(self.rest.clone());
-        let stored = &mut self.cursors[usize::from(reverse)].next;
-        stored.take_if(|row| !rest.holds(&row.key));
-        let mut puts = self.overlay.puts.range::<Bytes, _>(rest);
-        let Some((key, value)) = (if reverse { puts.next_back() } else { puts.next() }) else {
-            return stored.take();
+        let item = match &mut self.merge {
+            Ok(merge) => ready!(merge.poll_next(End::of(is_back != self.is_reverse), context)),
+            Err(error) => Some(Err(error.clone())),
         };
-        stored.take_if(|row| row.key == key);
-        let own = || Some(Row { key: key.clone(), value: Some(value.clone()), deadline: None });
-        stored.take_if(|row| (row.key < key) != reverse).or_else(own)
-    }
-
-    /// Moves a cursor to its next stored row that the transaction has not deleted.
-    async fn fetch(&mut self, reverse: bool) -> Result<()> {
-        let (cursor, hidden) = (&mut self.cursors[usize::from(reverse)], &self.overlay.hidden);
-        let view = self.view.as_ref().map_err(Error::clone)?;
-        let begin = || Search { gap: cursor.rest.clone(), deleted: None, skipped: 0 };
-        let Search { deleted, skipped, .. } = cursor.search.get_or_insert_with(begin);
-        while cursor.next.is_none() {
-            if cursor.rows.is_none()
-                && let Some(span) = hidden.at(near(&mut cursor.rest, reverse))
-            {
-                *near(&mut cursor.rest, reverse) = far(span.clone(), reverse);
-                *deleted = Some(span);
-            }
-            if cursor.rest.is_empty() {
-                break;
-            }
-            let (rows, left) = cursor.rows.get_or_insert_with(|| {
-                let (range, limit) = (KeyRange::of(cursor.rest.clone()), cursor.next_limit);
-                cursor.next_limit = limit.saturating_mul(FIRST_ROWS);
-                (view.scan(Scan { range, reverse, limit, ..self.scan }), limit)
-            });
-            let Some(row) = rows.next().await else {
-                (cursor.rest, cursor.rows) = (Cut::END..Cut::START, None);
-                break;
-            };
-            let row = row?;
-            *left -= 1;
-            *near(&mut cursor.rest, reverse) = far(Cut::around(row.key.clone()), reverse);
-            match hidden.holding(&row.key) {
-                None => cursor.next = Some(row),
-                span if span == *deleted => *skipped += 1,
-                span => (*deleted, *skipped) = (span, 0),
-            }
-            if *left == 0 || *skipped == SKIPPED_MAX {
-                (cursor.rows, *skipped) = (None, 0);
-            }
+        self.rows_left = if matches!(item, Some(Ok(_))) { self.rows_left - 1 } else { 0 };
+        if let Some(Err(error)) = &item {
+            self.failure.get_or_init(|| error.clone());
         }
-        if let Some(Search { mut gap, deleted: Some(_), .. }) = cursor.search.take() {
-            if let Some(row) = &cursor.next {
-                *near(&mut gap, !reverse) = far(Cut::around(row.key.clone()), !reverse);
-            }
-            lock(&self.ranges).overlay.hidden.insert(gap);
-        }
-        Ok(())
+        Poll::Ready(item)
     }
 }
 
-impl fmt::Debug for Rows {
+pub(super) enum StoredRows {
+    Direct(Box<dyn DirectRows>),
+    Scans(Box<Scans>),
+}
+
+/// The rows of a view, by one scan from each end.
+pub(super) struct Scans {
+    view: Arc<dyn View>,
+    values: Values,
+    deadlines: bool,
+    /// The keys that neither end has passed.
+    rest: Span,
+    /// The open scan of each end, and the number of rows up to its limit.
+    open: [Option<(Items<Row>, usize)>; 2],
+    next_limits: [usize; 2],
+}
+
+impl StoredRows {
+    /// The rows of `span`, with the options of `scan`. A short range begins with few rows.
+    pub(super) fn open(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
+        let Scan { values, deadlines, limit, .. } = *scan;
+        if let Some(view) = view.direct().filter(|_| values != Values::None && !deadlines) {
+            return Self::Direct(view.range(span));
+        }
+        Self::Scans(Box::new(Scans {
+            view: Arc::clone(view),
+            values,
+            deadlines,
+            rest: span.clone(),
+            open: [None, None],
+            next_limits: [if is_short { limit.min(FIRST_ROWS) } else { limit }; 2],
+        }))
+    }
+}
+
+impl Source for StoredRows {
+    type Row = Row;
+    type Error = Error;
+
+    #[inline]
+    fn key(row: &Row) -> &Bytes {
+        &row.key
+    }
+
+    fn own_row(key: Bytes, value: Option<Bytes>) -> Result<Row> {
+        Ok(Row { key, value, deadline: None })
+    }
+
+    #[inline]
+    fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
+        match self {
+            Self::Direct(rows) => Poll::Ready(rows.next_from(end)),
+            Self::Scans(scans) => scans.poll_row(end, context),
+        }
+    }
+
+    fn seek_past(&mut self, gap: &Span, end: End) {
+        match self {
+            Self::Direct(rows) => rows.seek_past(gap, end),
+            Self::Scans(scans) => {
+                end.pass(&mut scans.rest, gap.clone());
+                scans.open[end as usize] = None;
+            }
+        }
+    }
+}
+
+impl Scans {
+    fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
+        if self.rest.is_empty() {
+            return Poll::Ready(None);
+        }
+        let Self { values, deadlines, .. } = *self;
+        let (rows, rows_left) = self.open[end as usize].get_or_insert_with(|| {
+            let limit = self.next_limits[end as usize];
+            self.next_limits[end as usize] = limit.saturating_mul(FIRST_ROWS);
+            let range = KeyRange::of(self.rest.clone());
+            (self.view.scan(Scan { range, reverse: end == End::Back, values, deadlines, limit }), limit)
+        });
+        let is_unread = |row: &Row| self.rest.start.is_before(&row.key) && !self.rest.end.is_before(&row.key);
+        let Some(row) = ready!(rows.poll_next_unpin(context)).transpose()?.filter(is_unread) else {
+            self.rest = Cut::END..Cut::START;
+            self.open = [None, None];
+            return Poll::Ready(None);
+        };
+        *rows_left -= 1;
+        if *rows_left == 0 {
+            self.open[end as usize] = None;
+        }
+        end.pass(&mut self.rest, Cut::around(row.key.clone()));
+        Poll::Ready(Some(Ok(row)))
+    }
+}
+
+impl fmt::Debug for StoredRows {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rows").field("rest", &self.rest).finish_non_exhaustive()
+        f.debug_struct("StoredRows").finish_non_exhaustive()
     }
 }

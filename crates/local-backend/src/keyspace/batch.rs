@@ -25,11 +25,7 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
         _ => 0,
     });
     let mut made = engine::Batch::with_capacity(batch.steps.len(), copied.sum());
-    let expiry_of = |expiry| match expiry {
-        Expiry::Never => engine::Expiry::Never,
-        Expiry::After(time) => engine::Expiry::After(time),
-        Expiry::At(deadline) => engine::Expiry::At(store.to_store_time(Timestamp(deadline))),
-    };
+    let expiry_of = |expiry| expiry_of(store, expiry);
     for step in batch.steps {
         match step {
             Step::InNamespace(name) => {
@@ -61,12 +57,27 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
     if let Some(keys) = batch.keys_max {
         made.limit_keys(keys);
     }
-    match batch.durability {
-        Durability::Default => &mut made,
-        Durability::Durable => made.durability(engine::Durability::Disk),
-        Durability::Deferred => made.durability(engine::Durability::Os),
-    };
+    if let Some(durability) = durability_of(batch.durability) {
+        made.durability(durability);
+    }
     Ok(made)
+}
+
+pub(super) fn durability_of(durability: Durability) -> Option<engine::Durability> {
+    match durability {
+        Durability::Default => None,
+        Durability::Durable => Some(engine::Durability::Disk),
+        Durability::Deferred => Some(engine::Durability::Os),
+    }
+}
+
+#[inline]
+pub(super) fn expiry_of(store: &Store, expiry: Expiry) -> engine::Expiry {
+    match expiry {
+        Expiry::Never => engine::Expiry::Never,
+        Expiry::After(time) => engine::Expiry::After(time),
+        Expiry::At(deadline) => engine::Expiry::At(store.to_store_time(Timestamp(deadline))),
+    }
 }
 
 fn absent(store: &Store, name: &str) -> Error {

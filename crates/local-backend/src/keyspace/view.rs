@@ -149,6 +149,10 @@ impl View for DirectoryView {
         Some(Arc::new(Self(self.0.later(Timestamp(store_time)))))
     }
 
+    fn direct(&self) -> Option<&dyn pentad_keyspace::direct::DirectView> {
+        Some(self)
+    }
+
     fn implementation(&self) -> Option<&dyn std::any::Any> {
         Some(self)
     }

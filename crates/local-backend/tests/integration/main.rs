@@ -9,3 +9,4 @@ mod moving;
 mod non_blocking;
 mod requests;
 mod stores;
+mod transactions;

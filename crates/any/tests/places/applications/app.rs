@@ -95,7 +95,7 @@ impl App {
             let work = &work;
             (0..threads).for_each(|thread| _ = scope.spawn(move || work(thread)));
         });
-        if self.engine.is_none() {
+        if self.engine.is_none() && self.probed.keyspace().direct().is_none() {
             let (rows, runs) = (self.counters.rows.load(Relaxed), self.runs.load(Relaxed));
             assert!(rows <= rows_max * runs, "{rows} rows in {runs} runs");
             assert!(self.counters.failures.load(Relaxed) > 0);

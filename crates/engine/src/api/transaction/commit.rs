@@ -4,14 +4,18 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use pentad_draft::{Dependency, Reads, Writes};
 use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
 
 use super::Transaction;
-use super::rows::Dependency;
+use super::scope::Scope;
+use crate::api::store::Store;
 use crate::error::{Error, ErrorKind, Result};
 use crate::numbers::Sequence;
+use crate::options::Durability;
 use crate::read::snapshot::Snapshot;
-use crate::write::batch::{Batch, Expect, Outcome, Reads};
+use crate::write::batch::{Batch, Expect, Expiry, Outcome, StoreKeyspace, Validation};
 use crate::write::turns::written_keys;
 
 /// The keys of a run that had a conflict.
@@ -48,46 +52,34 @@ impl Transaction {
     /// Commits in a turn, given by its id and its claim. The inner error is a conflict.
     pub(super) fn commit_in(self, turn: Option<(u64, &Claim)>) -> Result<Result<Outcome, Footprint>> {
         let Self { store, mut scopes, durability, is_outdated, dependency, .. } = self;
-        if let Some(failure) = scopes.iter().find_map(|scope| scope.reports.lock().failure.clone()) {
+        if let Some(failure) = scopes.iter().find_map(|scope| scope.failure.0.get().cloned()) {
             return Err(failure);
         }
         if is_outdated {
             return Ok(Err(Footprint::default()));
         }
         let name_of =
-            |reads: &Reads| store.state().namespaces.name_of(reads.place.keyspace).unwrap_or_default();
-        let mut batch = Batch::new();
-        (batch.durability, batch.keyspace) = (durability, store.keyspace());
-        batch.in_turn(turn.map(|(id, _)| id));
-        batch.has_distinct_keys = true;
-        let reads: Arc<[Reads]> = scopes.iter_mut().map(|scope| scope.take_reads()).collect();
-        if scopes.iter().any(|scope| !scope.writes.is_empty()) {
-            for (at, (scope, reads)) in scopes.iter_mut().zip(&*reads).enumerate() {
-                if at > 0 {
-                    batch.contents.enter(reads.place);
-                }
-                std::mem::take(&mut scope.writes).append_to(&mut batch);
+            |scope: &Scope| store.state().namespaces.name_of(scope.place().keyspace).unwrap_or_default();
+        let lock = turn.map(|(_, claim)| claim).filter(|claim| claim.is_lock());
+        let mut batch = store.batch_of_transaction(durability, turn.map(|(id, _)| id));
+        if scopes.iter().any(|scope| !scope.draft.writes.is_empty()) {
+            batch.admission.are_reads_locked = lock.is_some() && !store.handle.is_shared();
+            for scope in &mut scopes {
+                let writes = scope.draft.take_writes();
+                begin_keyspace(&mut batch, &scope.snapshot, writes.deleted_ranges());
+                batch.contents.append_sorted(writes.into_log(), |expiry| expiry);
+                let reads = &scope.draft.reads;
+                let lock = lock.map(|claim| (claim, name_of(scope)));
+                let is_locked = |span| lock.as_ref().is_some_and(|(claim, name)| claim.covers(name, &span));
                 if store.handle.is_shared() {
-                    let lock =
-                        turn.filter(|(_, claim)| claim.is_lock()).map(|(_, claim)| (claim, name_of(reads)));
-                    let is_locked =
-                        |span| lock.as_ref().is_some_and(|(claim, name)| claim.covers(name, &span));
                     add_conditions(&mut batch, reads, &scope.snapshot, is_locked)?;
+                } else if !reads.is_empty() {
+                    batch.require_unchanged(Validation::new(&scope.snapshot, reads));
+                    // Only `transact` hides this conflict.
+                    batch.deletes_live_since =
+                        (dependency == Dependency::PartRead).then_some(scope.snapshot.pinned.view);
+                    batch.admission.are_reads_locked &= lock.is_some() && reads.spans(false).all(is_locked);
                 }
-            }
-            if !store.handle.is_shared() {
-                batch.require_unchanged(Arc::clone(&reads));
-                // Only `transact` hides this conflict.
-                let has_reads = reads.iter().any(|reads| !(reads.keys.is_empty() && reads.ranges.is_empty()));
-                batch.deletes_live_since =
-                    (has_reads && matches!(dependency, Dependency::PartRead)).then_some(reads[0].view);
-                batch.admission.are_reads_locked = turn.is_some_and(|(_, claim)| {
-                    claim.is_lock()
-                        && reads.iter().all(|reads| {
-                            let name = name_of(reads);
-                            spans_of(reads).all(|span| claim.covers(&name, &span))
-                        })
-                });
             }
         }
         // The commit takes the batch, and a first run should not pay for a list of its keys.
@@ -97,17 +89,66 @@ impl Transaction {
             return Ok(Ok(outcome));
         }
         let (mut keys, mut requested) = (written.unwrap_or_default(), KeySet::default());
-        for (scope, reads) in scopes.iter().zip(&*reads) {
-            let name = name_of(reads);
-            spans_of(reads).for_each(|span| keys.add(&name, span));
-            scope.reports.lock().requested.iter().for_each(|bounds| requested.add(&name, Cut::span(&bounds)));
+        for scope in &scopes {
+            let name = name_of(scope);
+            scope.draft.reads.spans(false).for_each(|span| keys.add(&name, span));
+            scope.draft.reads.spans(true).for_each(|span| requested.add(&name, span));
         }
         Ok(Err(Footprint { keys, requested }))
     }
 }
 
-fn spans_of(reads: &Reads) -> impl Iterator<Item = Span> {
-    reads.keys.iter().map(|key| Cut::around(key.clone().into())).chain(reads.ranges.iter().map(Cut::span))
+/// For `pentad-local-backend`, whose transactions have drafts of their own.
+#[doc(hidden)]
+impl Store {
+    /// Whether `snapshot` shows this keyspace of this open store.
+    pub fn is_source_of(&self, snapshot: &Snapshot) -> bool {
+        Arc::ptr_eq(&self.state(), &snapshot.pinned.state) && self.keyspace() == snapshot.pinned.keyspace
+    }
+
+    /// An empty batch for the drafts of one transaction.
+    pub fn batch_of_transaction(&self, durability: Option<Durability>, turn: Option<u64>) -> Batch {
+        let mut batch = Batch::new();
+        batch.durability = durability;
+        batch.keyspace = self.keyspace();
+        batch.has_distinct_keys = true;
+        batch.in_turn(turn);
+        batch
+    }
+
+    /// Adds the draft of one keyspace; that of this handle must come first. The keys keep the order of their first
+    /// writes. An expiry of a key that was read is a conflict.
+    pub fn add_draft<E: Copy>(
+        &self,
+        batch: &mut Batch,
+        snapshot: &Snapshot,
+        reads: &Reads,
+        mut writes: Writes<Bytes, E>,
+        expiry_of: impl Fn(E) -> Expiry,
+    ) -> Result<()> {
+        begin_keyspace(batch, snapshot, writes.deleted_ranges());
+        writes.last_writes();
+        batch.contents.append_log(writes.into_log(), expiry_of);
+        if self.handle.is_shared() {
+            add_conditions(batch, reads, snapshot, |_| false)?;
+        } else if !reads.is_empty() {
+            batch.require_unchanged(Validation {
+                is_expiry_a_conflict: true,
+                ..Validation::new(snapshot, reads)
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Selects the keyspace of `snapshot`, and deletes ranges in it.
+fn begin_keyspace(batch: &mut Batch, snapshot: &Snapshot, deleted_ranges: Vec<Span>) {
+    if snapshot.pinned.keyspace != batch.keyspace {
+        batch.contents.enter(StoreKeyspace::of(snapshot));
+    }
+    for span in deleted_ranges {
+        batch.delete_range(Cut::bounds(span)).has_distinct_keys = false;
+    }
 }
 
 /// The leader of a shared store may be another process, in which the snapshot pins nothing. An expiry would fail
@@ -119,9 +160,9 @@ fn add_conditions(
     is_locked: impl Fn(Span) -> bool,
 ) -> Result<()> {
     let mut needs_fence = false;
-    for key in &reads.keys {
+    for key in reads.keys().iter() {
         match snapshot.entry_info(key)? {
-            Some(info) if info.deadline.is_some() && is_locked(Cut::around(key.clone().into())) => {
+            Some(info) if info.deadline.is_some() && is_locked(Cut::around(Bytes::copy_from_slice(key))) => {
                 needs_fence = true
             }
             info => {
@@ -129,11 +170,12 @@ fn add_conditions(
             }
         }
     }
-    for bounds in &reads.ranges {
-        if is_locked(Cut::span(bounds)) {
+    for span in reads.ranges() {
+        if is_locked(span.clone()) {
             needs_fence = true;
         } else {
-            batch.when_range(bounds.clone(), snapshot.count(bounds.clone())?, snapshot.sequence());
+            let bounds = Cut::bounds(span);
+            batch.when_range(bounds.clone(), snapshot.count(bounds)?, snapshot.sequence());
         }
     }
     if needs_fence {

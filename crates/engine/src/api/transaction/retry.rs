@@ -2,10 +2,10 @@
 
 use std::any::Any;
 
+use pentad_draft::Dependency;
 use pentad_turns::{Claim, Retries, holding};
 
 use super::Transaction;
-use super::rows::Dependency;
 use crate::api::store::Store;
 use crate::error::{Error, ErrorKind, Result};
 use crate::processes::turns::Turn;

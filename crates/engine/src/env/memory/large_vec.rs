@@ -23,9 +23,15 @@ pub(crate) fn reserve_large<T>(vector: &mut Vec<T>, additional: usize) {
 
 #[inline]
 fn advise<T>(vector: &Vec<T>) {
-    let (start, bytes) = (vector.as_ptr().addr(), vector.capacity() * size_of::<T>());
-    if bytes >= LARGE_BYTES {
+    let start = vector.as_ptr().addr();
+    advise_large(start..start + vector.capacity() * size_of::<T>());
+}
+
+/// Asks for huge pages, if the allocation at these addresses is large.
+#[inline]
+pub(crate) fn advise_large(addresses: std::ops::Range<usize>) {
+    if addresses.len() >= LARGE_BYTES {
         // The advice includes the allocator's header. A mapping that it splits could not grow without a copy.
-        super::page_cache::prefer_huge_pages(start..start + bytes);
+        super::page_cache::prefer_huge_pages(addresses);
     }
 }

@@ -120,6 +120,11 @@ impl Counter {
 }
 
 impl KeyCounts {
+    /// Whether a key of the keyspace was reaped with a deadline after `time`.
+    pub(crate) fn has_reaped_after(&self, keyspace: Keyspace, time: Timestamp) -> bool {
+        self.counter(keyspace).is_some_and(|counter| counter.last_reaped > time)
+    }
+
     /// Changes a count. No key of the keyspace had a deadline before `next_deadline` until now.
     pub(super) fn apply(&mut self, keyspace: Keyspace, step: Step, next_deadline: Option<Timestamp>) {
         let counter = if keyspace.is_own() { &mut self.own } else { self.named.entry(keyspace).or_default() };

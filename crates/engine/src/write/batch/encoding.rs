@@ -48,7 +48,7 @@ impl Batch {
             admission: _,
             deletes_live_since: _,
         } = self;
-        assert!(reads.is_none(), "only the leader's own batches have reads");
+        assert!(reads.is_empty(), "only the leader's own batches have reads");
         output
             .flag(durability.unwrap_or(default) == Durability::Disk)?
             .number(keyspace.number().into())?

@@ -36,8 +36,8 @@ const LINES_AHEAD: usize = 3;
 /// A range of bytes in the buffer of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
-    start: usize,
-    length: usize,
+    pub(super) start: usize,
+    pub(super) length: usize,
 }
 
 /// The value of a put.
@@ -205,10 +205,18 @@ impl Contents {
         }
     }
 
-    /// Reserves capacity for the operations of `other`.
-    pub(super) fn reserve_for(&mut self, other: &Self) {
-        reserve_large(&mut self.buffer, other.buffer.len());
-        reserve_large(&mut self.operations, other.operations.len());
+    pub(super) fn reserve(&mut self, operations: usize, bytes: usize) {
+        reserve_large(&mut self.operations, operations);
+        reserve_large(&mut self.buffer, bytes);
+    }
+
+    /// Appends the keys and values of later operations, and returns their position.
+    pub(super) fn append_buffer(&mut self, bytes: Vec<u8>) -> usize {
+        if !self.buffer.is_empty() {
+            return self.copy(&bytes).start;
+        }
+        self.buffer = bytes;
+        0
     }
 
     /// The bytes of a span.
@@ -226,21 +234,31 @@ impl Contents {
             (PayloadSource::Bytes(bytes), Expiry::Never) if bytes.len() <= COPIED_OWNED_MAX => {
                 self.put_plain(key, bytes);
             }
-            _ => self.put_any(key, value, expiry),
+            _ => {
+                let key = self.copy(key);
+                self.put_any(key, value, expiry);
+            }
         }
     }
 
     fn put_plain(&mut self, key: &[u8], value: &[u8]) {
-        self.count_value(value.len());
-        self.summary.plain_puts += 1;
-        let (key, value) = (self.key(key), self.copy(value));
+        let (key, value) = (self.copy(key), self.copy(value));
+        self.put_buffered(key, value, Expiry::Never);
+    }
+
+    #[inline]
+    pub(super) fn put_buffered(&mut self, key: Span, value: Span, expiry: Expiry) {
+        self.count_key(key.length);
+        self.count_value(value.length);
+        self.summary.plain_puts += usize::from(expiry == Expiry::Never);
         // `push` would build the operation on the stack, and stall when it copies it.
-        let put = || Operation::Put { key, value: Content::Copied(value), expiry: Expiry::Never };
+        let put = || Operation::Put { key, value: Content::Copied(value), expiry };
         self.operations.extend(std::iter::once_with(put));
     }
 
-    fn put_any(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
-        let (key, value) = (self.key(key), self.value(value));
+    pub(super) fn put_any(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
+        self.count_key(key.length);
+        let value = self.value(value);
         self.operations.push(Operation::Put { key, value, expiry });
     }
 
@@ -267,7 +285,7 @@ impl Contents {
             }
             match copied(value) {
                 Some(_) => self.put_plain(key.as_ref(), value.as_ref()),
-                None => self.put_any(key.as_ref(), value.as_ref().into(), Expiry::Never),
+                None => self.put(key.as_ref(), value.as_ref().into(), Expiry::Never),
             }
         }
     }
@@ -279,7 +297,13 @@ impl Contents {
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) {
-        let key = self.key(key);
+        let key = self.copy(key);
+        self.delete_buffered(key);
+    }
+
+    #[inline]
+    pub(super) fn delete_buffered(&mut self, key: Span) {
+        self.count_key(key.length);
         self.note_delete();
         self.operations.push(Operation::Delete { key });
     }
@@ -316,7 +340,12 @@ impl Contents {
     }
 
     pub(super) fn set_expiry(&mut self, key: &[u8], expiry: Expiry) {
-        let key = self.key(key);
+        let key = self.copy(key);
+        self.set_expiry_buffered(key, expiry);
+    }
+
+    pub(super) fn set_expiry_buffered(&mut self, key: Span, expiry: Expiry) {
+        self.count_key(key.length);
         self.summary.reads_state = true;
         self.operations.push(Operation::SetExpiry { key, expiry });
     }
@@ -392,9 +421,14 @@ impl Contents {
 
     #[inline]
     fn key(&mut self, key: &[u8]) -> Span {
-        self.summary.bytes += key.len() as u64;
-        self.summary.longest_key = self.summary.longest_key.max(key.len());
+        self.count_key(key.len());
         self.copy(key)
+    }
+
+    #[inline]
+    fn count_key(&mut self, length: usize) {
+        self.summary.bytes += length as u64;
+        self.summary.longest_key = self.summary.longest_key.max(length);
     }
 
     fn value(&mut self, value: Payload<'_>) -> Content {

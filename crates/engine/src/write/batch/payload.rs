@@ -33,9 +33,11 @@ impl Payload<'_> {
             PayloadSource::Shared(value) => PayloadSource::Shared(value),
         })
     }
+}
 
-    /// The bytes; `None` for a stream, which has a file of its own.
-    pub(crate) fn bytes(&self) -> Option<Bytes> {
+#[doc(hidden)]
+impl pentad_draft::HeldValue for Payload<'static> {
+    fn to_bytes(&self) -> Option<Bytes> {
         match &self.0 {
             PayloadSource::Borrowed(bytes) => Some(Bytes::copy_from_slice(bytes)),
             PayloadSource::Bytes(bytes) => Some(bytes.clone()),

@@ -1,29 +1,50 @@
 //! The reads of a transaction, which must still hold at its commit.
 
-use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Arc;
+
+use pentad_draft::{Keys, Reads};
+use pentad_turns::{Cut, Span};
 
 use super::StoreKeyspace;
-use crate::format::keyspace::Bounds;
-use crate::index::View;
+use crate::format::keyspace::{Bounds, bounds_of};
 use crate::numbers::Sequence;
+use crate::read::snapshot::Snapshot;
 
-/// The keys and ranges that a transaction read in one keyspace, and their view. The view stays pinned until
-/// the commit is decided, so that newer versions and tombstones are not dropped before they are checked.
+/// The condition that the reads of a transaction in one keyspace still hold.
 #[derive(Clone, Debug)]
-pub(crate) struct Reads {
-    pub(crate) place: StoreKeyspace,
-    pub(crate) view: View,
-    pub(crate) keys: BTreeSet<Vec<u8>>,
+pub(crate) struct Validation {
+    /// Keeps newer versions and tombstones until they are checked, even if the caller drops its transaction.
+    pub(crate) snapshot: Snapshot,
+    pub(crate) keys: Arc<Keys>,
     pub(crate) ranges: Vec<Bounds>,
+    pub(crate) is_expiry_a_conflict: bool,
 }
 
-impl Reads {
+impl Validation {
+    pub(crate) fn new(snapshot: &Snapshot, reads: &Reads) -> Self {
+        Self {
+            snapshot: snapshot.clone(),
+            keys: Arc::clone(reads.keys()),
+            ranges: reads.ranges().iter().map(bounds_of_span).collect(),
+            is_expiry_a_conflict: false,
+        }
+    }
+
     /// The approximate memory of the reads in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        let keys: u64 = self.keys.iter().map(|key| key.len() as u64 + 32).sum();
-        keys + self.ranges.iter().map(bytes_of).sum::<u64>()
+        self.keys.bytes() as u64 + self.ranges.iter().map(bytes_of).sum::<u64>()
     }
+}
+
+impl StoreKeyspace {
+    pub(crate) fn of(Snapshot { pinned }: &Snapshot) -> Self {
+        Self { incarnation: pinned.state.log.identity.incarnation, keyspace: pinned.keyspace }
+    }
+}
+
+pub(crate) fn bounds_of_span(span: &Span) -> Bounds {
+    bounds_of::<&[u8]>(&Cut::borrowed_bounds(span))
 }
 
 /// A condition of [`Batch::when_range`](crate::Batch::when_range).

@@ -1,73 +1,67 @@
-//! Contents that have only puts and deletes by key: the log in which a transaction buffers its writes.
+//! Moves the buffered writes of a transaction into its batch.
 
-use super::payload::PayloadSource;
-use super::{Content, Contents, Expiry, Held, Operation, Payload};
-use crate::env::{prefetch, prefetch_bytes, reserve_large};
+use pentad_draft::{Change, Entry, HeldValue, Log, Value, Write};
+
+use super::{Contents, Expiry, Payload, Span};
+use crate::env::{prefetch, prefetch_bytes};
 use crate::index::sort_positions;
 
 /// How many writes are prefetched together while they are copied in key order.
 const PREFETCH_WRITES: usize = 16;
 
-/// A put, or `None` for a delete.
-pub(crate) type Write<'a> = Option<(Payload<'a>, Expiry)>;
-
 impl Contents {
-    #[inline]
-    pub(crate) fn write(&mut self, key: &[u8], write: Write<'_>) {
-        reserve_large(&mut self.operations, 1);
-        match write {
-            Some((value, expiry)) => self.put(key, value, expiry),
-            None => self.delete(key),
+    /// Appends the writes in their order. An empty batch takes the buffer of the log over.
+    pub(crate) fn append_log<V: HeldValue + Into<Payload<'static>>, E: Copy>(
+        &mut self,
+        log: Log<V, E>,
+        expiry_of: impl Fn(E) -> Expiry,
+    ) {
+        self.reserve(log.entries.len(), 0);
+        let base = self.append_buffer(log.bytes);
+        for Entry { key, change } in log.entries {
+            let key = Span { start: base + key.start, length: key.len() };
+            match change {
+                Change::Copied(length, expiry) => {
+                    let value = Span { start: key.start + key.length, length: length.into() };
+                    self.put_buffered(key, value, expiry_of(expiry));
+                }
+                Change::Held(value, expiry) => self.put_any(key, (*value).into(), expiry_of(expiry)),
+                Change::SetExpiry(expiry) => self.set_expiry_buffered(key, expiry_of(expiry)),
+                Change::Delete => self.delete_buffered(key),
+                Change::Cancelled => {}
+            }
         }
     }
 
-    pub(crate) fn writes(&self) -> impl Iterator<Item = (&[u8], Write<'_>)> {
-        (0..self.operations.len()).map(|at| (self.key_at(at), self.write_at(at)))
-    }
-
-    /// Appends the last write of each key of `log`, in key order.
-    pub(crate) fn append_last_writes(&mut self, log: Self) {
-        let positions = 0..log.operations.len();
-        let is_blank = self.operations.is_empty() && self.system.is_empty() && !self.summary.reads_state;
-        if is_blank && positions.clone().map(|at| log.key_at(at)).is_sorted_by(|key, next| key < next) {
-            *self = log;
-            return;
+    /// Appends the last write of each key, in key order.
+    pub(crate) fn append_sorted<V: HeldValue + Into<Payload<'static>>, E: Copy>(
+        &mut self,
+        log: Log<V, E>,
+        expiry_of: impl Fn(E) -> Expiry,
+    ) {
+        if log.is_ascending {
+            return self.append_log(log, expiry_of);
         }
-        let mut order = sort_positions(positions, |at| log.key_at(at));
-        order.dedup_by(|older, newer| older.0 == newer.0 && log.key_at(older.1) == log.key_at(newer.1));
-        self.reserve_for(&log);
+        let mut order = sort_positions(0..log.entries.len(), |at| log.key(at));
+        order.dedup_by(|older, newer| older.0 == newer.0 && log.key(older.1) == log.key(newer.1));
+        self.reserve(order.len(), log.bytes.len());
         for together in order.chunks(PREFETCH_WRITES) {
-            together.iter().for_each(|(_, at)| prefetch(&log.operations[*at]));
+            together.iter().for_each(|(_, at)| prefetch(&log.entries[*at]));
+            together.iter().for_each(|(_, at)| prefetch_bytes::<4>(&log.bytes[log.entries[*at].key.start..]));
             for &(_, at) in together {
-                prefetch_bytes::<1>(log.key_at(at));
-                if let Operation::Put { value: Content::Copied(value), .. } = log.operations[at] {
-                    prefetch_bytes::<3>(log.bytes(value));
+                let key = log.key(at);
+                match log.write(at) {
+                    Some(Write::Put(Value::Borrowed(value), expiry)) => {
+                        self.put(key, value.into(), expiry_of(expiry))
+                    }
+                    Some(Write::Put(Value::Held(value), expiry)) => {
+                        self.put(key, value.into(), expiry_of(expiry))
+                    }
+                    Some(Write::SetExpiry(expiry)) => self.set_expiry(key, expiry_of(expiry)),
+                    Some(Write::Delete) => self.delete(key),
+                    None => {}
                 }
             }
-            together.iter().for_each(|&(_, at)| self.write(log.key_at(at), log.write_at(at)));
         }
-    }
-
-    #[inline]
-    fn key_at(&self, at: usize) -> &[u8] {
-        match self.operations[at] {
-            Operation::Put { key, .. } | Operation::Delete { key } => self.bytes(key),
-            _ => unreachable!("the log of a transaction has only puts and deletes"),
-        }
-    }
-
-    #[inline]
-    fn write_at(&self, at: usize) -> Write<'_> {
-        let Operation::Put { value, expiry, .. } = &self.operations[at] else { return None };
-        let value = match value {
-            Content::Copied(span) => self.bytes(*span).into(),
-            Content::Held(held) => match (**held).clone() {
-                Held::Bytes(bytes) => bytes.into(),
-                Held::Value(value) => value.into(),
-                Held::Stream(stream) => stream.into(),
-                Held::Shared(value) => Payload(PayloadSource::Shared(Box::new(value))),
-            },
-        };
-        Some((value, *expiry))
     }
 }

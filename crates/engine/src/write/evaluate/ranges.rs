@@ -12,7 +12,7 @@ use crate::format::limits::BATCH_BYTES_MAX;
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
 use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, Version, View};
 use crate::planted::{Bug, planted};
-use crate::write::batch::{RangeCondition, Reads};
+use crate::write::batch::{RangeCondition, Validation};
 use crate::write::item::ItemKey;
 
 /// A range that is deleted with one entry.
@@ -178,25 +178,44 @@ impl<'g> Evaluation<'g> {
         Ok(holds && live == condition.keys)
     }
 
+    /// Whether a row that a transaction read has reached its deadline. The rows must be unchanged.
+    pub(super) fn has_expired(&self, reads: &Validation) -> bool {
+        let view = reads.snapshot.pinned.view;
+        let index = &self.state.index;
+        if !index.may_have_expired(self.keyspace, view.time, self.view.time) {
+            return false;
+        }
+        let is_expired = |key: &[u8]| {
+            let found =
+                index.find(self.keyspace.keys(), &self.keyspace.full(key), self.keyspace.hash(key), view);
+            found.and_then(|version| version.deadline()).is_some_and(|deadline| deadline <= self.view.time)
+        };
+        reads.keys.iter().any(is_expired)
+            || reads.ranges.iter().any(|(lower, upper)| {
+                self.has_expired_since([lower, upper].map(|bound| bound.as_ref().map(Vec::as_slice)), view)
+            })
+    }
+
     /// Whether nothing that a transaction read has changed.
-    pub(super) fn is_unchanged(&mut self, reads: &Reads) -> bool {
+    pub(super) fn is_unchanged(&mut self, reads: &Validation) -> bool {
+        let view = reads.snapshot.pinned.view;
         // Without a commit since the snapshot, a transaction of any size needs no check.
-        if self.last_sequence == reads.view.sequence {
+        if self.last_sequence == view.sequence {
             return true;
         }
         let index = &self.state.index;
         let (keyspace, space) = (self.keyspace, self.keyspace.keys());
-        let is_same = |key: &Vec<u8>| {
+        let is_same = |key: &[u8]| {
             let full = keyspace.full(key);
             self.overlay.get(space.subject(&full)).is_none()
-                && index.is_unchanged(space, &full, keyspace.hash(key), reads.view)
+                && index.is_unchanged(space, &full, keyspace.hash(key), view)
         };
         reads.keys.iter().all(is_same)
             && (planted(Bug::PhantomMissed)
                 || reads.ranges.iter().all(|bounds| {
                     let span = KeySpan::new(space, keyspace.bounds(bounds.clone()));
                     self.overlay.keys_between(&span).next().is_none()
-                        && index.is_unchanged_between(space, span.bounds(), reads.view)
+                        && index.is_unchanged_between(space, span.bounds(), view)
                 }))
     }
 }

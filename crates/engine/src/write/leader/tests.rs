@@ -7,7 +7,7 @@ use crate::env::Environment;
 use crate::env::sim::{SimClock, SimDisk, SimRandom};
 use crate::error::ErrorKind;
 use crate::options::{Options, Retention};
-use crate::write::batch::{Batch, Reads};
+use crate::write::batch::{Batch, Validation};
 use crate::write::job::Job;
 use crate::write::queue::Leader;
 
@@ -54,13 +54,13 @@ fn f19_of_two_transactions_in_one_group_that_read_what_the_other_writes_one_comm
     store.put("a", "0").unwrap();
     let snapshot = store.snapshot().unwrap();
     let job = |reads: &[&str], range: Option<(&str, &str)>, writes: &str| {
-        let (keys, ranges) = Default::default();
-        let mut read = Reads { place: store.place(), view: snapshot.pinned.view, keys, ranges };
-        read.keys.extend(reads.iter().map(|key| key.as_bytes().to_vec()));
+        let mut keys = pentad_draft::Reads::default();
+        reads.iter().for_each(|key| keys.add_key(key.as_bytes()));
+        let mut read = Validation::new(&snapshot, &keys);
         let bound = |key: &str| Bound::Included(key.as_bytes().to_vec());
         read.ranges.extend(range.map(|(from, to)| (bound(from), bound(to))));
         let mut batch = Batch::new();
-        batch.put(writes, "1").require_unchanged([read].into());
+        batch.put(writes, "1").require_unchanged(read);
         Job::Commit(Box::new(batch))
     };
     let jobs = [

@@ -1,0 +1,180 @@
+//! `Log`: a list of writes. Their keys and short values share one buffer, which a batch of the engine takes over.
+//!
+//! In all types, `V` is a value outside that buffer, and `E` is an expiry.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+/// Owned values up to this length are copied, which is cheaper than keeping their allocations.
+const COPIED_OWNED_MAX: usize = 512;
+/// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
+const COPIED_BORROWED_MAX: usize = 32 << 10;
+/// A few short writes need only one allocation.
+const FIRST_BYTES: usize = 512;
+
+/// A value outside the buffer.
+pub trait HeldValue: Clone + From<Bytes> {
+    /// The bytes; `None` for a stream.
+    fn to_bytes(&self) -> Option<Bytes>;
+}
+
+impl HeldValue for Bytes {
+    fn to_bytes(&self) -> Option<Bytes> {
+        Some(self.clone())
+    }
+}
+
+/// The value of a put.
+#[derive(Debug)]
+pub enum Value<'a, V> {
+    /// The log copies these bytes.
+    Borrowed(&'a [u8]),
+    /// The log keeps this value.
+    Held(V),
+}
+
+impl<'a, V: HeldValue> Value<'a, V> {
+    /// The cheaper form of shared bytes.
+    #[inline]
+    pub fn of(bytes: &'a Bytes) -> Self {
+        if bytes.len() <= COPIED_OWNED_MAX { Self::Borrowed(bytes) } else { Self::Held(bytes.clone().into()) }
+    }
+
+    /// The bytes; `None` for a stream.
+    pub fn to_bytes(&self) -> Option<Bytes> {
+        match self {
+            Self::Borrowed(bytes) => Some(Bytes::copy_from_slice(bytes)),
+            Self::Held(value) => value.to_bytes(),
+        }
+    }
+
+    /// The length in memory.
+    #[inline]
+    pub fn length(&self) -> usize {
+        match self {
+            Self::Borrowed(bytes) => bytes.len(),
+            Self::Held(value) => value.to_bytes().map_or(0, |bytes| bytes.len()),
+        }
+    }
+}
+
+/// A write of one key.
+#[derive(Debug)]
+pub enum Write<'a, V, E> {
+    /// Stores a value.
+    Put(Value<'a, V>, E),
+    /// Changes the deadline of the stored value. It never follows a put or a delete of its key.
+    SetExpiry(E),
+    /// Deletes the key.
+    Delete,
+}
+
+impl<V: HeldValue, E> Write<'_, V, E> {
+    #[inline]
+    pub(crate) fn value_bytes(&self) -> usize {
+        if let Self::Put(value, _) = self { value.length() } else { 0 }
+    }
+}
+
+/// A [`Write`] as the log stores it.
+#[derive(Debug)]
+pub enum Change<V, E> {
+    /// A put whose value of this length follows the key.
+    Copied(u16, E),
+    /// A put of another value.
+    Held(Box<V>, E),
+    /// A new deadline.
+    SetExpiry(E),
+    /// A delete.
+    Delete,
+    /// A later delete of a range has replaced the write.
+    Cancelled,
+}
+
+/// An element of a [`Log`].
+#[derive(Debug)]
+pub struct Entry<V, E> {
+    /// The key in [`Log::bytes`].
+    pub key: Range<usize>,
+    /// The write of that key.
+    pub change: Change<V, E>,
+}
+
+/// Writes in the order in which they apply.
+#[derive(Debug)]
+pub struct Log<V, E> {
+    /// The keys and short values.
+    pub bytes: Vec<u8>,
+    /// The writes.
+    pub entries: Vec<Entry<V, E>>,
+    /// Whether each key is greater than the one before it.
+    pub is_ascending: bool,
+}
+
+impl<V: HeldValue, E: Copy> Log<V, E> {
+    pub(crate) fn new() -> Self {
+        Self { bytes: Vec::new(), entries: Vec::new(), is_ascending: true }
+    }
+
+    /// The key of an entry.
+    #[inline]
+    pub fn key(&self, at: usize) -> &[u8] {
+        &self.bytes[self.entries[at].key.clone()]
+    }
+
+    /// The write of an entry, unless it is cancelled.
+    #[inline]
+    pub fn write(&self, at: usize) -> Option<Write<'_, V, E>> {
+        let Entry { key, change } = &self.entries[at];
+        Some(match change {
+            Change::Copied(length, expiry) => {
+                Write::Put(Value::Borrowed(&self.bytes[key.end..][..usize::from(*length)]), *expiry)
+            }
+            Change::Held(value, expiry) => Write::Put(Value::Held(V::clone(value)), *expiry),
+            Change::SetExpiry(expiry) => Write::SetExpiry(*expiry),
+            Change::Delete => Write::Delete,
+            Change::Cancelled => return None,
+        })
+    }
+
+    /// The keys and their writes.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Write<'_, V, E>)> {
+        (0..self.entries.len()).filter_map(|at| Some((self.key(at), self.write(at)?)))
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, key: &[u8], write: Write<'_, V, E>, advise: fn(Range<usize>)) {
+        if self.is_ascending && !self.entries.is_empty() {
+            self.is_ascending = self.key(self.entries.len() - 1) < key;
+        }
+        let mut copied: &[u8] = &[];
+        let change = match write {
+            Write::Put(Value::Borrowed(bytes), expiry) if bytes.len() <= COPIED_BORROWED_MAX => {
+                copied = bytes;
+                Change::Copied(u16::try_from(bytes.len()).expect("the value is short"), expiry)
+            }
+            Write::Put(Value::Borrowed(bytes), expiry) => {
+                Change::Held(Box::new(Bytes::copy_from_slice(bytes).into()), expiry)
+            }
+            Write::Put(Value::Held(value), expiry) => Change::Held(Box::new(value), expiry),
+            Write::SetExpiry(expiry) => Change::SetExpiry(expiry),
+            Write::Delete => Change::Delete,
+        };
+        let start = self.bytes.len();
+        reserve(&mut self.bytes, (key.len() + copied.len()).max(FIRST_BYTES.saturating_sub(start)), advise);
+        reserve(&mut self.entries, 1, advise);
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(copied);
+        self.entries.push(Entry { key: start..start + key.len(), change });
+    }
+}
+
+#[inline]
+fn reserve<T>(vector: &mut Vec<T>, additional: usize, advise: fn(Range<usize>)) {
+    if vector.capacity() - vector.len() < additional {
+        vector.reserve(additional);
+        let start = vector.as_ptr().addr();
+        advise(start..start + vector.capacity() * size_of::<T>());
+    }
+}

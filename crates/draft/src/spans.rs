@@ -1,0 +1,109 @@
+//! The two ends of a span, and a set of spans.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use pentad_turns::{Cut, Span};
+use rpds::RedBlackTreeMapSync;
+
+/// The end of a range from which a caller takes rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The keys ascend.
+    Front,
+    /// The keys descend.
+    Back,
+}
+
+impl End {
+    /// The end at which a listing begins.
+    #[inline]
+    pub fn of(is_reverse: bool) -> Self {
+        if is_reverse { Self::Back } else { Self::Front }
+    }
+
+    #[inline]
+    pub(crate) fn opposite(self) -> Self {
+        Self::of(self == Self::Front)
+    }
+
+    /// The cut at this end of `span`.
+    #[inline]
+    pub(crate) fn cut(self, span: &Span) -> &Cut {
+        match self {
+            Self::Front => &span.start,
+            Self::Back => &span.end,
+        }
+    }
+
+    /// Whether a listing from this end meets `cut` before `key`.
+    #[inline]
+    pub(crate) fn meets_first(self, cut: &Cut, key: &[u8]) -> bool {
+        cut.is_before(key) == (self == Self::Front)
+    }
+
+    /// Moves this end of `rest` past `passed`.
+    pub fn pass(self, rest: &mut Span, passed: Span) {
+        match self {
+            Self::Front => rest.start = passed.end,
+            Self::Back => rest.end = passed.start,
+        }
+    }
+}
+
+/// The keys that start with `prefix`.
+pub fn prefix_span(prefix: &[u8]) -> Span {
+    let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
+        return Cut::before(Bytes::copy_from_slice(prefix))..Cut::END;
+    };
+    let mut start = Bytes::from([prefix, &prefix[..last], &[prefix[last] + 1]].concat());
+    let end = start.split_off(prefix.len());
+    Cut::before(start)..Cut::before(end)
+}
+
+/// Spans that do not touch, as their ends by their starts. A clone takes constant time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Spans(RedBlackTreeMapSync<Cut, Cut>);
+
+impl Spans {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Span> {
+        self.0.iter().map(|(start, end)| start.clone()..end.clone())
+    }
+
+    fn last_up_to(&self, start: Bound<&Cut>) -> Option<Span> {
+        let (start, end) = self.0.range((Bound::Unbounded, start)).next_back()?;
+        Some(start.clone()..end.clone())
+    }
+
+    /// The first span that a listing from `end` has not passed when it stands at `cut`.
+    pub(crate) fn ahead_of(&self, cut: &Cut, end: End) -> Option<Span> {
+        let before = self.last_up_to(Bound::Excluded(cut));
+        match end {
+            End::Back => before,
+            End::Front => before.filter(|span| *cut < span.end).or_else(|| {
+                let (start, end) = self.0.range((Bound::Included(cut), Bound::Unbounded)).next()?;
+                Some(start.clone()..end.clone())
+            }),
+        }
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        let cut = Cut::before(Bytes::copy_from_slice(key));
+        self.last_up_to(Bound::Included(&cut)).is_some_and(|span| cut < span.end)
+    }
+
+    pub(crate) fn insert(&mut self, mut span: Span) {
+        while let Some(other) = self.last_up_to(Bound::Included(&span.end))
+            && span.start <= other.end
+        {
+            self.0.remove_mut(&other.start);
+            span = span.start.min(other.start)..span.end.max(other.end);
+        }
+        self.0.insert_mut(span.start, span.end);
+    }
+}

@@ -1,0 +1,185 @@
+//! The commit of a transaction: as drafts on the direct path, or else as a batch with conditions.
+//!
+//! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
+
+use super::part::Part;
+use super::{Stage, Transaction};
+use crate::batch::{Batch, Outcome, Step};
+use crate::direct::{DirectKeyspace, Drafts};
+use crate::error::{Error, ErrorKind, Result};
+use crate::keyspace::Turn;
+
+impl Transaction {
+    /// Commits all writes, or none. A transaction without writes has read one view, and needs no commit. If the
+    /// future is dropped, the outcome is unknown.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keyspace::commit`](crate::Keyspace::commit). [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was
+    /// added to a range that was read. [`Transaction::again`] then begins the next attempt. The error of a read, if
+    /// one has failed. After an error or a dropped future, all reads and commits of this attempt fail.
+    pub async fn commit(&mut self) -> Result<Outcome> {
+        self.commit_and(None).await
+    }
+
+    /// Like [`Transaction::commit`], with the steps of `more` after the transaction's own. If one of their
+    /// conditions does not hold, that is a conflict too.
+    ///
+    /// # Errors
+    ///
+    /// As [`Transaction::commit`].
+    pub async fn commit_with(&mut self, more: Batch) -> Result<Outcome> {
+        self.commit_and(Some(more)).await
+    }
+
+    async fn commit_and(&mut self, more: Option<Batch>) -> Result<Outcome> {
+        let turn = self.turn.take();
+        if !self.begin_commit(more.as_ref())? {
+            return Ok(nothing_written());
+        }
+        let outcome = async {
+            // Only a batch can carry further steps, and the options that come with them.
+            if more.is_none()
+                && let Some((keyspace, drafts)) = self.take_drafts(turn.as_ref())
+            {
+                return keyspace.submit_drafts(drafts)?.await;
+            }
+            // Boxed, so that a direct commit does not move a large future.
+            let batch = Box::pin(self.batch(more.unwrap_or_default(), turn.as_ref())).await?;
+            self.keyspace.commit(batch).await
+        };
+        let outcome = outcome.await;
+        self.settle(outcome)
+    }
+
+    /// Like [`Transaction::commit`], with [`Keyspace::commit_blocking`](crate::Keyspace::commit_blocking).
+    ///
+    /// # Errors
+    ///
+    /// As [`Transaction::commit`].
+    pub fn commit_blocking(&mut self) -> Result<Outcome> {
+        let turn = self.turn.take();
+        if !self.begin_commit(None)? {
+            return Ok(nothing_written());
+        }
+        let outcome = match self.take_drafts(turn.as_ref()) {
+            Some((keyspace, drafts)) => keyspace.commit_drafts(drafts),
+            None => crate::wait(self.batch(Batch::new(), turn.as_ref()))
+                .and_then(|batch| self.keyspace.commit_blocking(batch)),
+        };
+        self.settle(outcome)
+    }
+
+    /// Takes over the reads and writes of a transaction in other namespaces of the same view. Unlike with
+    /// [`Transaction::append_to`], the next turn covers their keys.
+    ///
+    /// # Errors
+    ///
+    /// `other` cannot commit. [`ErrorKind::InvalidInput`] if it has another view, or one of the same namespaces.
+    pub fn join(&mut self, other: Self) -> Result<()> {
+        self.checked(other.check_committable())?;
+        let is_shared = |part: &Part| self.parts.iter().any(|own| own.name == part.name);
+        if other.view().sequence() != self.view().sequence() || other.parts.iter().any(is_shared) {
+            let text = "only transactions in different namespaces of one view can be joined";
+            return self.checked(Err(Error::new(ErrorKind::InvalidInput, text)));
+        }
+        self.parts.extend(other.parts);
+        Ok(())
+    }
+
+    /// Ends the transaction, and adds its conditions and writes to a batch for [`Transaction::commit_with`].
+    /// The batch then has the namespace of this transaction selected.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::count`](crate::View::count). The error of an earlier read or commit.
+    pub async fn append_to(mut self, batch: &mut Batch) -> Result<()> {
+        self.check_committable()?;
+        let mut own = Batch::new();
+        self.add_steps(&mut own, false).await?;
+        batch.in_namespace(self.keyspace.name()).steps.extend(own.steps);
+        Ok(())
+    }
+
+    async fn add_steps(&mut self, batch: &mut Batch, has_lock: bool) -> Result<()> {
+        let (lock, count) = (self.retries.claim().filter(|_| has_lock), self.parts.len());
+        for at in 0..count {
+            self.parts[at].add_steps(batch, lock).await?;
+            if count > 1 {
+                batch.in_namespace(&self.parts[(at + 1) % count].name);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_committable(&self) -> Result<()> {
+        self.check_running()?;
+        let Some(error) = self.failure.get() else { return Ok(()) };
+        Err(error.clone().context("nothing was written, because a read of the transaction failed"))
+    }
+
+    /// Returns `false` if there is nothing to commit.
+    fn begin_commit(&mut self, more: Option<&Batch>) -> Result<bool> {
+        self.check_committable()?;
+        if !self.has_writes() && more.is_none_or(Batch::is_empty) {
+            return Ok(false);
+        }
+        self.stage = Stage::Committing;
+        Ok(true)
+    }
+
+    /// The commit for the direct path, if there is one. A lock needs the fences of a batch.
+    fn take_drafts(&mut self, turn: Option<&(Turn, bool)>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
+        let keyspace = self.keyspace.direct()?;
+        if is_lock(turn) || !self.parts.iter().all(|part| keyspace.can_validate(&part.name, &*part.view)) {
+            return None;
+        }
+        // The commit takes the writes, and a first run should not pay for a list of their keys.
+        if turn.is_some() {
+            self.parts.iter().for_each(|part| part.add_keys(&mut self.targets, false));
+        }
+        self.retries.begin_commit();
+        let namespaces = self.parts.iter_mut().map(Part::take_draft).collect();
+        Some((
+            keyspace,
+            Drafts { namespaces, durability: self.durability, turn: turn.map(|(turn, _)| turn.id) },
+        ))
+    }
+
+    /// Puts the conditions and the writes before the steps of `batch`.
+    async fn batch(&mut self, mut batch: Batch, turn: Option<&(Turn, bool)>) -> Result<Batch> {
+        batch.durability = self.durability;
+        batch.turn = turn.map(|(turn, _)| turn.id);
+        let more = std::mem::take(&mut batch.steps);
+        for step in more.iter().take_while(|step| !matches!(step, Step::InNamespace(_))) {
+            step.written_spans(|span| self.targets.add(self.keyspace.name(), span));
+        }
+        self.add_steps(&mut batch, is_lock(turn)).await?;
+        batch.steps.extend(more);
+        self.retries.begin_commit();
+        Ok(batch)
+    }
+
+    fn settle(&mut self, outcome: Result<Outcome>) -> Result<Outcome> {
+        let text = "another commit changed data that the transaction read; nothing was written, run it again";
+        let error = match outcome {
+            Ok(outcome) if outcome.applied => {
+                self.parts.iter_mut().for_each(|part| drop(part.draft().take_writes()));
+                self.stage = Stage::Running;
+                return Ok(outcome);
+            }
+            Ok(_) => Error::new(ErrorKind::Conflict, text),
+            Err(error) => error,
+        };
+        self.stage = Stage::Failed(error.clone());
+        Err(error)
+    }
+}
+
+fn nothing_written() -> Outcome {
+    Outcome { applied: true, ..Outcome::default() }
+}
+
+fn is_lock(turn: Option<&(Turn, bool)>) -> bool {
+    turn.is_some_and(|(_, is_lock)| *is_lock)
+}

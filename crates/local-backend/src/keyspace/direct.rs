@@ -1,0 +1,74 @@
+//! The direct path of a transaction: the engine reads for it, and validates and commits its drafts.
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use pentad_engine::{Batch, Range, Snapshot, Store, Transaction};
+use pentad_keyspace::direct::{DirectKeyspace, DirectRows, DirectView, Drafts, NamespaceDraft};
+use pentad_keyspace::draft::{End, Memory};
+use pentad_keyspace::turns::{Cut, Span};
+use pentad_keyspace::{Bytes, Outcome, Result, Row, View};
+
+use super::{Directory, DirectoryView, batch};
+use crate::errors::keyspace_error;
+
+impl DirectView for DirectoryView {
+    fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.0.get(key).map_err(keyspace_error)?.map(Bytes::from))
+    }
+
+    fn range(&self, span: &Span) -> Box<dyn DirectRows> {
+        Box::new(EngineRows(self.0.range::<&[u8]>(Cut::borrowed_bounds(span))))
+    }
+
+    fn memory(&self) -> Memory {
+        Transaction::MEMORY
+    }
+}
+
+struct EngineRows(Range);
+
+impl DirectRows for EngineRows {
+    fn next_from(&mut self, end: End) -> Option<Result<Row>> {
+        let row = if end == End::Front { self.0.next() } else { self.0.next_back() }?;
+        Some(
+            row.map(|(key, value)| Row { key, value: Some(value.into()), deadline: None })
+                .map_err(keyspace_error),
+        )
+    }
+
+    fn seek_past(&mut self, gap: &Span, end: End) {
+        self.0.seek_past(gap, end);
+    }
+}
+
+impl DirectKeyspace for Directory {
+    fn can_validate(&self, name: &str, view: &dyn View) -> bool {
+        let Some(snapshot) = snapshot_of(view) else { return false };
+        if name == self.name {
+            return self.store.is_source_of(snapshot);
+        }
+        matches!(batch::find(&self.store, name), Ok(Some(namespace)) if namespace.is_source_of(snapshot))
+    }
+
+    fn submit_drafts(&self, drafts: Drafts<'_>) -> Result<BoxFuture<'static, Result<Outcome>>> {
+        Ok(self.store.submit(batch_of(&self.store, drafts)?).map(batch::outcome).boxed())
+    }
+
+    fn commit_drafts(&self, drafts: Drafts<'_>) -> Result<Outcome> {
+        batch::outcome(self.store.commit(batch_of(&self.store, drafts)?))
+    }
+}
+
+fn snapshot_of(view: &dyn View) -> Option<&Snapshot> {
+    Some(&view.implementation()?.downcast_ref::<DirectoryView>()?.0)
+}
+
+fn batch_of(store: &Store, drafts: Drafts<'_>) -> Result<Batch> {
+    let mut made = store.batch_of_transaction(batch::durability_of(drafts.durability), drafts.turn);
+    for NamespaceDraft { view, reads, writes } in drafts.namespaces {
+        let snapshot = snapshot_of(view).expect("the directory can validate the view");
+        let expiry_of = |expiry| batch::expiry_of(store, expiry);
+        store.add_draft(&mut made, snapshot, reads, writes, expiry_of).map_err(keyspace_error)?;
+    }
+    Ok(made)
+}

@@ -1,0 +1,74 @@
+//! The transactions of the keyspace on their direct path, where the engine validates them.
+
+use std::time::Duration;
+
+use pentad_keyspace::{Batch, ErrorKind, Expiry, KeyRange, Scan, Transaction, wait};
+use pentad_local_backend::LocalBackend;
+
+use crate::stores::Stores;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The reads that depend on the key `job`.
+const READS: [fn(&mut Transaction); 5] = [
+    |transaction| drop(wait(transaction.get("job"))),
+    |transaction| drop(wait(transaction.get_many(["job"]))),
+    |transaction| drop(wait(transaction.info("job"))),
+    |transaction| drop(wait(transaction.first(Scan::new(KeyRange::prefix("j"))))),
+    |transaction| drop(wait(transaction.pop_of_prefix(b"j", true))),
+];
+
+fn begin(backend: &LocalBackend, read: fn(&mut Transaction)) -> Transaction {
+    let mut transaction = wait(Transaction::begin(backend.keyspace())).unwrap();
+    read(&mut transaction);
+    transaction.put("result", "".into(), Expiry::Never);
+    transaction
+}
+
+/// Conditions cannot see a key that came and went, so this conflict shows who validates.
+#[test]
+fn f19_the_engine_validates_the_transactions_of_a_directory() {
+    let backend = LocalBackend::in_memory().unwrap();
+    for read in READS {
+        let [mut blocking, mut asynchronous] = [(); 2].map(|()| begin(&backend, read));
+        backend.store().put("job", "").unwrap();
+        backend.store().delete("job").unwrap();
+        assert_eq!(blocking.commit_blocking().unwrap_err().kind(), ErrorKind::Conflict);
+        assert_eq!(wait(asynchronous.commit()).unwrap_err().kind(), ErrorKind::Conflict);
+    }
+}
+
+#[test]
+fn f32_only_the_expiry_of_a_row_that_was_read_is_a_conflict() {
+    let stores = Stores::new();
+    let main = stores.new_store();
+    for backend in [main.namespace("inner").unwrap(), main] {
+        for read in READS {
+            backend.store().put_expiring("job", "", 2 * SECOND).unwrap();
+            backend.store().put_expiring("other", "", SECOND).unwrap();
+            let [mut early, mut late, mut reaped, mut with_steps] = [(); 4].map(|()| begin(&backend, read));
+            stores.pass(SECOND);
+            early.commit_blocking().unwrap();
+            stores.pass(SECOND);
+            assert_eq!(late.commit_blocking().unwrap_err().kind(), ErrorKind::Conflict);
+            backend.store().put("a commit reaps the key", "").unwrap();
+            assert_eq!(reaped.commit_blocking().unwrap_err().kind(), ErrorKind::Conflict);
+            assert_eq!(wait(with_steps.commit_with(Batch::new())).unwrap_err().kind(), ErrorKind::Conflict);
+        }
+    }
+}
+
+#[test]
+fn a_commit_lists_its_keys_in_the_order_of_their_first_writes() {
+    let backend = LocalBackend::in_memory().unwrap();
+    let mut transaction = begin(&backend, |_| {});
+    for (key, value) in [("z", "old"), ("a", "only"), ("z", "new")] {
+        transaction.put(key, value.into(), Expiry::Never);
+    }
+    let sequence = transaction.commit_blocking().unwrap().sequence.unwrap();
+    let pairs = wait(backend.keyspace().pairs(sequence)).unwrap().unwrap();
+    assert_eq!(
+        pairs,
+        [("result", ""), ("z", "new"), ("a", "only")].map(|(key, value)| (key.into(), value.into()))
+    );
+}
