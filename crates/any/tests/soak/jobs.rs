@@ -22,7 +22,8 @@ pub(crate) fn open(address: impl AsRef<OsStr>) -> Database {
         .history_bytes(WINDOW_BYTES)
         .retention(Retention::Bytes(WINDOW_BYTES));
     let options = Options::new().directory(LocalOptions::new().engine(engine));
-    options.cluster(Client::builder().deadline(PATIENCE)).open(address).unwrap()
+    // A second attempt would change the cost of a call.
+    options.cluster(Client::builder().deadline(PATIENCE).attempt(PATIENCE)).open(address).unwrap()
 }
 
 pub(crate) fn write_and_close(store: &Database) {

@@ -18,6 +18,8 @@ pub(super) struct Attempts {
     is_write: bool,
     /// Whether an attempt may have arrived, with an unknown result.
     maybe_applied: bool,
+    /// The attempts that were sent and got no answer in time.
+    timeouts: u32,
     pub(super) last: Option<Failure>,
     pub(super) backoff: Backoff,
 }
@@ -26,6 +28,12 @@ impl Attempts {
     /// No attempts yet.
     pub(super) fn new(is_write: bool) -> Self {
         Self { is_write, ..Self::default() }
+    }
+
+    /// The time for the next attempt, if the first one had `first`. It doubles from the third attempt on, because
+    /// the repetitions themselves can keep a leader too busy to answer.
+    pub(super) fn patience(&self, first: Duration) -> Duration {
+        first.saturating_mul(2_u32.saturating_pow(self.timeouts.saturating_sub(1)))
     }
 
     /// Judges an attempt. Returns the result of the call, or `None` if another attempt is needed.
@@ -50,6 +58,7 @@ impl Attempts {
             }
             Err(Unanswered::NotOurs(failure)) => failure,
             Err(Unanswered::MaybeSent(failure)) => {
+                self.timeouts += u32::from(failure.kind() == FailureKind::TimedOut);
                 self.maybe_applied = true;
                 failure
             }
@@ -194,6 +203,18 @@ mod tests {
         assert!(attempts.judge(Err(Unanswered::NotOurs(elsewhere))).is_none());
         let failure = attempts.give_up(Duration::from_secs(1));
         assert!(!failure.outcome_unknown && failure.kind() == FailureKind::Mismatch);
+    }
+
+    /// A long batch went to a starved leader every three seconds, and never got its answer.
+    #[test]
+    fn f35_only_timeouts_make_the_next_attempts_longer() {
+        let mut attempts = Attempts::new(true);
+        for seconds in [3, 3, 6, 12, 24] {
+            assert!(attempts.judge(lost()).is_none());
+            assert_eq!(attempts.patience(Duration::from_secs(3)).as_secs(), seconds);
+            let silent = Unanswered::MaybeSent(Failure::new(FailureKind::TimedOut, ""));
+            assert!(attempts.judge(Err(silent)).is_none());
+        }
     }
 
     #[test]

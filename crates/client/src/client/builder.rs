@@ -55,7 +55,8 @@ impl ClientBuilder {
     }
 
     /// The time that one node has to respond before the client tries another. Default: 3 seconds. A leader
-    /// that still reports its status keeps the call until the deadline, and so does an only node.
+    /// that still reports its status keeps the call until the deadline, and so does an only node. After two timeouts
+    /// of a call, the time doubles with each attempt.
     pub fn attempt(mut self, attempt: Duration) -> Self {
         self.attempt = attempt;
         self

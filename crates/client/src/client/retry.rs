@@ -65,7 +65,7 @@ impl Client {
                 None if is_eventual => self.inner.known_nodes.next(),
                 None => self.inner.known_nodes.leader_or_next(),
             };
-            let answered = self.attempt(&link, &kind, holds, bytes, until).await;
+            let answered = self.attempt(&link, &kind, holds, bytes, until, &attempts).await;
             let answered =
                 answered.and_then(|reply| matching_reply(&kind, reply)).map_err(
                     |unanswered| match unanswered {
@@ -132,7 +132,7 @@ impl Client {
         others.sort_by_cached_key(|link| link.readiness());
         for link in others {
             match self
-                .attempt(&link, kind, holds, bytes, until)
+                .attempt(&link, kind, holds, bytes, until, &Attempts::default())
                 .await
                 .and_then(|reply| matching_reply(kind, reply))
             {
@@ -165,6 +165,7 @@ impl Client {
         holds: &[&Hold],
         bytes: usize,
         until: Instant,
+        earlier: &Attempts,
     ) -> Result<reply::Kind, Unanswered> {
         let permits =
             u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max);
@@ -178,7 +179,7 @@ impl Client {
             write.can_wait = until - Instant::now() > REPEAT_MIN;
         }
         holds.iter().for_each(|hold| hold.asks(link));
-        let patience = pin!(self.patience(link, kind, until));
+        let patience = pin!(self.patience(link, kind, until, earlier));
         let reply = link.call(call, self.inner.known_nodes.cluster_id(), patience).await?;
         if matches!(reply, reply::Kind::View(_)) {
             holds.iter().for_each(|hold| hold.answered(link));
@@ -192,8 +193,8 @@ impl Client {
     }
 
     /// Ends when an attempt is no longer worth the wait.
-    async fn patience(&self, link: &Arc<Link>, kind: &call::Kind, until: Instant) {
-        let attempt = self.inner.settings.attempt;
+    async fn patience(&self, link: &Arc<Link>, kind: &call::Kind, until: Instant, earlier: &Attempts) {
+        let attempt = earlier.patience(self.inner.settings.attempt);
         if is_slow(kind) || attempt >= until - Instant::now() {
             return sleep_until(until).await;
         }
