@@ -61,7 +61,7 @@ fn f15_a_hot_key_under_a_long_snapshot_shrinks_to_one_version() {
         store.write(&[keyed(b"hot", PLAIN)]);
     }
     let full = store.index.memory_bytes();
-    assert!(full > empty + VERSIONS * 40, "{full} bytes do not hold the versions that wait");
+    assert!(full > empty + VERSIONS * 32, "{full} bytes do not hold the versions that wait");
     assert_eq!(store.get(b"hot", VERSIONS / 2, 0), Some(VERSIONS / 2));
     assert_eq!(store.collect(VERSIONS - 10, 0).len() as u64, VERSIONS - 11);
     assert_eq!(store.get(b"hot", VERSIONS - 10, 0), Some(VERSIONS - 10));

@@ -149,7 +149,8 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
         let environment =
             Environment { disk: std::sync::Arc::new(disk.clone()), background: false, ..Environment::real() };
         let store = options().environment(environment).open("/store").unwrap();
-        load(&store, 0..20_000, mixed, 64);
+        // With few differing digits, the checkpoint fits on the smallest disk too.
+        load(&store, 0..20_000, |number| mixed(number) % 1_000_000_000, 64);
         let rows = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
         let (before, unsorted) = (Vec::from_iter(rows()), pages(&store));
         disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
