@@ -32,7 +32,7 @@ use crate::host::spawn;
 const CALLS_MAX: usize = 4_096;
 
 /// After starting this many calls, a stream lets the other streams run.
-const STARTS_PER_YIELD: usize = 256;
+const STARTS_PER_YIELD: usize = 64;
 
 /// Maximum bytes of replies in one message, if it has more than one reply.
 const SEND_BYTES_MAX: usize = 1 << 20;

@@ -3,7 +3,7 @@
 //! A write that times out in a log has an unknown outcome, and its work is wasted. So the backlog waits here instead,
 //! where a refusal costs nothing and has a known outcome.
 //!
-//! Invariant: one client takes at most a quarter of the slots, so the writes of others pass its backlog.
+//! Invariant: one client takes at most a sixteenth of the slots, so the writes of others pass its backlog.
 
 use pentad_client::wire::complete::{RequestId, Write};
 use prost::Message as _;
@@ -11,8 +11,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::{Failure, FailureKind, Result};
 
-const CLIENT_SLOTS: u32 = 1_024;
-const SERVER_SLOTS: u32 = 4 * CLIENT_SLOTS;
+/// Another client's write waits for about this many writes of a busy one.
+const CLIENT_SLOTS: u32 = 256;
+const SERVER_SLOTS: u32 = 16 * CLIENT_SLOTS;
 /// A write takes one slot, and a further one for this many operations or bytes.
 const OPERATIONS_PER_SLOT: usize = 16;
 const BYTES_PER_SLOT: usize = 64 << 10;
@@ -96,8 +97,9 @@ mod tests {
     #[test]
     fn f35_a_busy_client_leaves_slots_for_others_and_a_refusal_has_a_known_outcome() {
         let (admission, write) = (Admission::default(), Write::default());
-        let mut clients = [1, 2, 3, 4, 5].map(|client| fill(&admission, client));
-        assert_eq!(clients.each_ref().map(Vec::len), [1_024, 1_024, 1_024, 1_024, 0]);
+        let mut clients = Vec::from_iter((1..=16).map(|client| fill(&admission, client)));
+        assert_eq!(Vec::from_iter(clients.iter().map(Vec::len)), [256; 16]);
+        assert!(fill(&admission, 17).is_empty());
         let mut waiting = Box::pin(admission.admit(&write, None, pending()));
         assert!(waiting.as_mut().now_or_never().is_none());
         clients[0].pop();
