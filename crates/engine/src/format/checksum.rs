@@ -25,7 +25,7 @@ pub(crate) struct Salt {
 impl Salt {
     /// A hasher that has already consumed the salt.
     pub(crate) fn hasher(&self) -> Hasher {
-        let mut hasher = Hasher::new();
+        let mut hasher = new_hasher();
         if planted(Bug::UnsaltedChecksum) {
             return hasher;
         }
@@ -49,7 +49,18 @@ pub(crate) fn finish_salted(hasher: Hasher) -> u32 {
 
 /// The checksum of a value, a chunk or a fixed file.
 pub(crate) fn plain(bytes: &[u8]) -> u32 {
-    crc32fast::hash(bytes)
+    let mut hasher = new_hasher();
+    hasher.update(bytes);
+    hasher.finalize()
+}
+
+/// `Hasher::new` tests the features of the processor, which costs a third of a short checksum.
+#[inline]
+fn new_hasher() -> Hasher {
+    thread_local! {
+        static EMPTY: Hasher = Hasher::new();
+    }
+    EMPTY.with(Hasher::clone)
 }
 
 /// The checksum of a value, computed from the checksums and lengths of its chunks.

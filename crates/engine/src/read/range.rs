@@ -32,6 +32,8 @@ use crate::value::Value;
 const PAGE_FIRST: usize = 3;
 const PAGE_GROWTH: usize = 4;
 const PAGE_MAX: usize = 256;
+/// The fast path prepares this many rows at first, so that their cache misses overlap.
+const EXPECTED_ROWS: usize = 12;
 /// Neighbouring keys share an allocation of this size. A caller that keeps one key keeps no more than this.
 const SHARED_BYTES: usize = 512;
 
@@ -56,6 +58,7 @@ pub struct Range {
     /// The buffer for the next keys.
     keys: BytesMut,
     page: usize,
+    expected_rows: usize,
     needs_values: bool,
     /// Whether the index has no rows left between those fetched from both ends.
     exhausted: bool,
@@ -110,10 +113,17 @@ impl Range {
             fast: None,
             keys,
             page: PAGE_FIRST,
+            expected_rows: EXPECTED_ROWS,
             needs_values: true,
             exhausted,
             failure: None,
         }
+    }
+
+    /// Fetches a single row at first, because the caller often wants no more.
+    #[inline]
+    pub(crate) fn expecting_one_row(self) -> Self {
+        Self { expected_rows: 1, page: 1, ..self }
     }
 
     /// Only the keys. They come from the index, so a damaged entry seldom causes an error, and a damaged value never.
@@ -150,6 +160,7 @@ impl Range {
             bounds,
             self.pinned.view,
             direction,
+            self.expected_rows,
         )
     }
 

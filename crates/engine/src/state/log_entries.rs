@@ -251,6 +251,8 @@ const SHORT_HEAD_BYTES: u64 = 48;
 
 /// Cache lines to prefetch per entry: enough for all of a short entry, wherever it begins in its first line.
 const LINES_AHEAD: usize = 3;
+/// The same for a row of a range, with a key of several parts. Its first read verifies the whole value.
+const ROW_LINES_AHEAD: usize = 4;
 
 #[inline(always)]
 fn reach_in(table: &Table, address: Address) {
@@ -266,7 +268,7 @@ pub(crate) fn fetch_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.segment_slot()) else { return };
     let Some(map) = segment.kept_map() else { return };
     map.read_ahead(address.offset(), address.segment_slot());
-    map.prefetch::<LINES_AHEAD>(address.offset());
+    map.prefetch::<ROW_LINES_AHEAD>(address.offset());
     segment.verified_values().prefetch(address.offset());
 }
 

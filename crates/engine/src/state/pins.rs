@@ -65,8 +65,11 @@ impl PinState {
     }
 
     fn pin(&mut self, view: View, now: Timestamp) {
-        self.views.entry((view.sequence, view.tail, view.time)).or_insert((0, now)).0 += 1;
-        self.by_time.insert((view.time, view.sequence, view.tail));
+        let (pins, _) = self.views.entry((view.sequence, view.tail, view.time)).or_insert_with(|| {
+            self.by_time.insert((view.time, view.sequence, view.tail));
+            (0, now)
+        });
+        *pins += 1;
         self.count += 1;
     }
 }

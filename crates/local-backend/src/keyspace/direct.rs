@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use pentad_engine::{Batch, Range, Snapshot, Store, Transaction};
 use pentad_keyspace::direct::{DirectKeyspace, DirectRows, DirectView, Drafts, NamespaceDraft};
 use pentad_keyspace::draft::{End, Memory};
-use pentad_keyspace::turns::{Cut, Span};
+use pentad_keyspace::turns::Span;
 use pentad_keyspace::{Bytes, Outcome, Result, Row, View};
 
 use super::{Directory, DirectoryView, batch};
@@ -17,7 +17,7 @@ impl DirectView for DirectoryView {
     }
 
     fn range(&self, span: &Span) -> Box<dyn DirectRows> {
-        Box::new(EngineRows(self.0.range::<&[u8]>(Cut::borrowed_bounds(span))))
+        Box::new(EngineRows(self.0.rows_of_transaction(span)))
     }
 
     fn memory(&self) -> Memory {

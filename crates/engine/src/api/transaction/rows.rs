@@ -15,6 +15,7 @@ use crate::format::range::KeySpan;
 use crate::format::space::Space;
 use crate::index::Direction;
 use crate::read::range::Range;
+use crate::read::snapshot::Snapshot;
 use crate::write::batch::bounds_of_span;
 
 /// The first reason why a transaction must not commit. Its ranges share it, and may move to other threads.
@@ -100,6 +101,14 @@ impl Source for StoredRows {
 
     fn seek_past(&mut self, gap: &Span, end: End) {
         self.range.seek_past(gap, end);
+    }
+}
+
+impl Snapshot {
+    /// For `pentad-local-backend`: the stored rows for a range, a `first` or a pop of a transaction.
+    #[doc(hidden)]
+    pub fn rows_of_transaction(&self, span: &Span) -> Range {
+        Range::new(self.pinned.clone(), bounds_of_span(span)).expecting_one_row()
     }
 }
 

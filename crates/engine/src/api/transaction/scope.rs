@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use pentad_draft::{Dependency, Draft, End, Write};
-use pentad_turns::{Cut, Span};
+use pentad_turns::Span;
 
 use super::Transaction;
 use super::rows::{Failure, Rows, StoredRows, own_value};
@@ -70,5 +70,5 @@ impl Scope {
 }
 
 fn stored_rows(snapshot: &Snapshot, span: &Span, failure: &Failure) -> StoredRows {
-    StoredRows { range: snapshot.range::<&[u8]>(Cut::borrowed_bounds(span)), failure: failure.clone() }
+    StoredRows { range: snapshot.rows_of_transaction(span), failure: failure.clone() }
 }

@@ -17,6 +17,8 @@ use crate::index::version::{VersionKind, View};
 
 /// The number of entry pointers that are prefetched for the next call of [`Cursor::fill`].
 const POINTERS_AHEAD: usize = 40;
+/// The seeks in this many runs overlap.
+const SEEKS_TOGETHER: usize = 12;
 
 /// The runs of the cursor were merged, and a needed entry has moved. Open a new cursor after the last key
 /// read.
@@ -98,9 +100,15 @@ impl RunList {
             let mut streak = Slice { source: 0, records: buffered };
             let mut others = Vec::new();
             let mut seeks = 0;
-            for (source, run) in sources.numbered_runs().filter(|(_, run)| run.is_seen_at(view)) {
+            let runs = || sources.numbered_runs().filter(|(_, run)| run.is_seen_at(view));
+            let mut approaches = [None; SEEKS_TOGETHER];
+            for (approach, (_, run)) in approaches.iter_mut().zip(runs()) {
+                *approach = Some(run.approach_range(bounds));
+            }
+            for (source, run) in runs() {
+                let approach = approaches.get(seeks).copied().flatten();
                 seeks += 1;
-                match run.range(bounds, keys) {
+                match run.finish_range(approach.unwrap_or_else(|| run.approach_range(bounds)), bounds, keys) {
                     records if records.is_empty() => {}
                     records if streak.records.is_empty() => streak = Slice { source, records },
                     records => others.push(Slice { source, records }),

@@ -13,8 +13,7 @@ use crate::index::ordered::{Cursor, Direction, Filled};
 use crate::index::state::Index;
 use crate::index::version::View;
 
-/// The number of addresses taken from the runs at a time. Most ranges are short, so it starts small.
-const FILL_FIRST: usize = 12;
+/// The number of addresses taken from the runs at a time. It starts at the expected rows, and grows up to this.
 const FILL_MAX: usize = 32;
 /// How many keys ahead the log is prefetched: about the time of a cache miss.
 const AHEAD: usize = 8;
@@ -33,6 +32,7 @@ pub(crate) struct NewestVersions {
     due: usize,
     /// The keys that were returned before those in `addresses`.
     before: usize,
+    expected_rows: usize,
 }
 
 impl<E: Entries> Index<E> {
@@ -43,13 +43,24 @@ impl<E: Entries> Index<E> {
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
         view: View,
         direction: Direction,
+        expected_rows: usize,
     ) -> Option<NewestVersions> {
         if !self.range_tombstones().seen_by(space, view).is_empty() {
             return None;
         }
         let cursor = self.ordered(space).live_cursor(&view, bounds, direction, &self.keys_of(space));
         let (filled, addresses) = (Filled::More, Vec::with_capacity(AHEAD + BURST + FILL_MAX));
-        Some(NewestVersions { space, cursor, filled, addresses, given: 0, fetched: 0, due: 0, before: 0 })
+        Some(NewestVersions {
+            space,
+            cursor,
+            filled,
+            addresses,
+            given: 0,
+            fetched: 0,
+            due: 0,
+            before: 0,
+            expected_rows,
+        })
     }
 }
 
@@ -76,7 +87,8 @@ impl NewestVersions {
             self.addresses.drain(..self.given);
             (self.before, self.fetched, self.given) =
                 (self.before + self.given, self.fetched - self.given, 0);
-            let (ordered, count) = (index.ordered(self.space), self.before.clamp(FILL_FIRST, FILL_MAX));
+            let (ordered, count) =
+                (index.ordered(self.space), self.before.clamp(self.expected_rows, FILL_MAX));
             let rows = self.before..self.before + count;
             self.filled =
                 ordered.fill(&mut self.cursor, &index.keys_of(self.space), rows, &mut self.addresses);
@@ -84,6 +96,7 @@ impl NewestVersions {
         }
         let end = self.addresses.len().min(self.given + AHEAD + BURST);
         self.addresses[self.fetched..end].iter().for_each(|address| fetch(*address));
-        (self.fetched, self.due) = (end, self.given + BURST);
+        self.fetched = end;
+        self.due = end.min(self.given + BURST);
     }
 }

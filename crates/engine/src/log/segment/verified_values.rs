@@ -49,7 +49,12 @@ impl VerifiedValues {
 
     /// Notes that a part was verified.
     pub(crate) fn insert(&self, part: Range<u64>) {
-        self.bitmap_of(&part).insert(part.start);
+        let bitmap = self.bitmap_of(&part);
+        bitmap.words.get_or_init(|| zeroed_words(bitmap.count));
+        if let Some(word) = bitmap.word(part.start) {
+            // A locked instruction would wait for the reads of a range. A race only repeats a verification.
+            word.store(word.load(Ordering::Relaxed) | bitmap.bit(part.start), Ordering::Relaxed);
+        }
     }
 
     /// Prefetches the word that [`Self::contains`] reads for the entry at `offset`.

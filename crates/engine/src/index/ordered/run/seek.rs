@@ -49,20 +49,59 @@ impl<'k> Target<'k> {
     }
 }
 
+/// The first half of a seek. A cursor takes it in several runs before the second, so that their cache misses overlap.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Approach {
+    Start,
+    /// The target lies in this block, which is on its way into the cache.
+    Block(usize),
+    End,
+}
+
+/// The result of a seek.
+#[derive(Clone, Copy, Debug)]
+struct Found {
+    record: usize,
+    /// The key of that record shares at most this many bytes with the target.
+    shared_max: usize,
+}
+
+impl Found {
+    fn at(record: usize) -> Self {
+        Self { record, shared_max: usize::MAX }
+    }
+}
+
 impl Run {
     /// The number of records whose stored keys lie before the target.
     pub(crate) fn seek(&self, target: Target<'_>) -> usize {
+        self.finish_seek(self.approach(target), target).record
+    }
+
+    fn approach(&self, target: Target<'_>) -> Approach {
         let [first, last] = self.outer_keys();
         if target.follows(last) {
-            return self.len();
+            return Approach::End;
         }
         if !target.follows(first) {
-            return 0;
+            return Approach::Start;
         }
         let is_before = |block| target.follows(self.keys.first_key(block));
-        let block =
-            self.fences.block_of(target.key, &self.keys.starts, |block| self.prefetch(block), is_before);
-        self.seek_in_block(block, target)
+        Approach::Block(self.fences.block_of(
+            target.key,
+            &self.keys.starts,
+            |block| self.prefetch(block),
+            is_before,
+        ))
+    }
+
+    #[inline]
+    fn finish_seek(&self, approach: Approach, target: Target<'_>) -> Found {
+        match approach {
+            Approach::Start => Found { record: 0, shared_max: shared(self.keys.first_key(0), target.key) },
+            Approach::Block(block) => self.seek_in_block(block, target),
+            Approach::End => Found::at(self.len()),
+        }
     }
 
     /// Like [`Self::seek`], for a result that is at least `record` and probably near it.
@@ -71,7 +110,7 @@ impl Run {
         let ends_after =
             |block: &usize| block + 1 == blocks || !target.follows(self.keys.first_key(block + 1));
         let near = (record / BLOCK..blocks).take(2).find(ends_after);
-        near.map_or_else(|| self.seek(target), |block| self.seek_in_block(block, target)).max(record)
+        near.map_or_else(|| self.seek(target), |block| self.seek_in_block(block, target).record).max(record)
     }
 
     /// Requests a block and the next one, so that the waits for their parts overlap.
@@ -89,7 +128,7 @@ impl Run {
     }
 
     /// Restores no key: the shared lengths alone place most keys before or after the target.
-    fn seek_in_block(&self, block: usize, target: Target<'_>) -> usize {
+    fn seek_in_block(&self, block: usize, target: Target<'_>) -> Found {
         let end = self.len().min((block + 1) * BLOCK);
         let mut offset = self.keys.start(block);
         // The bytes that the previous key shares with the target.
@@ -97,17 +136,17 @@ impl Run {
         for record in block * BLOCK..end {
             let coded = self.keys.take(&mut offset);
             if coded.shared < matched {
-                return record;
+                return Found { record, shared_max: coded.shared };
             }
             if coded.shared == matched {
                 let more = shared(coded.suffix(), &target.key[matched..]);
                 matched += more;
                 if !target.follows_byte(coded.suffix().get(more), matched) {
-                    return record;
+                    return Found { record, shared_max: matched };
                 }
             }
         }
-        end
+        Found::at(end)
     }
 
     /// The records with the stored part of `key`.
@@ -125,6 +164,23 @@ impl Run {
 
     /// The records between two bounds, including unreadable long keys that may lie inside.
     pub(crate) fn range(&self, bounds: Bounds<'_>, keys: &dyn Keys) -> Range<usize> {
+        self.finish_range(self.approach_range(bounds), bounds, keys)
+    }
+
+    /// The first half of [`Self::range`].
+    #[inline]
+    pub(crate) fn approach_range(&self, bounds: Bounds<'_>) -> Approach {
+        let [lower, _] = Target::of(bounds);
+        lower.filter(|target| !is_long(target.key)).map_or(Approach::Start, |target| self.approach(target))
+    }
+
+    /// The second half.
+    pub(crate) fn finish_range(
+        &self,
+        approach: Approach,
+        bounds: Bounds<'_>,
+        keys: &dyn Keys,
+    ) -> Range<usize> {
         let seek_long = |Target { key, is_after }| {
             self.search(key, keys).map(|found| if is_after { found.end } else { found.start })
         };
@@ -134,7 +190,16 @@ impl Run {
             Some(target) if is_long(target.key) => {
                 seek_long(target).unwrap_or_else(|unreadable| unreadable.start)
             }
-            Some(target) => self.seek(target),
+            Some(target) => {
+                let Found { record, shared_max } = self.finish_seek(approach, target);
+                // All keys of the range have the common prefix of its bounds.
+                if record == self.len()
+                    || upper.is_some_and(|upper| shared_max < shared(target.key, upper.key))
+                {
+                    return record..record;
+                }
+                record
+            }
         };
         let end = match upper {
             None => self.len(),
