@@ -185,7 +185,7 @@ impl<E: Entries> Index<E> {
                 Some(entry) if key_hash(entry.key) == hash => Newest::Plain(address, entry),
                 _ => Newest::Unsure,
             },
-            Probe::Absent if !self.buckets.has_any() => Newest::Absent,
+            Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
             Probe::Absent | Probe::Unsure => Newest::Unsure,
         }
     }
@@ -197,7 +197,7 @@ impl<E: Entries> Index<E> {
         self.slots.candidates(hash, |address| (count, last) = (count + 1, Some(address)));
         let only = if count > 1 { self.only_among_several(hash) } else { last };
         // The other keys of the hash may have moved into a collision bucket.
-        only.filter(|_| !self.buckets.has_any()).map_or(Probe::Unsure, Probe::At)
+        only.filter(|_| !self.buckets.may_have(hash)).map_or(Probe::Unsure, Probe::At)
     }
 
     /// Reads the candidates of a hash, and returns the only one that is not known to have another hash.
@@ -222,7 +222,7 @@ impl<E: Entries> Index<E> {
                 None => Newest::Unsure,
             },
             // Otherwise the key may be in a collision bucket.
-            Probe::Absent if !self.buckets.has_any() => Newest::Absent,
+            Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
             Probe::Absent | Probe::Unsure => Newest::Unsure,
         }
     }
@@ -239,7 +239,7 @@ impl<E: Entries> Index<E> {
                 Some(entry) if entry.key == key => Newest::Plain(address, entry),
                 _ => Newest::Unsure,
             },
-            Probe::Absent if !self.buckets.has_any() => Newest::Absent,
+            Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
             Probe::Absent | Probe::Unsure => Newest::Unsure,
         }
     }

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dashmap::DashMap;
 
@@ -20,13 +20,15 @@ use crate::format::space::Space;
 use crate::index::entries::Rank;
 use crate::index::memory::{bytes_of, shared_key_bytes, tree_bytes};
 
+const FILTER_WORDS: usize = 32;
+
 type Name = (Space, Arc<[u8]>);
 
 /// All collision buckets, by hash.
 #[derive(Debug, Default)]
 pub(crate) struct CollisionBuckets {
-    /// Whether any bucket exists. Every lookup checks this first.
-    any: AtomicBool,
+    /// A Bloom filter with one bit for each bucket. Lookups of other hashes stay on the fast path.
+    filter: [AtomicU64; FILTER_WORDS],
     by_hash: DashMap<u64, Bucket>,
 }
 
@@ -38,15 +40,24 @@ pub(crate) struct Bucket {
 }
 
 impl CollisionBuckets {
-    /// Whether any bucket exists.
+    /// `false` if the hash has no bucket.
     #[inline]
-    pub(crate) fn has_any(&self) -> bool {
-        self.any.load(Ordering::Acquire)
+    pub(crate) fn may_have(&self, hash: u64) -> bool {
+        self.filter_word(hash).load(Ordering::Acquire) & 1 << (hash % 64) != 0
+    }
+
+    #[inline]
+    fn filter_word(&self, hash: u64) -> &AtomicU64 {
+        &self.filter[(hash >> 32) as usize % FILTER_WORDS]
+    }
+
+    fn is_empty(&self) -> bool {
+        self.filter.iter().all(|word| word.load(Ordering::Acquire) == 0)
     }
 
     /// Calls `read` with the bucket of a hash, if it has one.
     pub(crate) fn read<R>(&self, hash: u64, read: impl FnOnce(&Bucket) -> R) -> Option<R> {
-        if !self.has_any() {
+        if !self.may_have(hash) {
             return None;
         }
         self.by_hash.get(&hash).map(|bucket| read(&bucket))
@@ -60,7 +71,7 @@ impl CollisionBuckets {
     /// Calls `change` with the bucket of a hash, if it has one.
     #[inline]
     pub(crate) fn change<R>(&self, hash: u64, change: impl FnOnce(&mut Bucket) -> R) -> Option<R> {
-        if !self.has_any() {
+        if !self.may_have(hash) {
             return None;
         }
         self.by_hash.get_mut(&hash).map(|mut bucket| change(&mut bucket))
@@ -69,12 +80,12 @@ impl CollisionBuckets {
     /// Adds the bucket of a hash.
     pub(crate) fn list(&self, hash: u64, bucket: Bucket) {
         self.by_hash.insert(hash, bucket);
-        self.any.store(true, Ordering::Release);
+        self.filter_word(hash).fetch_or(1 << (hash % 64), Ordering::Release);
     }
 
     /// Every key, with its hash.
     pub(crate) fn all(&self) -> Vec<BucketEntry> {
-        if !self.any.load(Ordering::Acquire) {
+        if self.is_empty() {
             return Vec::new();
         }
         let mut all = Vec::new();
@@ -93,7 +104,7 @@ impl CollisionBuckets {
 
     /// An estimate of the bytes held.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        if !self.has_any() {
+        if self.is_empty() {
             return 0;
         }
         self.by_hash.iter().map(|bucket| bucket.memory_bytes()).sum()
@@ -161,4 +172,20 @@ pub(crate) struct BucketEntry {
     pub(crate) hash: u64,
     pub(crate) address: Address,
     pub(crate) rank: Rank,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Bucket, CollisionBuckets};
+
+    /// One overfull page once took all lookups of absent keys off the fast path.
+    #[test]
+    fn a_few_buckets_affect_few_other_hashes() {
+        let buckets = CollisionBuckets::default();
+        let mut random = pentad_testkit::Random::new(1);
+        let listed = [(); 10].map(|()| random.bits());
+        listed.iter().for_each(|hash| buckets.list(*hash, Bucket::default()));
+        assert!(listed.iter().all(|hash| buckets.has(*hash)));
+        assert!((0..10_000).filter(|_| buckets.may_have(random.bits())).count() < 100);
+    }
 }
