@@ -6,6 +6,7 @@
 use super::entries::Entries;
 use super::hash::{Bucket, Set};
 use super::key::Change;
+use super::ordered::Record;
 use super::sort::sort_positions;
 use super::state::Index;
 use super::version::{Extent, Version, View};
@@ -37,17 +38,15 @@ impl<E: Entries> Index<E> {
         // Count the range deletes first: a write of these commits into a deleted range replaces no version.
         let mut deltas = self.take_range_deltas();
         let ranges = self.range_tombstones();
-        let InOrder { orders, hidden } = InOrder::of(changes);
+        let mut hidden = Vec::new();
+        let sorted = if changes.len() > 1 { sorted_records(changes, &mut hidden) } else { Vec::new() };
         let mut garbage = self.writer();
-        for (space, order) in Space::ALL.into_iter().zip(orders).filter(|(_, order)| !order.is_empty()) {
-            let mut records = large_vec(order.len());
-            records.extend(
-                order
-                    .iter()
-                    .map(|&(_, at)| &changes[at])
-                    .map(|change| (change.key, change.version.address, change.version.kind)),
-            );
-            self.ordered(space).push(&records, &self.keys_of(space), &self.merge_filter(space));
+        let push = |space, records: &[Record<&[u8]>]| {
+            self.ordered(space).push(records, &self.keys_of(space), &self.merge_filter(space));
+        };
+        match changes {
+            [only] => push(only.space, &[record_of(only)]),
+            _ => sorted.into_iter().for_each(|(space, records)| push(space, &records)),
         }
         let mut hidden = hidden.into_iter().peekable();
         let mut last = Sequence(0);
@@ -98,10 +97,7 @@ impl<E: Entries> Index<E> {
         // If the hash index still holds the resolved address, that slot belongs to this key, and the hash has
         // no collision bucket.
         let known = before.filter(|before| self.slots.replace(hash, before.address, version.address));
-        let before = match known {
-            Some(known) => Some(*known),
-            None => self.place_by_lookup(change, space, key, hash),
-        };
+        let before = known.or_else(|| self.place_by_lookup(change, space, key, hash));
         before.filter(|before| !before.is_tombstone())
     }
 
@@ -157,30 +153,26 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// The positions of the changes of each space in key order, each with eight bytes of its key. The versions of
-/// a key come newest first.
-struct InOrder {
-    orders: [Vec<(u64, usize)>; Space::ALL.len()],
-    /// The positions, ascending, of the changes that a later change of the same commit replaces. No view sees
-    /// them.
-    hidden: Vec<usize>,
+type Records<'k> = Vec<Record<&'k [u8]>>;
+
+#[inline]
+fn record_of<'k>(change: &Change<'k>) -> Record<&'k [u8]> {
+    (change.key, change.version.address, change.version.kind)
 }
 
-impl InOrder {
-    fn of(changes: &[Change<'_>]) -> Self {
-        let mut hidden = Vec::new();
-        let spaces = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
-        let orders = std::array::from_fn(|at| {
-            let space = Space::ALL[at];
-            if spaces & 1 << space as u8 == 0 {
-                Vec::new()
-            } else {
-                in_key_order(changes, space, &mut hidden)
-            }
-        });
-        hidden.sort_unstable();
-        Self { orders, hidden }
-    }
+/// The records of each space in key order, with the versions of a key newest first. `hidden` gets the positions,
+/// ascending, of the changes that a later change of the same commit replaces. No view sees them.
+fn sorted_records<'k>(changes: &[Change<'k>], hidden: &mut Vec<usize>) -> Vec<(Space, Records<'k>)> {
+    let used = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
+    let spaces = Space::ALL.into_iter().filter(|space| used & 1 << *space as u8 != 0);
+    let sorted = Vec::from_iter(spaces.map(|space| {
+        let order = in_key_order(changes, space, hidden);
+        let mut records = large_vec(order.len());
+        records.extend(order.iter().map(|(_, at)| record_of(&changes[*at])));
+        (space, records)
+    }));
+    hidden.sort_unstable();
+    sorted
 }
 
 fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -> Vec<(u64, usize)> {

@@ -59,7 +59,7 @@ pub(crate) struct Change<'a> {
     pub(crate) rank: Rank,
     /// The previous version, as [`Index::resolve`](super::Index::resolve) found it. If it is missing or
     /// stale, the index only pays for another lookup.
-    pub(crate) before: Option<&'a Version>,
+    pub(crate) before: Option<Version>,
 }
 
 impl Space {

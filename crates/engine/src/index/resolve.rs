@@ -1,6 +1,6 @@
 //! Looks up the previous versions of the keys of a commit group, before the group is written.
 //!
-//! A group looks up all its keys together, so the cache misses of each pass (slots, then entries) overlap.
+//! A group looks up many keys together, so their cache misses (slots, then entries) overlap.
 //! The results are ready when the group leader builds the frames, so an entry can record facts about its
 //! previous version. [`Index::apply`] reuses the results instead of repeating the lookups.
 //!
@@ -9,13 +9,14 @@
 //! use; `apply` handles both. If several commits of a group write one key, each gets the version from before
 //! the group.
 
+use std::collections::VecDeque;
+
 use super::entries::{Entries, Entry, LogReader};
 use super::key::IndexKey;
 use super::lookup::DanglingAddresses;
-use super::lookup_fast_path::Newest;
+use super::lookup_fast_path::{Newest, PendingLookup};
 use super::state::Index;
 use super::version::Version;
-use crate::env::large_vec;
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
@@ -39,36 +40,64 @@ impl PreviousVersion {
 /// overlap, and small enough for the prefetched lines to stay in the cache.
 const TOGETHER: usize = 64;
 
+/// Looks up a series of keys, and prefetches the later ones.
+pub(crate) struct Resolver<'i, E, L, H> {
+    index: &'i Index<E>,
+    reader: L,
+    /// The lookups that have begun, and the hashes of the keys after them.
+    pending: VecDeque<PendingLookup<'i>>,
+    hashes: H,
+}
+
+impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H> {
+    /// The newest version of the next key, regardless of views and including tombstones.
+    #[inline(always)]
+    pub(crate) fn previous(&mut self, name: &IndexKey<'_>) -> Option<PreviousVersion> {
+        let lookup = self.pending.pop_front().unwrap_or_else(|| self.begin_lookups());
+        if name.space != Space::Keys {
+            return self.index.previous_slow_path(name);
+        }
+        match self.index.finish(&lookup, name.key, &self.reader) {
+            Newest::Absent => None,
+            Newest::Plain(address, entry) => Some(PreviousVersion::of(address, &entry)),
+            Newest::Unsure => self.index.previous_slow_path(name),
+        }
+    }
+
+    /// See [`Index::revision`].
+    #[inline]
+    pub(crate) fn revision(&self, name: &IndexKey<'_>, before: &PreviousVersion) -> KeyRevision {
+        self.index.revision(name, before, &self.reader)
+    }
+
+    /// Returns the first lookup and queues the others, so a single key allocates nothing.
+    #[inline(never)]
+    fn begin_lookups(&mut self) -> PendingLookup<'i> {
+        let Self { index, reader, pending, hashes } = self;
+        if !reader.is_current() {
+            reader.renew();
+        }
+        let mut first = index.begin(hashes.next().expect("each key has a hash"));
+        for hash in hashes.take(TOGETHER - 1) {
+            pending.push_back(index.begin(hash));
+        }
+        index.prefetch_entry(&mut first, reader);
+        pending.iter_mut().for_each(|lookup| index.prefetch_entry(lookup, reader));
+        first
+    }
+}
+
 impl<E: Entries> Index<E> {
-    /// The newest version of each key, regardless of views and including tombstones.
+    /// The caller must ask for the keys with these hashes, in their order.
+    #[inline]
+    pub(crate) fn resolver<H>(&self, hashes: H) -> Resolver<'_, E, impl LogReader, H> {
+        Resolver { index: self, reader: self.entries.reader(), pending: VecDeque::new(), hashes }
+    }
+
+    /// [`Resolver::previous`] for each key.
     pub(crate) fn resolve(&self, names: &[IndexKey<'_>]) -> Vec<Option<PreviousVersion>> {
-        if let [name] = names {
-            return vec![self.previous(name, &self.one_shot_reader())];
-        }
-        let mut found = large_vec(names.len());
-        found.resize_with(names.len(), || None);
-        let mut pending = Vec::new();
-        let mut reader = self.entries.reader();
-        for (names, found) in names.chunks(TOGETHER).zip(found.chunks_mut(TOGETHER)) {
-            if !reader.is_current() {
-                reader.renew();
-            }
-            pending.clear();
-            pending.extend(names.iter().map(|name| self.begin(name.hash)));
-            pending.iter_mut().for_each(|pending| self.prefetch_entry(pending, &mut reader));
-            for ((name, pending), found) in names.iter().zip(&pending).zip(found) {
-                if name.space != Space::Keys {
-                    *found = self.previous_slow_path(name);
-                    continue;
-                }
-                match self.finish(pending, name.key, &reader) {
-                    Newest::Absent => {}
-                    Newest::Plain(address, entry) => *found = Some(PreviousVersion::of(address, &entry)),
-                    Newest::Unsure => *found = self.previous_slow_path(name),
-                }
-            }
-        }
-        found
+        let mut resolver = self.resolver(names.iter().map(|name| name.hash));
+        names.iter().map(|name| resolver.previous(name)).collect()
     }
 
     /// The key revision of the previous version; unknown if that version is unreadable. If compaction has
@@ -110,18 +139,6 @@ impl<E: Entries> Index<E> {
         let revision =
             shown.and_then(|before| before.revision.or_else(|| self.one_shot_reader().revision(address)));
         revision.unwrap_or(KeyRevision::UNKNOWN)
-    }
-
-    fn previous(&self, name: &IndexKey<'_>, reader: &impl LogReader) -> Option<PreviousVersion> {
-        let IndexKey { space, key, hash } = *name;
-        if space == Space::Keys {
-            match self.newest_plain(key, hash, reader) {
-                Newest::Plain(address, entry) => return Some(PreviousVersion::of(address, &entry)),
-                Newest::Absent => return None,
-                Newest::Unsure => {}
-            }
-        }
-        self.previous_slow_path(name)
     }
 
     fn previous_slow_path(&self, name: &IndexKey<'_>) -> Option<PreviousVersion> {

@@ -98,9 +98,14 @@ pub(super) struct Watermark {
 impl Watermark {
     /// Raises it to this view.
     pub(super) fn raise(&self, view: View) {
-        self.sequence.fetch_max(view.sequence.0, Ordering::AcqRel);
-        self.tail.fetch_max(view.tail.0, Ordering::AcqRel);
-        self.time.fetch_max(view.time.0, Ordering::AcqRel);
+        for (word, value) in
+            [(&self.sequence, view.sequence.0), (&self.tail, view.tail.0), (&self.time, view.time.0)]
+        {
+            // Readers share the cache line, and the history holds the view for many commits.
+            if word.load(Ordering::Acquire) < value {
+                word.fetch_max(value, Ordering::AcqRel);
+            }
+        }
     }
 
     pub(super) fn get(&self) -> View {

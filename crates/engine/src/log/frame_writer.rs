@@ -251,6 +251,16 @@ pub(crate) struct FrameWriter<'a> {
     hash_buffer: Vec<u8>,
 }
 
+/// A frame that still takes entries.
+#[derive(Debug)]
+pub(crate) struct OpenFrame {
+    header: FrameHeader,
+    /// The offset of the header in the segment, and its position in the buffer.
+    offset: u64,
+    at: usize,
+    hasher: crc32fast::Hasher,
+}
+
 /// How many parts of the buffer to hash at a time.
 const HASHED_PARTS: usize = 64;
 
@@ -311,7 +321,9 @@ impl<'a> FrameWriter<'a> {
         entries: impl Iterator<Item = FrameEntry<'a>>,
         mut placed: impl FnMut(EntryPosition),
     ) {
-        self.frame_with(header, entries, |this, entry, hasher| placed(this.entry(&entry, hasher)));
+        let mut frame = self.open(header);
+        entries.for_each(|entry| placed(self.append(&mut frame, &entry)));
+        self.close(&mut frame);
     }
 
     /// The same for entries that consist of an encoded head and a stored value.
@@ -321,51 +333,39 @@ impl<'a> FrameWriter<'a> {
         entries: impl Iterator<Item = (&'a [u8], &'a [u8])>,
         mut placed: impl FnMut(EntryPosition),
     ) {
-        self.frame_with(header, entries, |this, (head, value), hasher| {
-            let start = this.position();
-            this.buffer.extend_from_slice(head);
-            placed(this.value_after_head(start, value, hasher));
-        });
-    }
-
-    #[inline(always)]
-    fn frame_with<T>(
-        &mut self,
-        header: FrameHeader,
-        entries: impl Iterator<Item = T>,
-        mut append: impl FnMut(&mut Self, T, &mut crc32fast::Hasher),
-    ) {
-        let (offset, at) = self.begin();
-        let mut hasher = header.salt(self.nonce, offset).hasher();
-        let mut count = 0;
-        for entry in entries {
-            append(self, entry, &mut hasher);
-            count += 1;
+        let mut frame = self.open(header);
+        for (head, value) in entries {
+            let start = self.position();
+            self.buffer.extend_from_slice(head);
+            placed(self.value_after_head(start, value, &mut frame.hasher));
+            frame.header.entries += 1;
         }
-        self.finish(FrameHeader { entries: count, ..header }, offset, at, hasher);
+        self.close(&mut frame);
     }
 
     /// Appends a frame whose body has no entries. Its length must be a multiple of 8 bytes.
     pub(crate) fn plain_frame(&mut self, header: FrameHeader, body: &[u8]) {
-        let (offset, at) = self.begin();
-        let hasher = header.salt(self.nonce, offset).hasher();
+        let mut frame = self.open(header);
         self.buffer.extend_from_slice(body);
-        self.finish(FrameHeader { entries: 0, ..header }, offset, at, hasher);
+        self.close(&mut frame);
     }
 
-    /// Leaves space for a header. Returns its offset in the segment and its position in the buffer.
-    fn begin(&mut self) -> (u64, usize) {
+    /// Begins a frame, and leaves space for its header.
+    #[inline]
+    pub(crate) fn open(&mut self, header: FrameHeader) -> OpenFrame {
         let (offset, at) = (self.position(), self.buffer.len());
         self.buffer.extend_from_slice(&[0; frame::BYTES]);
         self.hash_from = self.buffer.len();
-        (offset, at)
+        let hasher = header.salt(self.nonce, offset).hasher();
+        OpenFrame { header: FrameHeader { entries: 0, ..header }, offset, at, hasher }
     }
 
-    fn finish(&mut self, header: FrameHeader, offset: u64, at: usize, mut hasher: crc32fast::Hasher) {
-        self.queue_for_checksum(&mut hasher);
-        self.sum(&mut hasher);
-        let header = FrameHeader { body_length: self.position() - offset - frame::LENGTH, ..header };
-        header.encode(&mut self.buffer[at..], finish_salted(hasher), self.nonce, offset);
+    /// Ends a frame, and fills in its header.
+    pub(crate) fn close(&mut self, OpenFrame { header, offset, at, hasher }: &mut OpenFrame) {
+        self.queue_for_checksum(hasher);
+        self.sum(hasher);
+        header.body_length = self.position() - *offset - frame::LENGTH;
+        header.encode(&mut self.buffer[*at..], finish_salted(hasher.clone()), self.nonce, *offset);
     }
 
     /// Notes the new bytes for the checksum. Reading them right after they were written would stall.
@@ -384,8 +384,11 @@ impl<'a> FrameWriter<'a> {
         hasher.update(&self.hash_buffer);
     }
 
+    /// Adds an entry to the open frame.
     #[inline(always)]
-    fn entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> EntryPosition {
+    pub(crate) fn append(&mut self, frame: &mut OpenFrame, entry: &FrameEntry<'a>) -> EntryPosition {
+        frame.header.entries += 1;
+        let hasher = &mut frame.hasher;
         if let FrameEntry { subject: Subject::Key(key), deadline: None, moved: None, .. } = *entry
             && let FrameValue::Inline(bytes) = entry.value
             && bytes.len() <= COPIED_BYTES_MAX

@@ -146,7 +146,7 @@ impl Tail {
             changes.iter().map(|&Change { space, key, hash, .. }| IndexKey { space, key, hash }).collect();
         let replaced = index.resolve(&names);
         for (change, replaced) in changes.iter_mut().zip(&replaced) {
-            change.before = replaced.as_ref().map(|replaced| &replaced.version);
+            change.before = replaced.map(|replaced| replaced.version);
         }
         let table = segments.now();
         let mut dropped = |version: &Extent| {

@@ -12,23 +12,18 @@ use std::sync::Arc;
 
 use super::batch::{Batch, Operation, Span};
 use super::committer::Committer;
+use super::encode::{Encoded, Written};
 use super::evaluate::{Evaluation, Plan};
-use super::item::Item;
 use super::job::{Job, JobResult};
 use super::planted;
-use super::publish::{GroupEntries, Written};
 use super::queue::Leader;
-use super::revision::{GroupEntry, revisions};
 use super::step::Step;
 use super::stream::StagedStream;
-use crate::env::large_vec;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::frame::{FrameHeader, FrameKind};
-use crate::index::IndexKey;
 use crate::log::feature_flags::Feature;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
-use crate::numbers::{LogOffset, Sequence, Timestamp};
+use crate::numbers::Timestamp;
 use crate::options::Durability;
 
 /// A quick commit has at most this many bytes, in the queue, in its reads and in the log. It takes about a millisecond.
@@ -187,9 +182,9 @@ impl Committer {
         let streams = evaluation.into_streams();
         let mut tail = state.published.tail();
         match self.write_group(writer, &steps, &streams, time, needs_sync, purpose) {
-            Ok(tails) => {
+            Ok(commits) => {
                 // Every commit returns a greater tail than the one before, also within a group.
-                let mut tails = tails.into_iter();
+                let mut tails = commits.iter().map(|commit| commit.tail);
                 let mut result_of = |step: Step<'_>| {
                     if step.is_written() {
                         tail = tails.next().unwrap_or(tail);
@@ -228,7 +223,7 @@ impl Committer {
         retried.into_iter().map(result).map(|done| done.unwrap_or_else(|| Err(full.clone()))).collect()
     }
 
-    /// Writes the steps and makes them visible. Returns the end of the log after each commit.
+    /// Writes the steps and makes them visible. Returns the position of each commit.
     fn write_group(
         &self,
         writer: &mut LogWriter,
@@ -237,10 +232,9 @@ impl Committer {
         time: Timestamp,
         needs_sync: bool,
         purpose: WritePurpose,
-    ) -> Result<Vec<LogOffset>, WriteFailure> {
+    ) -> Result<Vec<Written>, WriteFailure> {
         let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
-        let mut written = Vec::new();
-        let mut entries = GroupEntries::default();
+        let mut group = Encoded::default();
         if bytes > 0 {
             let state = &*self.state;
             writer.check_group_fits(bytes, steps.iter().map(|step| step.items().len() as u64).sum())?;
@@ -256,74 +250,14 @@ impl Committer {
             let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
             let linking =
                 self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?;
-            self.resolve(steps, &mut entries);
-            // A lookup of this group may have met a lost part of the index, and taken a key for absent.
-            state.scratch.check().map_err(WriteFailure::Fatal)?;
-            if records_revisions {
-                let group = steps.iter().filter_map(Step::plan).flat_map(GroupEntry::of);
-                let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
-                entries.revisions = revisions(&self.state.index, group, &entries.before, has_distinct_keys);
-            } else {
-                entries.revisions.resize(entries.before.len(), None);
-            }
             self.add_streams_to_catalog(writer, streams)?;
             let mut frames = writer.begin();
             frames.reserve(steps.iter().map(|step| step.items().len()).sum(), bytes);
-            let mut revisions = &entries.revisions[..];
-            for step in steps {
-                match step {
-                    Step::Commit(plan) if plan.is_written() => {
-                        let Plan { sequence, time, .. } = plan;
-                        let kind = if sequence.is_some() { FrameKind::Commit } else { FrameKind::Metadata };
-                        let header = writer.next_header(kind, sequence.unwrap_or_default(), *time);
-                        let records_revisions = records_revisions && kind == FrameKind::Commit;
-                        let header = FrameHeader { records_revisions, ..header };
-                        let (offset, frame) = (frames.position(), header.number);
-                        let mut placed = |position| entries.positions.push(position);
-                        let items = planted::items_in_one_frame(plan);
-                        let (these, others) = revisions.split_at(plan.items.len());
-                        revisions = others;
-                        let with_revisions = items.iter().zip(these);
-                        if let Some(linking) = linking.as_ref().filter(|_| plan.has_shared) {
-                            frames.frame(
-                                header,
-                                with_revisions.map(|(item, of)| linking.entry(item, *of)),
-                                &mut placed,
-                            );
-                        } else {
-                            frames.frame(
-                                header,
-                                with_revisions.map(|(item, of)| item.entry_with(*of)),
-                                &mut placed,
-                            );
-                        }
-                        planted::frame_the_rest(
-                            writer,
-                            &mut frames,
-                            &plan.items[items.len()..],
-                            *time,
-                            placed,
-                        );
-                        let tail = writer.active.segment.log_offset(frames.position());
-                        written.push(Written { frame, sequence: *sequence, offset, tail });
-                    }
-                    Step::Prune { retention_watermark, needs_frame: true, .. } => {
-                        let header = writer.next_header(FrameKind::RetentionWatermark, Sequence(0), time);
-                        frames.plain_frame(header, &retention_watermark.0.to_le_bytes());
-                        writer.state.retention_watermark = *retention_watermark;
-                    }
-                    _ => {}
-                }
-            }
+            group = self.encode(writer, &mut frames, steps, time, linking.as_ref(), records_revisions);
+            // A lookup of this group may have met a lost part of the index, and taken a key for absent.
+            state.scratch.check().map_err(WriteFailure::Fatal)?;
             if planted::publishes_too_early() {
-                return planted::publish_then_write(
-                    self,
-                    writer,
-                    frames,
-                    (steps, &written, &entries),
-                    time,
-                    needs_sync,
-                );
+                return planted::publish_then_write(self, writer, frames, steps, group, time, needs_sync);
             }
             writer.announce_group();
             writer.write(frames)?;
@@ -331,8 +265,8 @@ impl Committer {
         if needs_sync {
             writer.sync()?;
         }
-        self.make_visible(writer, steps, &written, &entries, time);
-        Ok(written.into_iter().map(|written| written.tail).collect())
+        self.make_visible(writer, steps, &group, time);
+        Ok(group.commits)
     }
 
     /// The feature flags that must be enabled in the identity before these steps are written.
@@ -429,32 +363,6 @@ impl Committer {
         });
         state.log.segments.change(segments, &[]);
         Ok(())
-    }
-
-    /// Finds the newest version of every key in the group.
-    fn resolve(&self, steps: &[Step<'_>], entries: &mut GroupEntries) {
-        let count = steps.iter().map(|step| step.items().len()).sum();
-        let mut names = large_vec(count);
-        steps.iter().for_each(|step| names.extend(step.items().iter().map(Item::name)));
-        entries.positions = large_vec(count);
-        // Before the lookups, because a sweep may remove a found version and then its tombstone.
-        let tombstones = self.state.index.range_tombstones();
-        entries.before = self.state.index.resolve(&names);
-        let ranges = || steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges);
-        if tombstones.is_empty() && ranges().next().is_none() {
-            return;
-        }
-        // A key that was deleted with its range counts as new, also for the commit that deletes the range. If
-        // that commit had put the key itself before, the key has a tombstone of its own.
-        for (before, IndexKey { space, key, .. }) in entries.before.iter_mut().zip(names) {
-            let is_deleted = before.as_ref().is_some_and(|before| {
-                tombstones.hides_from_any(space, key, &before.version)
-                    || ranges().any(|range| range.key.span.holds(space, key))
-            });
-            if is_deleted {
-                *before = None;
-            }
-        }
     }
 }
 

@@ -6,8 +6,8 @@
 //!    without blocking. The batch first waits for the [`turns`] of transactions on its keys.
 //! 2. [`queue`] chooses the group leader and gives it the waiting jobs.
 //! 3. [`evaluate`] checks the conditions, and converts each job to a [`step`] with one [`item`] per entry.
-//!    The [`overlay`] holds the earlier commits of the group. [`revision`] counts the versions of each key.
-//! 4. [`leader`] writes the frames and syncs them.
+//!    The [`overlay`] holds the earlier commits of the group.
+//! 4. [`encode`] builds the frames, with the revision of each key. The [`leader`] writes and syncs them.
 //! 5. [`publish`] updates the index and makes the commits visible.
 //!
 //! [`stream`] writes a long value to its own file before the commit, and [`linking`] refers to values that a
@@ -17,6 +17,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod committer;
+mod encode;
 mod evaluate;
 pub(crate) mod executor;
 pub(crate) mod future;
@@ -30,7 +31,6 @@ mod publish;
 pub(crate) mod queue;
 pub(crate) mod range_tombstones;
 pub(crate) mod receipt;
-mod revision;
 pub(crate) mod settings;
 mod step;
 pub(crate) mod stream;

@@ -3,15 +3,15 @@
 //! Invariant: without the feature `sim` no bug is planted, and the compiler removes this code.
 
 use super::committer::Committer;
+use super::encode::{Encoded, Written};
 use super::evaluate::Plan;
 use super::item::Item;
-use super::publish::{GroupEntries, Written};
 use super::step::Step;
 use crate::format::frame::FrameKind;
 use crate::index::View;
-use crate::log::frame_writer::{EntryPosition, FrameWriter};
+use crate::log::frame_writer::{FrameWriter, OpenFrame};
 use crate::log::writer::{LogWriter, WriteFailure};
-use crate::numbers::{LogOffset, Sequence, Timestamp};
+use crate::numbers::{Sequence, Timestamp};
 use crate::planted::{Bug, planted};
 use crate::state::store_state::StoreState;
 
@@ -26,12 +26,13 @@ pub(super) fn publish_then_write(
     committer: &Committer,
     writer: &mut LogWriter,
     frames: FrameWriter<'_>,
-    (steps, written, entries): (&[Step<'_>], &[Written], &GroupEntries),
+    steps: &[Step<'_>],
+    group: Encoded<'_>,
     time: Timestamp,
     needs_sync: bool,
-) -> Result<Vec<LogOffset>, WriteFailure> {
+) -> Result<Vec<Written>, WriteFailure> {
     if planted(Bug::IndexBeforeLog) {
-        committer.make_visible(writer, steps, written, entries, time);
+        committer.make_visible(writer, steps, &group, time);
     } else {
         committer.state.published.publish(writer.state.last_sequence, writer.tail());
     }
@@ -42,12 +43,12 @@ pub(super) fn publish_then_write(
     if planted(Bug::IndexBeforeLog) {
         writer.active.segment.set_end(writer.active.tail);
     } else {
-        committer.make_visible(writer, steps, written, entries, time);
+        committer.make_visible(writer, steps, &group, time);
     }
-    Ok(written.iter().map(|written| written.tail).collect())
+    Ok(group.commits)
 }
 
-/// All items of a commit. [`Bug::SystemEntriesApart`] leaves its system entries to [`frame_the_rest`].
+/// All items of a commit. [`Bug::SystemEntriesApart`] leaves its system entries to [`split_frame`].
 #[inline]
 pub(super) fn items_in_one_frame<'p, 'g>(plan: &'p Plan<'g>) -> &'p [Item<'g>] {
     if !planted(Bug::SystemEntriesApart) || plan.sequence.is_none() {
@@ -56,18 +57,18 @@ pub(super) fn items_in_one_frame<'p, 'g>(plan: &'p Plan<'g>) -> &'p [Item<'g>] {
     &plan.items[..plan.items.iter().take_while(|item| !item.key.is_system()).count()]
 }
 
-/// Puts the items that [`items_in_one_frame`] left out into a frame of their own.
+/// Begins a second frame at the first item that [`items_in_one_frame`] left out.
 #[inline]
-pub(super) fn frame_the_rest<'a>(
+pub(super) fn split_frame(
     writer: &mut LogWriter,
-    frames: &mut FrameWriter<'a>,
-    rest: &'a [Item<'_>],
-    time: Timestamp,
-    placed: impl FnMut(EntryPosition),
+    frames: &mut FrameWriter<'_>,
+    frame: &mut OpenFrame,
+    plan: &Plan<'_>,
+    ordinal: u32,
 ) {
-    if !rest.is_empty() {
-        let header = writer.next_header(FrameKind::Metadata, Sequence(0), time);
-        frames.frame(header, rest.iter().map(Item::entry), placed);
+    if planted(Bug::SystemEntriesApart) && ordinal as usize == items_in_one_frame(plan).len() {
+        frames.close(frame);
+        *frame = frames.open(writer.next_header(FrameKind::Metadata, Sequence(0), plan.time));
     }
 }
 

@@ -5,41 +5,15 @@
 use std::sync::Arc;
 
 use super::committer::Committer;
+use super::encode::Encoded;
 use super::evaluate::RangeDelete;
 use super::item::{Item, ItemKey, ItemValue};
 use super::planted;
 use super::step::Step;
-use crate::env::large_vec;
-use crate::format::entry::KeyRevision;
-use crate::format::frame::rank_in;
-use crate::index::{
-    Change, CommitPosition, Extent, IndexKey, PreviousVersion, RangeTombstone, Version, View,
-};
-use crate::log::frame_writer::EntryPosition;
+use crate::index::{Extent, RangeTombstone, View};
 use crate::log::writer::LogWriter;
-use crate::numbers::{FrameNumber, LogOffset, Sequence, Timestamp};
+use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::state::namespaces::registration;
-
-/// The position of a written commit.
-#[derive(Debug)]
-pub(super) struct Written {
-    pub(super) frame: FrameNumber,
-    pub(super) sequence: Option<Sequence>,
-    pub(super) offset: u64,
-    /// The end of the log after the commit.
-    pub(super) tail: LogOffset,
-}
-
-/// Data about the entries of a group, in the order of the log.
-#[derive(Debug, Default)]
-pub(super) struct GroupEntries {
-    /// The version before each entry, as found before the group was written.
-    pub(super) before: Vec<Option<PreviousVersion>>,
-    /// The key revision of each entry, if it must be written.
-    pub(super) revisions: Vec<Option<KeyRevision>>,
-    /// The new position of each entry.
-    pub(super) positions: Vec<EntryPosition>,
-}
 
 impl Committer {
     /// Adds the group to the indexes and publishes it.
@@ -47,8 +21,7 @@ impl Committer {
         &self,
         writer: &mut LogWriter,
         steps: &[Step<'_>],
-        written: &[Written],
-        entries: &GroupEntries,
+        group: &Encoded<'_>,
         began: Timestamp,
     ) {
         let state = &*self.state;
@@ -56,40 +29,17 @@ impl Committer {
         writer.publish();
         let segment = Arc::clone(&writer.active.segment);
         segment.set_end(writer.active.tail);
-        let mut changes = large_vec(entries.positions.len());
-        let mut placed = entries.positions.iter().zip(&entries.before);
-        let (mut live, mut commits) = (0, 0);
-        let mut has_streams = false;
-        for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
-            for ((item, (position, before)), ordinal) in step.items().iter().zip(placed.by_ref()).zip(0..) {
-                if let ItemValue::External { segment: stream, .. } = item.value {
-                    segment.refer(stream);
-                    has_streams = true;
-                }
-                let bytes = position.end - position.start + u64::from(position.linked_bytes);
-                live += bytes;
-                let commit_position = CommitPosition::Offset(segment.log_offset(position.start));
-                let address = segment.address(position.start);
-                let version = Version { address, bytes, kind: item.kind(), commit_position };
-                let IndexKey { space, key, hash } = item.name();
-                let sequence = written.sequence.unwrap_or_default();
-                let rank = (rank_in(written.frame, sequence, item.entry().subject), ordinal);
-                changes.push(Change {
-                    space,
-                    key,
-                    hash,
-                    version,
-                    rank,
-                    before: before.as_ref().map(|before| &before.version),
-                });
-            }
+        let Encoded { commits: written, changes, bytes, streams } = group;
+        streams.iter().for_each(|stream| segment.refer(*stream));
+        let mut commits = 0;
+        for written in written {
             segment.frame_starts().note(written.offset);
             if let Some(sequence) = written.sequence {
                 state.batches.push(sequence);
                 commits += 1;
             }
         }
-        segment.count_live(live.cast_signed());
+        segment.count_live(bytes.cast_signed());
         let mut dead = DeadBytes::default();
         if state.wakeups.has_watches() {
             // Reports pending expiries before this group writes their keys again.
@@ -101,7 +51,7 @@ impl Committer {
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
                 self.note_ranges(step, segment.log_offset(written.offset));
             }
-            state.index.apply(&changes, oldest_snapshot, &mut |version| dead.note(version));
+            state.index.apply(changes, oldest_snapshot, &mut |version| dead.note(version));
         }
         for plan in steps.iter().filter_map(Step::plan) {
             if let Some(by) = plan.sequence {
@@ -114,7 +64,7 @@ impl Committer {
                 state.namespaces.register(name, keyspace);
             }
         }
-        writer.active.is_full |= has_streams && writer.context.streams_fill(&segment);
+        writer.active.is_full |= !streams.is_empty() && writer.context.streams_fill(&segment);
         // Also on a stopped clock: a visible commit took place no later than now.
         let now = began.max(writer.state.time);
         if now > began {

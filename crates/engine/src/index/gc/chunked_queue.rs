@@ -84,6 +84,11 @@ impl<const N: usize> ChunkedQueue<N> {
         }
     }
 
+    #[inline]
+    pub(super) fn first(&self) -> Option<&[u64; N]> {
+        self.at(self.start)
+    }
+
     /// Replaces one word of an item that exists.
     pub(super) fn set(&mut self, position: u64, word: usize, value: u64) {
         let at = self.skipped + usize::try_from(position - self.start).expect("it is below the length");

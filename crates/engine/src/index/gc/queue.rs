@@ -277,6 +277,14 @@ impl GarbageQueue {
 
     /// Removes and returns the items that no view at or after `oldest_snapshot` needs, at most `limit` of each kind.
     pub(crate) fn take(&mut self, oldest_snapshot: View, limit: usize) -> Vec<GarbageItem> {
+        // Each commit asks, and most find nothing.
+        let firsts = [self.older.first().map(|it| it[DUE]), self.tombstones.first().map(|it| it[DUE])];
+        if firsts.into_iter().flatten().all(|due| due > oldest_snapshot.sequence.0)
+            && self.expired_at.is_empty()
+            && self.expired_in.is_empty()
+        {
+            return Vec::new();
+        }
         let older = due(&self.older, oldest_snapshot.sequence).take(limit);
         let mut taken: Vec<GarbageItem> = older.map(|words| GarbageItem::Older(extent(words))).collect();
         let older = taken.len();

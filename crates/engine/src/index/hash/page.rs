@@ -191,6 +191,10 @@ impl Page {
     pub(super) fn free_position(&self, home: usize) -> Option<(SlotPosition, usize)> {
         (0..LINES).find_map(|distance| {
             let line = after(home, distance);
+            // The last slot is filled last and emptied first.
+            if Slot(self.0[line].0[LAST].load(Ordering::Acquire)).is_entry() {
+                return None;
+            }
             Some((SlotPosition { line, slot: first_free(&self.line(line))? }, distance))
         })
     }

@@ -70,6 +70,6 @@ pub(crate) use cursor::{Cursor, Filled, Row};
 pub(crate) use list::Runs;
 pub(crate) use merge::Direction;
 pub(crate) use ordered_index::{DeadShare, OrderedIndex};
-pub(crate) use run::{Bounds, Keys, List, Run, RunBuilder, SpaceKeys, key_word, shared};
+pub(crate) use run::{Bounds, Keys, List, Record, Run, RunBuilder, SpaceKeys, key_word, shared};
 pub(crate) use visibility_filter::VisibilityFilter;
 pub(crate) use walk::{Step, Visited, Visitor};

@@ -107,7 +107,7 @@ impl Store {
                     hash: hash_of(space, key),
                     version,
                     rank,
-                    before: before.as_ref().map(|before| &before.version),
+                    before: before.map(|before| before.version),
                 }
             })
             .collect();

@@ -59,7 +59,7 @@ impl World {
                     hash: *hash,
                     version: *version,
                     rank,
-                    before: before.as_ref().map(|before| &before.version),
+                    before: before.map(|before| before.version),
                 }
             })
             .collect();

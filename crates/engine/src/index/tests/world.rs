@@ -94,7 +94,7 @@ impl World {
                     hash,
                     version: *version,
                     rank: self.index.rank(version),
-                    before: before.as_ref().map(|before| &before.version),
+                    before: before.map(|before| before.version),
                 }
             })
             .collect();

@@ -242,7 +242,11 @@ impl Contents {
     }
 
     fn put_plain(&mut self, key: &[u8], value: &[u8]) {
-        let (key, value) = (self.copy(key), self.copy(value));
+        let start = self.make_room(key.len() + value.len());
+        self.buffer.extend_from_slice(key);
+        self.buffer.extend_from_slice(value);
+        let value = Span { start: start + key.len(), length: value.len() };
+        let key = Span { start, length: key.len() };
         self.put_buffered(key, value, Expiry::Never);
     }
 
@@ -465,13 +469,19 @@ impl Contents {
 
     #[inline]
     fn copy(&mut self, bytes: &[u8]) -> Span {
-        let start = self.buffer.len();
-        if self.buffer.capacity() == 0 {
-            self.buffer = Vec::with_capacity(bytes.len() + SPARE_BYTES);
-        }
-        reserve_large(&mut self.buffer, bytes.len());
+        let start = self.make_room(bytes.len());
         self.buffer.extend_from_slice(bytes);
         Span { start, length: bytes.len() }
+    }
+
+    /// Returns the position of the next bytes.
+    #[inline(always)]
+    fn make_room(&mut self, length: usize) -> usize {
+        if self.buffer.capacity() == 0 {
+            self.buffer = Vec::with_capacity(length + SPARE_BYTES);
+        }
+        reserve_large(&mut self.buffer, length);
+        self.buffer.len()
     }
 }
 

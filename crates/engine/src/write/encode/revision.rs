@@ -4,78 +4,54 @@
 //! the same group or the same commit. If that entry is a tombstone or has expired, the key is new. So
 //! key revisions follow from the log alone, and not from the way in which commits were grouped.
 
-use super::evaluate::Plan;
-use super::item::{Item, ItemValue};
 use crate::env::large_vec;
 use crate::format::entry::KeyRevision;
-use crate::index::{Entries, Index, IndexKey, PreviousVersion};
-use crate::numbers::{Sequence, Timestamp};
+use crate::index::{Change, IndexKey};
 use crate::planted::{Bug, planted};
+use crate::write::evaluate::Plan;
+use crate::write::item::{Item, ItemValue};
 
-/// An entry of a group with its commit.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct GroupEntry<'p> {
-    item: &'p Item<'p>,
-    sequence: Sequence,
-    time: Timestamp,
+/// The key revisions of a group so far.
+pub(super) struct Revisions {
+    last_entries: LastEntries,
+    /// One for each entry, unless no key can come twice.
+    earlier: Vec<KeyRevision>,
 }
 
-impl<'p> GroupEntry<'p> {
-    /// The entries of one written commit.
-    pub(super) fn of(plan: &'p Plan<'_>) -> impl Iterator<Item = Self> {
-        let (sequence, time) = (plan.sequence.unwrap_or_default(), plan.time);
-        plan.items.iter().map(move |item| Self { item, sequence, time })
+impl Revisions {
+    /// For a group of `count` entries.
+    pub(super) fn new(count: usize, has_distinct_keys: bool) -> Self {
+        let repeatable = if has_distinct_keys || count < 2 { 0 } else { count };
+        Self { last_entries: LastEntries::of(repeatable), earlier: large_vec(repeatable) }
     }
 
-    fn is_value(&self) -> bool {
-        !matches!(self.item.value, ItemValue::Tombstone) && !self.item.key.is_system()
-    }
-
-    /// Whether a commit at `time` sees the entry.
-    fn is_found_at(&self, time: Timestamp) -> bool {
-        self.is_value() && self.item.deadline.is_none_or(|deadline| deadline > time)
-    }
-}
-
-/// The key revisions of the entries of a group; `None` for the first version of a key and for a tombstone.
-/// `before` has the version of each key in the index before the group.
-pub(super) fn revisions<'p, E: Entries>(
-    index: &Index<E>,
-    entries: impl Iterator<Item = GroupEntry<'p>>,
-    before: &[Option<PreviousVersion>],
-    has_distinct_keys: bool,
-) -> Vec<Option<KeyRevision>> {
-    let repeatable = if has_distinct_keys { 0 } else { before.len() };
-    let mut group: Vec<GroupEntry<'_>> = large_vec(repeatable);
-    let mut last_entries = LastEntries::of(repeatable);
-    let mut revisions: Vec<Option<KeyRevision>> = large_vec(before.len());
-    let reader = index.one_shot_reader();
-    for (number, entry) in entries.enumerate() {
-        if !has_distinct_keys {
-            group.push(entry);
-        }
-        let name = entry.item.name();
-        let IndexKey { space, key, hash } = name;
+    /// The key revision of the item after `group`; `None` for the first version of a key and for a tombstone.
+    /// `stored` returns the revision of the key's live version before the group.
+    #[inline]
+    pub(super) fn next(
+        &mut self,
+        item: &Item<'_>,
+        plan: &Plan<'_>,
+        group: &[Change<'_>],
+        stored: impl FnOnce() -> Option<KeyRevision>,
+    ) -> Option<KeyRevision> {
         let is_same = |other: usize| {
-            let other = group[other].item.name();
-            other.space == space && other.key == key
+            let IndexKey { space, key, .. } = item.name();
+            group[other].space == space && group[other].key == key
         };
-        let earlier =
-            last_entries.replace(hash, number, is_same).filter(|_| !planted(Bug::CountFromBeforeTheGroup));
-        revisions.push(match (earlier, &before[number]) {
-            _ if !entry.is_value() => None,
-            (Some(earlier), _) => {
-                let of = &group[earlier];
-                let revision = || revisions[earlier].unwrap_or_else(|| KeyRevision::first(of.sequence));
-                of.is_found_at(entry.time).then(|| revision().next())
-            }
-            (None, Some(before)) if before.version.is_live_at(entry.time) => {
-                Some(index.revision(&name, before, &reader).next())
-            }
-            (None, _) => None,
-        });
+        let earlier = self.last_entries.replace(item.hash, group.len(), is_same);
+        let previous = match earlier.filter(|_| !planted(Bug::CountFromBeforeTheGroup)) {
+            _ if matches!(item.value, ItemValue::Tombstone) || item.key.is_system() => None,
+            Some(at) => group[at].version.is_live_at(plan.time).then(|| self.earlier[at]),
+            None => stored(),
+        };
+        let revision = previous.map(KeyRevision::next);
+        if !self.last_entries.slots.is_empty() {
+            self.earlier
+                .push(revision.unwrap_or_else(|| KeyRevision::first(plan.sequence.unwrap_or_default())));
+        }
+        revision
     }
-    revisions
 }
 
 /// The last entry of each key in the group, in a hash table with open addressing that is at most a quarter

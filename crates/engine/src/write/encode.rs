@@ -1,0 +1,126 @@
+//! Encodes a group in one pass. Each entry finds its previous version, gets its key revision, goes into its frame,
+//! and becomes a change for the index.
+//!
+//! Invariant: the pass changes neither a file nor the index, so it finds the versions from before the group.
+
+mod revision;
+
+use self::revision::Revisions;
+use super::committer::Committer;
+use super::item::ItemValue;
+use super::linking::Linking;
+use super::planted;
+use super::step::Step;
+use crate::env::large_vec;
+use crate::format::frame::{FrameHeader, FrameKind, rank_in};
+use crate::index::{Change, CommitPosition, IndexKey, PreviousVersion, Version};
+use crate::log::frame_writer::FrameWriter;
+use crate::log::writer::LogWriter;
+use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
+
+/// The position of a written commit.
+#[derive(Debug)]
+pub(super) struct Written {
+    pub(super) sequence: Option<Sequence>,
+    pub(super) offset: u64,
+    /// The end of the log after the commit.
+    pub(super) tail: LogOffset,
+}
+
+/// The commits and entries of a group, in the order of the log.
+#[derive(Debug, Default)]
+pub(super) struct Encoded<'s> {
+    pub(super) commits: Vec<Written>,
+    pub(super) changes: Vec<Change<'s>>,
+    /// The size of all entries.
+    pub(super) bytes: u64,
+    /// The streams to which they refer.
+    pub(super) streams: Vec<SegmentId>,
+}
+
+impl Committer {
+    /// Appends the frames of `steps` to `frames`. The caller must write them, or poison the store.
+    pub(super) fn encode<'s>(
+        &self,
+        writer: &mut LogWriter,
+        frames: &mut FrameWriter<'s>,
+        steps: &'s [Step<'_>],
+        time: Timestamp,
+        linking: Option<&Linking>,
+        records_revisions: bool,
+    ) -> Encoded<'s> {
+        let index = &self.state.index;
+        let count = steps.iter().map(|step| step.items().len()).sum();
+        let mut group = Encoded { changes: large_vec(count), ..Encoded::default() };
+        let is_in_deleted_range = self.deleted_ranges(steps);
+        let mut resolver = index.resolver(steps.iter().flat_map(Step::items).map(|item| item.hash));
+        let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
+        let mut revisions = records_revisions.then(|| Revisions::new(count, has_distinct_keys));
+        for step in steps {
+            if let Step::Prune { retention_watermark, needs_frame: true, .. } = step {
+                let header = writer.next_header(FrameKind::RetentionWatermark, Sequence(0), time);
+                frames.plain_frame(header, &retention_watermark.0.to_le_bytes());
+                writer.state.retention_watermark = *retention_watermark;
+            }
+            let Some(plan) = step.plan().filter(|plan| plan.is_written()) else { continue };
+            let kind = if plan.sequence.is_some() { FrameKind::Commit } else { FrameKind::Metadata };
+            let header = FrameHeader {
+                records_revisions: records_revisions && kind == FrameKind::Commit,
+                ..writer.next_header(kind, plan.sequence.unwrap_or_default(), plan.time)
+            };
+            let offset = frames.position();
+            let mut frame = frames.open(header);
+            for (item, ordinal) in plan.items.iter().zip(0..) {
+                planted::split_frame(writer, frames, &mut frame, plan, ordinal);
+                let name = item.name();
+                let before = resolver.previous(&name).filter(|before| !is_in_deleted_range(&name, before));
+                let stored = || {
+                    let live = before.as_ref().filter(|before| before.version.is_live_at(plan.time))?;
+                    Some(resolver.revision(&name, live))
+                };
+                let revision = revisions.as_mut().and_then(|it| it.next(item, plan, &group.changes, stored));
+                let entry = match linking {
+                    Some(linking) => linking.entry(item, revision),
+                    None => item.entry_with(revision),
+                };
+                let position = frames.append(&mut frame, &entry);
+                let segment = &writer.active.segment;
+                let version = Version {
+                    address: segment.address(position.start),
+                    bytes: position.end - position.start + u64::from(position.linked_bytes),
+                    kind: item.kind(),
+                    commit_position: CommitPosition::Offset(segment.log_offset(position.start)),
+                };
+                group.bytes += version.bytes;
+                if let ItemValue::External { segment, .. } = item.value {
+                    group.streams.push(segment);
+                }
+                group.changes.push(Change {
+                    space: name.space,
+                    key: name.key,
+                    hash: name.hash,
+                    version,
+                    rank: (rank_in(header.number, header.sequence, entry.subject), ordinal),
+                    before: before.map(|before| before.version),
+                });
+            }
+            frames.close(&mut frame);
+            let tail = writer.active.segment.log_offset(frames.position());
+            group.commits.push(Written { sequence: plan.sequence, offset, tail });
+        }
+        group
+    }
+
+    /// Tells whether a key was deleted with its range. It then counts as new, also for the commit that deletes the
+    /// range. If that commit had put the key itself before, the key has a tombstone of its own.
+    ///
+    /// Call this before the lookups, because a sweep may remove a found version and then its tombstone.
+    fn deleted_ranges(&self, steps: &[Step<'_>]) -> impl Fn(&IndexKey<'_>, &PreviousVersion) -> bool {
+        let tombstones = self.state.index.range_tombstones();
+        let own = Vec::from_iter(steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges));
+        move |name, before| {
+            tombstones.hides_from_any(name.space, name.key, &before.version)
+                || own.iter().any(|range| range.key.span.holds(name.space, name.key))
+        }
+    }
+}
