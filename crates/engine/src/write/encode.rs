@@ -79,7 +79,7 @@ impl Committer {
                     Some(resolver.revision(&name, live))
                 };
                 let revision = revisions.as_mut().and_then(|it| it.next(item, plan, &group.changes, stored));
-                let entry = match linking {
+                let entry = match linking.filter(|_| plan.has_shared) {
                     Some(linking) => linking.entry(item, revision),
                     None => item.entry_with(revision),
                 };
