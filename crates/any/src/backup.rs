@@ -13,13 +13,16 @@ use pentad_keyspace::{Address, Backup, Error, ErrorKind, Result};
 use crate::blocking::unblock;
 use crate::{AsyncStore, Options, Store};
 
-/// The part of a store that takes its backups.
+/// The part of a store that takes its backups, and maintains it.
 #[derive(Clone)]
 pub(crate) enum Origin {
     Keyspace,
     /// The client's crate cannot write backups, because it must not depend on the engine.
     #[cfg(feature = "cluster")]
-    Cluster(Arc<crate::Client>),
+    Cluster {
+        client: Arc<crate::Client>,
+        is_read_only: bool,
+    },
     /// The options and the URL.
     #[cfg(feature = "object")]
     Bucket(Arc<(crate::ObjectOptions, String)>),
@@ -45,7 +48,7 @@ impl Store {
         match (&self.0.origin, Address::resolve(to)?) {
             (Origin::Keyspace, Address::Directory(to)) => self.keyspace().take_backup(&to),
             #[cfg(all(feature = "cluster", feature = "directory"))]
-            (Origin::Cluster(client), Address::Directory(to)) => {
+            (Origin::Cluster { client, .. }, Address::Directory(to)) => {
                 let (options, mut progress) =
                     (Default::default(), |_, _| std::ops::ControlFlow::Continue(()));
                 // The error names the last member if all of them fail.
@@ -54,7 +57,7 @@ impl Store {
                 Ok(Backup::new(taken.number, taken.sequence.0, taken.bytes))
             }
             #[cfg(all(feature = "cluster", not(feature = "directory")))]
-            (Origin::Cluster(_client), Address::Directory(_)) => {
+            (Origin::Cluster { .. }, Address::Directory(_)) => {
                 Err(unsupported("backups need the feature `directory` of pentad-any"))
             }
             #[cfg(feature = "object")]
@@ -129,9 +132,13 @@ impl AsyncStore {
 
 /// Each use of `memory:///` is a new, empty bucket.
 #[cfg(feature = "object")]
-fn lasting(url: &str) -> Result<&str> {
+pub(crate) fn lasting(url: &str) -> Result<&str> {
     let is_in_memory = url.to_ascii_lowercase().starts_with("memory:");
-    if is_in_memory { Err(unsupported("backups do not work with memory:///; use file:///")) } else { Ok(url) }
+    if is_in_memory {
+        Err(unsupported("backups and `verify` do not work with memory:///; use file:///"))
+    } else {
+        Ok(url)
+    }
 }
 
 #[cfg(feature = "object")]

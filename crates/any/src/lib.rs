@@ -25,13 +25,12 @@
 //! | [`AsyncStore`] | the same calls as futures and streams, for any runtime |
 //! | [`Database`] | the five traits, from [`Store::traits`] |
 //!
-//! The feature `tables` adds typed tables to the first two.
+//! The feature `tables` adds typed tables to the first two, and `uuid` also keys of the type `Uuid`.
 //!
 //! The places behave alike, with two exceptions that [`Store::capabilities`] reports: a bucket reads no
 //! older commits, and makes no estimates. A cluster and a bucket can also fail without an answer; see
 //! [`Error::is_outcome_unknown`].
 //!
-//! Take `pentad-engine` instead if you never leave one machine, and need its fastest calls or its maintenance.
 //! Add `pentad-cluster-backend` to run a node inside your program.
 
 #![forbid(unsafe_code)]
@@ -61,12 +60,15 @@ pub use open::OpenMode;
 pub use open::{Options, open};
 pub use range::{AsyncRange, Range};
 pub use snapshot::{AsyncSnapshot, Snapshot};
-pub use store::{AsyncStore, Store};
+pub use store::{AsyncStore, Stats, Store};
 pub use stream::{AsyncStreamWriter, AsyncValueReader, StreamWriter};
 #[cfg(feature = "tables")]
 pub use table::{
-    BatchTables, PageRequest, Table, TableChange, TableEvent, TablePage, TableRange, TableWatch,
+    BatchTables, PageRequest, Table, TableChange, TableEvent, TableInfo, TablePage, TableRange, TableWatch,
 };
+#[cfg(feature = "tables")]
+#[doc(hidden)]
+pub use table::{recorded_key_type, tables_in};
 pub use transaction::{AsyncTransaction, Transaction};
 pub use watch::{AsyncWatch, Watch};
 
@@ -75,7 +77,7 @@ pub use pentad_client::{self as client, Client, ClientBuilder, Security};
 #[cfg(feature = "directory")]
 pub use pentad_engine::{self as engine, Retention};
 #[cfg(feature = "tables")]
-pub use pentad_engine::{Codec, TableDefinition, TableKey};
+pub use pentad_engine::{Codec, KeyType, TableDefinition, TableKey};
 pub use pentad_keyspace::{
     self as keyspace, Address, Backup, Batch, Bytes, Capabilities, Change, Commit, Content, Durability,
     Error, ErrorKind, Estimate, Event, Expect, Expiry, Info, KeyRange, Outcome, Page, Result, Row, Scan,

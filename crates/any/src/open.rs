@@ -1,10 +1,11 @@
 //! Opens a store by its address, and holds the options for each backend.
 
+mod cancelled;
+
 use std::ffi::OsStr;
 
-use pentad_keyspace::{Address, Result};
+use pentad_keyspace::{Address, Durability, Result};
 
-use crate::blocking::unblock;
 use crate::{AsyncStore, Database, Store};
 
 impl Store {
@@ -27,7 +28,8 @@ impl Store {
     }
 }
 
-/// These open the store on another thread. If you drop the future, the open finishes, and the store closes.
+/// These open the store on another thread. If you drop the future, the open finishes, and the store closes. The next
+/// open of the same address waits for that.
 impl AsyncStore {
     /// See [`Store::open`].
     pub async fn open(address: impl AsRef<OsStr>) -> Result<Self> {
@@ -36,14 +38,14 @@ impl AsyncStore {
 
     /// The same with settings.
     pub async fn open_with(address: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
-        let (address, options) = (address.as_ref().to_owned(), options.clone());
-        unblock(move || Ok(options.open(address)?.to_async())).await
+        let options = options.clone();
+        cancelled::open_on_thread(address.as_ref().to_owned(), move |address| options.open_now(address)).await
     }
 
     /// See [`Store::in_memory`].
     #[cfg(feature = "directory")]
     pub async fn in_memory() -> Result<Self> {
-        unblock(|| Ok(Store::in_memory()?.to_async())).await
+        crate::blocking::unblock(|| Ok(Store::in_memory()?.to_async())).await
     }
 }
 
@@ -56,13 +58,29 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
     Options::new().open(address)
 }
 
-/// The settings for each backend. Only the settings for the backend of the address take effect.
+/// The settings of a store. A place ignores the settings that it does not have.
+///
+/// ```no_run
+/// use pentad_any::{Durability, Options, Store};
+///
+/// let options = Options::new().durability(Durability::Deferred).compression(true);
+/// let cache = Store::open_with("cache.pentad", &options)?;
+/// # Ok::<(), pentad_any::Error>(())
+/// ```
 ///
 /// By default a cluster's certificates and token come from `PENTAD_CERTS`, and `PENTAD_TOKEN` or
 /// `PENTAD_TOKEN_FILE`. A bucket's endpoint and credentials come from the usual variables of its service.
 #[derive(Clone, Debug, Default)]
 #[must_use = "options do nothing until a store is opened with them"]
 pub struct Options {
+    is_read_only: bool,
+    durability: Durability,
+    #[cfg(feature = "directory")]
+    is_shared: Option<bool>,
+    #[cfg(feature = "directory")]
+    is_compressed: Option<bool>,
+    #[cfg(feature = "directory")]
+    retention: Option<crate::Retention>,
     #[cfg(feature = "directory")]
     directory: crate::LocalOptions,
     #[cfg(feature = "cluster")]
@@ -77,7 +95,42 @@ impl Options {
         Self::default()
     }
 
-    /// The settings for a directory.
+    /// Opens an existing store only for reading, also beside its writer. Writes fail with
+    /// [`ErrorKind::ReadOnly`](crate::ErrorKind).
+    pub fn read_only(mut self, is_read_only: bool) -> Self {
+        self.is_read_only = is_read_only;
+        self
+    }
+
+    /// The durability of commits that do not set their own. With [`Durability::Deferred`], a commit to a directory
+    /// survives `kill -9`, but not a power cut. A commit to a bucket then survives neither. A server always syncs.
+    pub fn durability(mut self, durability: Durability) -> Self {
+        self.durability = durability;
+        self
+    }
+
+    /// Lets several processes write a directory. Each of them must set this.
+    #[cfg(feature = "directory")]
+    pub fn shared(mut self, is_shared: bool) -> Self {
+        self.is_shared = Some(is_shared);
+        self
+    }
+
+    /// Compresses new values in a directory with LZ4, if they have 64 bytes to 1 MiB. A read then copies them.
+    #[cfg(feature = "directory")]
+    pub fn compression(mut self, is_compressed: bool) -> Self {
+        self.is_compressed = Some(is_compressed);
+        self
+    }
+
+    /// The commits that a directory or a bucket retains for watches. A bucket refuses a retention by age.
+    #[cfg(feature = "directory")]
+    pub fn retention(mut self, retention: crate::Retention) -> Self {
+        self.retention = Some(retention);
+        self
+    }
+
+    /// All settings for a directory. The calls above override them.
     #[cfg(feature = "directory")]
     pub fn directory(mut self, options: crate::LocalOptions) -> Self {
         self.directory = options;
@@ -107,7 +160,57 @@ impl Options {
     /// which includes `a:7420,b:7420` without `pentad://`, unless that directory exists.
     /// [`ErrorKind::Unsupported`](crate::ErrorKind) if the feature for the address is off.
     pub fn open(&self, address: impl AsRef<OsStr>) -> Result<Database> {
-        Ok(self.open_address(&Address::resolve(address)?, OpenMode::Write)?.traits())
+        cancelled::wait_for(address.as_ref());
+        Ok(self.open_now(address.as_ref())?.traits())
+    }
+
+    fn open_now(&self, address: &OsStr) -> Result<AsyncStore> {
+        let mode = if self.is_read_only { OpenMode::Read } else { OpenMode::Write };
+        self.open_address(&Address::resolve(address)?, mode)
+    }
+
+    #[cfg(feature = "directory")]
+    fn of_engine(&self, mut options: pentad_engine::Options) -> pentad_engine::Options {
+        use pentad_engine::Compression;
+
+        if let Some(is_shared) = self.is_shared {
+            options = options.shared(is_shared);
+        }
+        if let Some(is_compressed) = self.is_compressed {
+            options = options.compression(if is_compressed { Compression::Lz4 } else { Compression::None });
+        }
+        if let Some(retention) = self.retention {
+            options = options.retention(retention);
+        }
+        match self.durability {
+            Durability::Default => options,
+            Durability::Durable => options.durability(pentad_engine::Durability::Disk),
+            Durability::Deferred => options.durability(pentad_engine::Durability::Os),
+        }
+    }
+
+    #[cfg(feature = "object")]
+    fn of_bucket(&self) -> Result<crate::ObjectOptions> {
+        use crate::bucket;
+
+        let options = self.bucket.clone();
+        #[cfg(feature = "directory")]
+        let options = match self.retention {
+            None => options,
+            Some(crate::Retention::Automatic) => options.retention(bucket::Retention::default()),
+            Some(crate::Retention::All) => options.retention(bucket::Retention::All),
+            Some(crate::Retention::Commits(count)) => options.retention(bucket::Retention::Commits(count)),
+            Some(crate::Retention::Bytes(bytes)) => options.retention(bucket::Retention::Bytes(bytes)),
+            Some(other) => {
+                let text = format!("a bucket cannot retain its commits by {other:?}");
+                return Err(crate::Error::new(crate::ErrorKind::Unsupported, text));
+            }
+        };
+        Ok(match self.durability {
+            Durability::Default => options,
+            Durability::Durable => options.durability(bucket::Durability::Disk),
+            Durability::Deferred => options.durability(bucket::Durability::Memory),
+        })
     }
 
     /// Opens every address, also for the command and for Python.
@@ -120,10 +223,11 @@ impl Options {
         match address {
             #[cfg(feature = "directory")]
             Address::Directory(path) => {
+                let options = self.directory.clone().map_engine(|engine| self.of_engine(engine));
                 let backend = match mode {
-                    OpenMode::Write => self.directory.open(path),
-                    OpenMode::Read | OpenMode::ReadOnce => self.directory.open_read_only(path),
-                    OpenMode::Damaged => self.directory.open_damaged(path),
+                    OpenMode::Write => options.open(path),
+                    OpenMode::Read | OpenMode::ReadOnce => options.open_read_only(path),
+                    OpenMode::Damaged => options.open_damaged(path),
                 };
                 Ok(AsyncStore::new(backend.map_err(pentad_local_backend::keyspace_error)?.keyspace()))
             }
@@ -131,14 +235,19 @@ impl Options {
             Address::Cluster(nodes) => {
                 let builder = self.cluster.clone().default_security(crate::Security::from_env());
                 let client = builder.connect_blocking(nodes)?;
-                let mut store = AsyncStore::new(client.keyspace());
-                store.origin = crate::backup::Origin::Cluster(client.into());
+                let is_read_only = self.is_read_only;
+                let mut store = AsyncStore::new(if is_read_only {
+                    client.read_only_keyspace()
+                } else {
+                    client.keyspace()
+                });
+                store.origin = crate::backup::Origin::Cluster { client: client.into(), is_read_only };
                 Ok(store)
             }
             #[cfg(feature = "object")]
             Address::Bucket(url) => {
                 let mut store = AsyncStore::new(match mode {
-                    OpenMode::Write => self.bucket.open(url)?.keyspace(),
+                    OpenMode::Write => self.of_bucket()?.open(url)?.keyspace(),
                     OpenMode::Read => self.bucket.open_reader(url)?.keyspace(),
                     OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?.keyspace(),
                 });
@@ -176,7 +285,7 @@ impl AsyncStore {
 
     #[cfg(feature = "cluster")]
     pub fn as_client(&self) -> Option<&crate::Client> {
-        if let crate::backup::Origin::Cluster(client) = &self.origin { Some(client) } else { None }
+        if let crate::backup::Origin::Cluster { client, .. } = &self.origin { Some(client) } else { None }
     }
 }
 

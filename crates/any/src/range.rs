@@ -25,6 +25,15 @@ type Item = Result<(Bytes, Bytes)>;
 ///
 /// After an error, the next call tries the same row again; a directory skips a damaged row. The range ends after
 /// at most three failed attempts in a row. If it ends early, its last item is an error.
+///
+/// ```
+/// let store = pentad_any::Store::in_memory()?;
+/// for row in store.range("a".."n").rev() {
+///     let (key, value) = row?;
+///     println!("{key:?} = {value:?}");
+/// }
+/// # Ok::<(), pentad_any::Error>(())
+/// ```
 #[derive(Debug)]
 pub struct Range(pub(crate) Source);
 

@@ -3,20 +3,36 @@
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Bytes, Estimate, Info, KeyRange, Lookup, Page, Result, Scan, ValueReader, View, wait};
 
 use crate::blocking::with_blocking;
 use crate::range::Source;
+use crate::store::Shared;
 use crate::{AsyncRange, AsyncValueReader, Range};
 
 /// A store at one sequence and one time. It keeps old versions from being freed, so drop it soon.
+///
+/// ```
+/// let store = pentad_any::Store::in_memory()?;
+/// store.put("tea", "green")?;
+/// let before = store.snapshot()?;
+/// store.delete("tea")?;
+/// assert!(before.contains_key("tea")? && !store.contains_key("tea")?);
+/// # Ok::<(), pentad_any::Error>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Snapshot(pub(crate) AsyncSnapshot);
 
 /// [`Snapshot`] for asynchronous code.
 #[derive(Clone, Debug)]
-pub struct AsyncSnapshot(pub(crate) Arc<dyn View>, Arc<Snapshots>);
+pub struct AsyncSnapshot {
+    pub(crate) view: Arc<dyn View>,
+    pub(crate) shared: Arc<Shared>,
+    #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables need the name"))]
+    pub(crate) namespace: String,
+    /// Whether the caller has chosen its commit.
+    pub(crate) is_past: bool,
+}
 
 /// The snapshot behind the view of a directory. A call through the trait would allocate its future.
 #[cfg(feature = "directory")]
@@ -41,54 +57,59 @@ with_blocking!(
         #[inline]
         pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             #[cfg(feature = "directory")]
-            if let Some(snapshot) = of_engine(&*self.0) {
+            if let Some(snapshot) = of_engine(&*self.view) {
                 return Ok(snapshot.get(key).map_err(pentad_local_backend::keyspace_error)?.map(Bytes::from));
             }
-            self.0.get(Lookup::Key(key.as_ref())).await
+            self.view.get(Lookup::Key(key.as_ref())).await
         }
 
         /// The values of `keys`, in their order.
         pub async fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
-            self.0.get_many(&lookups(keys)).await
+            self.view.get_many(&lookups(keys)).await
+        }
+
+        /// Whether `key` exists. Its value is not read.
+        pub async fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+            Ok(self.entry_info(key).await?.is_some())
         }
 
         /// The version, the length and the deadline of `key`.
         pub async fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<Info>> {
-            self.0.info(Lookup::Key(key.as_ref())).await
+            self.view.info(Lookup::Key(key.as_ref())).await
         }
 
-        /// The number of keys in `bounds`.
+        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys.
         pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-            self.0.count(KeyRange::new(bounds)).await
+            self.view.count(KeyRange::new(bounds)).await
         }
 
         /// The approximate size of a range. The cost does not depend on that size.
         pub async fn estimate<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<Estimate> {
-            self.0.estimate(KeyRange::new(bounds)).await
+            self.view.estimate(KeyRange::new(bounds)).await
         }
 
         /// At most `scan.limit` rows after the page whose token is `token`. A token works in any later snapshot,
         /// in any process, for the same range and direction.
         pub async fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
-            pentad_keyspace::page(&*self.0, scan, token).await
+            pentad_keyspace::page(&*self.view, scan, token).await
         }
     }
 );
 
 impl AsyncSnapshot {
-    pub(crate) fn new(view: Arc<dyn View>, snapshots: &Arc<Snapshots>) -> Self {
-        snapshots.register(&view);
-        Self(view, Arc::clone(snapshots))
+    pub(crate) fn new(view: Arc<dyn View>, shared: &Arc<Shared>, namespace: &str, is_past: bool) -> Self {
+        shared.snapshots.register(&view);
+        Self { view, shared: Arc::clone(shared), namespace: namespace.to_owned(), is_past }
     }
 
     /// The last commit that the snapshot sees.
     pub fn sequence(&self) -> u64 {
-        self.0.sequence()
+        self.view.sequence()
     }
 
     /// A reader of the value of `key`, in bounded memory. Dropping the future has no effect.
     pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
-        reader(&*self.0, key.as_ref()).await
+        reader(&*self.view, key.as_ref()).await
     }
 
     /// The rows with keys in `bounds`.
@@ -107,12 +128,12 @@ impl AsyncSnapshot {
     }
 
     pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::of_view(Ok(Arc::clone(&self.0)), range))
+        AsyncRange::new(Source::of_view(Ok(Arc::clone(&self.view)), range))
     }
 
     /// The same view of the namespace `name`, if it exists. Dropping the future has no effect.
     pub async fn namespace(&self, name: &str) -> Result<Option<Self>> {
-        Ok(self.0.namespace(name).await?.map(|view| Self::new(view, &self.1)))
+        Ok(self.view.namespace(name).await?.map(|view| Self::new(view, &self.shared, name, self.is_past)))
     }
 }
 

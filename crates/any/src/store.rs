@@ -2,6 +2,7 @@
 //!
 //! Invariant: neither implements one of the five traits, so no import changes the meaning of a call.
 
+mod maintenance;
 mod reads;
 mod writes;
 
@@ -10,12 +11,22 @@ use std::sync::Arc;
 use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Capabilities, Error, ErrorKind, Interfaces, Keyspace, Result, wait};
 
+pub use self::maintenance::Stats;
 use crate::Database;
 use crate::backup::Origin;
 use crate::blocking::unblock;
+use crate::transaction::Holders;
+use crate::watch::OpenWatches;
 
 /// A store in any place, or one of its namespaces. Its methods block, and its reads are linearizable. Clones share
 /// the store, also between threads. [`AsyncStore`] has the same methods for asynchronous code.
+///
+/// ```
+/// let store = pentad_any::Store::in_memory()?; // or `Store::open("data.pentad")`
+/// store.put("user:1", "Ada")?;
+/// assert_eq!(store.get("user:1")?.as_deref(), Some(&b"Ada"[..]));
+/// # Ok::<(), pentad_any::Error>(())
+/// ```
 ///
 /// # Errors
 ///
@@ -25,6 +36,15 @@ use crate::blocking::unblock;
 pub struct Store(pub(crate) AsyncStore);
 
 /// [`Store`] for asynchronous code. Its futures are `Send`, and need no particular runtime.
+///
+/// ```
+/// # async fn example() -> pentad_any::Result<()> {
+/// let store = pentad_any::AsyncStore::open("data.pentad").await?;
+/// store.put("user:1", "Ada").await?;
+/// assert!(store.contains_key("user:1").await?);
+/// store.close().await
+/// # }
+/// ```
 ///
 /// No call waits for a sync or for the network on your thread. A directory and an embedded node read from a memory
 /// map on your thread, so a read may wait for a page of the disk. If other processes write the directory, a read
@@ -36,9 +56,19 @@ pub struct Store(pub(crate) AsyncStore);
 pub struct AsyncStore {
     pub(crate) interfaces: Interfaces,
     pub(crate) origin: Origin,
-    snapshots: Arc<Snapshots>,
+    pub(crate) shared: Arc<Shared>,
     /// Whether this is the inside of a [`Store`]. Its commits run on the calling thread, which saves two wakeups.
     may_block: bool,
+}
+
+/// The state of all clones and namespaces of a handle. It does not keep the store open.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    pub(crate) snapshots: Snapshots,
+    pub(crate) holders: Holders,
+    watches: OpenWatches,
+    #[cfg(feature = "tables")]
+    pub(crate) catalog: crate::table::Catalog,
 }
 
 /// The directory behind a keyspace. A call through the trait would allocate its future.
@@ -54,7 +84,7 @@ impl AsyncStore {
         Self {
             interfaces: Interfaces(keyspace),
             origin: Origin::Keyspace,
-            snapshots: Arc::default(),
+            shared: Arc::default(),
             may_block: false,
         }
     }
@@ -137,6 +167,8 @@ impl Store {
 
     /// The namespace `name`, of 1 to 255 bytes. Creates it if it does not exist. The result has the five traits;
     /// [`Database::into_store`] leaves them out.
+    ///
+    /// Names are flat: every handle of a store reaches the same namespace by the same name.
     pub fn namespace(&self, name: &str) -> Result<Database> {
         Ok(wait(self.0.namespace(name))?.traits())
     }
@@ -146,9 +178,13 @@ impl Store {
         Ok(wait(self.0.find_namespace(name))?.map(|namespace| namespace.traits()))
     }
 
-    /// Closes a directory or a bucket for all clones, and reports errors. Without this call, the store closes
-    /// with its last clone. A cluster keeps running.
+    /// Closes a directory or a bucket for all clones and namespaces, and reports errors. Without this call, the store
+    /// closes with its last clone.
+    ///
+    /// In every place, the open watches end with [`ErrorKind::Closed`]. A server keeps running, and its client can
+    /// still make calls.
     pub fn close(&self) -> Result<()> {
+        self.0.shared.watches.close();
         self.keyspace().close()
     }
 }

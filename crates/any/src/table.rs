@@ -1,13 +1,29 @@
 //! Typed tables for every place. The engine defines their bytes, so both crates read the same rows.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `reads`, `writes`, `page`, `watch` | the calls of a table |
+//! | `listing` | the list of tables, and their drop |
+//! | `layout` | the bytes of the rows of an open table |
+//! | `catalog`, `key_types` | the recorded key types, and which other types can read them |
+//! | `checks` | how stores, snapshots, transactions and batches consult the catalog |
 
+mod catalog;
+mod checks;
+mod key_types;
+mod layout;
+mod listing;
 mod page;
 mod reads;
 mod watch;
 mod writes;
 
 use pentad_engine::{TableDefinition, TableKey};
-use pentad_keyspace::{Batch, Error, ErrorKind};
+use pentad_keyspace::{Batch, Result};
 
+pub(crate) use self::catalog::Catalog;
+use self::layout::Layout;
+pub use self::listing::{TableInfo, recorded_key_type, tables_in};
 pub use self::page::{PageRequest, TablePage};
 pub use self::reads::TableRange;
 pub use self::watch::{TableChange, TableEvent, TableWatch};
@@ -15,13 +31,15 @@ use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, Snapshot, Store, Transa
 
 /// A table in a store, a snapshot, a transaction or a batch.
 ///
+/// The first put records the type of its keys. While the table has rows, calls with another type fail with
+/// [`WrongType`](crate::ErrorKind::WrongType). For the writes of a transaction or a batch, the commit fails.
+///
 /// ```
-/// use pentad_any::TableDefinition;
+/// use pentad_any::{Store, TableDefinition};
 ///
 /// const STOCK: TableDefinition<&str, u64> = TableDefinition::new("stock");
 ///
-/// # let dir = tempfile::tempdir()?;
-/// # let store = pentad_any::Store::open(dir.path())?;
+/// let store = Store::in_memory()?;
 /// store.table(STOCK).put("tea", 3)?;
 /// store.transact(|transaction| {
 ///     let mut stock = transaction.table(STOCK);
@@ -29,13 +47,37 @@ use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, Snapshot, Store, Transa
 ///     stock.put("tea", left).map(drop)
 /// })?;
 /// assert_eq!(store.table(STOCK).get("tea")?, Some(2));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # Ok::<(), pentad_any::Error>(())
 /// ```
 #[derive(Debug)]
 pub struct Table<P, K, V> {
     place: P,
-    definition: TableDefinition<K, V>,
+    layout: Layout<K, V>,
 }
+
+impl<P, K, V> Table<P, K, V> {
+    /// The table `name`, with the types and the codec of this one. Fails if the name is empty or has a NUL.
+    pub fn named(mut self, name: &str) -> Result<Self> {
+        self.layout.rename(name)?;
+        Ok(self)
+    }
+}
+
+macro_rules! within {
+    ($($part:ident),+ => $rest:ty) => {
+        impl<P, A: TableKey, $($part,)+ V> Table<P, (A, $($part),+), V> {
+            /// The rows whose keys begin with the part `first`, as a table of the remaining parts. Repeat the call for a
+            /// prefix of several parts.
+            pub fn within(self, first: A::Given<'_>) -> Table<P, $rest, V> {
+                Table { place: self.place, layout: self.layout.within::<A, _>(&first) }
+            }
+        }
+    };
+}
+
+within!(B => B);
+within!(B, C => (B, C));
+within!(B, C, D => (B, C, D));
 
 macro_rules! tables_of {
     ($asynchronous:ty, $blocking:ty $(, $mut:tt)?) => {
@@ -45,7 +87,7 @@ macro_rules! tables_of {
                 &$($mut)? self,
                 definition: TableDefinition<K, V>,
             ) -> Table<&$($mut)? Self, K, V> {
-                Table { place: self, definition }
+                Table { place: self, layout: Layout::new(definition) }
             }
         }
 
@@ -55,13 +97,13 @@ macro_rules! tables_of {
                 &$($mut)? self,
                 definition: TableDefinition<K, V>,
             ) -> Table<&$($mut)? Self, K, V> {
-                Table { place: self, definition }
+                Table { place: self, layout: Layout::new(definition) }
             }
         }
 
         impl<K: TableKey, V> Table<&$($mut)? $blocking, K, V> {
             fn inner(&$($mut)? self) -> Table<&$($mut)? $asynchronous, K, V> {
-                self.place.inner().table(self.definition)
+                Table { place: self.place.inner(), layout: self.layout.clone() }
             }
         }
     };
@@ -79,12 +121,6 @@ pub trait BatchTables {
 
 impl BatchTables for Batch {
     fn table<K: TableKey, V>(&mut self, definition: TableDefinition<K, V>) -> Table<&mut Self, K, V> {
-        Table { place: self, definition }
+        Table { place: self, layout: Layout::new(definition) }
     }
-}
-
-/// A row cannot be encoded or decoded.
-fn unfit(error: pentad_engine::Error) -> Error {
-    let is_stored = error.kind() == pentad_engine::ErrorKind::WrongType;
-    Error::wrap(if is_stored { ErrorKind::WrongType } else { ErrorKind::InvalidInput }, error)
 }

@@ -1,5 +1,7 @@
 //! Transactions, and the loop that repeats them after a conflict.
 
+mod exclusive;
+
 use std::future::poll_fn;
 use std::ops::RangeBounds;
 use std::pin::pin;
@@ -11,25 +13,55 @@ use pentad_keyspace::{
     yield_periodically,
 };
 
+pub(crate) use self::exclusive::Holders;
+use self::exclusive::Holding;
 use crate::blocking::with_blocking;
 use crate::range::Source;
+use crate::store::Shared;
 use crate::{AsyncRange, AsyncStore, Store};
 
 /// A running transaction. It reads one snapshot and its own writes, and commits only if its reads still hold.
 /// Dropping it discards its writes. After a failed read it does not commit, even if the caller has ignored the error.
+///
+/// [`Store::transact`] repeats it after a conflict, and [`Store::begin_write`] prevents conflicts.
+///
+/// ```
+/// let store = pentad_any::Store::in_memory()?;
+/// store.put("waiting:1", "pack the tea")?;
+/// store.transact(|transaction| {
+///     if let Some((_, job)) = transaction.pop_first("waiting:")? {
+///         transaction.put("running", job);
+///     }
+///     Ok(())
+/// })?;
+/// assert!(store.contains_key("running")?);
+/// # Ok::<(), pentad_any::Error>(())
+/// ```
 #[derive(Debug)]
-pub struct Transaction(AsyncTransaction);
+pub struct Transaction {
+    inner: AsyncTransaction,
+    /// `None` unless the transaction is exclusive.
+    holding: Option<Holding>,
+}
 
 /// [`Transaction`] for asynchronous code. Its writes only fill a buffer, so they need no `await`.
 #[derive(Debug)]
-pub struct AsyncTransaction(pub(crate) pentad_keyspace::Transaction);
+pub struct AsyncTransaction {
+    pub(crate) core: pentad_keyspace::Transaction,
+    pub(crate) shared: Arc<Shared>,
+    #[cfg(feature = "tables")]
+    pub(crate) table_writes: std::collections::BTreeSet<pentad_keyspace::tables::TableWrite>,
+}
 
 impl AsyncStore {
     /// Begins a transaction. [`AsyncStore::transact`] also repeats it after a conflict. Dropping the future has no
     /// effect.
     pub async fn transaction(&self) -> Result<AsyncTransaction> {
         yield_periodically().await;
-        pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace())).await.map(AsyncTransaction)
+        Ok(AsyncTransaction::new(
+            pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace())).await?,
+            self,
+        ))
     }
 
     /// [`Store::transact`] with an async closure.
@@ -65,7 +97,7 @@ impl AsyncStore {
         let watchdog = &Arc::<Watchdog>::default();
         let further_runs = Box::pin(async move {
             loop {
-                transaction.0 = transaction.0.again_under(Some(watchdog)).await?;
+                transaction.core = transaction.core.again_under(Some(watchdog)).await?;
                 if let Some(result) = transaction.run_and_commit(run.clone()).await? {
                     return Ok(result);
                 }
@@ -75,14 +107,16 @@ impl AsyncStore {
     }
 
     async fn first_run(&self) -> Result<AsyncTransaction> {
-        Ok(AsyncTransaction(self.transaction().await?.0.with_partial_ranges()))
+        let transaction = self.transaction().await?;
+        Ok(AsyncTransaction { core: transaction.core.with_partial_ranges(), ..transaction })
     }
 }
 
 impl Store {
-    /// Begins a transaction. [`Store::transact`] also repeats it after a conflict.
+    /// Begins a transaction whose commit fails after a conflict. [`Store::transact`] repeats it then, and
+    /// [`Store::begin_write`] prevents conflicts.
     pub fn transaction(&self) -> Result<Transaction> {
-        wait(self.0.transaction()).map(Transaction)
+        Ok(Transaction { inner: wait(self.0.transaction())?, holding: None })
     }
 
     /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of `run`
@@ -100,13 +134,13 @@ impl Store {
         &self,
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut transaction = Transaction(wait(self.0.first_run())?);
+        let mut transaction = Transaction { inner: wait(self.0.first_run())?, holding: None };
         loop {
-            let result = holding(transaction.0.0.turn_id(), || run(&mut transaction))?;
-            if is_committed(transaction.0.0.commit_blocking())? {
+            let result = holding(transaction.inner.core.turn_id(), || run(&mut transaction))?;
+            if is_committed(transaction.commit_blocking())? {
                 return Ok(result);
             }
-            transaction.0.0 = wait(transaction.0.0.again())?;
+            transaction.inner.core = wait(transaction.inner.core.again())?;
         }
     }
 }
@@ -116,40 +150,60 @@ with_blocking!(
     impl AsyncTransaction {
         /// The value of `key`.
         pub async fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-            self.0.get(key).await
+            self.core.get(key).await
         }
 
         /// The values of `keys`, in their order. This saves round trips to a cluster.
         pub async fn get_many<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
-            self.0.get_many(keys).await
+            self.core.get_many(keys).await
+        }
+
+        /// Whether `key` exists. Its value is not read.
+        pub async fn contains_key(&mut self, key: impl AsRef<[u8]>) -> Result<bool> {
+            Ok(self.core.info(key).await?.is_some())
+        }
+
+        /// The number of keys in `bounds`. It reads no value, but passes all writes of the transaction. The commit depends
+        /// on the whole range.
+        pub async fn count<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> Result<u64> {
+            self.core.count(KeyRange::new(bounds)).await
         }
 
         /// The first row whose key starts with `prefix`. The commit depends only on the keys up to that row.
         pub async fn first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.first_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
+            Ok(self.core.first_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], from the other end.
         pub async fn last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.first_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
+            Ok(self.core.first_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::first`], and deletes the row at the commit.
         pub async fn pop_first(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.pop_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
+            Ok(self.core.pop_of_prefix(prefix.as_ref(), false).await?.map(Row::into_pair))
         }
 
         /// Like [`Self::last`], and deletes the row at the commit.
         pub async fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
-            Ok(self.0.pop_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
+            Ok(self.core.pop_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
         }
     }
 );
 
 impl AsyncTransaction {
+    fn new(core: pentad_keyspace::Transaction, store: &AsyncStore) -> Self {
+        Self {
+            core,
+            shared: Arc::clone(&store.shared),
+            #[cfg(feature = "tables")]
+            table_writes: std::collections::BTreeSet::new(),
+        }
+    }
+
     /// See [`Transaction::in_namespace`]. Dropping the future has no effect.
     pub async fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
-        self.0.in_namespace(name).await?;
+        self.core.in_namespace(name).await?;
         Ok(self)
     }
 
@@ -169,12 +223,18 @@ impl AsyncTransaction {
     }
 
     pub(crate) fn rows(&mut self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::Transaction(Box::new(self.0.rows(Scan::new(range)))))
+        AsyncRange::new(Source::Transaction(Box::new(self.core.rows(Scan::new(range)))))
     }
 
     /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in part.
     pub async fn commit(mut self) -> Result<Outcome> {
-        self.0.commit().await
+        self.commit_run().await
+    }
+
+    async fn commit_run(&mut self) -> Result<Outcome> {
+        #[cfg(feature = "tables")]
+        let _records = self.record_tables().await?;
+        self.core.commit().await
     }
 
     /// `None` after a conflict.
@@ -182,12 +242,12 @@ impl AsyncTransaction {
         &mut self,
         run: impl AsyncFnOnce(&mut Self) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
-        let turn = self.0.turn_id();
+        let turn = self.core.turn_id();
         let result = {
             let mut running = pin!(run(self));
             poll_fn(|context| holding(turn, || running.as_mut().poll(context))).await?
         };
-        Ok(is_committed(self.0.commit().await)?.then_some(result))
+        Ok(is_committed(self.commit_run().await)?.then_some(result))
     }
 }
 
@@ -200,14 +260,18 @@ fn is_committed(outcome: Result<Outcome>) -> Result<bool> {
 }
 
 impl Transaction {
+    #[inline]
     pub(crate) fn inner(&mut self) -> &mut AsyncTransaction {
-        &mut self.0
+        if let Some(holding) = &mut self.holding {
+            holding.move_to_this_thread();
+        }
+        &mut self.inner
     }
 
     /// Applies the following calls to the namespace `name`, which must have existed when the transaction began. The
     /// empty name means the main keyspace. All namespaces are read at the same moment, and written in one commit.
     pub fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
-        wait(self.0.in_namespace(name))?;
+        wait(self.inner().in_namespace(name))?;
         Ok(self)
     }
 
@@ -219,7 +283,7 @@ impl Transaction {
         &mut self,
         bounds: B,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<K, B> {
-        self.0.range(bounds).into_blocking()
+        self.inner().range(bounds).into_blocking()
     }
 
     /// The rows whose keys start with `prefix`; see [`Transaction::range`].
@@ -227,28 +291,37 @@ impl Transaction {
         &mut self,
         prefix: P,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<P> {
-        self.0.prefix(prefix).into_blocking()
+        self.inner().prefix(prefix).into_blocking()
     }
 
     /// All rows; see [`Transaction::range`].
     pub fn iter(&mut self) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<> {
-        self.0.iter().into_blocking()
+        self.inner().iter().into_blocking()
     }
 
     /// Commits all writes, or none. Fails with [`ErrorKind::Conflict`] if a key that was read has changed or
     /// expired, or a key was added to a range that was read.
     pub fn commit(mut self) -> Result<Outcome> {
-        self.0.0.commit_blocking()
+        self.holding = None;
+        self.commit_blocking()
+    }
+
+    fn commit_blocking(&mut self) -> Result<Outcome> {
+        let inner = &mut self.inner;
+        inner.shared.holders.refuse_own(|name| inner.core.has_written_in(name, None))?;
+        #[cfg(feature = "tables")]
+        let _records = wait(inner.record_tables())?;
+        inner.core.commit_blocking()
     }
 }
 
-/// The methods that never wait. The fields lead to the transaction of the keyspace.
+/// The methods that never wait.
 macro_rules! buffered {
-    ($type:ty, $($field:tt)+) => {
+    ($type:ty $(, $inner:ident)?) => {
         impl $type {
             /// The last commit that the transaction sees.
             pub fn sequence(&self) -> u64 {
-                self$(.$field)+.view().sequence()
+                self$(.$inner)?.core.view().sequence()
             }
 
             /// Stores `value` under `key` at the commit.
@@ -263,26 +336,26 @@ macro_rules! buffered {
                 value: impl AsRef<[u8]>,
                 expiry: impl Into<Expiry>,
             ) -> &mut Self {
-                self$(.$field)+.put_copy(key.as_ref(), value.as_ref(), expiry.into());
+                self$(.$inner())?.core.put_copy(key.as_ref(), value.as_ref(), expiry.into());
                 self
             }
 
             /// Changes the deadline of `key` at the commit, if the key exists.
             pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> &mut Self {
-                self$(.$field)+.set_expiry(key, expiry.into());
+                self$(.$inner())?.core.set_expiry(key, expiry.into());
                 self
             }
 
             /// Deletes `key` at the commit, if it exists.
             pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-                self$(.$field)+.delete(key);
+                self$(.$inner())?.core.delete(key);
                 self
             }
 
             /// Deletes the keys that `bounds` have at the commit, except those that the transaction puts after
             /// this call. The commit does not depend on them.
             pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
-                self$(.$field)+.delete_range(KeyRange::new(bounds));
+                self$(.$inner())?.core.delete_range(KeyRange::new(bounds));
                 self
             }
 
@@ -293,12 +366,12 @@ macro_rules! buffered {
 
             /// Sets the durability of the commit.
             pub fn durability(&mut self, durability: Durability) -> &mut Self {
-                self$(.$field)+.durability(durability);
+                self$(.$inner())?.core.durability(durability);
                 self
             }
         }
     };
 }
 
-buffered!(AsyncTransaction, 0);
-buffered!(Transaction, 0 0);
+buffered!(AsyncTransaction);
+buffered!(Transaction, inner);

@@ -1,5 +1,7 @@
 //! Changes as a stream, and as an iterator that blocks.
 
+mod closing;
+
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,9 +11,21 @@ use futures_util::{Stream, StreamExt as _};
 use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Error, Event, Result, wait, wait_for};
 
+pub(crate) use self::closing::OpenWatches;
+
 /// The changes to some keys, in the order of their commits. [`Iterator::next`] waits for the next one.
 ///
 /// It leaves out [`Event::Progress`], which only a cluster sends. If it cannot go on, an error is its last item.
+///
+/// ```
+/// use pentad_any::{Event, Store, WatchFilter};
+///
+/// let store = Store::in_memory()?;
+/// let mut users = store.watch(WatchFilter::prefix("user:"), None)?;
+/// store.put("user:1", "Ada")?;
+/// assert!(matches!(users.next(), Some(Ok(Event::Commit(commit))) if commit.changes[0].key == "user:1"));
+/// # Ok::<(), pentad_any::Error>(())
+/// ```
 pub struct Watch {
     events: Box<dyn pentad_keyspace::Watch>,
     /// The last item, if it was an error.

@@ -64,7 +64,9 @@ pub use api::maintenance::verify;
 pub use api::stats::Stats;
 pub use api::store::Store;
 #[cfg(feature = "tables")]
-pub use api::table::{BatchTable, Codec, SnapshotTable, Table, TableDefinition, TableKey, TransactionTable};
+pub use api::table::{
+    BatchTable, Codec, KeyType, SnapshotTable, Table, TableDefinition, TableKey, TransactionTable,
+};
 pub use api::transaction::{Rows, Transaction};
 pub use backup::{BackupInfo, BackupReport, Backups, RestoreReport};
 pub use check::report::{Damage, TornTail, VerifyReport};

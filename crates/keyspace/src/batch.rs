@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
 use pentad_turns::{Cut, KeySet, Span};
@@ -26,7 +26,7 @@ pub enum Expect {
     Unmodified(u64),
 }
 
-/// When an entry expires.
+/// When an entry expires. Calls take a [`Duration`] or a [`SystemTime`] in its place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Expiry {
     /// Never, as after a plain write.
@@ -34,13 +34,21 @@ pub enum Expiry {
     Never,
     /// This long after the commit is accepted. Saturates.
     After(Duration),
-    /// At this time.
+    /// At this many **nanoseconds** after 1970-01-01 UTC. Prefer a [`SystemTime`], which converts to this.
     At(u64),
 }
 
 impl From<Duration> for Expiry {
     fn from(time_to_live: Duration) -> Self {
         Self::After(time_to_live)
+    }
+}
+
+impl From<SystemTime> for Expiry {
+    /// Saturates before 1970, and after the year 2554.
+    fn from(deadline: SystemTime) -> Self {
+        let since = deadline.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Self::At(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX).max(1))
     }
 }
 
@@ -152,6 +160,13 @@ pub enum Step {
 ///
 /// All conditions are evaluated before the first operation. The operations apply in order, so the last one on
 /// a key wins. A batch that changes nothing takes no sequence.
+///
+/// ```
+/// # use pentad_keyspace::{Batch, Expect};
+/// let mut batch = Batch::new();
+/// batch.ensure("user:1", Expect::Absent).put("user:1", "Ada").increment("users", 1);
+/// assert_eq!(batch.len(), 2); // `store.commit(batch)` applies both operations, or none
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// The conditions and operations.
@@ -179,6 +194,7 @@ pub struct Batch {
     /// compaction, a repeat may get a later [`Outcome::tail`].
     pub request: Option<Bytes>,
     buffer: BytesMut,
+    pub(crate) tables: Option<Box<crate::tables::BatchWrites>>,
 }
 
 impl Batch {

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use pentad_draft::{End, Memory, Reads, Writes};
 use pentad_turns::Span;
 
-use crate::batch::{Durability, Expiry, Outcome};
+use crate::batch::{Durability, Expiry, Outcome, Step};
 use crate::error::Result;
 use crate::view::{Row, View};
 
@@ -48,8 +48,12 @@ pub trait DirectKeyspace: Sync {
 pub struct Drafts<'t> {
     /// The namespace of the committing keyspace comes first.
     pub namespaces: Vec<NamespaceDraft<'t>>,
+    /// Puts that follow the drafts, on other keys.
+    pub steps: Vec<Step>,
     pub durability: Durability,
     pub turn: Option<u64>,
+    /// Whether the turn is a lock on all these namespaces. An expiry is then no conflict.
+    pub is_exclusive: bool,
 }
 
 #[derive(Debug)]

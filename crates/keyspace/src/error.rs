@@ -39,7 +39,7 @@ pub enum ErrorKind {
     NotRetained,
     /// The operation would exceed a limit that an option or the batch sets.
     LimitExceeded,
-    /// The value of a counter is not a number.
+    /// The value of a counter is not a number, or a table has other types.
     WrongType,
     /// Another commit has changed data that the transaction read. Run it again.
     Conflict,

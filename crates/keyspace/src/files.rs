@@ -108,8 +108,8 @@ pub struct Damage {
 /// The number of entries in all namespaces.
 pub async fn all_entries(keyspace: &dyn Keyspace) -> Result<u64> {
     let mut entries = 0;
-    for name in keyspace.namespaces(Consistency::Eventual).await?.names.iter().map(String::as_str).chain([""])
-    {
+    let names = keyspace.namespaces(Consistency::Eventual).await?.of_users().names;
+    for name in names.iter().map(String::as_str).chain([""]) {
         if let Some(namespace) = keyspace.namespace(name, false).await? {
             entries += namespace.status(Consistency::Eventual).await?.entries;
         }

@@ -100,6 +100,16 @@ pub struct Namespaces {
     pub fault: Option<String>,
 }
 
+impl Namespaces {
+    /// For the front ends: omits the catalog of tables.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_users(mut self) -> Self {
+        self.names.retain(|name| name != crate::tables::CATALOG);
+        self
+    }
+}
+
 /// The members of a cluster. The default describes a backend with one copy: node 1 is the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {

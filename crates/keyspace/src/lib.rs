@@ -55,6 +55,8 @@ mod interfaces;
 mod keyspace;
 mod page;
 mod range;
+#[doc(hidden)]
+pub mod tables;
 mod transaction;
 mod view;
 mod watch;

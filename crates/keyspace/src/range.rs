@@ -24,6 +24,11 @@ impl KeyRange {
         Self { start: owned(bounds.start_bound()), end: owned(bounds.end_bound()) }
     }
 
+    /// The keys between two bounds. Unlike a tuple of them, this needs no type annotation.
+    pub fn between(start: Bound<&[u8]>, end: Bound<&[u8]>) -> Self {
+        Self::new::<&[u8]>((start, end))
+    }
+
     /// The keys of a span that is not empty.
     pub fn of(span: Span) -> Self {
         let (start, end) = Cut::bounds(span);

@@ -6,17 +6,18 @@
 mod commit;
 mod part;
 mod rows;
+mod turn;
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use pentad_draft::{Dependency, End, Value, Write, prefix_span};
-use pentad_turns::{Claim, Cut, KeySet, Retries, Span, Watchdog};
+use pentad_turns::{Cut, KeySet, Retries, Span};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;
 use self::rows::StoredRows;
-use crate::batch::{Durability, Expiry};
+use crate::batch::{Durability, Expiry, Step};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::keyspace::{At, Consistency, Keyspace, Turn};
 use crate::range::KeyRange;
@@ -57,6 +58,10 @@ pub struct Transaction {
     retries: Retries,
     /// The turn, and whether it is a lock.
     turn: Option<(Turn, bool)>,
+    /// Whether a write changes only the deadline of a key.
+    has_renewals: bool,
+    /// Puts into the catalog of tables. No turn covers them.
+    catalog_steps: Vec<Step>,
 }
 
 #[derive(Debug)]
@@ -113,6 +118,8 @@ impl Transaction {
             durability: Durability::Default,
             retries: Retries::default(),
             turn: None,
+            has_renewals: false,
+            catalog_steps: Vec::new(),
         }
     }
 
@@ -120,44 +127,6 @@ impl Transaction {
     #[must_use]
     pub fn with_partial_ranges(self) -> Self {
         Self { dependency: Dependency::PartRead, ..self }
-    }
-
-    /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::claim) on the keys that
-    /// this attempt has read or written. After the first attempt in a directory, these are only the keys that it
-    /// has read. From the third attempt on, an expiry of these keys is no conflict.
-    ///
-    /// # Errors
-    ///
-    /// As [`Keyspace::view`]. [`ErrorKind::Conflict`] after a hundred attempts.
-    /// [`ErrorKind::Unavailable`] if a server grants no turn within the deadline of its client.
-    pub async fn again(self) -> Result<Self> {
-        self.again_under(None).await
-    }
-
-    /// For `pentad-any`: [`Transaction::again`] with a turn that `watchdog` may end.
-    #[doc(hidden)]
-    pub async fn again_under(self, watchdog: Option<&Watchdog>) -> Result<Self> {
-        let Self { keyspace, parts, targets, dependency, mut retries, turn, .. } = self;
-        drop(turn);
-        let lost = retries.lose(|keys, has_whole_ranges| {
-            parts.into_iter().for_each(|part| part.add_keys(keys, has_whole_ranges));
-            keys.extend(targets);
-        });
-        lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
-        let turn = match (retries.claim(), watchdog) {
-            (Some(claim), Some(watchdog)) => {
-                guarded_turn(Arc::clone(&keyspace), claim.clone(), watchdog).await?
-            }
-            (Some(claim), None) => turn_for(&*keyspace, claim).await?,
-            (None, _) => None,
-        };
-        retries.begin_run();
-        Ok(Self { dependency, retries, turn, ..Self::begin(keyspace).await? })
-    }
-
-    /// The id of this attempt's turn, for [`holding`](pentad_turns::holding).
-    pub fn turn_id(&self) -> Option<u64> {
-        self.turn.as_ref().map(|(turn, _)| turn.id)
     }
 
     /// The keyspace on which the transaction began.
@@ -174,6 +143,12 @@ impl Transaction {
     pub async fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
         let found = self.parts.iter().position(|part| part.name == name);
         if found.is_none() {
+            if self.exclusive_claim().is_some_and(|claim| claim.namespaces().all(|(own, _)| own != name)) {
+                let name = escape_key(name.as_bytes());
+                let text =
+                    format!("the transaction has not locked the namespace {name}; use `begin_write_across`");
+                return self.checked(Err(Error::new(ErrorKind::InvalidInput, text)));
+            }
             let absent = || {
                 let text = format!(
                     "there is no namespace {} in {}",
@@ -188,6 +163,26 @@ impl Transaction {
         }
         self.selected = found.unwrap_or(self.parts.len() - 1);
         Ok(self)
+    }
+
+    /// For `pentad-any`: the name of the selected namespace.
+    #[doc(hidden)]
+    pub fn namespace(&self) -> &str {
+        &self.part().name
+    }
+
+    /// For `pentad-any`: whether the transaction has changed a key of a namespace, or else any of its keys.
+    #[doc(hidden)]
+    pub fn has_written_in(&self, namespace: &str, key: Option<&[u8]>) -> bool {
+        let Some(part) = self.parts.iter().find(|part| part.name == namespace) else { return false };
+        let writes = &mut part.lock().writes;
+        !writes.is_empty() && key.is_none_or(|key| writes.get(key).is_some())
+    }
+
+    /// For `pentad-any`: adds puts into the catalog of tables to the commit.
+    #[doc(hidden)]
+    pub fn set_catalog_steps(&mut self, steps: Vec<Step>) {
+        self.catalog_steps = steps;
     }
 
     fn part(&self) -> &Part {
@@ -346,6 +341,15 @@ impl Transaction {
         self.rows_with(scan, self.dependency)
     }
 
+    /// For `pentad-any`: the number of rows in `range`. The commit depends on the whole range.
+    #[doc(hidden)]
+    pub async fn count(&mut self, range: KeyRange) -> Result<u64> {
+        self.check_running()?;
+        drop(self.rows_with(Scan::keys(range.clone()), Dependency::WholeRange));
+        let count = self.part_mut().count(range).await;
+        self.checked(count)
+    }
+
     /// [`Transaction::rows`] as a stream.
     pub fn scan(&mut self, scan: Scan) -> Items<Row> {
         self.rows(scan).into_items()
@@ -426,6 +430,7 @@ impl Transaction {
             Some(None) => Write::Delete,
             None => Write::SetExpiry(expiry),
         };
+        self.has_renewals = true;
         self.write(key.as_ref(), write)
     }
 
@@ -456,28 +461,4 @@ impl Transaction {
         self.part_mut().draft().write(key, write);
         self
     }
-}
-
-/// Waits for a turn. A keyspace outside of Pentad may implement only [`Keyspace::turn`].
-async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<(Turn, bool)>> {
-    match keyspace.claim(claim).await {
-        Err(error) if error.kind() == ErrorKind::Unsupported => {
-            let spans =
-                claim.namespaces().filter(|(name, _)| *name == keyspace.name()).flat_map(|(_, spans)| spans);
-            let ranges = Vec::from_iter(spans.cloned().map(KeyRange::of));
-            Ok(keyspace.turn(&ranges).await?.map(|turn| (turn, false)))
-        }
-        granted => granted,
-    }
-}
-
-async fn guarded_turn(
-    keyspace: Arc<dyn Keyspace>,
-    claim: Claim,
-    watchdog: &Watchdog,
-) -> Result<Option<(Turn, bool)>> {
-    let request = async move { turn_for(&*keyspace, &claim).await };
-    let granted = watchdog.wait_for(request).await.unwrap_or(Ok(None))?;
-    let Some((Turn { id, guard }, is_lock)) = granted else { return Ok(None) };
-    Ok(Some((Turn { id, guard: Box::new(watchdog.guard(guard)) }, is_lock)))
 }

@@ -4,6 +4,7 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -53,6 +54,13 @@ pub struct Info {
     pub deadline: Option<u64>,
     /// The log offset before the entry.
     pub offset: u64,
+}
+
+impl Info {
+    /// When the entry expires. The field `deadline` has the same time in nanoseconds since 1970-01-01 UTC.
+    pub fn expires_at(&self) -> Option<SystemTime> {
+        self.deadline.map(|deadline| SystemTime::UNIX_EPOCH + Duration::from_nanos(deadline))
+    }
 }
 
 /// Which values a listing has.

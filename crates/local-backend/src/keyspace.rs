@@ -48,16 +48,19 @@ impl Directory {
         &self.store
     }
 
-    /// The namespace that has taken the name of this one after a drop.
-    fn successor(&self) -> Result<Option<Store>> {
-        let exists = self.name.is_empty() || self.store.namespace_name().is_some();
-        if exists { Ok(None) } else { batch::find(&self.store, &self.name) }
+    fn exists(&self) -> bool {
+        self.name.is_empty() || self.store.namespace_name().is_some()
     }
 
-    /// The store, for a read of the present. The read must not report the keys of a successor as absent.
+    /// The namespace that has taken the name of this one after a drop.
+    fn successor(&self) -> Result<Option<Store>> {
+        if self.exists() { Ok(None) } else { batch::find(&self.store, &self.name) }
+    }
+
+    /// The store, for a read of the present. Fails after a drop of the namespace, as in every place.
     #[doc(hidden)]
     pub fn present(&self) -> Result<&Store> {
-        if self.successor()?.is_some() { Err(self.replaced()) } else { Ok(&self.store) }
+        if self.exists() { Ok(&self.store) } else { Err(self.dropped()) }
     }
 
     /// [`Keyspace::get`] without a future.
@@ -70,12 +73,9 @@ impl Directory {
         }
     }
 
-    fn replaced(&self) -> Error {
+    fn dropped(&self) -> Error {
         let name = escape_key(self.name.as_bytes());
-        Error::new(
-            ErrorKind::KeyNotFound,
-            format!("the namespace {name} was dropped and created again; take a new handle"),
-        )
+        Error::new(ErrorKind::KeyNotFound, format!("the namespace {name} was dropped; take a new handle"))
     }
 }
 
@@ -107,7 +107,7 @@ impl Keyspace for Directory {
             At::Commit(sequence)
                 if self.successor()?.is_some_and(|new| new.at(Sequence(sequence)).is_ok()) =>
             {
-                return Err(self.replaced());
+                return Err(self.dropped());
             }
             At::Commit(sequence) => self.store.at(Sequence(sequence)),
         };

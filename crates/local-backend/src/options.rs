@@ -63,6 +63,12 @@ impl LocalOptions {
         self
     }
 
+    /// For `pentad-any`: changes the options of the engine.
+    #[doc(hidden)]
+    pub fn map_engine(self, change: impl FnOnce(Options) -> Options) -> Self {
+        Self { engine: change(self.engine), ..self }
+    }
+
     /// Lowers the limit on the length of keys, in bytes, for all interfaces. Default and maximum 65,535.
     pub fn key_bytes_max(mut self, bytes: usize) -> Self {
         self.key_bytes_max = Some(bytes.min(KEY_BYTES_MAX));

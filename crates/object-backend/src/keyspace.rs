@@ -189,6 +189,9 @@ impl Keyspace for Bucket {
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        if claim.is_exclusive() {
+            self.writer()?;
+        }
         Ok(if self.is_fixed() {
             None
         } else {

@@ -30,6 +30,7 @@ pub struct Claim {
     pub(crate) keys: KeySet,
     length: Duration,
     is_lock: bool,
+    is_exclusive: bool,
 }
 
 impl Claim {
@@ -39,7 +40,27 @@ impl Claim {
     /// A claim on `keys`. Its length is at least a second, and at most a minute.
     pub fn new(mut keys: KeySet, length: Duration, is_lock: bool) -> Self {
         keys.sort();
-        Self { keys, length: length.clamp(LENGTH_MIN, LENGTH_MAX), is_lock }
+        Self { keys, length: length.clamp(LENGTH_MIN, LENGTH_MAX), is_lock, is_exclusive: false }
+    }
+
+    /// The claim of an exclusive transaction: a lock on whole namespaces, for as long as the place allows.
+    #[doc(hidden)]
+    pub fn exclusive<'n>(namespaces: impl IntoIterator<Item = &'n str>) -> Self {
+        let mut keys = KeySet::default();
+        namespaces.into_iter().for_each(|name| keys.add_namespace(name));
+        Self { is_exclusive: true, ..Self::new(keys, LENGTH_MAX, true) }
+    }
+
+    #[doc(hidden)]
+    pub fn is_exclusive(&self) -> bool {
+        self.is_exclusive
+    }
+
+    /// The same claim for a turn that ends only with its commit or its drop.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_time_limit(self) -> Self {
+        Self { length: Duration::MAX, ..self }
     }
 
     /// The namespaces and their ranges, in order.
@@ -81,6 +102,12 @@ impl Default for Retries {
 }
 
 impl Retries {
+    /// A first run that has a turn already.
+    #[doc(hidden)]
+    pub fn with_claim(claim: Claim) -> Self {
+        Self { claim: Some(claim), ..Self::default() }
+    }
+
     /// Records a conflict. `add_keys` adds the keys of the lost run, and gets `true` if it should add whole ranges.
     ///
     /// # Errors

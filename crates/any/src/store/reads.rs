@@ -44,7 +44,7 @@ with_blocking!(
             self.keyspace().info(Lookup::Key(key.as_ref()), Linearizable).await
         }
 
-        /// The number of keys in `bounds`.
+        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys.
         pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
             self.keyspace().view(At::NOW).await?.count(KeyRange::new(bounds)).await
         }
@@ -76,7 +76,7 @@ with_blocking!(
 
         /// The names of all namespaces, in order. Fails if damage may hide some of them.
         pub async fn namespaces(&self) -> Result<Vec<String>> {
-            let namespaces = self.keyspace().namespaces(Linearizable).await?;
+            let namespaces = self.keyspace().namespaces(Linearizable).await?.of_users();
             namespaces.fault.map_or(Ok(namespaces.names), |fault| Err(Error::new(ErrorKind::Damaged, fault)))
         }
     }
@@ -111,12 +111,17 @@ impl AsyncStore {
 
     /// The store as it is now. The snapshot stays the same while others write.
     pub async fn snapshot(&self) -> Result<AsyncSnapshot> {
-        self.keyspace().view(At::NOW).await.map(|view| AsyncSnapshot::new(view, &self.snapshots))
+        self.snapshot_at(At::NOW).await
     }
 
     /// The store as of a retained commit.
     pub async fn at(&self, sequence: u64) -> Result<AsyncSnapshot> {
-        self.keyspace().view(At::Commit(sequence)).await.map(|view| AsyncSnapshot::new(view, &self.snapshots))
+        self.snapshot_at(At::Commit(sequence)).await
+    }
+
+    async fn snapshot_at(&self, at: At) -> Result<AsyncSnapshot> {
+        let view = self.keyspace().view(at).await?;
+        Ok(AsyncSnapshot::new(view, &self.shared, self.keyspace().name(), at != At::NOW))
     }
 
     /// The changes to some keys, from a retained commit on, or from now on.
@@ -129,7 +134,9 @@ impl AsyncStore {
 
     /// Like [`AsyncStore::watch`], with previous values, or past commits that are no longer retained.
     pub async fn watch_with(&self, request: WatchRequest) -> Result<AsyncWatch> {
-        self.snapshots.watch(self.keyspace(), request).await.map(AsyncWatch::new)
+        let opening = self.shared.snapshots.watch(self.keyspace(), request);
+        let is_directory = self.keyspace().files().is_some();
+        if is_directory { opening.await } else { self.shared.watches.add(opening).await }.map(AsyncWatch::new)
     }
 }
 

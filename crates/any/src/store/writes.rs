@@ -19,11 +19,14 @@ with_blocking!(
     impl AsyncStore {
         /// Commits a batch: all of it, or nothing.
         pub async fn commit(&self, batch: Batch) -> Result<Outcome> {
-            if self.may_block {
-                self.keyspace().commit_blocking(batch)
-            } else {
-                self.keyspace().commit(batch).await
+            #[cfg(feature = "tables")]
+            let mut batch = batch;
+            #[cfg(feature = "tables")]
+            if let Some(writes) = batch.take_table_writes() {
+                // Boxed, so that other commits do not move a large future.
+                return futures_util::FutureExt::boxed(self.commit_to_tables(batch, writes)).await;
             }
+            self.commit_as_it_is(batch).await
         }
 
         /// Stores `value` under `key`, and clears the deadline of the key.
@@ -80,7 +83,7 @@ with_blocking!(
         }
 
         /// Drops a namespace with its contents, and returns whether it existed. Older snapshots keep its keys, and
-        /// its watches fail. If you create the namespace again, take a new handle: only the handles of a cluster
+        /// its watches and handles fail. If you create the namespace again, take a new handle: only the handles of a cluster
         /// follow the name.
         pub async fn drop_namespace(&self, name: &str) -> Result<bool> {
             Ok(self.commit(batch_of(|batch| batch.drop_namespace(name))).await?.deleted > 0)
@@ -99,6 +102,15 @@ with_blocking!(
 );
 
 impl AsyncStore {
+    pub(crate) async fn commit_as_it_is(&self, batch: Batch) -> Result<Outcome> {
+        let keyspace = self.keyspace();
+        if !self.may_block {
+            return keyspace.commit(batch).await;
+        }
+        self.shared.holders.refuse_own(|name| batch.written_keys(keyspace.name()).has_namespace(name))?;
+        keyspace.commit_blocking(batch)
+    }
+
     /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value. Dropping the future
     /// has no effect.
     pub async fn stream(&self) -> Result<AsyncStreamWriter> {

@@ -1,4 +1,4 @@
-//! The pages, counts and metadata of a table in a store or a snapshot.
+//! The pages and metadata of a table in a store or a snapshot.
 
 use std::ops::RangeBounds;
 
@@ -8,7 +8,7 @@ use pentad_keyspace::{Error, ErrorKind, Info, KeyRange, Result, Scan};
 use serde::de::DeserializeOwned;
 
 use super::Table;
-use super::reads::decode;
+use super::checks::passed;
 use crate::blocking::with_blocking;
 use crate::{AsyncSnapshot, AsyncStore, Snapshot, Store};
 
@@ -72,7 +72,7 @@ macro_rules! pages {
                     bounds: impl RangeBounds<K::Given<'k>>,
                     request: PageRequest,
                 ) -> Result<TablePage<K::Read, V>> {
-                    self.page_of(KeyRange::new(self.definition.range(&bounds)), request).await
+                    self.page_of(self.layout.range(&bounds), request).await
                 }
 
                 /// The same for the rows whose keys begin with `head`.
@@ -81,17 +81,14 @@ macro_rules! pages {
                     head: K::Head<'_>,
                     request: PageRequest,
                 ) -> Result<TablePage<K::Read, V>> {
-                    self.page_of(KeyRange::new(self.definition.prefix(&head)), request).await
-                }
-
-                /// The number of rows with keys in `bounds`.
-                pub async fn count<'k>(&self, bounds: impl RangeBounds<K::Given<'k>>) -> Result<u64> {
-                    self.place.count(self.definition.range(&bounds)).await
+                    self.page_of(KeyRange::prefix(self.layout.prefix(&head)), request).await
                 }
 
                 /// The version, the stored length and the deadline of a row.
                 pub async fn entry_info(&self, key: K::Given<'_>) -> Result<Option<Info>> {
-                    self.place.entry_info(self.definition.key(&key)).await
+                    let key = self.layout.key(&key);
+                    passed(self.place.check_read(&self.layout.table)).await?;
+                    self.place.entry_info(key).await
                 }
             }
         );
@@ -99,8 +96,9 @@ macro_rules! pages {
         impl<K: TableKey, V: DeserializeOwned> Table<&$asynchronous, K, V> {
             async fn page_of(&self, range: KeyRange, request: PageRequest) -> Result<TablePage<K::Read, V>> {
                 let (scan, token) = request.into_parts(range)?;
+                passed(self.place.check_read(&self.layout.table)).await?;
                 let page = self.place.page(scan, token.as_deref()).await?;
-                let rows = page.rows.into_iter().map(|row| decode(self.definition, row.into_pair()));
+                let rows = page.rows.into_iter().map(|row| self.layout.read_row(row.into_pair()));
                 let next = page.next.map(|token| BASE64_URL_SAFE_NO_PAD.encode(token));
                 Ok(TablePage { rows: rows.collect::<Result<_>>()?, next })
             }

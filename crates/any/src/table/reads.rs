@@ -1,33 +1,55 @@
 //! The gets and ranges of a table.
 
+use std::fmt;
 use std::ops::RangeBounds;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_engine::{TableDefinition, TableKey};
-use pentad_keyspace::{Bytes, KeyRange, Result};
+use pentad_engine::TableKey;
+use pentad_keyspace::{KeyRange, Result, wait};
 use serde::de::DeserializeOwned;
 
-use super::{Table, unfit};
+use super::Table;
+use super::checks::{Check, passed};
+use super::layout::Layout;
 use crate::blocking::with_blocking;
 use crate::{AsyncRange, AsyncSnapshot, AsyncStore, AsyncTransaction, Snapshot, Store, Transaction};
 
 /// The rows of a table as a [`Stream`]; see [`AsyncRange`]. A row of the wrong type is an error, and the next
-/// rows still follow.
+/// rows still follow. If the table has another key type, that error is the only item.
 #[derive(Debug)]
 #[must_use = "a range reads nothing until it is polled"]
-pub struct TableRange<K, V>(AsyncRange, TableDefinition<K, V>);
+pub struct TableRange<K, V> {
+    rows: AsyncRange,
+    layout: Layout<K, V>,
+    state: State,
+}
+
+/// The check of the key type.
+enum State {
+    Checking(Check),
+    Accepted,
+    Refused,
+}
+
+impl fmt::Debug for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
 
 impl<K: TableKey, V: DeserializeOwned> TableRange<K, V> {
     /// The remaining rows in the opposite order.
     pub fn rev(self) -> Self {
-        Self(self.0.rev(), self.1)
+        Self { rows: self.rows.rev(), ..self }
     }
 
     fn into_blocking(self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
-        let Self(rows, definition) = self;
-        rows.into_blocking().map(move |row| decode(definition, row?))
+        let Self { rows, layout, state } = self;
+        let refusal = if let State::Checking(check) = state { wait(check).err() } else { None };
+        let rows = refusal.is_none().then(|| rows.into_blocking());
+        rows.into_iter().flatten().map(move |row| layout.read_row(row?)).chain(refusal.map(Err))
     }
 }
 
@@ -35,23 +57,17 @@ impl<K: TableKey, V: DeserializeOwned> Stream for TableRange<K, V> {
     type Item = Result<(K::Read, V)>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context).map(|row| row.map(|row| decode(self.1, row?)))
+        match &mut self.state {
+            State::Checking(check) => {
+                let verdict = ready!(check.as_mut().poll(context));
+                self.state = if verdict.is_ok() { State::Accepted } else { State::Refused };
+                verdict?;
+            }
+            State::Accepted => {}
+            State::Refused => return Poll::Ready(None),
+        }
+        self.rows.poll_next_unpin(context).map(|row| row.map(|row| self.layout.read_row(row?)))
     }
-}
-
-pub(super) fn decode<K: TableKey, V: DeserializeOwned>(
-    definition: TableDefinition<K, V>,
-    (key, value): (Bytes, Bytes),
-) -> Result<(K::Read, V)> {
-    definition.read_row(&key, &value).map_err(unfit)
-}
-
-pub(super) fn decode_value<K: TableKey, V: DeserializeOwned>(
-    definition: TableDefinition<K, V>,
-    key: &[u8],
-    value: Option<Bytes>,
-) -> Result<Option<V>> {
-    value.map(|value| definition.read_value(key, &value).map_err(unfit)).transpose()
 }
 
 macro_rules! reads {
@@ -61,15 +77,31 @@ macro_rules! reads {
             impl<K: TableKey, V: DeserializeOwned> Table<&$($mut)? $asynchronous, K, V> {
                 /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
                 pub async fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
-                    let key = self.definition.key(&key);
-                    decode_value(self.definition, &key, self.place.get(&key).await?)
+                    let key = self.layout.key(&key);
+                    passed(self.place.check_read(&self.layout.table)).await?;
+                    self.layout.read_optional(&key, self.place.get(&key).await?)
+                }
+
+                /// Whether `key` has a row. Its value is not read.
+                pub async fn contains_key(&$($mut)? self, key: K::Given<'_>) -> Result<bool> {
+                    let key = self.layout.key(&key);
+                    passed(self.place.check_read(&self.layout.table)).await?;
+                    self.place.contains_key(key).await
+                }
+
+                /// The number of rows with keys in `bounds`. `count(..)` counts the table.
+                pub async fn count<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> Result<u64> {
+                    let range = self.layout.range(&bounds);
+                    passed(self.place.check_read(&self.layout.table)).await?;
+                    self.place.count(range).await
                 }
 
                 /// The values of `keys`, in their order.
                 pub async fn get_many(&$($mut)? self, keys: &[K::Given<'_>]) -> Result<Vec<Option<V>>> {
-                    let keys = Vec::from_iter(keys.iter().map(|key| self.definition.key(key)));
+                    let keys = Vec::from_iter(keys.iter().map(|key| self.layout.key(key)));
+                    passed(self.place.check_read(&self.layout.table)).await?;
                     let values = self.place.get_many(&keys).await?.into_iter().zip(&keys);
-                    values.map(|(value, key)| decode_value(self.definition, key, value)).collect()
+                    values.map(|(value, key)| self.layout.read_optional(key, value)).collect()
                 }
             }
         );
@@ -82,12 +114,17 @@ macro_rules! reads {
 
             /// The rows with keys in `bounds`.
             pub fn range<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> TableRange<K, V> {
-                TableRange(self.place.rows(KeyRange::new(self.definition.range(&bounds))), self.definition)
+                self.rows(self.layout.range(&bounds))
             }
 
             /// The rows whose keys begin with `head`: the first part of a tuple, or the beginning of a text.
             pub fn prefix(&$($mut)? self, head: K::Head<'_>) -> TableRange<K, V> {
-                TableRange(self.place.rows(KeyRange::new(self.definition.prefix(&head))), self.definition)
+                self.rows(KeyRange::prefix(self.layout.prefix(&head)))
+            }
+
+            fn rows(&$($mut)? self, range: KeyRange) -> TableRange<K, V> {
+                let state = self.place.check_read(&self.layout.table).map_or(State::Accepted, State::Checking);
+                TableRange { rows: self.place.rows(range), layout: self.layout.clone(), state }
             }
         }
 
@@ -98,10 +135,10 @@ macro_rules! reads {
             }
 
             /// The rows with keys in `bounds`.
-            pub fn range<'k>(
+            pub fn range<'k, B: RangeBounds<K::Given<'k>>>(
                 &$($mut)? self,
-                bounds: impl RangeBounds<K::Given<'k>>,
-            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
+                bounds: B,
+            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V, B> {
                 self.inner().range(bounds).into_blocking()
             }
 
@@ -109,7 +146,7 @@ macro_rules! reads {
             pub fn prefix(
                 &$($mut)? self,
                 head: K::Head<'_>,
-            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
+            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
                 self.inner().prefix(head).into_blocking()
             }
         }
@@ -125,26 +162,30 @@ with_blocking!(
     impl<K: TableKey, V: DeserializeOwned> Table<&mut AsyncTransaction, K, V> {
         /// The first row. The commit depends only on the keys up to that row.
         pub async fn first(&mut self) -> Result<Option<(K::Read, V)>> {
-            let row = self.place.first(self.definition.start()).await?;
-            row.map(|row| decode(self.definition, row)).transpose()
+            passed(self.place.check_read(&self.layout.table)).await?;
+            let row = self.place.first(self.layout.start()).await?;
+            row.map(|row| self.layout.read_row(row)).transpose()
         }
 
         /// The last row. The commit depends only on the keys from that row on.
         pub async fn last(&mut self) -> Result<Option<(K::Read, V)>> {
-            let row = self.place.last(self.definition.start()).await?;
-            row.map(|row| decode(self.definition, row)).transpose()
+            passed(self.place.check_read(&self.layout.table)).await?;
+            let row = self.place.last(self.layout.start()).await?;
+            row.map(|row| self.layout.read_row(row)).transpose()
         }
 
         /// The first row, which the commit deletes.
         pub async fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
-            let row = self.place.pop_first(self.definition.start()).await?;
-            row.map(|row| decode(self.definition, row)).transpose()
+            passed(self.place.check_read(&self.layout.table)).await?;
+            let row = self.place.pop_first(self.layout.start()).await?;
+            row.map(|row| self.layout.read_row(row)).transpose()
         }
 
         /// The last row, which the commit deletes.
         pub async fn pop_last(&mut self) -> Result<Option<(K::Read, V)>> {
-            let row = self.place.pop_last(self.definition.start()).await?;
-            row.map(|row| decode(self.definition, row)).transpose()
+            passed(self.place.check_read(&self.layout.table)).await?;
+            let row = self.place.pop_last(self.layout.start()).await?;
+            row.map(|row| self.layout.read_row(row)).transpose()
         }
     }
 );

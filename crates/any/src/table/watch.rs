@@ -5,19 +5,20 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use pentad_engine::{TableDefinition, TableKey};
+use pentad_engine::TableKey;
 use pentad_keyspace::{Error, ErrorKind, Event, Result, WatchFilter};
 use serde::de::DeserializeOwned;
 
-use super::reads::decode_value;
-use super::{Table, unfit};
+use super::Table;
+use super::checks::passed;
+use super::layout::Layout;
 use crate::{AsyncStore, AsyncWatch, Store, Watch};
 
 /// The changes of a table: an [`Iterator`] over a [`Watch`], and a [`Stream`] over an [`AsyncWatch`].
 ///
 /// If a row has the wrong type, an error takes the place of its whole commit, and later commits still follow.
 #[derive(Debug)]
-pub struct TableWatch<W, K, V>(W, TableDefinition<K, V>);
+pub struct TableWatch<W, K, V>(W, Layout<K, V>);
 
 /// A commit that changed a table, or the expiry of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +46,7 @@ pub struct TableChange<K, V> {
 impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
     /// The changes of the table, from a retained commit on, or from now on.
     pub async fn watch(&self, from: impl Into<Option<u64>>) -> Result<TableWatch<AsyncWatch, K, V>> {
-        let filter = WatchFilter::prefix(self.definition.start());
-        Ok(TableWatch(self.place.watch(filter, from).await?, self.definition))
+        self.watch_of(self.layout.start(), from.into()).await
     }
 
     /// The same for the rows whose keys begin with `head`.
@@ -55,9 +55,12 @@ impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
         head: K::Head<'_>,
         from: impl Into<Option<u64>>,
     ) -> Result<TableWatch<AsyncWatch, K, V>> {
-        let mut prefix = self.definition.start();
-        K::write_head(&head, &mut prefix);
-        Ok(TableWatch(self.place.watch(WatchFilter::prefix(prefix), from).await?, self.definition))
+        self.watch_of(self.layout.prefix(&head), from.into()).await
+    }
+
+    async fn watch_of(&self, prefix: Vec<u8>, from: Option<u64>) -> Result<TableWatch<AsyncWatch, K, V>> {
+        passed(self.place.check_read(&self.layout.table)).await?;
+        Ok(TableWatch(self.place.watch(WatchFilter::prefix(prefix), from).await?, self.layout.clone()))
     }
 }
 
@@ -80,10 +83,7 @@ impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
 impl<W, K: TableKey, V: DeserializeOwned> TableWatch<W, K, V> {
     fn decode(&self, event: Event) -> Result<TableEvent<K::Read, V>> {
         let change = |key: &[u8], value| {
-            Ok(TableChange {
-                key: self.1.read_key(key).map_err(unfit)?,
-                value: decode_value(self.1, key, value)?,
-            })
+            Ok(TableChange { key: self.1.read_key(key)?, value: self.1.read_optional(key, value)? })
         };
         match event {
             Event::Commit(commit) => {

@@ -1,13 +1,13 @@
 //! The writes of a table.
 
 use std::borrow::Borrow;
-use std::ops::RangeBounds;
+use std::ops::{Deref, RangeBounds};
 
 use pentad_engine::TableKey;
 use pentad_keyspace::{Batch, Expiry, KeyRange, Outcome, Result};
 use serde::Serialize;
 
-use super::{Table, unfit};
+use super::Table;
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
 
@@ -26,35 +26,73 @@ with_blocking!(
             value: impl Borrow<V>,
             expiry: impl Into<Expiry>,
         ) -> Result<Outcome> {
-            let (key, value) = self.definition.row(&key, value.borrow()).map_err(unfit)?;
-            self.place.put_expiring(key, value, expiry).await
+            let mut batch = Batch::new();
+            self.in_batch(&mut batch).put_expiring(key, value, expiry)?;
+            self.place.commit(batch).await
         }
 
         /// Changes the deadline of a row, and returns whether the row exists.
         pub async fn set_expiry(&self, key: K::Given<'_>, expiry: impl Into<Expiry>) -> Result<bool> {
-            self.place.set_expiry(self.definition.key(&key), expiry).await
+            let mut batch = Batch::new();
+            self.in_batch(&mut batch).set_expiry(key, expiry);
+            Ok(self.place.commit(batch).await?.renewed > 0)
         }
 
         /// Deletes a row if it exists.
         pub async fn delete(&self, key: K::Given<'_>) -> Result<Outcome> {
-            self.place.delete(self.definition.key(&key)).await
+            let mut batch = Batch::new();
+            self.in_batch(&mut batch).delete(key);
+            self.place.commit(batch).await
         }
 
         /// Deletes the rows with keys in `bounds`, and returns their number.
         pub async fn delete_range<'k>(&self, bounds: impl RangeBounds<K::Given<'k>>) -> Result<u64> {
-            self.place.delete_range(self.definition.range(&bounds)).await
+            let mut batch = Batch::new();
+            self.in_batch(&mut batch).delete_range(bounds);
+            Ok(self.place.commit(batch).await?.deleted)
         }
 
         /// The same for the rows whose keys begin with `head`.
         pub async fn delete_prefix(&self, head: K::Head<'_>) -> Result<u64> {
-            self.place.delete_range(self.definition.prefix(&head)).await
+            let mut batch = Batch::new();
+            self.in_batch(&mut batch).delete_prefix(head);
+            Ok(self.place.commit(batch).await?.deleted)
         }
     }
 );
 
+impl<K, V> Table<&AsyncStore, K, V> {
+    fn in_batch<'b>(&self, batch: &'b mut Batch) -> Table<&'b mut Batch, K, V> {
+        Table { place: batch, layout: self.layout.clone() }
+    }
+}
+
+impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&AsyncStore, K, V> {
+    /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
+    pub async fn put_ref(&self, key: K::Given<'_>, value: &V::Target) -> Result<Outcome> {
+        let mut batch = Batch::new();
+        self.in_batch(&mut batch).put_ref(key, value)?;
+        self.place.commit(batch).await
+    }
+}
+
+impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&Store, K, V> {
+    /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
+    pub fn put_ref(&self, key: K::Given<'_>, value: &V::Target) -> Result<Outcome> {
+        pentad_keyspace::wait(self.inner().put_ref(key, value))
+    }
+}
+
 /// The writes that wait for a commit.
 macro_rules! writing {
     ($place:ty) => {
+        impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&mut $place, K, V> {
+            /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
+            pub fn put_ref(&mut self, key: K::Given<'_>, value: &V::Target) -> Result<&mut Self> {
+                self.put(key, Into::<V>::into(value.to_owned()))
+            }
+        }
+
         impl<K: TableKey, V: Serialize> Table<&mut $place, K, V> {
             /// Stores a row at the commit.
             pub fn put(&mut self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<&mut Self> {
@@ -68,32 +106,37 @@ macro_rules! writing {
                 value: impl Borrow<V>,
                 expiry: impl Into<Expiry>,
             ) -> Result<&mut Self> {
-                let (key, value) = self.definition.row(&key, value.borrow()).map_err(unfit)?;
+                let (key, value) = self.layout.row(&key, value.borrow())?;
+                self.place.note_table_write(&self.layout.table, true);
                 self.place.put_expiring(key, value, expiry);
                 Ok(self)
             }
 
             /// Changes the deadline of a row at the commit, if the row exists.
             pub fn set_expiry(&mut self, key: K::Given<'_>, expiry: impl Into<Expiry>) -> &mut Self {
-                self.place.set_expiry(self.definition.key(&key), expiry);
+                self.place.note_table_write(&self.layout.table, false);
+                self.place.set_expiry(self.layout.key(&key), expiry);
                 self
             }
 
             /// Deletes a row at the commit, if it exists.
             pub fn delete(&mut self, key: K::Given<'_>) -> &mut Self {
-                self.place.delete(self.definition.key(&key));
+                self.place.note_table_write(&self.layout.table, false);
+                self.place.delete(self.layout.key(&key));
                 self
             }
 
             /// Deletes the rows that `bounds` have at the commit.
             pub fn delete_range<'k>(&mut self, bounds: impl RangeBounds<K::Given<'k>>) -> &mut Self {
-                self.place.delete_range(KeyRange::new(self.definition.range(&bounds)));
+                self.place.note_table_write(&self.layout.table, false);
+                self.place.delete_range(self.layout.range(&bounds));
                 self
             }
 
             /// The same for the rows whose keys begin with `head`.
             pub fn delete_prefix(&mut self, head: K::Head<'_>) -> &mut Self {
-                self.place.delete_range(KeyRange::new(self.definition.prefix(&head)));
+                self.place.note_table_write(&self.layout.table, false);
+                self.place.delete_range(KeyRange::prefix(self.layout.prefix(&head)));
                 self
             }
         }

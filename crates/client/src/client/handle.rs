@@ -130,6 +130,12 @@ impl Client {
         Arc::clone(&self.detached_interfaces().0)
     }
 
+    /// For `pentad-any`: a keyspace that refuses writes.
+    #[doc(hidden)]
+    pub fn read_only_keyspace(&self) -> Arc<dyn Keyspace> {
+        Arc::new(Remote::detached(self.clone()).read_only())
+    }
+
     /// The keyspace gets a handle of its own, because a clone of this one would hold the keyspace.
     pub(super) fn detached_interfaces(&self) -> &Interfaces {
         self.traits

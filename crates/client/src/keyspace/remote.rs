@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
-    At, Batch, Capabilities, Change, Commit, Consistency, ErrorKind, Info, Items, Keyspace, Lookup, Members,
-    Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View, Watch, WatchRequest,
+    At, Batch, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Info, Items, Keyspace, Lookup,
+    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View, Watch, WatchRequest,
     async_trait,
 };
 
@@ -28,17 +28,40 @@ pub(crate) struct Remote {
     calling: OnceLock<Client>,
     name: String,
     turns: Arc<OwnTurns>,
+    is_read_only: bool,
 }
 
 impl Remote {
     /// A keyspace whose calls need no runtime of their caller.
     pub(crate) fn detached(origin: Client) -> Self {
-        Self { origin, calling: OnceLock::new(), name: String::new(), turns: Arc::default() }
+        Self {
+            origin,
+            calling: OnceLock::new(),
+            name: String::new(),
+            turns: Arc::default(),
+            is_read_only: false,
+        }
     }
 
     /// A keyspace whose calls run where those of `client` do.
     pub(crate) fn direct(client: Client) -> Self {
-        Self { origin: client.clone(), calling: client.into(), name: String::new(), turns: Arc::default() }
+        Self { calling: client.clone().into(), ..Self::detached(client) }
+    }
+
+    /// The same keyspace, which refuses writes whatever its token permits.
+    pub(crate) fn read_only(self) -> Self {
+        Self { is_read_only: true, ..self }
+    }
+
+    /// The client, for a write.
+    fn writer(&self) -> Result<&Client> {
+        if self.is_read_only {
+            return Err(Error::new(
+                ErrorKind::ReadOnly,
+                format!("{} is open for reading only", self.place()),
+            ));
+        }
+        self.client()
     }
 
     fn keys(&self, consistency: Consistency) -> Result<Keys<Within<'_, &Client>>> {
@@ -151,19 +174,20 @@ impl Keyspace for Remote {
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
-        let outcome = write::commit(self.client()?, self, batch).await?;
+        let outcome = write::commit(self.writer()?, self, batch).await?;
         self.origin.see(outcome.sequence.unwrap_or(0));
         Ok(outcome)
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
-        let client = self.client()?;
+        let client = self.writer()?;
         // A client without a private runtime makes its calls on the caller's runtime.
         let runtime = client.runtime().cloned().unwrap_or_else(tokio::runtime::Handle::current);
         self.turns.claim(client, &runtime, claim, client.deadline).await
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {
+        self.writer()?;
         write::upload(self.origin.detached()?, self)
     }
 
@@ -193,7 +217,7 @@ impl Keyspace for Remote {
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
-        Ok(self.client()?.keys().prune(before).await?)
+        Ok(self.writer()?.keys().prune(before).await?)
     }
 
     async fn status(&self, consistency: Consistency) -> Result<Status> {
@@ -212,10 +236,13 @@ impl Keyspace for Remote {
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        if !create {
-            return self.find_namespace(name, Consistency::Linearizable).await;
+        if !create || self.is_read_only {
+            let found = self.find_namespace(name, Consistency::Linearizable).await?;
+            if !create || found.is_some() {
+                return Ok(found);
+            }
         }
-        calls::ensure_namespace(self.client()?, name).await?;
+        calls::ensure_namespace(self.writer()?, name).await?;
         Ok(Some(Arc::new(Self { name: name.to_owned(), ..self.clone() })))
     }
 

@@ -33,7 +33,7 @@ impl RemoteWatch {
         let mut refused = None;
         loop {
             let (oldest, coming) = ends(&client.keys().in_namespace(name).extent().await?);
-            let wanted = from.unwrap_or(coming);
+            let wanted = from.unwrap_or(coming).max(1);
             if wanted > coming {
                 let text = format!("commit {wanted} does not exist yet; the next one will be {coming}");
                 return Err(Error::new(ErrorKind::InvalidInput, text));

@@ -254,7 +254,7 @@ impl Handle {
         match self.queue_turn(claim)? {
             Ok(Some(ticket)) => {
                 ticket.ready().await;
-                Ok(Some(Turn::of(ticket)))
+                Ok((!claim.is_exclusive() || ticket.is_intact()).then(|| Turn::of(ticket)))
             }
             Ok(None) => Ok(None),
             Err(member) => member.turn(claim.clone()).await,

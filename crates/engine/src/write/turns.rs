@@ -21,6 +21,8 @@ pub(crate) struct Admission {
     pub(crate) turn: Option<u64>,
     /// Whether that turn is a lock on all reads. While it is intact, no rival can take an expiring row.
     pub(crate) are_reads_locked: bool,
+    /// Whether that turn is a lock on all keys of the namespaces that the transaction uses.
+    pub(crate) is_exclusive: bool,
     ticket: Option<Ticket>,
     /// Receives the batch of a member if a turn holds it back. Without it, the batch goes ahead of the turn.
     pub(crate) returned: Option<Arc<Mutex<Option<Batch>>>>,
@@ -38,6 +40,12 @@ impl Batch {
     pub fn in_turn(&mut self, turn: Option<u64>) -> &mut Self {
         self.admission.turn = turn;
         self
+    }
+
+    /// For `pentad-local-backend`: says whether that turn is exclusive.
+    #[doc(hidden)]
+    pub fn set_exclusive(&mut self, is_exclusive: bool) {
+        self.admission.is_exclusive = is_exclusive;
     }
 }
 
@@ -65,8 +73,18 @@ impl Committer {
 /// The keys that `batches` may change.
 pub(crate) fn written_keys<'b>(state: &StoreState, batches: impl IntoIterator<Item = &'b Batch>) -> KeySet {
     let mut keys = KeySet::default();
-    for Batch { contents, keyspace, .. } in batches {
+    for Batch { contents, keyspace, admission, .. } in batches {
         let mut name = state.namespaces.name_of(*keyspace).unwrap_or_default();
+        if admission.is_exclusive {
+            // The turn has the whole namespaces anyway, and a list of the keys would slow a load down.
+            keys.add_namespace(&name);
+            for operation in &contents.operations {
+                if let Operation::Enter(place) = operation {
+                    keys.add_namespace(&state.namespaces.name_of(place.keyspace).unwrap_or_default());
+                }
+            }
+            continue;
+        }
         let bytes = |span| contents.bytes(span);
         for operation in &contents.operations {
             match *operation {

@@ -9,6 +9,9 @@ use crate::direct::{DirectKeyspace, Drafts};
 use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::Turn;
 
+const LOCK_LOST: &str = "the exclusive transaction has lost its lock, usually to its time limit or to a change of \
+                         the leader; nothing was written";
+
 impl Transaction {
     /// Commits all writes, or none. A transaction without writes has read one view, and needs no commit. If the
     /// future is dropped, the outcome is unknown.
@@ -128,22 +131,24 @@ impl Transaction {
         Ok(true)
     }
 
-    /// The commit for the direct path, if there is one. A lock needs the fences of a batch.
+    /// The commit for the direct path, if there is one. Only a batch has fences for some of its keys, and can renew
+    /// a key that has expired.
     fn take_drafts(&mut self, turn: Option<&(Turn, bool)>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
         let keyspace = self.keyspace.direct()?;
-        if is_lock(turn) || !self.parts.iter().all(|part| keyspace.can_validate(&part.name, &*part.view)) {
+        let is_exclusive = turn.is_some() && self.exclusive_claim().is_some();
+        let needs_batch = if is_exclusive { self.has_renewals } else { is_lock(turn) };
+        if needs_batch || !self.parts.iter().all(|part| keyspace.can_validate(&part.name, &*part.view)) {
             return None;
         }
         // The commit takes the writes, and a first run should not pay for a list of their keys.
-        if turn.is_some() {
+        if turn.is_some() && !is_exclusive {
             self.parts.iter().for_each(|part| part.add_keys(&mut self.targets, false));
         }
         self.retries.begin_commit();
         let namespaces = self.parts.iter_mut().map(Part::take_draft).collect();
-        Some((
-            keyspace,
-            Drafts { namespaces, durability: self.durability, turn: turn.map(|(turn, _)| turn.id) },
-        ))
+        let turn = turn.map(|(turn, _)| turn.id);
+        let steps = std::mem::take(&mut self.catalog_steps);
+        Some((keyspace, Drafts { namespaces, steps, durability: self.durability, turn, is_exclusive }))
     }
 
     /// Puts the conditions and the writes before the steps of `batch`.
@@ -156,6 +161,7 @@ impl Transaction {
         }
         self.add_steps(&mut batch, is_lock(turn)).await?;
         batch.steps.extend(more);
+        batch.steps.append(&mut self.catalog_steps);
         self.retries.begin_commit();
         Ok(batch)
     }
@@ -168,6 +174,7 @@ impl Transaction {
                 self.stage = Stage::Running;
                 return Ok(outcome);
             }
+            Ok(_) if self.exclusive_claim().is_some() => Error::new(ErrorKind::Conflict, LOCK_LOST),
             Ok(_) => Error::new(ErrorKind::Conflict, text),
             Err(error) => error,
         };

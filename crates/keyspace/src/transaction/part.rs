@@ -12,6 +12,7 @@ use super::rows::StoredRows;
 use crate::batch::{Batch, Expect, Expiry, Step};
 use crate::direct::NamespaceDraft;
 use crate::error::{ErrorKind, Result};
+use crate::keyspace::Capabilities;
 use crate::range::KeyRange;
 use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, View};
 
@@ -84,6 +85,30 @@ impl Part {
         Ok(values.collect())
     }
 
+    /// Counts the stored rows, and corrects the count by the writes. So it reads no value.
+    pub(super) async fn count(&mut self, range: KeyRange) -> Result<u64> {
+        let span = Cut::span(&range);
+        let writes = &mut self.draft().writes;
+        let deleted = Vec::from_iter(writes.deleted_ranges().into_iter().filter_map(|deleted| {
+            let common = deleted.start.max(span.start.clone())..deleted.end.min(span.end.clone());
+            (!common.is_empty()).then(|| KeyRange::of(common))
+        }));
+        let mut count = 0;
+        let mut replaced = Vec::new();
+        for (key, write) in writes.last_writes().iter().filter(|(key, _)| range.holds(key)) {
+            count += u64::from(matches!(write, Write::Put(..)));
+            if !matches!(write, Write::SetExpiry(_)) && !deleted.iter().any(|range| range.holds(key)) {
+                replaced.push(Bytes::copy_from_slice(key));
+            }
+        }
+        count += self.view.count(range).await?;
+        for range in deleted {
+            count -= self.view.count(range).await?;
+        }
+        let lookups = Vec::from_iter(replaced.iter().map(|key| Lookup::Key(key)));
+        Ok(count - self.view.info_many(&lookups).await?.iter().flatten().count() as u64)
+    }
+
     /// Pops a row, if the view has a direct path.
     #[inline]
     pub(super) fn pop_directly(&mut self, prefix: &[u8], end: End) -> Option<Result<Option<Row>>> {
@@ -111,6 +136,9 @@ impl Part {
     /// Adds the conditions and the writes. An expiry would fail a condition. So a fence replaces the conditions on
     /// keys with deadlines, as far as `lock` covers them.
     pub(super) async fn add_steps(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
+        if lock.is_some_and(Claim::is_exclusive) {
+            self.replace_renewals().await?;
+        }
         let fenced = self.add_key_conditions(batch, lock).await?;
         self.add_range_conditions(batch, lock).await?;
         batch.steps.extend(fenced.map(fence));
@@ -131,7 +159,11 @@ impl Part {
 
     /// Returns a key that needs a fence.
     async fn add_key_conditions(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<Option<Bytes>> {
-        let keys = Vec::from_iter(self.draft().reads.keys().iter().map(|key| batch.copy(key)));
+        // A key beyond the limit can never exist, and a server would refuse its condition.
+        let key_bytes_max = Capabilities::default().key_bytes_max;
+        let keys = self.draft().reads.keys();
+        let keys = keys.iter().filter(|key| key.len() <= key_bytes_max).map(|key| batch.copy(key));
+        let keys = Vec::from_iter(keys);
         let unknown = Vec::from_iter(keys.iter().filter(|key| !self.infos.contains_key(*key)).cloned());
         if !unknown.is_empty() {
             self.read_infos(unknown).await?;
@@ -154,6 +186,22 @@ impl Part {
             batch.push(Step::When { key, expect });
         }
         Ok(fenced)
+    }
+
+    /// A renewal needs a condition, which an expiry can fail. So this turns the renewals of short values into puts.
+    async fn replace_renewals(&mut self) -> Result<()> {
+        let renewed = Vec::from_iter(self.renewed_keys());
+        if !renewed.is_empty() {
+            self.read_infos(renewed.clone()).await?;
+        }
+        for key in renewed {
+            match self.infos[&key] {
+                None => self.draft().write(&key, Write::Delete),
+                Some(info) if info.length <= SHORT_BYTES_MAX => self.renew_by_put(&key).await?,
+                Some(_) => {}
+            }
+        }
+        Ok(())
     }
 
     /// A new deadline has no effect on an expired key, so the commit puts the value again.

@@ -25,28 +25,7 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
         _ => 0,
     });
     let mut made = engine::Batch::with_capacity(batch.steps.len(), copied.sum());
-    let expiry_of = |expiry| expiry_of(store, expiry);
-    for step in batch.steps {
-        match step {
-            Step::InNamespace(name) => {
-                made.in_namespace(&find(store, &name)?.ok_or_else(|| absent(store, &name))?)
-            }
-            // The engine's error names the key.
-            Step::When { key, expect } if batch.is_ensured => made.ensure(key, expect_of(expect)),
-            Step::When { key, expect } => made.when(key, expect_of(expect)),
-            Step::WhenRange { range, keys, since } => made.when_range(range, keys, Sequence(since)),
-            Step::Put { key, value, expiry } => made.put_expiring(key, payload(value)?, expiry_of(expiry)),
-            Step::PutHashed { hash, value } => made.put_hashed(hash, payload(value)?),
-            Step::Delete { key } => made.delete(key),
-            Step::DeleteWithHashed { key } => made.delete_with_hashed(key),
-            Step::DeleteHashed { hash } => made.delete_hashed(hash),
-            Step::DeleteRange { range } => made.delete_range(range),
-            Step::Increment { key, delta } => made.increment(key, delta),
-            Step::SetExpiry { key, expiry } => made.set_expiry(key, expiry_of(expiry)),
-            Step::Rename { from, to } => made.rename(from, to),
-            Step::DropNamespace(name) => made.drop_namespace(&name),
-        };
-    }
+    add_steps(&mut made, store, batch.steps, batch.is_ensured)?;
     made.in_turn(batch.turn).as_request(batch.request);
     if batch.previous {
         made.with_previous();
@@ -61,6 +40,37 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
         made.durability(durability);
     }
     Ok(made)
+}
+
+pub(super) fn add_steps(
+    made: &mut engine::Batch,
+    store: &Store,
+    steps: Vec<Step>,
+    is_ensured: bool,
+) -> Result<()> {
+    let expiry_of = |expiry| expiry_of(store, expiry);
+    for step in steps {
+        match step {
+            Step::InNamespace(name) => {
+                made.in_namespace(&find(store, &name)?.ok_or_else(|| absent(store, &name))?)
+            }
+            // The engine's error names the key.
+            Step::When { key, expect } if is_ensured => made.ensure(key, expect_of(expect)),
+            Step::When { key, expect } => made.when(key, expect_of(expect)),
+            Step::WhenRange { range, keys, since } => made.when_range(range, keys, Sequence(since)),
+            Step::Put { key, value, expiry } => made.put_expiring(key, payload(value)?, expiry_of(expiry)),
+            Step::PutHashed { hash, value } => made.put_hashed(hash, payload(value)?),
+            Step::Delete { key } => made.delete(key),
+            Step::DeleteWithHashed { key } => made.delete_with_hashed(key),
+            Step::DeleteHashed { hash } => made.delete_hashed(hash),
+            Step::DeleteRange { range } => made.delete_range(range),
+            Step::Increment { key, delta } => made.increment(key, delta),
+            Step::SetExpiry { key, expiry } => made.set_expiry(key, expiry_of(expiry)),
+            Step::Rename { from, to } => made.rename(from, to),
+            Step::DropNamespace(name) => made.drop_namespace(&name),
+        };
+    }
+    Ok(())
 }
 
 pub(super) fn durability_of(durability: Durability) -> Option<engine::Durability> {

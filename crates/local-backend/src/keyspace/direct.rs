@@ -65,10 +65,12 @@ fn snapshot_of(view: &dyn View) -> Option<&Snapshot> {
 
 fn batch_of(store: &Store, drafts: Drafts<'_>) -> Result<Batch> {
     let mut made = store.batch_of_transaction(batch::durability_of(drafts.durability), drafts.turn);
+    made.set_exclusive(drafts.is_exclusive);
     for NamespaceDraft { view, reads, writes } in drafts.namespaces {
         let snapshot = snapshot_of(view).expect("the directory can validate the view");
         let expiry_of = |expiry| batch::expiry_of(store, expiry);
         store.add_draft(&mut made, snapshot, reads, writes, expiry_of).map_err(keyspace_error)?;
     }
+    batch::add_steps(&mut made, store, drafts.steps, false)?;
     Ok(made)
 }

@@ -25,6 +25,8 @@ impl DirectoryWatch {
             WatchFilter::Key(key) => engine::WatchFilter::Key(key),
             WatchFilter::Prefix(prefix) => engine::WatchFilter::Prefix(prefix),
         };
+        // The first commit has the sequence 1.
+        let from = from.map(|from| from.max(1));
         let mut first = from.map(Sequence);
         let mut watch = loop {
             match store.watch(filter.clone(), first) {

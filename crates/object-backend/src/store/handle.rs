@@ -284,7 +284,8 @@ impl Store {
     pub(crate) async fn turn(&self, claim: &Claim) -> Option<Turn> {
         let ticket = self.turns()?.turn(claim)?;
         ticket.ready().await;
-        Some(Turn { id: ticket.id(), guard: Box::new(ticket) })
+        (!claim.is_exclusive() || ticket.is_intact())
+            .then(|| Turn { id: ticket.id(), guard: Box::new(ticket) })
     }
 
     /// The namespace `name`, which is created if it is missing.

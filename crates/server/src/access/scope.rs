@@ -4,12 +4,15 @@
 //! key, and every namespace that the call names. The matches are exhaustive, so a new kind of call or
 //! operation does not compile until it is checked here.
 
+use std::borrow::Cow;
+
 use pentad_client::security::{Scope, TokenRecord};
 use pentad_client::wire::complete::{
     Bounds, Write, call, condition::Expect, operation::Kind as Change, stage::Step,
     within_request::Kind as Read,
 };
 use pentad_keyspace::escape_key;
+use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
 
 use super::bearer::is_closed;
 use crate::writes::decode_part;
@@ -198,7 +201,7 @@ impl<'a> Space<'a> {
     }
 
     fn reached(self) -> Verdict {
-        match reaches(self.record, self.namespace) {
+        match self.namespace == CATALOG || reaches(self.record, self.namespace) {
             true => Ok(()),
             false => Err(self.not_reached()),
         }
@@ -218,20 +221,32 @@ impl<'a> Space<'a> {
         self.bounds(bounds)
     }
 
+    /// The prefix that `key` must have. In the catalog, a token covers the records of the tables that it covers whole.
+    fn prefix_for(self, key: &[u8]) -> Result<Cow<'a, [u8]>, String> {
+        if self.namespace != CATALOG || !is_restricted(self.record) {
+            return self.reached().map(|()| self.record.prefix[..].into());
+        }
+        match split_catalog_key(key) {
+            Some((namespace, _)) if reaches(self.record, namespace) => {
+                Ok(catalog_key(namespace, &self.record.prefix).into())
+            }
+            _ => Err(self.not_reached()),
+        }
+    }
+
     fn key(self, key: &[u8]) -> Verdict {
-        self.reached()?;
-        match key.starts_with(&self.record.prefix) {
+        match key.starts_with(&self.prefix_for(key)?) {
             true => Ok(()),
             false => Err(self.not_reached()),
         }
     }
 
     fn bounds(self, bounds: Option<&Bounds>) -> Verdict {
-        self.reached()?;
+        let prefix = self.prefix_for(bounds.map_or(&[], |bounds| &bounds.start))?;
         let is_within = match bounds {
-            _ if self.record.prefix.is_empty() => true,
+            _ if prefix.is_empty() => true,
             None => false,
-            Some(bounds) => is_within(bounds, &self.record.prefix),
+            Some(bounds) => is_within(bounds, &prefix),
         };
         if is_within { Ok(()) } else { Err(self.not_reached()) }
     }

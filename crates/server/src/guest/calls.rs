@@ -96,6 +96,10 @@ impl Guest {
             Kind::Get(wire::GetRequest { key, .. }) | Kind::Describe(wire::DescribeRequest { key, .. }) => {
                 (Some(&key[..]), None)
             }
+            // A limited token must not count the tables of others, and no record begins with these bytes.
+            Kind::Extent(_) if name == pentad_keyspace::tables::CATALOG => {
+                (None, self.access.restriction()?.map(|_| b"\xff\xff"[..].into()))
+            }
             _ => (None, self.access.restriction()?),
         };
         let keyspace = backend.source(Read { namespace: &name, consistency, key, limit }).await?.keyspace;

@@ -20,6 +20,9 @@ pub(super) const TURNS_MAX: usize = if cfg!(test) { 4_096 } else { 65_536 };
 const BYTES_MAX: usize = 256 << 20;
 /// How long turns wait for a write in flight.
 pub(super) const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
+/// A conflict costs such a turn much, and an exclusive transaction must have none. So the turn waits even for overdue
+/// writes, for up to its own length.
+const LONG_TURN_MIN: Duration = crate::Claim::SERVED_LENGTH_MAX;
 /// How long the first offer waits for a poll. Each miss doubles the time, so a slow caller gets its keys too.
 pub(super) const OFFER_TIME_MIN: Duration = Duration::from_millis(20);
 const OFFER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -236,6 +239,7 @@ impl Rules {
         let entry = self.table.entry(number);
         let keys = Arc::clone(&entry.keys);
         let overtakes = self.overtakers.contains(&number);
+        let is_long = entry.run_time >= LONG_TURN_MIN;
         let (blocker, next) = match (entry.kind, entry.state()) {
             (Kind::Write, _) => (self.blocker_of_write(&keys, None, overtakes), State::Offered),
             (Kind::Turn, State::Waiting) => {
@@ -244,7 +248,7 @@ impl Rules {
             }
             (Kind::Turn, _) => {
                 let has_time_left = |write| self.table.get(write).is_some_and(Entry::has_deadline);
-                (self.table.writes.find(&keys, has_time_left), State::Offered)
+                (self.table.writes.find(&keys, |write| is_long || has_time_left(write)), State::Offered)
             }
         };
         if blocker.is_some() {
@@ -262,6 +266,7 @@ impl Rules {
         let entry = self.table.entry(number);
         let limit = match state {
             State::Waiting => return,
+            State::Draining if entry.run_time >= LONG_TURN_MIN => entry.run_time,
             State::Draining => WRITE_TIME_MAX,
             State::Offered => {
                 self.wakers.extend(entry.waker.take());

@@ -7,7 +7,7 @@ use super::*;
 use crate::key_set::tests::keys;
 use crate::span::Cut;
 
-const LENGTH: Duration = Duration::from_secs(30);
+const LENGTH: Duration = Duration::from_secs(6);
 
 thread_local! {
     static NOW: Cell<Instant> = Cell::new(Instant::now());
@@ -44,6 +44,21 @@ fn write(queue: &Queue, letters: &str) -> Ticket {
 
 fn fenced(queue: &Queue, turn: &Ticket, letters: &str) -> Ticket {
     queue.write(Some(turn.id()), true, || keys("", letters.chars()))
+}
+
+#[test]
+fn f32_an_exclusive_turn_outwaits_a_slow_write_and_never_runs_out() {
+    let queue = queue();
+    let day = Duration::from_secs(86_400);
+    let slow = write(&queue, "a");
+    let exclusive = queue.turn(&Claim::exclusive([""]).without_time_limit()).unwrap();
+    pass(&queue, day);
+    assert!(!exclusive.is_ready());
+    drop(slow);
+    assert!(exclusive.is_ready());
+    let later = write(&queue, "b");
+    pass(&queue, day);
+    assert!(exclusive.is_intact() && !later.is_ready());
 }
 
 #[test]

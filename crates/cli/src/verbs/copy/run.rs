@@ -6,6 +6,7 @@
 use std::time::Instant;
 
 use pentad_client::security::TOKENS;
+use pentad_keyspace::tables::CATALOG;
 use pentad_keyspace::{Address, At, KeyRange, Namespaces, Scan, escape_key, wait};
 use serde_json::json;
 
@@ -139,7 +140,7 @@ fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Resu
         return Ok(());
     }
     let mut entries = into.extent()?.entries;
-    for name in names_of(into, is_whole)? {
+    for name in names_of(into, is_whole)?.into_iter().filter(|name| name != CATALOG) {
         entries += into.part(&name, false)?.extent()?.entries;
     }
     if entries == 0 {

@@ -67,7 +67,7 @@ fn export(
             let exported = write(place)?;
             let omits_others = global.namespace().is_none() && !arguments.all_namespaces;
             let others = if omits_others {
-                wait(place.namespaces(place.consistency()))?
+                wait(place.namespaces(place.consistency()))?.of_users()
             } else {
                 Namespaces::default()
             };

@@ -18,8 +18,9 @@ pub(crate) fn run(global: &Global, arguments: &NamespacesArgs) -> Result<()> {
 }
 
 fn list(global: &Global) -> Result<()> {
-    let Namespaces { names, fault } =
-        session::open(global, Access::Read, |place| Ok(wait(place.namespaces(place.consistency()))?))?;
+    let Namespaces { names, fault } = session::open(global, Access::Read, |place| {
+        Ok(wait(place.namespaces(place.consistency()))?.of_users())
+    })?;
     if let Some(fault) = fault {
         warn(&fault);
     }

@@ -4,11 +4,14 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::de::value::SeqDeserializer;
 
 use super::json;
 
 /// The first byte of a value in postcard. Neither JSON nor any other UTF-8 has it.
 const POSTCARD: u8 = 0xf5;
+/// The first byte of a raw value.
+pub(super) const RAW: u8 = 0xf6;
 
 /// The encoding in which a table writes its values. Every table reads all of them, so you can change the codec of a
 /// table that has rows.
@@ -68,6 +71,10 @@ pub(super) fn encode<V: Serialize>(
 }
 
 pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
+    if let [RAW, bytes @ ..] = bytes {
+        let bytes = SeqDeserializer::<_, serde::de::value::Error>::new(bytes.iter().copied());
+        return V::deserialize(bytes).map_err(|error| format!("it has raw bytes: {error}"));
+    }
     let [POSTCARD, bytes @ ..] = bytes else {
         return json::read(bytes).map_err(|error| error.to_string());
     };
@@ -96,6 +103,17 @@ mod tests {
         for bytes in [&b"\xf5\xac\x02\x03te"[..], b"\xf5\xac\x02\x03teas"] {
             assert_eq!(postcard.read_value(b"", bytes).unwrap_err().kind(), ErrorKind::WrongType);
         }
+    }
+
+    #[test]
+    fn raw_values_follow_one_byte_and_a_table_can_change_to_them() {
+        let json = TableDefinition::<u8, Vec<u8>>::new("t");
+        assert_eq!(json.raw().row(&1, &b"[1]".to_vec()).unwrap().1, b"\xf6[1]");
+        for table in [json, json.raw()] {
+            assert_eq!(table.read_value(b"", b"\xf6[1]").unwrap(), b"[1]");
+            assert_eq!(table.read_value(b"", b"[1]").unwrap(), [1]);
+        }
+        assert_eq!(JSON.read_value(b"", b"\xf6[1]").unwrap_err().kind(), ErrorKind::WrongType);
     }
 
     #[test]

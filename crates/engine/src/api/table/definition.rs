@@ -4,10 +4,11 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::codec::{Codec, Decoder, decode, encode};
+use super::codec::{Codec, Decoder, RAW, decode, encode};
 use super::key::TableKey;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::prefix_bounds;
@@ -16,7 +17,7 @@ use crate::format::keyspace::prefix_bounds;
 ///
 /// Rows are sorted by key: numbers by value, texts by their bytes, tuples by their first part, then by the
 /// next. Values are any serde type. They are stored as JSON, unless you choose another [`Codec`].
-/// To read values without decoding them, use the store itself.
+/// [`TableDefinition::raw`] stores bytes as they are.
 ///
 /// Rows are ordinary keys of the store: the name of the table, a NUL, and the bytes of the key
 /// ([`TableKey`]). So one transaction, batch or snapshot can span several tables and other keys.
@@ -52,8 +53,13 @@ pub struct TableDefinition<K, V> {
     codec: Codec,
     /// Lets a write try to read its value. Writes need only `Serialize`, so `new` cannot set it.
     decoder: Option<Decoder<V>>,
+    /// If set, this takes the place of the codec.
+    raw: Option<RawCodec<V>>,
     types: PhantomData<fn(K) -> V>,
 }
+
+/// The conversions of a value to bytes and back.
+type RawCodec<V> = (fn(&V) -> &[u8], fn(Bytes) -> V);
 
 impl<K, V> TableDefinition<K, V> {
     /// The table `name`. It needs no creation: it exists as soon as it has a row.
@@ -68,7 +74,7 @@ impl<K, V> TableDefinition<K, V> {
             assert!(name.as_bytes()[at] != 0, "the name of a table has no NUL in it");
             at += 1;
         }
-        Self { name, codec: Codec::Json, decoder: None, types: PhantomData }
+        Self { name, codec: Codec::Json, decoder: None, raw: None, types: PhantomData }
     }
 
     /// The same table, which writes its values with `codec`. Each write also decodes its value once, and refuses
@@ -78,7 +84,24 @@ impl<K, V> TableDefinition<K, V> {
     where
         V: DeserializeOwned,
     {
-        Self { codec, decoder: Some(decode::<V>), ..self }
+        Self { codec, decoder: Some(decode::<V>), raw: None, ..self }
+    }
+
+    /// The same table, which writes the bytes of its values as they are. With values of the type `Bytes`, a read through
+    /// `pentad-any` copies nothing.
+    #[must_use]
+    pub const fn raw(self) -> Self
+    where
+        V: AsRef<[u8]> + From<Bytes>,
+    {
+        Self { raw: Some((V::as_ref, V::from)), ..self }
+    }
+
+    /// For `pentad-any`: the same values under another type of keys.
+    #[doc(hidden)]
+    pub fn with_keys<L>(self) -> TableDefinition<L, V> {
+        let Self { name, codec, decoder, raw, .. } = self;
+        TableDefinition { name, codec, decoder, raw, types: PhantomData }
     }
 
     /// The name of the table.
@@ -134,11 +157,19 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     /// [`ErrorKind::InvalidInput`] if the codec cannot store the value.
     pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
         let key = self.key(key);
-        let refused = |why: String| {
-            Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", escape_key(&key)))
-        };
-        let value = encode(self.codec, value, self.decoder).map_err(refused)?;
+        let value = self.write_value(&key, value)?;
         Ok((key, value))
+    }
+
+    /// For `pentad-any`: encodes the value for the stored key `key`.
+    #[doc(hidden)]
+    pub fn write_value(self, key: &[u8], value: &V) -> Result<Vec<u8>> {
+        if let Some((as_bytes, _)) = self.raw {
+            return Ok([&[RAW], as_bytes(value)].concat());
+        }
+        encode(self.codec, value, self.decoder).map_err(|why| {
+            Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", escape_key(key)))
+        })
     }
 }
 
@@ -149,11 +180,23 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     ///
     /// [`ErrorKind::WrongType`] if it is not of the table's type.
     pub fn read_value(self, key: &[u8], value: &[u8]) -> Result<V> {
+        if let (Some((_, from_bytes)), [RAW, bytes @ ..]) = (self.raw, value) {
+            return Ok(from_bytes(Bytes::copy_from_slice(bytes)));
+        }
         decode(value).map_err(|error| {
             let type_name = std::any::type_name::<V>();
             let text = format!("the value of {} is not a {type_name}: {error}", escape_key(key));
             Error::new(ErrorKind::WrongType, text)
         })
+    }
+
+    /// For `pentad-any`: [`TableDefinition::read_value`] without a copy of a raw value.
+    #[doc(hidden)]
+    pub fn take_value(self, key: &[u8], value: Bytes) -> Result<V> {
+        match (self.raw, &value[..]) {
+            (Some((_, from_bytes)), [RAW, ..]) => Ok(from_bytes(value.slice(1..))),
+            _ => self.read_value(key, &value),
+        }
     }
 
     /// Decodes a stored key and its value.

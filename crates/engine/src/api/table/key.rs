@@ -2,8 +2,13 @@
 //!
 //! Invariant: the encoding is part of the format (`docs/format.md`), so the encoding of a type never changes.
 
-/// A type that can be the key of a table: numbers, `bool`, `char`, text, bytes, and tuples of two to four of
-/// these.
+#[cfg(feature = "uuid")]
+use uuid::Uuid;
+
+use super::key_type::KeyType;
+
+/// A type that can be the key of a table: numbers, `bool`, `char`, text, bytes, byte arrays, and tuples of two to four
+/// of these. The feature `uuid` adds `Uuid`.
 ///
 /// Implement it for a type of your own by encoding the type as another key: `struct OrderId(u64)`, for
 /// example, like `u64`. The encoded keys must sort like the keys.
@@ -15,6 +20,9 @@ pub trait TableKey {
     type Head<'k>;
     /// The type of the keys in rows that are read.
     type Read;
+
+    /// The encoding, which `pentad-any` records with a table. The default is never refused, and refuses no other type.
+    const KEY_TYPE: KeyType = KeyType::UNKNOWN;
 
     /// Appends the encoded key to `out`. If more may follow (`is_last` is false), the encoding must mark its
     /// end.
@@ -81,6 +89,8 @@ macro_rules! fixed {
             type Head<'k> = Self;
             type Read = Self;
 
+            const KEY_TYPE: KeyType = KeyType::named(stringify!($type));
+
             fn write($key: &Self, _is_last: bool, out: &mut Vec<u8>) {
                 out.extend_from_slice(&$write);
             }
@@ -132,10 +142,17 @@ fixed! {
     char: |key| u32::from(*key).to_be_bytes(), |bytes| Self::from_u32(u32::from_be_bytes(bytes));
 }
 
+#[cfg(feature = "uuid")]
+fixed! {
+    Uuid: |key| key.into_bytes(), |bytes| Some(Self::from_bytes(bytes));
+}
+
 impl<const N: usize> TableKey for [u8; N] {
     type Given<'k> = Self;
     type Head<'k> = Self;
     type Read = Self;
+
+    const KEY_TYPE: KeyType = KeyType::array(N);
 
     fn write(key: &Self, _is_last: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(key);
@@ -152,11 +169,13 @@ impl<const N: usize> TableKey for [u8; N] {
 
 /// Text and bytes: callers pass references, rows return owned values.
 macro_rules! by_reference {
-    ($($type:ty, $given:ty, $read:ty: |$key:ident| $write:expr, |$bytes:ident| $own:expr;)+) => {$(
+    ($($type:ty, $given:ty, $read:ty, $name:literal: |$key:ident| $write:expr, |$bytes:ident| $own:expr;)+) => {$(
         impl TableKey for $type {
             type Given<'k> = &'k $given;
             type Head<'k> = &'k $given;
             type Read = $read;
+
+            const KEY_TYPE: KeyType = KeyType::named($name);
 
             fn write($key: &&$given, is_last: bool, out: &mut Vec<u8>) {
                 write_bytes($write, is_last, out);
@@ -175,10 +194,10 @@ macro_rules! by_reference {
 }
 
 by_reference! {
-    &str, str, String: |key| key.as_bytes(), |bytes| String::from_utf8(bytes).ok();
-    String, str, String: |key| key.as_bytes(), |bytes| Self::from_utf8(bytes).ok();
-    &[u8], [u8], Vec<u8>: |key| key, |bytes| Some(bytes);
-    Vec<u8>, [u8], Vec<u8>: |key| key, |bytes| Some(bytes);
+    &str, str, String, "str": |key| key.as_bytes(), |bytes| String::from_utf8(bytes).ok();
+    String, str, String, "str": |key| key.as_bytes(), |bytes| Self::from_utf8(bytes).ok();
+    &[u8], [u8], Vec<u8>, "bytes": |key| key, |bytes| Some(bytes);
+    Vec<u8>, [u8], Vec<u8>, "bytes": |key| key, |bytes| Some(bytes);
 }
 
 macro_rules! tuples {
@@ -187,6 +206,8 @@ macro_rules! tuples {
             type Given<'k> = ($first::Given<'k>, $($middle::Given<'k>,)* $last::Given<'k>);
             type Head<'k> = $first::Given<'k>;
             type Read = ($first::Read, $($middle::Read,)* $last::Read);
+
+            const KEY_TYPE: KeyType = $first::KEY_TYPE$(.then($middle::KEY_TYPE))*.then($last::KEY_TYPE);
 
             #[expect(non_snake_case, reason = "each part is called like its type")]
             fn write(($first, $($middle,)* $last): &Self::Given<'_>, is_last: bool, out: &mut Vec<u8>) {

@@ -7,9 +7,11 @@ mod codec;
 mod definition;
 mod json;
 mod key;
+mod key_type;
 mod open;
 
 pub use codec::Codec;
 pub use definition::TableDefinition;
 pub use key::TableKey;
+pub use key_type::KeyType;
 pub use open::{BatchTable, SnapshotTable, Table, TransactionTable};

@@ -117,7 +117,7 @@ impl Store {
     }
 
     /// Adds the draft of one keyspace; that of this handle must come first. The keys keep the order of their first
-    /// writes. An expiry of a key that was read is a conflict.
+    /// writes. An expiry of a key that was read is a conflict, unless the batch is exclusive.
     pub fn add_draft<E: Copy>(
         &self,
         batch: &mut Batch,
@@ -129,11 +129,12 @@ impl Store {
         begin_keyspace(batch, snapshot, writes.deleted_ranges());
         writes.last_writes();
         batch.contents.append_log(writes.into_log(), expiry_of);
+        let is_exclusive = batch.admission.is_exclusive;
         if self.handle.is_shared() {
-            add_conditions(batch, reads, snapshot, |_| false)?;
+            add_conditions(batch, reads, snapshot, |_| is_exclusive)?;
         } else if !reads.is_empty() {
             batch.require_unchanged(Validation {
-                is_expiry_a_conflict: true,
+                is_expiry_a_conflict: !is_exclusive,
                 ..Validation::new(snapshot, reads)
             });
         }
@@ -160,7 +161,8 @@ fn add_conditions(
     is_locked: impl Fn(Span) -> bool,
 ) -> Result<()> {
     let mut needs_fence = false;
-    for key in reads.keys().iter() {
+    // A longer key can never exist, and its condition would be refused.
+    for key in reads.keys().iter().filter(|key| key.len() <= crate::KEY_BYTES_MAX) {
         match snapshot.entry_info(key)? {
             Some(info) if info.deadline.is_some() && is_locked(Cut::around(Bytes::copy_from_slice(key))) => {
                 needs_fence = true

@@ -99,9 +99,13 @@ impl Store {
     /// For `pentad-local-backend`: waits for a turn. Returns its id, and a guard whose drop ends it.
     #[doc(hidden)]
     pub async fn turn(&self, claim: &Claim) -> Result<Option<(u64, Box<dyn Any + Send + Sync>)>> {
-        if self.is_read_only() {
+        if self.is_read_only() && !claim.is_exclusive() {
             return Ok(None);
         }
-        Ok(self.handle.turn(claim).await?.map(|turn| (turn.id, turn.guard)))
+        // No other process waits for an unshared store.
+        let unlimited =
+            (claim.is_exclusive() && !self.handle.is_shared()).then(|| claim.clone().without_time_limit());
+        let turn = self.writable()?.turn(unlimited.as_ref().unwrap_or(claim)).await?;
+        Ok(turn.map(|turn| (turn.id, turn.guard)))
     }
 }

@@ -1,0 +1,134 @@
+//! The statistics, the compaction and the verification of a store.
+
+use std::ops::ControlFlow;
+
+use pentad_keyspace::Consistency::Linearizable;
+use pentad_keyspace::{Error, ErrorKind, Result, escape_key};
+
+use crate::backup::Origin;
+use crate::blocking::{unblock, with_blocking};
+use crate::{AsyncStore, Store};
+
+/// The size of a store; see [`Store::stats`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// The live entries of this namespace.
+    pub keys: u64,
+    /// The newest commit.
+    pub sequence: u64,
+    /// The bytes of one copy of the whole store.
+    pub stored_bytes: u64,
+    /// The bytes of overwritten and deleted entries that no snapshot reads. Only a directory reports them.
+    pub dead_bytes: Option<u64>,
+}
+
+with_blocking!(
+    #[blocking(Store, dropped = "no effect")]
+    impl AsyncStore {
+        /// The size of the store. A client needs a token for all keys.
+        pub async fn stats(&self) -> Result<Stats> {
+            let status = self.keyspace().status_extended(Linearizable).await?;
+            Ok(Stats {
+                keys: status.basic.entries,
+                sequence: status.basic.sequence,
+                stored_bytes: status.stored_bytes,
+                dead_bytes: self.keyspace().files().map(|files| files.report().dead_bytes),
+            })
+        }
+    }
+);
+
+/// These work on the whole store, while reads and writes go on. A client works on one node after the other, and needs
+/// a token with the scope `admin`. An embedded node refuses them, so open its address.
+impl Store {
+    /// Frees the space of overwritten and deleted entries now. The store also does that by itself. Retained commits
+    /// stay, so call `prune(u64::MAX)` first to free everything.
+    pub fn compact(&self) -> Result<()> {
+        #[cfg(feature = "cluster")]
+        if let Origin::Cluster { client, is_read_only } = &self.0.origin {
+            if *is_read_only {
+                return Err(Error::new(ErrorKind::ReadOnly, "a read-only handle cannot compact its store"));
+            }
+            return on_each_node(client, async |address| {
+                let request = crate::client::wire::CompactRequest { catch_up: true };
+                all_compacted(client.cluster().compact(address, request, |_| {}).await?.damaged_segments)
+            });
+        }
+        all_compacted(self.keyspace().compact_online(&mut |_, _| ControlFlow::Continue(()))?.damaged_segments)
+    }
+
+    /// Reads everything, and checks every checksum. Fails with [`ErrorKind::Damaged`], and names the first damage.
+    pub fn verify(&self) -> Result<()> {
+        match &self.0.origin {
+            Origin::Keyspace => {
+                let text = || format!("to verify {}, open it by its address", self.keyspace().place());
+                let files =
+                    self.keyspace().files().ok_or_else(|| Error::new(ErrorKind::Unsupported, text()))?;
+                let damage = files.verify(&mut |_, _| ControlFlow::Continue(()))?.damage;
+                damage
+                    .first()
+                    .map_or(Ok(()), |it| damaged(damage.len(), &it.file, it.key.as_deref(), &it.what))
+            }
+            #[cfg(feature = "cluster")]
+            Origin::Cluster { client, .. } => on_each_node(client, async |address| {
+                let (_, damage) = client.cluster().verify(address, |_| {}).await?;
+                damage
+                    .first()
+                    .map_or(Ok(()), |it| damaged(damage.len(), &it.file, it.key.as_deref(), &it.what))
+            }),
+            #[cfg(feature = "object")]
+            Origin::Bucket(bucket) => Ok(_ = bucket.0.verify(crate::backup::lasting(&bucket.1)?)?),
+        }
+    }
+}
+
+/// These run on another thread. Dropping the future does not stop that thread.
+impl AsyncStore {
+    /// See [`Store::compact`].
+    pub async fn compact(&self) -> Result<()> {
+        let store = self.to_blocking();
+        unblock(move || store.compact()).await
+    }
+
+    /// See [`Store::verify`].
+    pub async fn verify(&self) -> Result<()> {
+        let store = self.to_blocking();
+        unblock(move || store.verify()).await
+    }
+}
+
+fn all_compacted(damaged_segments: u64) -> Result<()> {
+    if damaged_segments == 0 {
+        return Ok(());
+    }
+    let text = format!(
+        "the compaction has left out damaged segments ({damaged_segments}); `verify` names the damage"
+    );
+    Err(Error::new(ErrorKind::Damaged, text))
+}
+
+fn damaged(places: usize, file: &str, key: Option<&[u8]>, what: &str) -> Result<()> {
+    let key = key.map(|key| format!(" at the key {}", escape_key(key))).unwrap_or_default();
+    let text = format!("{file} is damaged{key}: {what}; `pentad verify` lists all damaged places ({places})");
+    Err(Error::new(ErrorKind::Damaged, text))
+}
+
+/// Works on every member that answers, and returns the first error.
+#[cfg(feature = "cluster")]
+fn on_each_node(client: &crate::Client, work: impl AsyncFn(&str) -> Result<()>) -> Result<()> {
+    pentad_keyspace::wait(client.drive(async {
+        let statuses = client.cluster().status().await;
+        let mut result = Ok(());
+        for member in client.keyspace().members().await?.nodes {
+            // The client may know a node under another address than the members do.
+            let known = statuses.iter().find_map(|(address, status)| {
+                (status.as_ref().ok()?.node.as_ref()?.node_id == member.id).then_some(address)
+            });
+            let address = known.unwrap_or(&member.address);
+            result =
+                result.and(work(address).await.map_err(|error| error.context(format!("the node {address}"))));
+        }
+        result
+    }))
+}

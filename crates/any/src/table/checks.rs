@@ -1,0 +1,221 @@
+//! Checks the key type of a table before a read, and before a commit.
+//!
+//! Invariant: after a recent check, a call reads nothing of the catalog.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, ready};
+use futures_util::{FutureExt as _, TryStreamExt as _};
+use pentad_keyspace::tables::{CATALOG, TableId, TableWrite};
+use pentad_keyspace::turns::{Claim, Cut};
+use pentad_keyspace::{At, Batch, Bytes, Items, KeyRange, Keyspace, Outcome, Result, Row, Scan, Step, View};
+
+use super::catalog::{Access, wrong_type};
+use super::key_types::agree;
+use crate::store::Shared;
+use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, Transaction};
+
+/// A check that has to read the store.
+pub(super) type Check = BoxFuture<'static, Result<()>>;
+
+pub(super) async fn passed(check: Option<Check>) -> Result<()> {
+    let Some(check) = check else { return Ok(()) };
+    check.await
+}
+
+fn keys_of(table: &TableId) -> Scan {
+    Scan::keys(KeyRange::prefix(table.start()))
+}
+
+/// The parts of a check before a read.
+struct ReadCheck {
+    shared: Arc<Shared>,
+    namespace: String,
+    table: TableId,
+    /// Whether the view stands for the present.
+    is_current: bool,
+}
+
+impl ReadCheck {
+    /// `None` if a recent check covers a view of the commit `sequence`.
+    fn if_needed(shared: &Arc<Shared>, namespace: &str, table: &TableId, sequence: u64) -> Option<Self> {
+        let is_needed = !shared.catalog.has_accepted(Access { namespace, table, is_put: false }, sequence);
+        is_needed.then(|| Self {
+            shared: Arc::clone(shared),
+            namespace: namespace.to_owned(),
+            table: table.clone(),
+            is_current: true,
+        })
+    }
+
+    /// `rows` are those of the table, if they differ from the view.
+    async fn run(self, view: Arc<dyn View>, rows: Option<Items<Row>>) -> Result<()> {
+        let old_key = async {
+            let mut rows = rows.unwrap_or_else(|| view.scan(Scan { limit: 1, ..keys_of(&self.table) }));
+            Ok(rows.try_next().await?.map(|row| row.key))
+        };
+        let access = Access { namespace: &self.namespace, table: &self.table, is_put: false };
+        self.shared.catalog.check(access, &*view, self.is_current, old_key).await.map(drop)
+    }
+}
+
+/// The records that a commit writes. The drop follows that commit, and makes the catalog read them again.
+pub(crate) struct NewRecords {
+    shared: Arc<Shared>,
+    keyspace: Arc<dyn Keyspace>,
+    keys: Vec<Vec<u8>>,
+}
+
+impl Drop for NewRecords {
+    fn drop(&mut self) {
+        self.keys.iter().for_each(|key| self.shared.catalog.forget(key, &*self.keyspace));
+    }
+}
+
+impl NewRecords {
+    /// Checks the writes of a commit against `view`, and returns the steps that record new key types.
+    async fn check(
+        shared: &Arc<Shared>,
+        keyspace: &Arc<dyn Keyspace>,
+        view: &dyn View,
+        accesses: Vec<Access<'_>>,
+        is_written: &(dyn Fn(&str, &Bytes) -> bool + Sync),
+    ) -> Result<(Self, Vec<Step>)> {
+        let mut records =
+            Self { shared: Arc::clone(shared), keyspace: Arc::clone(keyspace), keys: Vec::new() };
+        let mut batch = Batch::new();
+        for access in accesses {
+            let old_key = async {
+                let Some(view) = view.namespace(access.namespace).await? else { return Ok(None) };
+                let keys = view.scan(keys_of(access.table)).map_ok(|row| row.key);
+                keys.try_filter(|key| ready(!is_written(access.namespace, key))).try_next().await
+            };
+            if shared.catalog.check(access, view, true, old_key.boxed()).await? {
+                if batch.is_empty() {
+                    keyspace.namespace(CATALOG, true).await?;
+                    batch.in_namespace(CATALOG);
+                }
+                let key = access.catalog_key();
+                if records.keys.last() != Some(&key) {
+                    batch.put(&key, access.table.key_type);
+                    records.keys.push(key);
+                }
+            }
+        }
+        Ok((records, batch.steps))
+    }
+}
+
+/// The writes that no recent check covers. Fails if they put keys of two types into one table.
+fn unchecked<'w>(
+    shared: &Shared,
+    own_namespace: &'w str,
+    writes: &'w BTreeSet<TableWrite>,
+    sequence: u64,
+) -> Result<Vec<Access<'w>>> {
+    let mut last_put = None::<Access<'_>>;
+    let mut accesses = Vec::new();
+    for TableWrite { namespace, table, is_put } in writes {
+        let access =
+            Access { namespace: namespace.as_deref().unwrap_or(own_namespace), table, is_put: *is_put };
+        if *is_put
+            && let Some(other) = last_put.replace(access)
+            && (other.namespace, &other.table.name) == (access.namespace, &table.name)
+            && !agree(other.table.key_type, table.key_type)
+        {
+            return Err(wrong_type(table, other.table.key_type));
+        }
+        if !shared.catalog.has_accepted(access, sequence) {
+            accesses.push(access);
+        }
+    }
+    Ok(accesses)
+}
+
+impl AsyncStore {
+    pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
+        let check = ReadCheck::if_needed(&self.shared, self.keyspace().name(), table, u64::MAX)?;
+        let keyspace = Arc::clone(self.keyspace());
+        Some(async move { check.run(keyspace.view(At::NOW).await?, None).await }.boxed())
+    }
+
+    /// Commits a batch that changes tables.
+    pub(crate) async fn commit_to_tables(
+        &self,
+        mut batch: Batch,
+        writes: BTreeSet<TableWrite>,
+    ) -> Result<Outcome> {
+        let keyspace = self.keyspace();
+        let accesses = unchecked(&self.shared, keyspace.name(), &writes, u64::MAX)?;
+        if accesses.is_empty() {
+            return self.commit_as_it_is(batch).await;
+        }
+        let written = std::sync::LazyLock::new(|| {
+            Claim::new(batch.written_keys(keyspace.name()), Duration::ZERO, false)
+        });
+        let is_written = |namespace: &str, key: &Bytes| written.covers(namespace, &Cut::around(key.clone()));
+        let view = keyspace.view(At::NOW).await?;
+        let (records, steps) =
+            NewRecords::check(&self.shared, keyspace, &*view, accesses, &is_written).await?;
+        drop((written, view));
+        batch.steps.extend(steps);
+        let mut outcome = self.commit_as_it_is(batch).await?;
+        outcome.previous.truncate(outcome.previous.len().saturating_sub(records.keys.len()));
+        Ok(outcome)
+    }
+}
+
+impl AsyncSnapshot {
+    pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
+        let check = ReadCheck::if_needed(&self.shared, &self.namespace, table, self.sequence())?;
+        Some(ReadCheck { is_current: !self.is_past, ..check }.run(Arc::clone(&self.view), None).boxed())
+    }
+}
+
+impl AsyncTransaction {
+    pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
+        let namespace = Some(self.core.namespace().to_owned());
+        self.table_writes.insert(TableWrite { namespace, table: table.clone(), is_put });
+    }
+
+    pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
+        let namespace = self.core.namespace();
+        let lowest = TableId { key_type: "", ..table.clone() };
+        let lowest = TableWrite { namespace: Some(namespace.to_owned()), table: lowest, is_put: false };
+        let is_own =
+            |write: &&TableWrite| write.namespace == lowest.namespace && write.table.name == table.name;
+        let mut writes = self.table_writes.range(&lowest..).take_while(is_own).peekable();
+        let has_writes = writes.peek().is_some();
+        // The commit checks this put against the store.
+        if writes.any(|it| it.is_put && (it.table == *table || agree(it.table.key_type, table.key_type))) {
+            return None;
+        }
+        let check = ReadCheck::if_needed(&self.shared, namespace, table, self.sequence())?;
+        let has_deletes = has_writes || self.core.has_written(table.start());
+        let rows = has_deletes.then(|| self.core.peek_scan(Scan { limit: 1, ..keys_of(table) }));
+        Some(check.run(Arc::clone(self.core.view()), rows).boxed())
+    }
+
+    /// Checks the tables that the transaction changes, and adds their new records to its commit.
+    pub(crate) async fn record_tables(&mut self) -> Result<Option<NewRecords>> {
+        let writes = std::mem::take(&mut self.table_writes);
+        let accesses = unchecked(&self.shared, "", &writes, self.sequence())?;
+        if accesses.is_empty() {
+            return Ok(None);
+        }
+        let core = &self.core;
+        let is_written = |namespace: &str, key: &Bytes| core.has_written_in(namespace, Some(key));
+        let check = NewRecords::check(&self.shared, core.keyspace(), &**core.view(), accesses, &is_written);
+        let (records, steps) = check.boxed().await?;
+        self.core.set_catalog_steps(steps);
+        Ok(Some(records))
+    }
+}
+
+impl Transaction {
+    pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
+        self.inner().note_table_write(table, is_put);
+    }
+}

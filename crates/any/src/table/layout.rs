@@ -1,0 +1,111 @@
+//! `Layout`: converts the keys and values of an open table to bytes and back.
+
+use std::ops::{Bound, RangeBounds};
+
+use pentad_engine::{TableDefinition, TableKey};
+use pentad_keyspace::tables::TableId;
+use pentad_keyspace::{Bytes, Error, ErrorKind, KeyRange, Result, escape_key};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+#[derive(Debug)]
+pub(super) struct Layout<K, V> {
+    pub(super) table: TableId,
+    /// The parts that all keys have before `K`.
+    head: Vec<u8>,
+    /// Its codec counts, and its name does not.
+    values: TableDefinition<K, V>,
+}
+
+impl<K, V> Clone for Layout<K, V> {
+    fn clone(&self) -> Self {
+        Self { table: self.table.clone(), head: self.head.clone(), values: self.values }
+    }
+}
+
+/// The table `name`, with keys of any type.
+pub(super) fn table_named(name: &str) -> Result<TableId> {
+    if name.is_empty() || name.contains('\0') {
+        let text = format!("the name of a table must not be empty or have a NUL, but it is {name:?}");
+        return Err(Error::new(ErrorKind::InvalidInput, text));
+    }
+    Ok(TableId { name: name.to_owned().into(), key_type: super::key_types::UNKNOWN })
+}
+
+impl<K, V> Layout<K, V> {
+    pub(super) fn rename(&mut self, name: &str) -> Result<()> {
+        self.table.name = table_named(name)?.name;
+        Ok(())
+    }
+
+    pub(super) fn within<A: TableKey, Rest>(self, first: &A::Given<'_>) -> Layout<Rest, V> {
+        let Self { table, mut head, values } = self;
+        A::write(first, false, &mut head);
+        Layout { table, head, values: values.with_keys() }
+    }
+
+    /// The common prefix of all keys.
+    pub(super) fn start(&self) -> Vec<u8> {
+        let mut start = self.table.start();
+        start.extend_from_slice(&self.head);
+        start
+    }
+}
+
+impl<K: TableKey, V> Layout<K, V> {
+    pub(super) fn new(definition: TableDefinition<K, V>) -> Self {
+        let table = TableId { name: definition.name().into(), key_type: const { K::KEY_TYPE.name() } };
+        Self { table, head: Vec::new(), values: definition }
+    }
+
+    pub(super) fn key(&self, key: &K::Given<'_>) -> Vec<u8> {
+        let mut bytes = self.start();
+        K::write(key, true, &mut bytes);
+        bytes
+    }
+
+    pub(super) fn prefix(&self, head: &K::Head<'_>) -> Vec<u8> {
+        let mut bytes = self.start();
+        K::write_head(head, &mut bytes);
+        bytes
+    }
+
+    pub(super) fn range<'k>(&self, bounds: &impl RangeBounds<K::Given<'k>>) -> KeyRange {
+        let all = KeyRange::prefix(self.start());
+        let bound = |bound: Bound<&K::Given<'k>>, open| match bound {
+            Bound::Unbounded => open,
+            bound => bound.map(|key| self.key(key).into()),
+        };
+        KeyRange { start: bound(bounds.start_bound(), all.start), end: bound(bounds.end_bound(), all.end) }
+    }
+
+    pub(super) fn read_key(&self, key: &[u8]) -> Result<K::Read> {
+        let mut rest = key.get(self.table.name.len() + 1 + self.head.len()..).unwrap_or_default();
+        K::read(&mut rest, true).filter(|_| rest.is_empty()).ok_or_else(|| {
+            let text = format!("{} is not a key of the table {:?}", escape_key(key), self.table.name);
+            Error::new(ErrorKind::WrongType, text)
+        })
+    }
+}
+
+impl<K: TableKey, V: Serialize> Layout<K, V> {
+    pub(super) fn row(&self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
+        let key = self.key(key);
+        let value = self.values.write_value(&key, value);
+        Ok((key, value.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?))
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
+    pub(super) fn read_value(&self, key: &[u8], value: Bytes) -> Result<V> {
+        self.values.take_value(key, value).map_err(|error| Error::wrap(ErrorKind::WrongType, error))
+    }
+
+    pub(super) fn read_optional(&self, key: &[u8], value: Option<Bytes>) -> Result<Option<V>> {
+        value.map(|value| self.read_value(key, value)).transpose()
+    }
+
+    pub(super) fn read_row(&self, (key, value): (Bytes, Bytes)) -> Result<(K::Read, V)> {
+        Ok((self.read_key(&key)?, self.read_value(&key, value)?))
+    }
+}

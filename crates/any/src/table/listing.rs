@@ -1,0 +1,76 @@
+//! Lists and drops tables.
+
+use futures_util::TryStreamExt as _;
+use pentad_keyspace::tables::{CATALOG, catalog_key};
+use pentad_keyspace::{At, Bytes, KeyRange, Result, Scan, View};
+
+use super::catalog::read_record;
+use super::layout::table_named;
+use crate::blocking::with_blocking;
+use crate::{AsyncStore, Store};
+
+/// A table in the list of [`Store::tables`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableInfo {
+    /// The name.
+    pub name: String,
+    /// The parts of its keys, such as `str,u64`.
+    pub key_type: String,
+}
+
+with_blocking!(
+    #[blocking(Store, dropped = "no effect")]
+    impl AsyncStore {
+        /// The tables of this namespace that have rows, in the order of their names. A table of an earlier version or
+        /// of `pentad-engine` appears after its next put through this crate.
+        pub async fn tables(&self) -> Result<Vec<TableInfo>> {
+            tables_in(&*self.keyspace().view(At::NOW).await?, self.keyspace().name()).await
+        }
+    }
+);
+
+with_blocking!(
+    #[blocking(Store, dropped = "may apply")]
+    impl AsyncStore {
+        /// Deletes all rows of the table `name`, and returns their number. The next put may have any key type.
+        pub async fn drop_table(&self, name: &str) -> Result<u64> {
+            let start = table_named(name)?.start();
+            let deleted = self.delete_prefix(&start).await;
+            self.shared.catalog.forget(&catalog_key(self.keyspace().name(), &start), &**self.keyspace());
+            deleted
+        }
+    }
+);
+
+/// For the command: [`Store::tables`] in a view of `namespace`.
+#[doc(hidden)]
+pub async fn tables_in(view: &dyn View, namespace: &str) -> Result<Vec<TableInfo>> {
+    let mut tables = Vec::new();
+    let Some(catalog) = view.namespace(CATALOG).await? else { return Ok(tables) };
+    let prefix = catalog_key(namespace, b"");
+    let mut records = catalog.scan(Scan::new(KeyRange::prefix(&prefix)));
+    // One seek passes any number of dropped tables.
+    let mut next_key = Bytes::new();
+    while let Some(record) = records.try_next().await? {
+        let (key, key_type) = record.into_pair();
+        let start = &key[prefix.len()..];
+        if next_key < start {
+            let mut rows = view.scan(Scan { limit: 1, ..Scan::keys(KeyRange::new(start..)) });
+            let Some(row) = rows.try_next().await? else { break };
+            next_key = row.key;
+        }
+        if let Some(name) = start.strip_suffix(&[0]).filter(|_| next_key.starts_with(start)) {
+            let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+            tables.push(TableInfo { name: text(name), key_type: text(&key_type) });
+        }
+    }
+    Ok(tables)
+}
+
+/// For the command: the recorded key type of the table `name`.
+#[doc(hidden)]
+pub async fn recorded_key_type(view: &dyn View, namespace: &str, name: &str) -> Result<Option<String>> {
+    let record = read_record(view, &catalog_key(namespace, &table_named(name)?.start())).await?;
+    Ok(record.map(|(key_type, _)| key_type))
+}

@@ -1,0 +1,111 @@
+//! The turn of a transaction: after a conflict, or from the start for an exclusive one.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pentad_draft::Dependency;
+use pentad_turns::{Claim, Retries, Watchdog};
+
+use super::Transaction;
+use crate::error::{Error, ErrorKind, Result};
+use crate::keyspace::{At, Keyspace, Turn};
+use crate::range::KeyRange;
+
+/// An exclusive transaction asks this often for its lock, and for this long after the first refusal. A cluster
+/// refuses during an election, and its client then pauses.
+const REQUESTS_MAX: u32 = 1_000;
+const REFUSED_TIME_MAX: Duration = Duration::from_secs(10);
+
+impl Transaction {
+    /// For `pentad-any`: locks the keys of `keyspace` and of the namespaces `others`, and then begins.
+    #[doc(hidden)]
+    pub async fn begin_exclusive(keyspace: Arc<dyn Keyspace>, others: &[&str]) -> Result<Self> {
+        let claim = Claim::exclusive(others.iter().copied().chain([keyspace.name()]));
+        let turn = Some((lock(&*keyspace, &claim).await?, true));
+        let retries = Retries::with_claim(claim);
+        Ok(Self { dependency: Dependency::PartRead, retries, turn, ..Self::begin(keyspace).await? })
+    }
+
+    /// The claim of an exclusive transaction.
+    pub(super) fn exclusive_claim(&self) -> Option<&Claim> {
+        self.retries.claim().filter(|claim| claim.is_exclusive())
+    }
+
+    /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::claim) on the keys that
+    /// this attempt has read or written. After the first attempt in a directory, these are only the keys that it
+    /// has read. From the third attempt on, an expiry of these keys is no conflict.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keyspace::view`]. [`ErrorKind::Conflict`] after a hundred attempts.
+    /// [`ErrorKind::Unavailable`] if a server grants no turn within the deadline of its client.
+    pub async fn again(self) -> Result<Self> {
+        self.again_under(None).await
+    }
+
+    /// For `pentad-any`: [`Transaction::again`] with a turn that `watchdog` may end.
+    #[doc(hidden)]
+    pub async fn again_under(self, watchdog: Option<&Watchdog>) -> Result<Self> {
+        let Self { keyspace, parts, targets, dependency, mut retries, turn, .. } = self;
+        drop(turn);
+        let lost = retries.lose(|keys, has_whole_ranges| {
+            parts.into_iter().for_each(|part| part.add_keys(keys, has_whole_ranges));
+            keys.extend(targets);
+        });
+        lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
+        let turn = match (retries.claim(), watchdog) {
+            (Some(claim), Some(watchdog)) => {
+                guarded_turn(Arc::clone(&keyspace), claim.clone(), watchdog).await?
+            }
+            (Some(claim), None) => turn_for(&*keyspace, claim).await?,
+            (None, _) => None,
+        };
+        retries.begin_run();
+        Ok(Self { dependency, retries, turn, ..Self::begin(keyspace).await? })
+    }
+
+    /// The id of this attempt's turn, for [`holding`](pentad_turns::holding).
+    pub fn turn_id(&self) -> Option<u64> {
+        self.turn.as_ref().map(|(turn, _)| turn.id)
+    }
+}
+
+async fn lock(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Turn> {
+    let mut first_refusal = None;
+    for _ in 0..REQUESTS_MAX {
+        if let Some((turn, true)) = keyspace.claim(claim).await? {
+            return Ok(turn);
+        }
+        if first_refusal.get_or_insert_with(Instant::now).elapsed() > REFUSED_TIME_MAX {
+            break;
+        }
+    }
+    // A store that is closed or has no leader names that cause.
+    keyspace.view(At::NOW).await?;
+    let text = format!("{} grants no exclusive transaction: it is too busy or too old", keyspace.place());
+    Err(Error::new(ErrorKind::Unavailable, text))
+}
+
+/// Waits for a turn. A keyspace outside of Pentad may implement only [`Keyspace::turn`].
+async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+    match keyspace.claim(claim).await {
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            let spans =
+                claim.namespaces().filter(|(name, _)| *name == keyspace.name()).flat_map(|(_, spans)| spans);
+            let ranges = Vec::from_iter(spans.cloned().map(KeyRange::of));
+            Ok(keyspace.turn(&ranges).await?.map(|turn| (turn, false)))
+        }
+        granted => granted,
+    }
+}
+
+async fn guarded_turn(
+    keyspace: Arc<dyn Keyspace>,
+    claim: Claim,
+    watchdog: &Watchdog,
+) -> Result<Option<(Turn, bool)>> {
+    let request = async move { turn_for(&*keyspace, &claim).await };
+    let granted = watchdog.wait_for(request).await.unwrap_or(Ok(None))?;
+    let Some((Turn { id, guard }, is_lock)) = granted else { return Ok(None) };
+    Ok(Some((Turn { id, guard: Box::new(watchdog.guard(guard)) }, is_lock)))
+}
