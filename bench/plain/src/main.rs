@@ -16,7 +16,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
-use pentad_bench_results::{Goal, Heading, Results, Spread, Unit, replace_figures, show, table};
+use pentad_bench_results::{Goal, Heading, Results, Unit, replace_figures, show, table};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -62,13 +62,12 @@ fn measure() -> Result<String> {
             }
         }
     }
-    let time = |times: Option<Spread>| times.map_or("-".into(), |it| show(it.median, Unit::Milliseconds));
     let lines = results[0].rows.iter().zip(&results[1].rows).map(|(row, processor)| {
         let [speed, cost] = [row, processor].map(|row| row.ratios().map_or("-".into(), |it| it.show(2)));
-        let (ours, theirs) = (time(Some(row.values())), time(row.theirs()));
-        format!("{} | {} | {ours} | {theirs} | {speed} | {cost}", row.first().name, row.group)
+        let ours = show(row.values().median, Unit::Milliseconds);
+        format!("{} | {} | {ours} | {speed} | {cost}", row.first().name, row.group)
     });
-    let head = "row | beside | Pentad | the other | ratio of speed | ratio of processor time";
+    let head = "row | beside | Pentad | ratio of speed | ratio of processor time";
     let processors = std::thread::available_parallelism()?;
     let figures =
         table("", head, lines) + &format!("{processors} processors. Load average at the start: {load}.");

@@ -113,7 +113,7 @@ mod tests {
         ] {
             let workloads = [group.name().to_owned()];
             let mut collector = Collector::new("test", &workloads);
-            for engine in EngineKind::TRANSACTIONAL {
+            for engine in EngineKind::TRANSACTIONAL.into_iter().filter(|kind| kind.is_built_in()) {
                 let directory = tempfile::tempdir().unwrap();
                 let arguments = ApplicationArguments {
                     directory: directory.path().to_owned(),

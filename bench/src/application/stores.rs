@@ -6,6 +6,8 @@ mod fjall;
 mod lmdb;
 mod pentad;
 mod redb;
+#[cfg(feature = "rocksdb")]
+mod rocksdb;
 
 use std::path::Path;
 
@@ -14,7 +16,7 @@ use crate::engines::{Direction, EngineKind};
 
 pub(super) type StoreResult<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The cache of redb and of fjall, as in redb's benchmark.
+/// The cache of redb, fjall and RocksDB, as in redb's benchmark.
 const CACHE_BYTES: u64 = 4 << 30;
 const NO_ROW: &str = "a row is missing";
 
@@ -26,6 +28,8 @@ pub(super) fn open(kind: EngineKind, directory: &Path, is_durable: bool) -> Stor
         EngineKind::Lmdb => Box::new(lmdb::open(directory, is_durable)?),
         EngineKind::Redb => Box::new(redb::open(directory, is_durable)?),
         EngineKind::Fjall => Box::new(fjall::open(directory, is_durable)?),
+        #[cfg(feature = "rocksdb")]
+        EngineKind::RocksDb => Box::new(rocksdb::open(directory, is_durable)?),
         _ => return Err("this store has no adapter for transactions".into()),
     })
 }

@@ -41,8 +41,8 @@ impl EngineKind {
         Self::RocksDb,
     ];
     /// The stores that run the workloads with transactions.
-    pub(crate) const TRANSACTIONAL: [Self; 5] =
-        [Self::Pentad, Self::Engine, Self::Lmdb, Self::Redb, Self::Fjall];
+    pub(crate) const TRANSACTIONAL: [Self; 6] =
+        [Self::Pentad, Self::Engine, Self::Lmdb, Self::Redb, Self::Fjall, Self::RocksDb];
 
     /// Whether this program was built with it.
     pub(crate) fn is_built_in(self) -> bool {

@@ -1,4 +1,4 @@
-//! `pentad-any` beside the engine, LMDB, redb and fjall, in the workloads of [`crate::application`].
+//! `pentad-any` beside the engine, LMDB, redb, fjall and RocksDB, in the workloads of [`crate::application`].
 //!
 //! Invariant: the order of the stores changes from pass to pass, and all must read the same bytes.
 

@@ -5,13 +5,14 @@
 //! | file | |
 //! | --- | --- |
 //! | `session` | the passes, the groups of rows, and their processes |
-//! | `page` | the tables, and their places in the documentation |
+//! | `page`, `chart` | the tables, the chart, and their places in the documentation |
 //! | `pairs`, `calls` | two calls that alternate in one task, and their arguments |
 //! | `methods`, `origins`, `snapshots` | the groups that use such pairs |
 //! | `engines`, `application`, `crash` | the groups that start a process for each store |
 
 mod application;
 mod calls;
+mod chart;
 mod crash;
 mod engines;
 mod methods;

@@ -1,4 +1,4 @@
-//! The tables of the headline, and its summary for the README.
+//! The tables of the headline.
 //!
 //! Invariant: a lost row shows as plainly as a won row. Goals appear in the report of a run, and not in the manual.
 
@@ -6,14 +6,14 @@ use std::path::Path;
 
 use pentad_bench_results::{Goal, Results, Row, Sample, digits, grouped, show, table};
 
+use super::chart;
 use super::session::Group;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::report::{Layout, Report, publish};
 
 pub(super) const LAYOUT: Layout = Layout { json: "headline.json", markdown: "headline.md", text };
 
-const HEAD: &str = "row | beside | Pentad | the other | ratio | range";
-const NOT_MEASURED: &str = "not measured";
+const HEAD: &str = "row | beside | Pentad | ratio | range";
 
 fn text(report: &Report) -> String {
     let mut text = missed_goals(&report.results);
@@ -25,16 +25,16 @@ fn text(report: &Report) -> String {
 
 /// Replaces the blocks of the documentation for which the run has figures. Each block names its run.
 pub(super) fn publish_measured(report: &Report, root: &Path) -> Result<()> {
-    let readme = root.join("README.md");
     for (group, part) in embedded_parts(report).filter(|(_, part)| !part.results.rows.is_empty()) {
         publish(&root.join("docs/benchmarks/embedded.md"), group.name(), &embedded_figures(&part))?;
-        if matches!(group, Group::Engines | Group::Application) {
-            publish(&readme, group.name(), &(embedded_summary(&part.results, group) + &part.label()))?;
+        if group == Group::Application {
+            let path = root.join("docs/benchmarks/application.svg");
+            let image = chart::draw(&embedded_lines(&part.results), &part.label());
+            std::fs::write(&path, image).map_err(Error::file(&path))?;
         }
     }
     if let Some(part) = other_part(report).filter(|part| !part.results.rows.is_empty()) {
         publish(&root.join("docs/benchmarks.md"), "", &figures(&part))?;
-        publish(&readme, "", &(summary(&part.results) + &part.label()))?;
     }
     Ok(())
 }
@@ -52,9 +52,9 @@ fn embedded_lines(results: &Results) -> Vec<Vec<&Row>> {
     grouped(results.rows.iter().filter(|row| is_speed(row)), |row| &row.first().name)
 }
 
-/// The cells of a line, each after a bar. Omits the rival `skipped`.
-fn rival_cells(line: &[&Row], skipped: &str, cell: impl Fn(&Row) -> String) -> String {
-    let rows = line.iter().filter(|row| !row.first().rival.is_empty() && row.first().rival != skipped);
+/// The cells of a line, each after a bar.
+fn rival_cells(line: &[&Row], cell: impl Fn(&Row) -> String) -> String {
+    let rows = line.iter().filter(|row| !row.first().rival.is_empty());
     rows.map(|row| format!(" | {}", cell(row))).collect()
 }
 
@@ -66,25 +66,12 @@ fn embedded_figures(report: &Report) -> String {
         None => ratio(row),
     };
     let lines = embedded_lines(&report.results);
-    let rivals = lines.first().map(|line| rival_cells(line, "", |row| format!("÷ {}", row.first().rival)));
+    let rivals = lines.first().map(|line| rival_cells(line, |row| format!("÷ {}", row.first().rival)));
     let head = format!("row | `pentad-any`{}", rivals.unwrap_or_default());
     let sizes = report.results.rows.iter().filter(|row| !is_speed(row));
-    table("", &head, lines.iter().map(|line| ours(line[0]) + &rival_cells(line, "", cell)))
+    table("", &head, lines.iter().map(|line| ours(line[0]) + &rival_cells(line, cell)))
         + &table("", "both indexes | for each key", sizes.map(ours))
         + &report.list_conditions(|_| true)
-}
-
-/// Only the ratios of a group, beside the stores of other projects.
-fn embedded_summary(results: &Results, group: Group) -> String {
-    let title = |row: &Row| match row.first().rival.as_str() {
-        "lmdb" => format!("LMDB ({})", with_version(results, group, "heed")),
-        "rocksdb" => format!("RocksDB ({})", with_version(results, group, "rocksdb")),
-        package => with_version(results, group, package),
-    };
-    let lines = embedded_lines(results);
-    let rivals = lines.first().map(|line| rival_cells(line, "engine", title));
-    let lines = lines.iter().map(|line| line[0].first().name.clone() + &rival_cells(line, "engine", ratio));
-    table("", &format!("work{}", rivals.unwrap_or_default()), lines)
 }
 
 /// The headline, the costs, the rows behind the headline, and the conditions of the run.
@@ -101,7 +88,7 @@ fn figures(report: &Report) -> String {
     let methods = methods.iter().map(|row| format!("{} | {}", row.first().name, cells(row)));
     table("## The headline", HEAD, headline)
         + &table("## Costs", HEAD, costs.iter().flatten().map(|row| line(&title(row), row)))
-        + &table("## Every method", "method | trait | engine | ratio | range", methods)
+        + &table("## Every method", "method | trait | ÷ the engine | range", methods)
         + &table("## The other rows", HEAD, others.iter().map(|row| line(&row.first().name, row)))
         + &report.conditions(|_| true)
 }
@@ -134,12 +121,11 @@ fn line(title: &str, row: &Row) -> String {
     format!("{title} | {} | {}", row.first().rival, cells(row))
 }
 
-/// Both figures, the median ratio and its range.
+/// Pentad's figure, the median ratio and its range. The rival's median would not match that ratio.
 fn cells(row: &Row) -> String {
     let ours = show(row.values().median, row.first().unit);
-    let theirs = row.theirs().map(|it| show(it.median, row.first().unit)).unwrap_or_default();
     let range = row.ratios().map(|it| format!("{}–{}", number(it.low), number(it.high)));
-    format!("{ours} | {theirs} | {} | {}", ratio(row), range.unwrap_or_default())
+    format!("{ours} | {} | {}", ratio(row), range.unwrap_or_default())
 }
 
 /// The median ratio. It is bold if Pentad is slower.
@@ -153,40 +139,6 @@ fn ratio(row: &Row) -> String {
 
 fn number(ratio: f64) -> String {
     if ratio < 0.01 { format!("{ratio:.4}") } else { digits(ratio) }
-}
-
-/// The ratios of speed beside the origins of the traits and beside other clusters.
-fn summary(results: &Results) -> String {
-    let speeds = |group: Group| {
-        let rows = results.rows.iter().filter(|row| row.group == group.name() && is_speed(row));
-        grouped(rows, |row| &row.first().heading)
-    };
-    let mut others = Vec::new();
-    for (group, package, remark) in [
-        (Group::SimdRDrive, "simd-r-drive", ""),
-        (Group::Exoware, "exoware-simulator", ""),
-        (Group::Zlayer, "zlayer-agent", ""),
-        (Group::Etcd, "etcd", ", three nodes"),
-        (Group::DEngine, "d-engine", ", three nodes"),
-    ] {
-        let (name, headings) = (with_version(results, group, package) + remark, speeds(group));
-        if headings.is_empty() {
-            others.push(format!("{name} |  | {NOT_MEASURED}"));
-        }
-        for (at, rows) in headings.iter().enumerate() {
-            let name = if at == 0 { &name } else { "" };
-            others.push(format!("{name} | {} | {}", rows[0].first().heading, ratio(slowest(rows))));
-        }
-    }
-    table("", "beside | work | ratio", others)
-}
-
-/// `package`, with the version that follows it in the notes of `group`. A saved run keeps its own versions there.
-fn with_version(results: &Results, group: Group, package: &str) -> String {
-    let notes = results.list_notes(|name| name == group.name());
-    let words = Vec::from_iter(notes.split_whitespace().map(|word| word.trim_end_matches([':', ',', '.'])));
-    let pair = words.windows(2).find(|pair| pair[0] == package && pair[1].starts_with(char::is_numeric));
-    pair.map_or(package.to_owned(), |pair| pair.join(" "))
 }
 
 #[cfg(test)]
@@ -210,51 +162,15 @@ mod tests {
         results.note("etcd", "not installed");
         let (text, missed) = (figures(&report), missed_goals(&report.results));
         for line in [
-            "| calls: slow (worst of 2) | it | 100 /s | 100 /s | 1.05 | 0.50–3.00 |\n",
-            "| fast | it | 200 /s | 100 /s | 2.10 | 1.00–6.00 |",
-            &table("## Costs", HEAD, ["put | a sync | 200 µs | 100 µs | 2.00 | 2.00–2.00".to_owned()]),
-            "| calls | etcd | 100 /s |  | **no figure** |",
+            "| calls: slow (worst of 2) | it | 100 /s | 1.05 | 0.50–3.00 |\n",
+            "| fast | it | 200 /s | 2.10 | 1.00–6.00 |",
+            &table("## Costs", HEAD, ["put | a sync | 200 µs | 2.00 | 2.00–2.00".to_owned()]),
+            "| calls | etcd | 100 /s | **no figure** |",
             "- etcd: not installed.",
         ] {
             assert!(text.contains(line), "{line}\n{text}");
         }
-        let lines =
-            "--- |\n| calls: slow | it | 100 /s | 100 /s | 1.05 | 0.50–3.00 | ≥ 1.1 |\n| calls | etcd |";
+        let lines = "--- |\n| calls: slow | it | 100 /s | 1.05 | 0.50–3.00 | ≥ 1.1 |\n| calls | etcd |";
         assert!(missed.contains(lines), "{missed}");
-    }
-
-    #[test]
-    fn the_summary_has_one_speed_in_a_cell_and_the_versions_of_the_run() {
-        let mut results = Results::default();
-        for (group, heading, name, rival, theirs) in [
-            ("engines", Heading("get", Goal::None), "get", "redb", 50.0),
-            ("engines", Heading("get", Goal::None), "get", "lmdb", 200.0),
-            ("etcd", Heading("time", Goal::AtMost(3.0)), "time", "a sync", 100.0),
-            ("etcd", Heading("puts", Goal::AtLeast(3.0)), "fast", "etcd", 10.0),
-            ("etcd", Heading("puts", Goal::AtLeast(3.0)), "slow", "etcd", 80.0),
-            ("etcd", Heading("reads", Goal::None), "reads", "etcd", 25.0),
-        ] {
-            results.add(group, heading.sample(name, Unit::PerSecond, 100.0, rival, Some(theirs)));
-        }
-        results.note("engines", "heed 0.1.2, redb 3.4.5-alpha");
-        results.note("etcd", "3.5.0");
-        results.note("d-engine", "**not measured**: no program");
-        let expected = "\
-| work | redb 3.4.5-alpha | LMDB (heed 0.1.2) |
-| --- | --- | --- |
-| get | 2.00 | **0.50** |
-
-| beside | work | ratio |
-| --- | --- | --- |
-| simd-r-drive |  | not measured |
-| exoware-simulator |  | not measured |
-| zlayer-agent |  | not measured |
-| etcd 3.5.0, three nodes | puts | 1.25 |
-|  | reads | 4.00 |
-| d-engine, three nodes |  | not measured |";
-        let report = Report { results, ..Report::new("/tmp".as_ref()).unwrap() };
-        let (group, engines) = embedded_parts(&report).next().unwrap();
-        let text = embedded_summary(&engines.results, group) + &summary(&report.results);
-        assert_eq!(text.trim_end(), expected);
     }
 }

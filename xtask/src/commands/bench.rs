@@ -54,7 +54,7 @@ pub(crate) struct Arguments {
     /// The directory for the data during a run [default: target/bench]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Write the measured groups into the docs and README.md
+    /// Write the measured groups into the docs, and draw the chart of the README
     #[arg(long)]
     publish: bool,
     /// Run the long workloads of three nodes instead of the headline: minutes
