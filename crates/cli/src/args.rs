@@ -150,6 +150,9 @@ pub(crate) enum Verb {
     /// List the namespaces, or drop one
     #[command(after_help = help::NAMESPACES)]
     Namespaces(NamespacesArgs),
+    /// List the typed tables, with their key types and numbers of rows
+    #[command(after_help = help::TABLES)]
+    Tables,
     /// Add a backup of the store to a directory of backups
     #[command(after_help = help::BACKUP)]
     Backup(BackupArgs),
@@ -205,6 +208,9 @@ pub(crate) struct AsOf {
 pub(crate) struct GetArgs {
     /// The key
     pub(crate) key: OsString,
+    /// Read a typed table; commas separate the parts of the key
+    #[arg(long, value_name = "NAME")]
+    pub(crate) table: Option<String>,
     #[command(flatten)]
     pub(crate) as_of: AsOf,
     #[command(flatten)]

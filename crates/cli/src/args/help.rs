@@ -166,6 +166,16 @@ space.
 
 With --json, one object: {\"namespaces\": [NAME, …]}, and with --drop {\"dropped\": NAME, \"sequence\"}.";
 
+pub(super) const TABLES: &str = "\
+Lists the tables of one namespace that have rows. A table of an earlier version appears after a program has written it again.
+  pentad --store shop scan --table orders --prefix ada
+  pentad --store shop get --table orders ada,42
+
+Commas separate the parts of a key, and \\x2c is a comma within a part. Byte arrays are hexadecimal. These keys keep their escapes with
+--raw and --json. --prefix and --from may omit the last parts. To move rows, use export or copy: import does not read these keys.
+
+With --json, one object for each table: {\"table\", \"key_type\", \"rows\"}.";
+
 pub(super) const BACKUP: &str = "\
 Backs up the whole store with all its namespaces, whichever --namespace is given. TO is the directory with the backups
 of this store; it is created if necessary. Each run copies only the data that earlier backups do not have. Other

@@ -9,6 +9,9 @@ use super::{AsOf, Reading};
 /// Arguments of `scan`.
 #[derive(Args, Debug)]
 pub(crate) struct ScanArgs {
+    /// Only the rows of a typed table; commas separate the parts of its keys
+    #[arg(long, value_name = "NAME", conflicts_with = "newest_first")]
+    pub(crate) table: Option<String>,
     /// Only keys with this prefix
     #[arg(long, value_name = "P")]
     pub(crate) prefix: Option<OsString>,

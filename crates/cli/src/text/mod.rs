@@ -3,5 +3,6 @@
 pub(crate) mod escape;
 pub(crate) mod human;
 pub(crate) mod json;
+pub(crate) mod table_keys;
 pub(crate) mod time;
 pub(crate) mod typed;

@@ -30,6 +30,7 @@ mod process;
 mod refusals;
 mod repair;
 mod run;
+mod tables;
 mod transfer;
 mod typed;
 mod watch;

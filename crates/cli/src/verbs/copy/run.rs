@@ -112,6 +112,12 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
         let (entries, bytes, namespaces) = (loaded.entries, loaded.bytes, names.len() as u64);
         let mut copied = Copied { entries, bytes, namespaces, ..Copied::default() };
         for (name, part, entries, prehashed) in parts {
+            // The key types of tables are no entries of the user, and the target may keep those of dropped tables.
+            if name.is_some_and(|name| name == CATALOG) {
+                copied.entries = copied.entries.saturating_sub(entries);
+                copied.namespaces -= 1;
+                continue;
+            }
             let into = name.map_or_else(|| Ok(into.clone()), |name| into.part(name, false))?;
             copied.found += count(&part, &into, entries, force)?;
             copied.prehashed += prehashed;

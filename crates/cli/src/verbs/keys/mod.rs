@@ -1,4 +1,4 @@
-//! The verbs that read and write entries and namespaces.
+//! The verbs that read and write entries, tables and namespaces.
 
 pub(crate) mod del;
 pub(crate) mod expire;
@@ -8,4 +8,5 @@ pub(crate) mod info;
 pub(crate) mod namespaces;
 pub(crate) mod put;
 pub(crate) mod scan;
+pub(crate) mod tables;
 pub(crate) mod txn;

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use pentad_keyspace::{Aged, Blocking, Bytes, KeyRange, Scan, Values};
 
+use super::tables::{Table, marker_length};
 use crate::args::{Global, ScanArgs};
 use crate::error::Result;
 use crate::output::Output;
@@ -21,9 +22,11 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     let range = range(prefix, from, global.key("--to", arguments.to.as_deref())?);
     let values = if arguments.keys { Values::None } else { Values::All };
     let limit = arguments.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let mut printer = Printer { output: Output::new(), raw: global.raw, json: global.json };
     session::read(global, arguments.reading, arguments.as_of, |place| {
         let view = place.held()?;
+        let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
+        let range = table.as_ref().map_or(Ok(range), |table| range_in(table, arguments))?;
+        let mut printer = Printer { output: Output::new(), raw: global.raw, json: global.json, table };
         if arguments.estimate {
             place.needs(place.capabilities().estimates, "--estimate")?;
             return measure::estimate(view, range, global.json);
@@ -50,6 +53,13 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     })
 }
 
+fn range_in(table: &Table, arguments: &ScanArgs) -> Result<KeyRange> {
+    let key = |what, text: Option<_>, is_whole| text.map(|text| table.key(what, text, is_whole)).transpose();
+    let prefix = key("prefix", arguments.prefix.as_deref(), false)?.unwrap_or_else(|| table.start.clone());
+    let from = key("--from", arguments.from.as_deref(), false)?;
+    Ok(range(Some(prefix), from, key("--to", arguments.to.as_deref(), true)?))
+}
+
 /// The keys that begin with `prefix` and lie between `from` and `to`, both included.
 fn range(prefix: Option<Bytes>, from: Option<Bytes>, to: Option<Bytes>) -> KeyRange {
     let prefix = prefix.unwrap_or_default();
@@ -65,10 +75,16 @@ struct Printer {
     output: Output,
     raw: bool,
     json: bool,
+    table: Option<Table>,
 }
 
 impl Printer {
     fn print(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+        let shown = self.table.as_ref().map(|table| table.show(key));
+        let (key, value) = match &shown {
+            Some(key) => (key.as_bytes(), value.map(|value| &value[marker_length(value)..])),
+            None => (key, value),
+        };
         if self.json {
             return self.output.with(|out| write_row(out, key, value, None));
         }
@@ -76,7 +92,7 @@ impl Printer {
             if self.raw { out.write_all(bytes) } else { write_escaped(out, bytes) }
         };
         self.output.with(|out| {
-            write(out, key)?;
+            if shown.is_some() { out.write_all(key) } else { write(out, key) }?;
             if let Some(value) = value {
                 out.write_all(b"\t")?;
                 write(out, value)?;
