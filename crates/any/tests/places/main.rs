@@ -8,6 +8,7 @@
 //! | `applications.rs` | transactions under contention and injected errors |
 //! | `turns.rs` | transactions beside clients that are dead, idle or very busy |
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
+//! | `handles.rs` | options, maintenance and exclusive transactions |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
 //! | `outages.rs` | ranges, readers and watches of a client whose node stops |
@@ -19,6 +20,7 @@ mod asynchronous;
 mod between;
 mod codecs;
 mod conformance;
+mod handles;
 mod listings;
 #[cfg(feature = "object")]
 mod object;

@@ -5,6 +5,7 @@
 mod commits;
 mod drops;
 mod reads;
+mod tables;
 mod transactions;
 mod views;
 mod watches;
@@ -44,6 +45,9 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     transactions::a_change_to_what_was_read_is_a_conflict,
     transactions::a_hot_key_loses_no_update,
     transactions::tables_share_a_transaction,
+    tables::another_key_type_is_refused,
+    tables::tables_are_listed_dropped_and_given_another_type,
+    tables::a_loop_over_a_prefix_of_two_parts_writes_raw_values,
     watches::a_watch_has_old_commits_and_then_new_ones,
     watches::an_expiry_is_reported,
     watches::lost_commits_are_reported,

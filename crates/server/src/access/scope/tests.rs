@@ -264,3 +264,27 @@ fn a_turn_needs_the_right_to_write_all_its_keys() {
     assert!(!is_allowed(Scope::Read, "shop", "user:"));
     assert!(!is_allowed(Scope::Write, "shop", "user") && !is_allowed(Scope::Write, "", "user:"));
 }
+
+#[test]
+fn a_token_reaches_the_key_types_of_the_tables_that_it_covers() {
+    let token = token(&[Scope::Read, Scope::Write], Some("shop"), "order");
+    for (namespace, table, expected) in
+        [("shop", "orders\0", true), ("shop", "users\0", false), ("", "orders\0", false)]
+    {
+        let key = catalog_key(namespace, table.as_bytes());
+        let put = write(|batch| batch.in_namespace(CATALOG).put(&key, "u8"));
+        let read = within(CATALOG, Read::Get(GetRequest { key: key.into(), ..GetRequest::default() }));
+        assert_eq!(
+            [put, read].map(|call| allows(&token, &call).is_ok()),
+            [expected; 2],
+            "{namespace} {table}"
+        );
+    }
+    for call in [
+        within(CATALOG, Read::Range(RangeRequest::default())),
+        write(|batch| batch.in_namespace(CATALOG).delete_prefix("shop")),
+        write(|batch| batch.drop_namespace(CATALOG)),
+    ] {
+        assert!(allows(&token, &call).is_err(), "{call:?}");
+    }
+}

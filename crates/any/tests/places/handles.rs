@@ -1,0 +1,135 @@
+//! The options, the maintenance, the exclusive transactions and the end of a handle.
+
+use std::thread;
+use std::time::{Duration, SystemTime};
+
+use futures_util::FutureExt as _;
+use pentad_any::{AsyncStore, Bytes, Durability, ErrorKind, Options, Store, TableDefinition, WatchFilter};
+use pentad_testkit::PATIENCE;
+
+use crate::site::{Place, Site};
+
+const PLACES: &[Place] = &[
+    Place::Directory,
+    Place::ServedDirectory,
+    Place::Client,
+    #[cfg(feature = "object")]
+    Place::Bucket,
+];
+
+#[test]
+fn every_place_has_maintenance_a_read_only_open_and_a_close_that_ends_watches() {
+    for &place in PLACES {
+        let site = Site::start(place);
+        let store = site.database();
+        let deadline = SystemTime::UNIX_EPOCH + Duration::from_secs(4_000_000_000);
+        let sequence = store.put_expiring("k", "v", deadline).unwrap().sequence.unwrap();
+        store.compact().unwrap();
+        store.verify().unwrap();
+        let stats = store.stats().unwrap();
+        assert!(
+            stats.keys == 1 && stats.sequence == sequence && stats.stored_bytes > 0,
+            "{place:?}: {stats:?}"
+        );
+
+        let reader = Store::open_with(site.address(), &Options::new().read_only(true)).unwrap();
+        assert_eq!(reader.entry_info("k").unwrap().unwrap().expires_at(), Some(deadline), "{place:?}");
+        let refusals = [reader.put("k", "").err(), reader.compact().err(), reader.begin_write().err()];
+        assert_eq!(refusals.map(|it| Some(it?.kind())), [Some(ErrorKind::ReadOnly); 3], "{place:?}");
+
+        let mut watch = store.watch(WatchFilter::All, None).unwrap();
+        store.close().unwrap();
+        assert_eq!(watch.next_timeout(PATIENCE).unwrap_err().kind(), ErrorKind::Closed, "{place:?}");
+    }
+}
+
+/// With `transaction` in place of `begin_write`, most of these commits fail.
+#[test]
+fn f32_exclusive_transactions_do_not_conflict_with_each_other_or_with_puts() {
+    for &place in PLACES {
+        let site = Site::start(place);
+        let store = site.database();
+        let append = |store: &Store| {
+            for _ in 0..5 {
+                let mut transaction = store.begin_write().unwrap();
+                let rows = transaction.prefix("row").count();
+                transaction.get("plain").unwrap();
+                transaction.put(format!("row{rows}"), "");
+                transaction.commit().unwrap();
+                store.put("plain", "").unwrap();
+                store.begin_write().unwrap().put("row that is dropped", "");
+            }
+        };
+        let beside = site.beside().unwrap_or_else(|| store.clone());
+        thread::scope(|scope| {
+            for store in [&store, &store, &store, &beside] {
+                scope.spawn(move || append(store));
+            }
+        });
+        assert_eq!(store.prefix("row").count(), 20, "{place:?}");
+    }
+}
+
+#[test]
+fn f32_a_thread_does_not_wait_for_its_own_exclusive_transaction() {
+    let store = Store::in_memory().unwrap();
+    let other = store.namespace("other").unwrap();
+    let mut transaction = store.begin_write().unwrap();
+    assert_eq!(store.put("k", "outside").unwrap_err().kind(), ErrorKind::Locked);
+    other.put("k", "free").unwrap();
+    transaction.put("k", "inside");
+    transaction.commit().unwrap();
+    assert_eq!(store.get("k").unwrap().unwrap(), "inside");
+}
+
+#[test]
+fn f03_verify_names_a_damaged_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path()).unwrap();
+    store.put("broken", "a marked value").unwrap();
+    store.put("later", "").unwrap();
+    store.close().unwrap();
+    drop(store);
+    for path in std::fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path()) {
+        let Ok(mut bytes) = std::fs::read(&path) else { continue };
+        if let Some(at) = bytes.windows(6).position(|window| window == b"marked") {
+            bytes[at] ^= 1;
+            std::fs::write(path, bytes).unwrap();
+        }
+    }
+    let error = Store::open(directory.path()).unwrap().verify().unwrap_err();
+    assert!(error.kind() == ErrorKind::Damaged && error.to_string().contains("broken"), "{error}");
+}
+
+#[test]
+#[cfg(unix)]
+fn the_options_reach_the_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options::new().shared(true).compression(true).durability(Durability::Deferred);
+    let [first, second] = [(); 2].map(|()| Store::open_with(directory.path(), &options).unwrap());
+    first.put("k", vec![0; 500_000]).unwrap();
+    second.put("l", "").unwrap();
+    let stats = first.stats().unwrap();
+    assert!(stats.keys == 2 && stats.stored_bytes < 250_000, "{stats:?}");
+}
+
+#[test]
+fn a_raw_value_is_read_without_a_copy() {
+    let store = Store::in_memory().unwrap();
+    let table = store.table(TableDefinition::<u8, Bytes>::new("t").raw());
+    table.put_ref(1, &[7; 4096]).unwrap();
+    let [first, second] = [(); 2].map(|()| table.get(1).unwrap().unwrap());
+    assert_eq!(first.as_ptr(), second.as_ptr());
+}
+
+/// The second open found the store locked.
+#[tokio::test]
+async fn an_open_waits_for_a_cancelled_one() {
+    let directory = tempfile::tempdir().unwrap();
+    for _ in 0..5 {
+        if let Some(store) = AsyncStore::open(directory.path()).now_or_never() {
+            store.unwrap().close().await.unwrap();
+        }
+        AsyncStore::open(directory.path()).await.unwrap().close().await.unwrap();
+    }
+}
