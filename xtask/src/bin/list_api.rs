@@ -74,6 +74,13 @@ fn declaration(item: &PublicItem, own_crate: &str) -> String {
     text.trim_start_matches("#[non_exhaustive] ").trim_start_matches("pub ").to_owned()
 }
 
+/// Rewrites `f<'k, B: Trait>(&self, B)` as `f<'k>(&self, impl Trait)`. `use<..>` needs the name, and callers infer it.
+fn with_impl_argument(signature: &str) -> Option<String> {
+    let (start, rest) = signature.split_once("<'k, B: ")?;
+    let (bound, rest) = rest.split_once(">(")?;
+    Some(format!("{start}<'k>({}", rest.replacen(", B)", &format!(", impl {bound})"), 1)))
+}
+
 /// Hidden items are for our own crates. A deprecated one is a released path, which the documentation omits.
 fn is_promised(item: &Item) -> bool {
     item.deprecation.is_some() || !item.attrs.contains(&Attribute::Other("#[doc(hidden)]".to_owned()))
@@ -209,6 +216,10 @@ impl Libraries {
             }
             // A function may become `const`.
             ItemEnum::Function(inner) if inner.header.is_const => fact(text.trim_start_matches("const ")),
+            // An `impl Trait` may capture less than its default, which is everything.
+            ItemEnum::Function(_) if let Some((signature, _)) = text.split_once(" + use<") => {
+                fact(&with_impl_argument(signature).unwrap_or_else(|| signature.to_owned()));
+            }
             _ => {}
         }
         fact(&text);
