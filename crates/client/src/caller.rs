@@ -7,6 +7,9 @@ use crate::wire::{Failure, MembersResponse, call, reply};
 
 /// Executes calls: the network client, or a node in this process.
 ///
+/// **New programs use `pentad_any::AsyncStore`** for code that runs on both, or the trait
+/// [`Keyspace`](pentad_keyspace::Keyspace) below it. A client and a node each have a method `keyspace`.
+///
 /// The implementation sets the deadline of a call, and returns a failure when it ends. A write without a
 /// request id gets one if the implementation needs it to repeat the write safely.
 pub trait Caller: Send + Sync {

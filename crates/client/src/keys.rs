@@ -37,6 +37,9 @@ macro_rules! ask {
 
 /// Reads and writes of keys over a [`Caller`].
 ///
+/// **New programs use `pentad_any::AsyncStore` or `pentad_any::Store`**, which also have transactions and tables. Open
+/// `pentad://host:port` there, or pass [`Client::keyspace`](crate::Client::keyspace) to their `new`.
+///
 /// Reads are linearizable and see the latest commit, unless [`Keys::reading`], [`Keys::at`] or
 /// [`Keys::in_view`] change that. Writes are durable on a majority when they return.
 ///

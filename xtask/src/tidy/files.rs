@@ -49,6 +49,10 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
         if words > limit {
             add("page", &format!("{words} words, {limit} at most"), "shorten it, or split it by topic");
         }
+        let examples = file.text.split("```").filter(|block| block.starts_with("rust"));
+        if examples.flat_map(str::lines).any(|line| line.split_whitespace().next() == Some("#")) {
+            add("page", "a Rust example has a `#` line, which only rustdoc hides", "write a whole function");
+        }
     }
     found
 }
@@ -73,6 +77,12 @@ mod tests {
         for text in ["use std::io;\n", "", "//!\nfn f() {}\n", "#![cfg(unix)]\n//! Late.\n"] {
             assert_eq!(rules("a.rs", text), "head", "{text}");
         }
+    }
+
+    #[test]
+    fn an_example_of_the_manual_hides_no_line() {
+        assert_eq!(rules("docs/a.md", "```rust,no_run\n  # let a = 1;\n```\n"), "page");
+        assert_eq!(rules("docs/a.md", "```rust\n#[test]\n```\n# Title\n```sh\n# Why\n```\n"), "");
     }
 
     #[test]
