@@ -142,6 +142,12 @@ impl<E: Entries> Index<E> {
         PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), first: Probe::Unsure }
     }
 
+    /// The same for a key that may well be absent. Its lookup passes every full line.
+    #[inline]
+    pub(super) fn begin_for_write(&self, hash: u64) -> PendingLookup<'_> {
+        PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), first: Probe::Unsure }
+    }
+
     /// The second step: prefetches the entry.
     #[inline]
     pub(crate) fn prefetch_entry(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {

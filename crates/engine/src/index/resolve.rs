@@ -77,9 +77,9 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
         if !reader.is_current() {
             reader.renew();
         }
-        let mut first = index.begin(hashes.next().expect("each key has a hash"));
+        let mut first = index.begin_for_write(hashes.next().expect("each key has a hash"));
         for hash in hashes.take(TOGETHER - 1) {
-            pending.push_back(index.begin(hash));
+            pending.push_back(index.begin_for_write(hash));
         }
         index.prefetch_entry(&mut first, reader);
         pending.iter_mut().for_each(|lookup| index.prefetch_entry(lookup, reader));

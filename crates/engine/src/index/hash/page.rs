@@ -186,19 +186,6 @@ impl Page {
         prefetch(&self.0[line]);
     }
 
-    /// The first slot without an entry from a home line on, and its distance.
-    #[inline]
-    pub(super) fn free_position(&self, home: usize) -> Option<(SlotPosition, usize)> {
-        (0..LINES).find_map(|distance| {
-            let line = after(home, distance);
-            // The last slot is filled last and emptied first.
-            if Slot(self.0[line].0[LAST].load(Ordering::Acquire)).is_entry() {
-                return None;
-            }
-            Some((SlotPosition { line, slot: first_free(&self.line(line))? }, distance))
-        })
-    }
-
     #[inline]
     pub(super) fn store(&self, position: SlotPosition, slot: Slot) {
         self.0[position.line].0[position.slot].store(slot.0, Ordering::Release);

@@ -7,7 +7,9 @@ mod checkpoint;
 
 use super::directory::{Directory, PAGES_MAX};
 use super::freeze::Freeze;
-use super::page::{LINE_SLOTS, Lines, PAGE_SLOTS, Page, SlotPosition, after, home};
+use super::page::{
+    LAST, LINE_SLOTS, LINES, Lines, PAGE_SLOTS, Page, SlotPosition, after, first_free, home, is_closed,
+};
 use super::secret::{Mixed, Secret};
 use super::slot::{Fingerprint, Slot};
 use super::split::Split;
@@ -250,10 +252,17 @@ impl SlotTable {
     /// Prefetches the home line of a hash, and the next line, into which a full line overflows.
     #[inline]
     pub(crate) fn fetch(&self, hash: u64) {
+        self.start_for_write(hash);
+    }
+
+    /// The same, and starts [`Self::first`].
+    #[inline]
+    pub(crate) fn start_for_write(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start_ahead(hash);
         if let Some(page) = started.in_memory {
             page.prefetch(after(home(started.mixed), 1));
         }
+        started
     }
 
     /// Starts [`Self::first`], and prefetches the memory that it will read.
@@ -453,6 +462,7 @@ enum Search {
     },
 }
 
+#[inline(always)]
 fn search(
     page: &Page,
     home: usize,
@@ -460,8 +470,10 @@ fn search(
     is_match: &mut impl FnMut(Address) -> bool,
 ) -> Search {
     let mut refused = 0;
-    for (distance, words) in page.probe(home) {
+    let mut free = None;
+    for distance in 0..LINES {
         let line = after(home, distance);
+        let words = page.line(line);
         for slot in fingerprint.among(&words) {
             let address = words[slot % LINE_SLOTS].address();
             if is_match(address) {
@@ -469,6 +481,13 @@ fn search(
             }
             refused += 1;
         }
+        // The last slot is filled last and emptied first.
+        if !words[LAST].is_entry() && free.is_none() {
+            free = first_free(&words).map(|slot| (SlotPosition { line, slot }, distance));
+        }
+        if !is_closed(&words) {
+            break;
+        }
     }
-    Search::IsNot { refused, free: page.free_position(home) }
+    Search::IsNot { refused, free }
 }
