@@ -22,6 +22,7 @@ use pentad_engine::{TableDefinition, TableKey};
 use pentad_keyspace::{Batch, Result};
 
 pub(crate) use self::catalog::Catalog;
+pub(crate) use self::checks::UsedTables;
 use self::layout::Layout;
 pub use self::listing::{TableInfo, recorded_key_type, tables_in};
 pub use self::page::{PageRequest, TablePage};

@@ -50,7 +50,7 @@ pub struct AsyncTransaction {
     pub(crate) core: pentad_keyspace::Transaction,
     pub(crate) shared: Arc<Shared>,
     #[cfg(feature = "tables")]
-    pub(crate) table_writes: std::collections::BTreeSet<pentad_keyspace::tables::TableWrite>,
+    pub(crate) tables: crate::table::UsedTables,
 }
 
 impl AsyncStore {
@@ -197,7 +197,7 @@ impl AsyncTransaction {
             core,
             shared: Arc::clone(&store.shared),
             #[cfg(feature = "tables")]
-            table_writes: std::collections::BTreeSet::new(),
+            tables: crate::table::UsedTables::default(),
         }
     }
 
@@ -308,7 +308,9 @@ impl Transaction {
 
     fn commit_blocking(&mut self) -> Result<Outcome> {
         let inner = &mut self.inner;
-        inner.shared.holders.refuse_own(|name| inner.core.has_written_in(name, None))?;
+        if inner.shared.holders.are_any() && inner.core.has_writes() {
+            inner.shared.holders.refuse_own()?;
+        }
         #[cfg(feature = "tables")]
         let _records = wait(inner.record_tables())?;
         inner.core.commit_blocking()

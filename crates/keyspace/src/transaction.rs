@@ -171,12 +171,10 @@ impl Transaction {
         &self.part().name
     }
 
-    /// For `pentad-any`: whether the transaction has changed a key of a namespace, or else any of its keys.
+    /// For `pentad-any`: whether the transaction has changed a key of a namespace.
     #[doc(hidden)]
-    pub fn has_written_in(&self, namespace: &str, key: Option<&[u8]>) -> bool {
-        let Some(part) = self.parts.iter().find(|part| part.name == namespace) else { return false };
-        let writes = &mut part.lock().writes;
-        !writes.is_empty() && key.is_none_or(|key| writes.get(key).is_some())
+    pub fn has_written_in(&self, namespace: &str, key: &[u8]) -> bool {
+        self.parts.iter().any(|part| part.name == namespace && part.lock().writes.get(key).is_some())
     }
 
     /// For `pentad-any`: adds puts into the catalog of tables to the commit.

@@ -75,7 +75,11 @@ impl Directory {
 
     fn dropped(&self) -> Error {
         let name = escape_key(self.name.as_bytes());
-        Error::new(ErrorKind::KeyNotFound, format!("the namespace {name} was dropped; take a new handle"))
+        let again = if matches!(self.successor(), Ok(Some(_))) { " and created again" } else { "" };
+        Error::new(
+            ErrorKind::KeyNotFound,
+            format!("the namespace {name} was dropped{again}; take a new handle"),
+        )
     }
 }
 

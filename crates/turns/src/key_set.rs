@@ -65,12 +65,6 @@ impl KeySet {
         self.sort();
     }
 
-    /// Whether the set has a key of the namespace `name`.
-    #[doc(hidden)]
-    pub fn has_namespace(&self, name: &str) -> bool {
-        self.is_unknown || self.namespaces.contains_key(name)
-    }
-
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = (&str, &[Span])> {
         self.namespaces.iter().map(|(name, spans)| (&name[..], &spans[..]))
     }

@@ -107,7 +107,7 @@ impl AsyncStore {
         if !self.may_block {
             return keyspace.commit(batch).await;
         }
-        self.shared.holders.refuse_own(|name| batch.written_keys(keyspace.name()).has_namespace(name))?;
+        self.shared.holders.refuse_own()?;
         keyspace.commit_blocking(batch)
     }
 

@@ -106,29 +106,31 @@ impl Catalog {
             self.remember(access, Accepted { key_type: table.key_type, covers_puts, commits, until });
             Ok(false)
         };
-        match read_record(view, &access.catalog_key()).await {
-            // The token cannot read the whole table, or an older server keeps it from the catalog.
-            Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) => {
-                accept(true, 0, TRUSTED_TIME)
+        let verdict = async {
+            match read_record(view, &access.catalog_key()).await? {
+                None if !is_put => accept(false, 0, UNRECORDED_TIME),
+                None => match old_key.await? {
+                    // A record of this type would lock out the program that has written these rows.
+                    Some(key) if !fits(table.key_type, &key[table.name.len() + 1..]) => {
+                        accept(true, 0, UNRECORDED_TIME)
+                    }
+                    _ => Ok(true),
+                },
+                Some((recorded, since)) if recorded == table.key_type => accept(true, since, TRUSTED_TIME),
+                Some((recorded, since)) => match old_key.await? {
+                    None => Ok(is_put),
+                    Some(_) if agree(&recorded, table.key_type) => accept(true, since, TRUSTED_TIME),
+                    Some(_) => Err(wrong_type(table, &recorded)),
+                },
             }
-            // A damaged record must not hide intact rows. `verify` reports it.
-            Err(error) if error.kind() == ErrorKind::Damaged && !is_put => Ok(false),
-            Err(error) => Err(error),
-            Ok(None) if !is_put => accept(false, 0, UNRECORDED_TIME),
-            Ok(None) => match old_key.await? {
-                // A record of this type would lock out the program that has written these rows.
-                Some(key) if !fits(table.key_type, &key[table.name.len() + 1..]) => {
-                    accept(true, 0, UNRECORDED_TIME)
-                }
-                _ => Ok(true),
-            },
-            Ok(Some((recorded, since))) if recorded == table.key_type => accept(true, since, TRUSTED_TIME),
-            Ok(Some((recorded, since))) => match old_key.await? {
-                None => Ok(is_put),
-                Some(_) if agree(&recorded, table.key_type) => accept(true, since, TRUSTED_TIME),
-                Some(_) => Err(wrong_type(table, &recorded)),
-            },
-        }
+        };
+        verdict.await.or_else(|error| match error.kind() {
+            // The token cannot read the whole table, or an older server keeps it from the catalog.
+            ErrorKind::PermissionDenied | ErrorKind::Unsupported => accept(true, 0, TRUSTED_TIME),
+            // A damaged record must not block an intact table. `verify` reports it.
+            ErrorKind::Damaged => Ok(false),
+            _ => Err(error),
+        })
     }
 
     fn remember(&self, access: Access<'_>, new: Accepted) {

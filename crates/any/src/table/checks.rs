@@ -3,11 +3,11 @@
 //! Invariant: after a recent check, a call reads nothing of the catalog.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
-use futures_util::{FutureExt as _, TryStreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use pentad_keyspace::tables::{CATALOG, TableId, TableWrite};
 use pentad_keyspace::turns::{Claim, Cut};
 use pentad_keyspace::{At, Batch, Bytes, Items, KeyRange, Keyspace, Outcome, Result, Row, Scan, Step, View};
@@ -50,7 +50,7 @@ impl ReadCheck {
         })
     }
 
-    /// `rows` are those of the table, if they differ from the view.
+    /// `rows` are the stored rows of the table that a transaction has not changed.
     async fn run(self, view: Arc<dyn View>, rows: Option<Items<Row>>) -> Result<()> {
         let old_key = async {
             let mut rows = rows.unwrap_or_else(|| view.scan(Scan { limit: 1, ..keys_of(&self.table) }));
@@ -80,17 +80,19 @@ impl NewRecords {
         shared: &Arc<Shared>,
         keyspace: &Arc<dyn Keyspace>,
         view: &dyn View,
-        accesses: Vec<Access<'_>>,
+        accesses: Vec<(Access<'_>, bool)>,
         is_written: &(dyn Fn(&str, &Bytes) -> bool + Sync),
     ) -> Result<(Self, Vec<Step>)> {
         let mut records =
             Self { shared: Arc::clone(shared), keyspace: Arc::clone(keyspace), keys: Vec::new() };
         let mut batch = Batch::new();
-        for access in accesses {
+        for (access, may_replace) in accesses {
             let old_key = async {
                 let Some(view) = view.namespace(access.namespace).await? else { return Ok(None) };
                 let keys = view.scan(keys_of(access.table)).map_ok(|row| row.key);
-                keys.try_filter(|key| ready(!is_written(access.namespace, key))).try_next().await
+                keys.try_filter(|key| ready(!(may_replace && is_written(access.namespace, key))))
+                    .try_next()
+                    .await
             };
             if shared.catalog.check(access, view, true, old_key.boxed()).await? {
                 if batch.is_empty() {
@@ -108,16 +110,36 @@ impl NewRecords {
     }
 }
 
-/// The writes that no recent check covers. Fails if they put keys of two types into one table.
+/// The writes to the table of `write`, with any key type.
+fn of_same_table<'w>(
+    writes: &'w BTreeSet<TableWrite>,
+    write: &'w TableWrite,
+) -> impl Iterator<Item = &'w TableWrite> {
+    let table = TableId { key_type: "", ..write.table.clone() };
+    let lowest = TableWrite { namespace: write.namespace.clone(), table, is_put: false };
+    writes
+        .range(lowest..)
+        .take_while(|it| it.namespace == write.namespace && it.table.name == write.table.name)
+}
+
+/// Whether the commit may replace the rows of another key type, as a migration does. A delete with a wrong type must
+/// not pass just because it hits all rows.
+fn may_replace(writes: &BTreeSet<TableWrite>, write: &TableWrite) -> bool {
+    of_same_table(writes, write).any(|other| other.table != write.table)
+        || of_same_table(writes, write).all(|other| other.is_put)
+}
+
+/// The writes that no recent check covers, each with [`may_replace`]. Fails if they put keys of two types into one
+/// table.
 fn unchecked<'w>(
     shared: &Shared,
     own_namespace: &'w str,
     writes: &'w BTreeSet<TableWrite>,
     sequence: u64,
-) -> Result<Vec<Access<'w>>> {
+) -> Result<Vec<(Access<'w>, bool)>> {
     let mut last_put = None::<Access<'_>>;
     let mut accesses = Vec::new();
-    for TableWrite { namespace, table, is_put } in writes {
+    for write @ TableWrite { namespace, table, is_put } in writes {
         let access =
             Access { namespace: namespace.as_deref().unwrap_or(own_namespace), table, is_put: *is_put };
         if *is_put
@@ -128,7 +150,7 @@ fn unchecked<'w>(
             return Err(wrong_type(table, other.table.key_type));
         }
         if !shared.catalog.has_accepted(access, sequence) {
-            accesses.push(access);
+            accesses.push((access, may_replace(writes, write)));
         }
     }
     Ok(accesses)
@@ -174,39 +196,48 @@ impl AsyncSnapshot {
     }
 }
 
+/// A table and its namespace.
+type Located = (String, TableId);
+
+/// The tables of one run of a transaction.
+#[derive(Debug, Default)]
+pub(crate) struct UsedTables {
+    writes: BTreeSet<TableWrite>,
+    /// The checks of reads that have passed. They may rest on the writes, so the catalog cannot remember them.
+    readable: OnceLock<Arc<Mutex<BTreeSet<Located>>>>,
+}
+
 impl AsyncTransaction {
     pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
         let namespace = Some(self.core.namespace().to_owned());
-        self.table_writes.insert(TableWrite { namespace, table: table.clone(), is_put });
+        self.tables.writes.insert(TableWrite { namespace, table: table.clone(), is_put });
     }
 
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let namespace = self.core.namespace();
-        let lowest = TableId { key_type: "", ..table.clone() };
-        let lowest = TableWrite { namespace: Some(namespace.to_owned()), table: lowest, is_put: false };
-        let is_own =
-            |write: &&TableWrite| write.namespace == lowest.namespace && write.table.name == table.name;
-        let mut writes = self.table_writes.range(&lowest..).take_while(is_own).peekable();
-        let has_writes = writes.peek().is_some();
-        // The commit checks this put against the store.
-        if writes.any(|it| it.is_put && (it.table == *table || agree(it.table.key_type, table.key_type))) {
+        let check = ReadCheck::if_needed(&self.shared, namespace, table, self.sequence())?;
+        let located = (namespace.to_owned(), table.clone());
+        let readable = Arc::clone(self.tables.readable.get_or_init(Arc::default));
+        if readable.lock().unwrap_or_else(PoisonError::into_inner).contains(&located) {
             return None;
         }
-        let check = ReadCheck::if_needed(&self.shared, namespace, table, self.sequence())?;
-        let has_deletes = has_writes || self.core.has_written(table.start());
-        let rows = has_deletes.then(|| self.core.peek_scan(Scan { limit: 1, ..keys_of(table) }));
-        Some(check.run(Arc::clone(self.core.view()), rows).boxed())
+        // In a scan of keys, only the rows of the transaction have values.
+        let unchanged =
+            || self.core.peek_scan(keys_of(table)).try_filter(|row| ready(row.value.is_none())).boxed();
+        let check = check.run(Arc::clone(self.core.view()), self.core.has_writes().then(unchanged));
+        let remember = move |()| _ = readable.lock().unwrap_or_else(PoisonError::into_inner).insert(located);
+        Some(check.map_ok(remember).boxed())
     }
 
     /// Checks the tables that the transaction changes, and adds their new records to its commit.
     pub(crate) async fn record_tables(&mut self) -> Result<Option<NewRecords>> {
-        let writes = std::mem::take(&mut self.table_writes);
+        let writes = std::mem::take(&mut self.tables).writes;
         let accesses = unchecked(&self.shared, "", &writes, self.sequence())?;
         if accesses.is_empty() {
             return Ok(None);
         }
         let core = &self.core;
-        let is_written = |namespace: &str, key: &Bytes| core.has_written_in(namespace, Some(key));
+        let is_written = |namespace: &str, key: &Bytes| core.has_written_in(namespace, key);
         let check = NewRecords::check(&self.shared, core.keyspace(), &**core.view(), accesses, &is_written);
         let (records, steps) = check.boxed().await?;
         self.core.set_catalog_steps(steps);

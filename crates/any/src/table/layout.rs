@@ -8,6 +8,8 @@ use pentad_keyspace::{Bytes, Error, ErrorKind, KeyRange, Result, escape_key};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::key_types::UNKNOWN;
+
 #[derive(Debug)]
 pub(super) struct Layout<K, V> {
     pub(super) table: TableId,
@@ -29,7 +31,7 @@ pub(super) fn table_named(name: &str) -> Result<TableId> {
         let text = format!("the name of a table must not be empty or have a NUL, but it is {name:?}");
         return Err(Error::new(ErrorKind::InvalidInput, text));
     }
-    Ok(TableId { name: name.to_owned().into(), key_type: super::key_types::UNKNOWN })
+    Ok(TableId { name: name.to_owned().into(), key_type: UNKNOWN })
 }
 
 impl<K, V> Layout<K, V> {
@@ -77,6 +79,14 @@ impl<K: TableKey, V> Layout<K, V> {
             bound => bound.map(|key| self.key(key).into()),
         };
         KeyRange { start: bound(bounds.start_bound(), all.start), end: bound(bounds.end_bound(), all.end) }
+    }
+
+    /// The table as a delete of `bounds` uses it. A delete of all rows does not depend on the key type.
+    pub(super) fn deleting<B>(&self, bounds: &impl RangeBounds<B>) -> TableId {
+        match (&self.head[..], bounds.start_bound(), bounds.end_bound()) {
+            ([], Bound::Unbounded, Bound::Unbounded) => TableId { key_type: UNKNOWN, ..self.table.clone() },
+            _ => self.table.clone(),
+        }
     }
 
     pub(super) fn read_key(&self, key: &[u8]) -> Result<K::Read> {

@@ -177,6 +177,7 @@ with_blocking!(
         /// The first row, which the commit deletes.
         pub async fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
+            self.place.note_table_write(&self.layout.table, false);
             let row = self.place.pop_first(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
         }
@@ -184,6 +185,7 @@ with_blocking!(
         /// The last row, which the commit deletes.
         pub async fn pop_last(&mut self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
+            self.place.note_table_write(&self.layout.table, false);
             let row = self.place.pop_last(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
         }

@@ -128,7 +128,7 @@ macro_rules! writing {
 
             /// Deletes the rows that `bounds` have at the commit.
             pub fn delete_range<'k>(&mut self, bounds: impl RangeBounds<K::Given<'k>>) -> &mut Self {
-                self.place.note_table_write(&self.layout.table, false);
+                self.place.note_table_write(&self.layout.deleting(&bounds), false);
                 self.place.delete_range(self.layout.range(&bounds));
                 self
             }

@@ -36,8 +36,8 @@ impl Store {
     ///
     /// After that, the commit may fail with [`ErrorKind::Conflict`], and has then written nothing.
     ///
-    /// Write only through the transaction. Another write of the same thread would wait for ever, so it fails with
-    /// [`ErrorKind::Locked`] after two seconds.
+    /// Write only through the transaction. Another write of the same thread could wait for ever, also in another
+    /// namespace. So it fails with [`ErrorKind::Locked`] after two seconds. The five traits lack this check, and wait.
     pub fn begin_write(&self) -> Result<Transaction> {
         self.begin_write_across(&[])
     }
@@ -46,11 +46,9 @@ impl Store {
     /// name means the main keyspace.
     pub fn begin_write_across(&self, others: &[&str]) -> Result<Transaction> {
         let shared = &self.0.shared;
-        let namespaces =
-            Vec::from_iter(others.iter().copied().chain([self.keyspace().name()]).map(str::to_owned));
-        shared.holders.refuse_own(|name| namespaces.iter().any(|own| own == name))?;
+        shared.holders.refuse_own()?;
         let inner = wait(self.0.begin_write_across(others))?;
-        Ok(Transaction { inner, holding: Some(Holding::new(shared, namespaces)) })
+        Ok(Transaction { inner, holding: Some(Holding::new(shared)) })
     }
 }
 
@@ -73,37 +71,33 @@ impl AsyncStore {
 /// The blocking exclusive transactions of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Holders {
-    list: Mutex<Vec<Holder>>,
+    /// The thread that has used each transaction last.
+    list: Mutex<Vec<ThreadId>>,
     /// The length of the list, so that other writes take no lock.
     count: AtomicUsize,
     changed: Condvar,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Holder {
-    /// The thread that has used the transaction last.
-    thread: ThreadId,
-    namespaces: Vec<String>,
-}
-
 impl Holders {
-    fn list(&self) -> MutexGuard<'_, Vec<Holder>> {
+    fn list(&self) -> MutexGuard<'_, Vec<ThreadId>> {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails if this thread holds a namespace that the caller is about to write.
     #[inline]
-    pub(crate) fn refuse_own(&self, is_written: impl Fn(&str) -> bool) -> Result<()> {
-        if self.count.load(Relaxed) == 0 { Ok(()) } else { self.wait_for_handover(&is_written) }
+    pub(super) fn are_any(&self) -> bool {
+        self.count.load(Relaxed) > 0
     }
 
-    fn wait_for_handover(&self, is_written: &dyn Fn(&str) -> bool) -> Result<()> {
+    /// Fails if this thread holds a lock. A holder never waits for another lock, so no threads wait in a circle.
+    #[inline]
+    pub(crate) fn refuse_own(&self) -> Result<()> {
+        if self.are_any() { self.wait_for_handover() } else { Ok(()) }
+    }
+
+    fn wait_for_handover(&self) -> Result<()> {
         let thread = thread::current().id();
-        let is_own = |holder: &Holder| {
-            holder.thread == thread && holder.namespaces.iter().any(|name| is_written(name))
-        };
         let waited =
-            self.changed.wait_timeout_while(self.list(), HANDOVER_TIME, |list| list.iter().any(is_own));
+            self.changed.wait_timeout_while(self.list(), HANDOVER_TIME, |list| list.contains(&thread));
         if waited.unwrap_or_else(PoisonError::into_inner).1.timed_out() {
             let text =
                 "this thread has an open `begin_write`; write through that transaction, or end it first";
@@ -117,20 +111,20 @@ impl Holders {
 #[derive(Debug)]
 pub(super) struct Holding {
     shared: Arc<Shared>,
-    holder: Holder,
+    holder: ThreadId,
 }
 
 impl Holding {
-    fn new(shared: &Arc<Shared>, namespaces: Vec<String>) -> Self {
-        let holder = Holder { thread: thread::current().id(), namespaces };
-        shared.holders.list().push(holder.clone());
+    fn new(shared: &Arc<Shared>) -> Self {
+        let holder = thread::current().id();
+        shared.holders.list().push(holder);
         shared.holders.count.fetch_add(1, Relaxed);
         Self { shared: Arc::clone(shared), holder }
     }
 
     pub(super) fn move_to_this_thread(&mut self) {
-        if self.holder.thread != thread::current().id() {
-            *self = Self::new(&self.shared, self.holder.namespaces.clone());
+        if self.holder != thread::current().id() {
+            *self = Self::new(&self.shared);
         }
     }
 }

@@ -106,7 +106,7 @@ impl KeyFormat {
         for (number, (text, (name, part))) in (1..).zip(texts.into_iter().zip(&self.0)) {
             part.parse(&unescape(text)?, number == self.0.len(), &mut bytes).ok_or_else(|| match part {
                 Part::Array(length) => format!("part {number} must be {length} bytes in hexadecimal"),
-                _ => format!("part {number} must have the type {name}"),
+                _ => format!("part {number} must have the type {name}; a comma within a part is \\x2c"),
             })?;
         }
         Ok(bytes)

@@ -54,6 +54,32 @@ fn tables_are_listed_and_read_by_the_parts_of_their_keys() {
     }
 }
 
+fn copy(sandbox: &Sandbox, option: &str) -> Ran {
+    let mut copy = Command::new(env!("CARGO_BIN_EXE_pentad"));
+    copy.current_dir(sandbox.path("")).args(["copy", "source", "store", option]).output().unwrap().into()
+}
+
+/// The key 1 became 129.
+#[test]
+fn a_copy_or_an_import_gives_no_row_another_key_type() {
+    let sandbox = Sandbox::new();
+    let source = Store::open(sandbox.path("source")).unwrap();
+    source.table(TableDefinition::<u8, u8>::new("t")).put(1, 1).unwrap();
+    let target = Store::open(sandbox.path("store")).unwrap();
+    target.table(TableDefinition::<i8, u8>::new("t")).put(1, 1).unwrap();
+    target.close().unwrap();
+    let refused = copy(&sandbox, "--force");
+    assert!(refused.code == 2 && refused.errors.contains("has keys of the type"), "{refused:?}");
+    source.drop_table("t").unwrap();
+    assert_eq!(copy(&sandbox, "--force").code, 0);
+    assert_eq!(sandbox.done(&["scan", "--table", "t"]).text(), "1\t1\n");
+
+    sandbox.done(&["del", r"t\x00\x81"]);
+    sandbox.write("rows.jsonl", r#"{"key":"t\u0000\u0001","value":"1"}"#);
+    sandbox.done(&["import", "rows.jsonl"]);
+    assert_eq!(sandbox.done(&["scan", "--table", "t"]).text(), "\\x01\t1\n");
+}
+
 #[test]
 fn a_copy_keeps_the_key_types_and_ignores_the_records_of_dropped_tables() {
     let sandbox = Sandbox::new();
@@ -62,9 +88,7 @@ fn a_copy_keeps_the_key_types_and_ignores_the_records_of_dropped_tables() {
     target.table(ORDERS).named("dropped").unwrap().put(("", 0), 0).unwrap();
     target.drop_table("dropped").unwrap();
     target.close().unwrap();
-    let mut copy = Command::new(env!("CARGO_BIN_EXE_pentad"));
-    copy.current_dir(sandbox.path("")).args(["copy", "source", "store", "--json"]);
-    let report = Ran::from(copy.output().unwrap()).json().remove(0);
+    let report = copy(&sandbox, "--json").json().remove(0);
     assert_eq!(
         ["copied", "namespaces", "target_entries"].map(|name| report[name].as_u64().unwrap()),
         [4, 0, 4]

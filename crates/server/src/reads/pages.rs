@@ -50,7 +50,8 @@ pub(crate) async fn retained(keyspace: &dyn Keyspace, sequence: u64, time: u64) 
     // The store may have the commit only at a later time, when more entries have expired.
     let view = view(keyspace, Some(sequence)).await?;
     view.later(time).filter(|_| view.time() <= time || sequence == 0).ok_or_else(|| {
-        let text = format!("the store as of commit {sequence} is not kept at the time of the view");
+        let text = format!("the store as of commit {sequence} is not kept at the time of the view, usually because its server has \
+             restarted; begin a new snapshot or transaction");
         Error::new(ErrorKind::NotRetained, text)
     })
 }

@@ -29,8 +29,10 @@ pub(super) fn another_key_type_is_refused(case: &Case) {
         kind(store.transact(|it| it.table(SIGNED).pop_first())),
         kind(store.transact(|it| it.table(SIGNED).put(2, 2).map(drop))),
         kind(store.commit(batch)),
+        kind(store.table(SIGNED).delete_range(..0)),
+        kind(store.transaction().unwrap().table(SIGNED).put(2, 2).unwrap().first()),
     ];
-    assert_eq!(refusals, [Some(ErrorKind::WrongType); 8]);
+    assert_eq!(refusals, [Some(ErrorKind::WrongType); 10]);
     assert_eq!([store.len().unwrap(), store.sequence().unwrap()], [1, before + 1]);
     assert!(!store.namespaces().unwrap().iter().any(|name| name.starts_with("pentad")));
     let bytes = store.table(TableDefinition::<[u8; 8], u8>::new("t"));
@@ -49,9 +51,9 @@ pub(super) fn tables_are_listed_dropped_and_given_another_type(case: &Case) {
     let before = store.snapshot().unwrap();
     let migration = store.transact(|it| {
         it.table(UNSIGNED).delete_range(..);
-        it.table(SIGNED).put(-5, 5).map(drop)
+        it.table(SIGNED).put(-5, 5)?.put(6, 6)?.pop_last()
     });
-    migration.unwrap();
+    assert_eq!(migration.unwrap(), Some((6, 6)));
     assert_eq!(listing(&store), ["t i64"]);
     assert_eq!(before.table(UNSIGNED).count(..).unwrap(), 2);
     assert_eq!(kind(store.table(UNSIGNED).get(1)), Some(ErrorKind::WrongType));

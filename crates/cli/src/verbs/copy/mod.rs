@@ -1,10 +1,12 @@
 //! `copy`: copies a store from any place to any other.
 //!
 //! `run.rs` checks the target before and after the copy. `entries.rs` passes the entries of one keyspace to the
-//! loader. `import URL` and `export URL` use both.
+//! loader, and `key_types.rs` the key types of its tables. `import URL` and `export URL` use them too.
 
 mod entries;
+mod key_types;
 mod run;
 
 pub(crate) use entries::copy_entries;
+pub(crate) use key_types::{copy_key_types, forget_empty_tables};
 pub(crate) use run::{Copied, copy_store, run};

@@ -6,11 +6,10 @@
 use std::time::Instant;
 
 use pentad_client::security::TOKENS;
-use pentad_keyspace::tables::CATALOG;
 use pentad_keyspace::{Address, At, KeyRange, Namespaces, Scan, escape_key, wait};
 use serde_json::json;
 
-use super::copy_entries;
+use super::{copy_entries, key_types};
 use crate::args::{CopyArgs, Global};
 use crate::error::{Failure, Result};
 use crate::interrupt;
@@ -82,20 +81,24 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
 pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, force: bool) -> Result<Copied> {
     from.held()?;
     let names = names_of(from, is_whole)?;
-    let check = |into: &Place| check_target(from, into, is_whole, force);
+    let check_bucket = |into: &Place| {
+        check_target(from, into, is_whole, force)?;
+        key_types::records(from, into, &names)
+    };
     match (&target.address, from.directory()) {
         (Address::Directory(path), Some(source)) if real_path(path)?.starts_with(real_path(source)?) => {
             let text = format!("cannot copy to {}: it is the source, or inside it", path.display());
             return Err(Failure::Refused(text));
         }
-        (Address::Bucket(_), _) => match target.open(Access::Read, check) {
+        (Address::Bucket(_), _) => match target.open(Access::Read, check_bucket) {
             Err(failure) if failure.is_missing() => {}
-            checked => checked?,
+            checked => drop(checked?),
         },
         _ => {}
     }
     target.open(Access::Create, |into| {
-        check(into)?;
+        check_target(from, into, is_whole, force)?;
+        key_types::copy_key_types(from, into, &names)?;
         let (mut loader, progress) = (Loader::new(into, BATCH_ROWS, None), Progress::new("copying", None));
         let mut parts = Vec::new();
         let fed = [None].into_iter().chain(names.iter().map(Some)).try_for_each(|name| {
@@ -112,12 +115,6 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
         let (entries, bytes, namespaces) = (loaded.entries, loaded.bytes, names.len() as u64);
         let mut copied = Copied { entries, bytes, namespaces, ..Copied::default() };
         for (name, part, entries, prehashed) in parts {
-            // The key types of tables are no entries of the user, and the target may keep those of dropped tables.
-            if name.is_some_and(|name| name == CATALOG) {
-                copied.entries = copied.entries.saturating_sub(entries);
-                copied.namespaces -= 1;
-                continue;
-            }
             let into = name.map_or_else(|| Ok(into.clone()), |name| into.part(name, false))?;
             copied.found += count(&part, &into, entries, force)?;
             copied.prehashed += prehashed;
@@ -131,8 +128,11 @@ const INCOMPLETE: &str = "the target is incomplete; repeat the command with --fo
 
 /// The namespaces of `place`, or none unless `is_whole`. The tokens of one cluster must not open another one.
 fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
-    let Namespaces { mut names, fault } =
-        if is_whole { wait(place.namespaces(place.consistency()))? } else { Namespaces::default() };
+    let Namespaces { mut names, fault } = if is_whole {
+        wait(place.namespaces(place.consistency()))?.of_users()
+    } else {
+        Namespaces::default()
+    };
     names.retain(|name| name != TOKENS);
     fault.map_or(Ok(names), |fault| Err(Failure::Damage(fault)))
 }
@@ -146,7 +146,7 @@ fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Resu
         return Ok(());
     }
     let mut entries = into.extent()?.entries;
-    for name in names_of(into, is_whole)?.into_iter().filter(|name| name != CATALOG) {
+    for name in names_of(into, is_whole)? {
         entries += into.part(&name, false)?.extent()?.entries;
     }
     if entries == 0 {

@@ -20,7 +20,7 @@ use crate::progress::Progress;
 use crate::real_path::real_path;
 use crate::session::{Access, Session};
 use crate::text::human;
-use crate::verbs::copy::copy_entries;
+use crate::verbs::copy::{copy_entries, copy_key_types, forget_empty_tables};
 use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree};
 use crate::verbs::import::plan::{Plan, START_BYTES};
 use crate::verbs::import::report::{self, Examples};
@@ -90,6 +90,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
     let ((loaded, _), named) = source.open(Access::Read, |from| {
         from.held()?;
         target(global)?.open(Access::Create, |into| {
+            copy_key_types(from, into, &[])?;
             let mut loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
             let progress = Progress::new("copying", None);
             let fed = copy_entries(from, &mut loader, &progress, &mut |key| examples.offer(key));
@@ -148,6 +149,7 @@ fn load(
     examples: &mut Examples,
 ) -> Result<(Loaded, Skipped)> {
     let acknowledgements = global.json.then(Output::new);
+    forget_empty_tables(place)?;
     let mut loader = Loader::new(place, arguments.batch, acknowledgements);
     let progress = Progress::new("importing", source.length());
     let fed = feed(arguments, (source, plan), place, &mut loader, &progress, examples);

@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 
+use pentad_any::{AsyncStore, ErrorKind, TableDefinition};
 use pentad_client::wire::complete::cluster_client::ClusterClient;
 use pentad_client::wire::{Bounds, StatusRequest, WithinRequest, call};
 use pentad_client::{Batch, Caller as _, Expect, PageRequest};
@@ -317,4 +318,17 @@ fn scripts_blocks_and_channels_of_redis_stay_within_the_token() {
     assert_eq!(writer.ask("PUBLISH shop/news y\nDEL shop/n"), ":1\n:1");
     assert_eq!(reader.reply(), "[pmessage * shop/news y]");
     assert_eq!(reader.reply(), "[pmessage * __keyspace@1__:shop/n del]");
+}
+
+/// The first token could not put a row until another one had recorded a key type.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn limited_tokens_write_tables_and_record_the_types_that_they_cover() {
+    let served = Served::start();
+    let mut answers = Vec::new();
+    for rights in [&["--scope", "write"][..], &["--scope", "read,write", "--prefix", "order"]] {
+        let store = AsyncStore::new(served.client(&served.token(rights)).await.keyspace());
+        store.table(TableDefinition::<u64, u8>::new("orders")).put(1, 1).await.unwrap();
+        answers.push(store.table(TableDefinition::<i64, u8>::new("orders")).get(1).await.unwrap_err().kind());
+    }
+    assert_eq!(answers, [ErrorKind::PermissionDenied, ErrorKind::WrongType]);
 }
