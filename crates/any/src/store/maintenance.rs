@@ -26,7 +26,7 @@ pub struct Stats {
 with_blocking!(
     #[blocking(Store, dropped = "no effect")]
     impl AsyncStore {
-        /// The size of the store. A client needs a token for all keys.
+        /// The size of the store. A client needs a token with the scope `admin`.
         pub async fn stats(&self) -> Result<Stats> {
             let status = self.keyspace().status_extended(Linearizable).await?;
             Ok(Stats {
