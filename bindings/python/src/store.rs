@@ -310,7 +310,10 @@ impl Store {
 
     /// The names of all namespaces.
     fn namespaces(&self, py: Python<'_>) -> PyResult<Vec<String>> {
-        Ok(py.detach(|| wait(self.handle.keyspace()?.namespaces(Consistency::Linearizable)))?.of_users().names)
+        Ok(py
+            .detach(|| wait(self.handle.keyspace()?.namespaces(Consistency::Linearizable)))?
+            .of_users()
+            .names)
     }
 
     /// Drops a namespace with all its keys, and returns whether it existed.
