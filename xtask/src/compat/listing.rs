@@ -21,7 +21,7 @@ impl<'t> Listing<'t> {
         let mut items = BTreeMap::<_, BTreeSet<_>>::new();
         for line in text.lines() {
             let mut parts = line.split(SEPARATOR);
-            items.entry(parts.next().unwrap_or(line)).or_default().extend(parts);
+            items.entry(parts.next().unwrap_or(line)).or_default().extend(parts.map(without_private_fields));
         }
         Self(items)
     }
@@ -55,6 +55,15 @@ impl<'t> Listing<'t> {
     }
 }
 
+/// A program can neither build nor match `struct A(_, _)`, so that is the same promise as `struct A`.
+fn without_private_fields(fact: &str) -> &str {
+    let tuple = fact.strip_suffix(')').and_then(|fact| fact.split_once('('));
+    match tuple {
+        Some((head, fields)) if head.starts_with("struct ") && fields.split(", ").all(|it| it == "_") => head,
+        _ => fact,
+    }
+}
+
 impl fmt::Display for Listing<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(item, facts)| {
@@ -66,6 +75,13 @@ impl fmt::Display for Listing<'_> {
 #[cfg(test)]
 mod tests {
     use super::Listing;
+
+    #[test]
+    fn only_the_private_fields_of_a_tuple_struct_may_change() {
+        let current = Listing::parse("A | struct A");
+        let released = ["A | struct A(_, _)", "A | struct A(_, pub u8)", "A | struct A()"];
+        assert_eq!(released.map(|it| Listing::parse(it).breaks("file", &current).len()), [0, 1, 1]);
+    }
 
     #[test]
     fn facts_may_be_added_and_duties_dropped() {
