@@ -1,7 +1,7 @@
 //! Counts the instructions of the hot paths with Callgrind. Unlike a time, the count hardly changes between runs.
 //!
 //! The program starts itself under Valgrind, which counts only inside `measured` and writes one file for each
-//! call. The store has no background threads, and its hash secret is fixed.
+//! call. It counts the calling thread alone. The engine's store has no background threads, and its hash secret is fixed.
 #![forbid(unsafe_code)]
 
 use std::error::Error;
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use pentad_engine::env::{Environment, Random};
 use pentad_engine::{Batch, Durability, Expiry, Options, Retention, Store};
+use pentad_keyspace::wait;
+use pentad_local_backend::{AsyncDataStoreWriter, KvBackend, LocalBackend};
 
 const ROWS: u64 = 50_000;
 const BATCH_ROWS: u64 = 1_000;
@@ -25,7 +27,8 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 fn main() -> Outcome {
     if let Some(directory) = std::env::var_os(DIRECTORY) {
-        return run_workloads(Path::new(&directory));
+        run_workloads(Path::new(&directory))?;
+        return run_front_ends(Path::new(&directory));
     }
     let directory = tempfile::tempdir()?;
     let counts = directory.path().join("counts");
@@ -40,13 +43,13 @@ fn main() -> Outcome {
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
-    println!("{:<32}instructions per call", "workload");
+    println!("{:<36}instructions per call", "workload");
     for (line, number) in String::from_utf8(output.stdout)?.lines().zip(1..) {
         let (calls, name) = line.split_once(' ').ok_or("a workload has no name")?;
         let dump = std::fs::read_to_string(counts.with_extension(number.to_string()))?;
         let total =
             dump.lines().find_map(|line| line.strip_prefix("totals: ")).ok_or("a dump has no total")?;
-        println!("{name:<32}{:>12.1}", total.parse::<f64>()? / calls.parse::<f64>()?);
+        println!("{name:<36}{:>12.1}", total.parse::<f64>()? / calls.parse::<f64>()?);
     }
     Ok(())
 }
@@ -59,7 +62,7 @@ fn measured(work: &mut dyn FnMut()) {
 }
 
 /// Counts `calls` calls of `call`, each with another row number.
-fn count<T>(name: &str, calls: u64, mut call: impl FnMut(u64) -> pentad_engine::Result<T>) {
+fn count<T, E: std::fmt::Debug>(name: &str, calls: u64, mut call: impl FnMut(u64) -> Result<T, E>) {
     println!("{calls} {name}");
     measured(&mut || {
         for number in 0..calls {
@@ -115,6 +118,28 @@ fn run_workloads(directory: &Path) -> Outcome {
     count("compact", 1, |_| store.compact());
     store.close()?;
     count("open and close", 1, |_| options.open(directory.join("store"))?.close());
+    Ok(())
+}
+
+/// Writes as a program does: with the default options but no sync, so with background threads.
+fn run_front_ends(directory: &Path) -> Outcome {
+    let open = |name| Options::new().durability(Durability::Os).open(directory.join(name));
+    let keys = Vec::from_iter(
+        (0..ROWS).map(|number| format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))),
+    );
+    let key = |number: u64| &keys[number as usize];
+    let rows = Vec::from_iter(keys.iter().map(|key| (key.as_bytes(), &VALUE[..])));
+    let store = pentad_any::Store::new(LocalBackend::from_store(open("any")?).keyspace());
+    let (single, batched) =
+        (LocalBackend::from_store(open("set")?), LocalBackend::from_store(open("batches")?));
+    for keys in ["new keys", "overwrites"] {
+        count(&format!("pentad-any: put, {keys}"), ROWS, |number| store.put(key(number), VALUE));
+        count(&format!("set, {keys}"), ROWS, |number| wait(single.set(key(number), &VALUE)));
+        let mut batches = rows.chunks(BATCH_ROWS as usize);
+        count(&format!("batch_write of 1,000, {keys}"), ROWS / BATCH_ROWS, |_| {
+            wait(batched.batch_write(batches.next().expect("each call has a batch")))
+        });
+    }
     Ok(())
 }
 

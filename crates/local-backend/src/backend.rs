@@ -12,7 +12,7 @@ use pentad_keyspace::Keyspace;
 use crate::keyspace::Directory;
 use crate::options::{Limits, LocalOptions};
 
-/// Copying values up to this length into a batch is faster than sharing them.
+/// Copying borrowed values up to this length into a batch is faster than cloning their handles.
 pub(crate) const COPIED_BYTES_MAX: usize = 512;
 
 /// A store on this machine, behind all five interfaces.
@@ -117,8 +117,6 @@ impl LocalBackend {
 
     /// Commits the batch that `fill` fills.
     pub(crate) fn commit(&self, fill: impl FnOnce(&mut pentad_engine::Batch)) -> CommitFuture {
-        let mut batch = pentad_engine::Batch::new();
-        fill(batch.limit_operations());
-        self.store.submit(batch)
+        self.store.submit_with(|batch| fill(batch.limit_operations()))
     }
 }

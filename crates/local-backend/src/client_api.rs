@@ -12,7 +12,7 @@ use pentad_traits::{
     async_trait,
 };
 
-use crate::backend::{COPIED_BYTES_MAX, LocalBackend};
+use crate::backend::LocalBackend;
 use crate::errors::client_error;
 
 /// The node id of the only member.
@@ -70,11 +70,8 @@ impl ClientApi for LocalBackend {
     }
 
     async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
-        let copied = |op: &BatchOp| match op {
-            BatchOp::Insert { key, value } => key.len() + value.len().min(COPIED_BYTES_MAX),
-            BatchOp::Delete { key } => key.len(),
-        };
-        let mut batch = Batch::with_capacity(ops.len(), ops.iter().map(copied).sum());
+        let key_bytes = |(BatchOp::Insert { key, .. } | BatchOp::Delete { key }): &BatchOp| key.len();
+        let mut batch = Batch::with_capacity(ops.len(), ops.iter().map(key_bytes).sum());
         for op in ops {
             match op {
                 BatchOp::Insert { key, value } => batch.put(key, value),

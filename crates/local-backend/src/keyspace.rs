@@ -12,12 +12,12 @@ mod watch;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use pentad_engine::{Sequence, Store, StreamWriter};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
-    At, Backup, Batch, Bytes, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Items, Keyspace,
-    Lookup, Namespaces, Outcome, Result, Staged, Status, Turn, Upload, View, Watch, WatchRequest,
+    At, Backup, Batch, Bytes, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Expiry, Items,
+    Keyspace, Lookup, Namespaces, Outcome, Result, Staged, Status, Turn, Upload, View, Watch, WatchRequest,
     async_trait, escape_key, on_thread,
 };
 
@@ -71,6 +71,25 @@ impl Directory {
             Ok(Some(value)) => Ok(Some(value.into())),
             missing => self.present().and(missing.map(|_| None).map_err(keyspace_error)),
         }
+    }
+
+    /// [`Keyspace::commit`] of one put, without a [`Batch`] in between.
+    #[doc(hidden)]
+    pub fn put(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        expiry: Expiry,
+    ) -> impl Future<Output = Result<Outcome>> + use<> {
+        let expiry = batch::expiry_of(&self.store, expiry);
+        self.store.submit_with(|batch| _ = batch.put_expiring(key, value, expiry)).map(batch::outcome)
+    }
+
+    /// The same for [`Keyspace::commit_blocking`].
+    #[doc(hidden)]
+    pub fn put_blocking(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<Outcome> {
+        let expiry = batch::expiry_of(&self.store, expiry);
+        batch::outcome(self.store.commit_with(|batch| _ = batch.put_expiring(key, value, expiry)))
     }
 
     fn dropped(&self) -> Error {

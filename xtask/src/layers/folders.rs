@@ -63,7 +63,7 @@ pub(super) const ORDERS: &[Order] = &[
     Order {
         source: "crates/engine/src",
         folder: &["index"],
-        modules: &["hash", "expiry", "gc", "ordered", "state", "scan"],
+        modules: &["hash", "expiry", "gc", "ordered", "state", "resolve", "scan"],
     },
     Order {
         source: "crates/engine/src",

@@ -31,7 +31,7 @@ with_blocking!(
 
         /// Stores `value` under `key`, and clears the deadline of the key.
         pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Outcome> {
-            self.commit(batch_of(|batch| batch.put(key, value))).await
+            self.put_expiring(key, value, Expiry::Never).await
         }
 
         /// Stores `value` under `key` until it expires.
@@ -41,7 +41,16 @@ with_blocking!(
             value: impl AsRef<[u8]>,
             expiry: impl Into<Expiry>,
         ) -> Result<Outcome> {
-            self.commit(batch_of(|batch| batch.put_expiring(key, value, expiry))).await
+            #[cfg(feature = "directory")]
+            if let Some(directory) = super::directory(&**self.keyspace()) {
+                if !self.may_block {
+                    let commit = directory.put(key.as_ref(), value.as_ref(), expiry.into());
+                    return commit.await;
+                }
+                self.shared.holders.refuse_own()?;
+                return directory.put_blocking(key.as_ref(), value.as_ref(), expiry.into());
+            }
+            self.commit_as_it_is(batch_of(|batch| batch.put_expiring(key, value, expiry))).await
         }
 
         /// Deletes `key` if it exists.

@@ -25,9 +25,7 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn put<'v>(&self, key: impl AsRef<[u8]>, value: impl Into<Payload<'v>>) -> Result<Outcome> {
-        let mut batch = Batch::new();
-        batch.put(key, value);
-        self.commit(batch)
+        self.commit_with(|batch| _ = batch.put(key, value))
     }
 
     /// Deletes `key`, if it exists, in a commit of its own.
@@ -36,9 +34,7 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Outcome> {
-        let mut batch = Batch::new();
-        batch.delete(key);
-        self.commit(batch)
+        self.commit_with(|batch| _ = batch.delete(key))
     }
 
     /// Commits a batch and waits until it is durable at the level of the batch, or else of the store. Commits
@@ -55,7 +51,18 @@ impl Store {
     /// [`ErrorKind::ConditionFailed`](crate::ErrorKind::ConditionFailed) is the kind for a condition of
     /// [`Batch::ensure`].
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {
-        self.writable()?.run(self.job(batch))
+        self.commit_with(|spare| *spare = batch)
+    }
+
+    /// For `pentad-local-backend`: commits the batch that `fill` fills. A short one needs no allocation.
+    #[doc(hidden)]
+    #[inline]
+    pub fn commit_with(&self, fill: impl FnOnce(&mut Batch)) -> Result<Outcome> {
+        self.run(self.job(fill))
+    }
+
+    fn run(&self, job: Job) -> Result<Outcome> {
+        self.writable()?.run(job)
     }
 
     /// For `pentad-local-backend`: the recorded result of a request; `None` without one, or in a closed store.
@@ -65,10 +72,17 @@ impl Store {
         Receipt::Request(id).find(&state).filter(|_| state.lifecycle.check_open().is_ok())
     }
 
-    fn job(&self, mut batch: Batch) -> Job {
+    #[inline]
+    fn job(&self, fill: impl FnOnce(&mut Batch)) -> Job {
+        let mut batch = Batch::spare();
+        fill(&mut batch);
+        self.job_of(batch)
+    }
+
+    fn job_of(&self, mut batch: Box<Batch>) -> Job {
         batch.keyspace = self.keyspace;
         batch.in_turn(batch.admission.turn.or_else(pentad_turns::turn_of_thread));
-        Job::Commit(Box::new(batch))
+        Job::Commit(batch)
     }
 
     /// Commits batches in order, as one call of [`Store::commit`] for each would, but with one write and one
@@ -81,7 +95,7 @@ impl Store {
     pub fn commit_all(&self, batches: Vec<Batch>) -> Result<Vec<Result<Outcome>>> {
         let handle = self.writable()?;
         let (mut refused, mut jobs) = (Vec::with_capacity(batches.len()), Vec::with_capacity(batches.len()));
-        for job in batches.into_iter().map(|batch| self.job(batch)) {
+        for job in batches.into_iter().map(|batch| self.job_of(Box::new(batch))) {
             let checked = handle.check(&job);
             if checked.is_ok() {
                 jobs.push(job);
@@ -124,9 +138,18 @@ impl Store {
 
     /// Commits a batch without blocking. The work begins at the first poll; see [`CommitFuture`].
     pub fn submit(&self, batch: Batch) -> CommitFuture {
-        self.writable()
-            .and_then(|handle| handle.submit(self.job(batch)))
-            .unwrap_or_else(CommitFuture::refused)
+        self.submit_with(|spare| *spare = batch)
+    }
+
+    /// [`Store::commit_with`] without blocking.
+    #[doc(hidden)]
+    #[inline]
+    pub fn submit_with(&self, fill: impl FnOnce(&mut Batch)) -> CommitFuture {
+        self.submit_job(self.job(fill))
+    }
+
+    fn submit_job(&self, job: Job) -> CommitFuture {
+        self.writable().and_then(|handle| handle.submit(job)).unwrap_or_else(CommitFuture::refused)
     }
 
     /// For a server: fails if the store is read-only, closed or poisoned.
@@ -171,9 +194,7 @@ impl Store {
         value: impl Into<Payload<'v>>,
         expiry: impl Into<Expiry>,
     ) -> Result<Outcome> {
-        let mut batch = Batch::new();
-        batch.put_expiring(key, value, expiry);
-        self.commit(batch)
+        self.commit_with(|batch| _ = batch.put_expiring(key, value, expiry))
     }
 
     /// Stores `value` under `key` and returns the previous value, in one commit.
@@ -182,9 +203,7 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn replace<'v>(&self, key: impl AsRef<[u8]>, value: impl Into<Payload<'v>>) -> Result<Option<Bytes>> {
-        let mut batch = Batch::new();
-        batch.put(key, value).with_previous();
-        Ok(self.commit(batch)?.previous.pop().flatten())
+        Ok(self.commit_with(|batch| _ = batch.put(key, value).with_previous())?.previous.pop().flatten())
     }
 
     /// Deletes `key` and returns its value, in one commit.
@@ -193,9 +212,7 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn take(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let mut batch = Batch::new();
-        batch.delete(key).with_previous();
-        Ok(self.commit(batch)?.previous.pop().flatten())
+        Ok(self.commit_with(|batch| _ = batch.delete(key).with_previous())?.previous.pop().flatten())
     }
 
     /// Adds `delta` to the decimal number at `key` and returns the sum; see [`Batch::increment`].
@@ -205,9 +222,7 @@ impl Store {
     /// As [`Store::commit`], and [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) when the value is not
     /// a number.
     pub fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
-        let mut batch = Batch::new();
-        batch.increment(key, delta);
-        Ok(self.commit(batch)?.counter.unwrap_or(delta))
+        Ok(self.commit_with(|batch| _ = batch.increment(key, delta))?.counter.unwrap_or(delta))
     }
 
     /// Changes the expiry of `key`, keeps its value, and returns whether the key exists. See
@@ -217,9 +232,7 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn set_expiry(&self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Result<bool> {
-        let mut batch = Batch::new();
-        batch.set_expiry(key, expiry);
-        Ok(self.commit(batch)?.renewed > 0)
+        Ok(self.commit_with(|batch| _ = batch.set_expiry(key, expiry))?.renewed > 0)
     }
 
     /// Deletes every key in `bounds` in one commit and returns how many they were; see
@@ -229,9 +242,7 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn delete_range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-        let mut batch = Batch::new();
-        batch.delete_range(bounds);
-        Ok(self.commit(batch)?.deleted)
+        Ok(self.commit_with(|batch| _ = batch.delete_range(bounds))?.deleted)
     }
 
     /// Deletes every key that starts with `prefix` in one commit and returns how many they were.
@@ -240,8 +251,6 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
-        let mut batch = Batch::new();
-        batch.delete_prefix(prefix);
-        Ok(self.commit(batch)?.deleted)
+        Ok(self.commit_with(|batch| _ = batch.delete_prefix(prefix))?.deleted)
     }
 }

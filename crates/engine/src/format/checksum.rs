@@ -26,16 +26,33 @@ impl Salt {
     /// A hasher that has already consumed the salt.
     pub(crate) fn hasher(&self) -> Hasher {
         let mut hasher = new_hasher();
-        if planted(Bug::UnsaltedChecksum) {
-            return hasher;
-        }
+        hasher.update(&self.bytes());
+        hasher
+    }
+
+    /// The salted checksum of a frame header. One call of the CRC has a high fixed cost, so it takes both.
+    #[inline]
+    pub(crate) fn sum_of_header(&self, header: &[u8; 60]) -> u32 {
+        let mut both = [0; 36 + 60];
+        both[..36].copy_from_slice(&self.bytes());
+        both[36..].copy_from_slice(header);
+        let mut hasher = new_hasher();
+        hasher.update(&both);
+        finish_salted(hasher)
+    }
+
+    /// The bytes that a checksum takes first.
+    #[inline]
+    pub(crate) fn bytes(&self) -> [u8; 36] {
         let mut salt = [0; 36];
+        if planted(Bug::UnsaltedChecksum) {
+            return salt;
+        }
         salt[..16].copy_from_slice(&self.nonce);
         salt[16..20].copy_from_slice(&self.epoch.to_le_bytes());
         salt[20..28].copy_from_slice(&self.number.0.to_le_bytes());
         salt[28..].copy_from_slice(&self.offset.to_le_bytes());
-        hasher.update(&salt);
-        hasher
+        salt
     }
 }
 
@@ -48,6 +65,7 @@ pub(crate) fn finish_salted(hasher: Hasher) -> u32 {
 }
 
 /// The checksum of a value, a chunk or a fixed file.
+#[inline]
 pub(crate) fn plain(bytes: &[u8]) -> u32 {
     let mut hasher = new_hasher();
     hasher.update(bytes);
@@ -56,7 +74,7 @@ pub(crate) fn plain(bytes: &[u8]) -> u32 {
 
 /// `Hasher::new` tests the features of the processor, which costs a third of a short checksum.
 #[inline]
-fn new_hasher() -> Hasher {
+pub(crate) fn new_hasher() -> Hasher {
     thread_local! {
         static EMPTY: Hasher = Hasher::new();
     }

@@ -4,7 +4,7 @@
 //! Invariant: a header verifies only in the segment and at the offset where it was written.
 
 use super::bytes::{put_at, u16_at, u32_at, u64_at};
-use super::checksum::{Nonce, Salt, finish_salted};
+use super::checksum::{Nonce, Salt};
 use super::entry::Subject;
 use super::identity::LogKind;
 use super::{NUMBERS_END, UNIT};
@@ -143,9 +143,8 @@ impl FrameHeader {
         put_at(bytes, 48, &self.body_length.to_le_bytes());
         put_at(bytes, 56, &self.epoch.to_le_bytes());
         put_at(bytes, 60, &0u32.to_le_bytes());
-        let mut hasher = self.salt(nonce, offset).hasher();
-        hasher.update(&bytes[4..64]);
-        let sum = finish_salted(hasher);
+        let sum =
+            self.salt(nonce, offset).sum_of_header(bytes[4..].first_chunk().expect("it was just written"));
         put_at(bytes, 0, &sum.to_le_bytes());
     }
 
@@ -153,9 +152,8 @@ impl FrameHeader {
     /// its own checksum fails.
     pub(crate) fn decode(bytes: &[u8], nonce: Nonce, offset: u64) -> Option<(Self, u32)> {
         let header = Self::decode_verified(bytes)?;
-        let mut hasher = header.salt(nonce, offset).hasher();
-        hasher.update(&bytes[4..64]);
-        (finish_salted(hasher) == u32_at(bytes, 0)).then(|| (header, u32_at(bytes, 4)))
+        let sum = header.salt(nonce, offset).sum_of_header(bytes[4..].first_chunk()?);
+        (sum == u32_at(bytes, 0)).then(|| (header, u32_at(bytes, 4)))
     }
 
     /// Decodes a header that has been verified before.

@@ -4,13 +4,11 @@
 //! garbage queue. No change is visible before the caller publishes it.
 
 use super::entries::Entries;
+use super::expiry::Deltas;
 use super::hash::{Bucket, Set};
 use super::key::Change;
-use super::ordered::Record;
-use super::sort::sort_positions;
 use super::state::Index;
-use super::version::{Extent, Version, View};
-use crate::env::large_vec;
+use super::version::{Extent, Version};
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
@@ -28,34 +26,19 @@ impl<E: Entries> Index<E> {
     /// view can see any more, now or in a later [`Index::collect`]. For a tombstone this only means that the
     /// index no longer needs it. Its entry must stay in the log while a segment may hold an older version of
     /// its key.
-    pub(crate) fn apply(
-        &self,
-        changes: &[Change<'_>],
-        oldest_snapshot: View,
-        dropped: &mut dyn FnMut(&Extent),
-    ) {
-        self.raise_oldest_snapshot(oldest_snapshot);
+    pub(crate) fn apply(&self, changes: &[Change<'_>], dropped: &mut dyn FnMut(&Extent)) {
         // Count the range deletes first: a write of these commits into a deleted range replaces no version.
-        let mut deltas = self.take_range_deltas();
         let ranges = self.range_tombstones();
-        let mut hidden = Vec::new();
-        let sorted = if changes.len() > 1 { sorted_records(changes, &mut hidden) } else { Vec::new() };
+        let mut deltas = if ranges.is_empty() { Deltas::default() } else { self.take_range_deltas() };
         let mut garbage = self.writer();
-        let push = |space, records: &[Record<&[u8]>]| {
-            self.ordered(space).push(records, &self.keys_of(space), &self.merge_filter(space));
-        };
-        match changes {
-            [only] => push(only.space, &[record_of(only)]),
-            _ => sorted.into_iter().for_each(|(space, records)| push(space, &records)),
-        }
-        let mut hidden = hidden.into_iter().peekable();
+        self.append_records(changes);
         let mut last = Sequence(0);
         for (at, change) in changes.iter().enumerate() {
             if changes.len() > WARM && at.is_multiple_of(TOGETHER) {
                 let next = &changes[at..changes.len().min(at + TOGETHER)];
                 next.iter().for_each(|change| self.slots.fetch(change.hash));
             }
-            if hidden.next_if_eq(&at).is_some() {
+            if change.is_hidden {
                 dropped(&change.version.extent());
                 continue;
             }
@@ -89,11 +72,31 @@ impl<E: Entries> Index<E> {
         self.apply_deltas(last, deltas);
     }
 
+    /// Gives the changes to the ordered indexes of their spaces.
+    fn append_records(&self, changes: &[Change<'_>]) {
+        let mut spaces = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
+        while spaces != 0 {
+            let space = Space::ALL[spaces.trailing_zeros() as usize];
+            spaces &= spaces - 1;
+            let visible = changes.iter().filter(|change| change.space == space && !change.is_hidden);
+            let records = visible.map(|change| (change.key, change.version.address, change.version.kind));
+            if self.ordered(space).append(records, &self.keys_of(space), &self.merge_filter(space)) {
+                self.flush_is_due.fire();
+            }
+        }
+    }
+
     /// Makes the version of `change` the newest of its key. Returns the previous version, unless it is a
     /// tombstone.
-    #[inline]
+    #[inline(always)]
     fn place(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, .. } = *change;
+        if before.is_none()
+            && !self.buckets.may_have(hash)
+            && self.slots.insert_if_unmatched(hash, version.address)
+        {
+            return None;
+        }
         // If the hash index still holds the resolved address, that slot belongs to this key, and the hash has
         // no collision bucket.
         let known = before.filter(|before| self.slots.replace(hash, before.address, version.address));
@@ -103,6 +106,7 @@ impl<E: Entries> Index<E> {
 
     /// Like [`Self::place`], but looks the key up. The key is new, or its resolved version is stale: an
     /// earlier commit of the group replaced it, compaction moved it, or garbage collection removed it.
+    #[inline(never)]
     fn place_by_lookup(&self, change: &Change<'_>, space: Space, key: &[u8], hash: u64) -> Option<Version> {
         let (address, rank) = (change.version.address, change.rank);
         let in_bucket = self.buckets.change(hash, |bucket| bucket.set(space, key, address, rank));
@@ -151,40 +155,4 @@ impl<E: Entries> Index<E> {
             self.slots.remove(hash, address);
         }
     }
-}
-
-type Records<'k> = Vec<Record<&'k [u8]>>;
-
-#[inline]
-fn record_of<'k>(change: &Change<'k>) -> Record<&'k [u8]> {
-    (change.key, change.version.address, change.version.kind)
-}
-
-/// The records of each space in key order, with the versions of a key newest first. `hidden` gets the positions,
-/// ascending, of the changes that a later change of the same commit replaces. No view sees them.
-fn sorted_records<'k>(changes: &[Change<'k>], hidden: &mut Vec<usize>) -> Vec<(Space, Records<'k>)> {
-    let used = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
-    let spaces = Space::ALL.into_iter().filter(|space| used & 1 << *space as u8 != 0);
-    let sorted = Vec::from_iter(spaces.map(|space| {
-        let order = in_key_order(changes, space, hidden);
-        let mut records = large_vec(order.len());
-        records.extend(order.iter().map(|(_, at)| record_of(&changes[*at])));
-        (space, records)
-    }));
-    hidden.sort_unstable();
-    sorted
-}
-
-fn in_key_order(changes: &[Change<'_>], space: Space, hidden: &mut Vec<usize>) -> Vec<(u64, usize)> {
-    let positions = (0..changes.len()).filter(|at| changes[*at].space == space);
-    let mut order = sort_positions(positions, |at| changes[at].key);
-    order.dedup_by(|(key_word, at), (newer_word, newer)| {
-        let name = |at: usize| (changes[at].rank.0, changes[at].key);
-        let is_hidden = key_word == newer_word && name(*at) == name(*newer);
-        if is_hidden {
-            hidden.push(*at);
-        }
-        is_hidden
-    });
-    order
 }

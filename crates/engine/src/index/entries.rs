@@ -107,6 +107,11 @@ pub(crate) trait LogReader: Debug {
     /// May prefetch an entry that will be read soon.
     fn fetch(&mut self, address: Address);
 
+    /// Like [`Self::fetch`], for a caller that reads no value.
+    fn fetch_key(&mut self, address: Address) {
+        self.fetch(address);
+    }
+
     /// Whether it is certain to see all entries that were written or moved since its creation.
     fn is_current(&self) -> bool;
 

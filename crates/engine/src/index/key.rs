@@ -60,6 +60,22 @@ pub(crate) struct Change<'a> {
     /// The previous version, as [`Index::resolve`](super::Index::resolve) found it. If it is missing or
     /// stale, the index only pays for another lookup.
     pub(crate) before: Option<Version>,
+    /// Whether a later change of the same commit replaces it, so that no view sees it. [`Repeats`](super::Repeats)
+    /// sets this.
+    pub(crate) is_hidden: bool,
+}
+
+impl<'a> Change<'a> {
+    /// A change whose previous version is not known.
+    #[inline]
+    pub(crate) fn new(IndexKey { space, key, hash }: IndexKey<'a>, version: Version, rank: Rank) -> Self {
+        Self { space, key, hash, version, rank, before: None, is_hidden: false }
+    }
+
+    #[inline]
+    pub(crate) fn name(&self) -> IndexKey<'a> {
+        IndexKey { space: self.space, key: self.key, hash: self.hash }
+    }
 }
 
 impl Space {

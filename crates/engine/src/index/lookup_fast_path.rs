@@ -143,7 +143,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The same for a key that may well be absent. Its lookup passes every full line.
-    #[inline]
+    #[inline(always)]
     pub(super) fn begin_for_write(&self, hash: u64) -> PendingLookup<'_> {
         PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), first: Probe::Unsure }
     }
@@ -154,6 +154,15 @@ impl<E: Entries> Index<E> {
         pending.first = pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started));
         if let Probe::At(address) = pending.first {
             reader.fetch(address);
+        }
+    }
+
+    /// The same for a caller that needs no value.
+    #[inline(always)]
+    pub(super) fn prefetch_key(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
+        pending.first = pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started));
+        if let Probe::At(address) = pending.first {
+            reader.fetch_key(address);
         }
     }
 

@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use super::entries::{Entries, Rank};
 use super::expiry::Deltas;
 use super::hash::Set;
-use super::key::Change;
+use super::key::{Change, IndexKey};
 use super::ordered::{Keys, OrderedIndex, Run, RunBuilder, SpaceKeys};
 use super::sort::{Item, Sorter};
 use super::state::Index;
@@ -241,7 +241,7 @@ impl<E: Entries> Index<E> {
             if in_bucket.is_none()
                 && self.slots.set(hash, version.address, |_| false, |at| self.hash_at(at)) == Set::Overflow
             {
-                self.move_to_bucket(&Change { space, key: &key(), hash, version, rank, before: None });
+                self.move_to_bucket(&Change::new(IndexKey { space, key: &key(), hash }, version, rank));
             }
         }
         if space.is_versioned() {

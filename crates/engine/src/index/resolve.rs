@@ -9,10 +9,11 @@
 //! use; `apply` handles both. If several commits of a group write one key, each gets the version from before
 //! the group.
 
-use std::collections::VecDeque;
+mod repeats;
 
+pub(crate) use self::repeats::Repeats;
 use super::entries::{Entries, Entry, LogReader};
-use super::key::IndexKey;
+use super::key::{Change, IndexKey};
 use super::lookup::DanglingAddresses;
 use super::lookup_fast_path::{Newest, PendingLookup};
 use super::state::Index;
@@ -44,8 +45,11 @@ const TOGETHER: usize = 64;
 pub(crate) struct Resolver<'i, E, L, H> {
     index: &'i Index<E>,
     reader: L,
-    /// The lookups that have begun, and the hashes of the keys after them.
-    pending: VecDeque<PendingLookup<'i>>,
+    /// The lookups that have begun, and the hashes of the keys after them. A single key needs no vector.
+    first: PendingLookup<'i>,
+    later: Vec<PendingLookup<'i>>,
+    /// The position of the next lookup in `later`.
+    next: usize,
     hashes: H,
 }
 
@@ -53,11 +57,17 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
     /// The newest version of the next key, regardless of views and including tombstones.
     #[inline(always)]
     pub(crate) fn previous(&mut self, name: &IndexKey<'_>) -> Option<PreviousVersion> {
-        let lookup = self.pending.pop_front().unwrap_or_else(|| self.begin_lookups());
+        let lookup = if self.next < self.later.len() {
+            self.next += 1;
+            &self.later[self.next - 1]
+        } else {
+            self.begin_lookups();
+            &self.first
+        };
         if name.space != Space::Keys {
             return self.index.previous_slow_path(name);
         }
-        match self.index.finish(&lookup, name.key, &self.reader) {
+        match self.index.finish(lookup, name.key, &self.reader) {
             Newest::Absent => None,
             Newest::Plain(address, entry) => Some(PreviousVersion::of(address, &entry)),
             Newest::Unsure => self.index.previous_slow_path(name),
@@ -70,34 +80,59 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
         self.index.revision(name, before, &self.reader)
     }
 
-    /// Returns the first lookup and queues the others, so a single key allocates nothing.
     #[inline(never)]
-    fn begin_lookups(&mut self) -> PendingLookup<'i> {
-        let Self { index, reader, pending, hashes } = self;
+    fn begin_lookups(&mut self) {
+        let Self { index, reader, first, later, next, hashes } = self;
         if !reader.is_current() {
             reader.renew();
         }
-        let mut first = index.begin_for_write(hashes.next().expect("each key has a hash"));
+        *first = index.begin_for_write(hashes.next().expect("each key has a hash"));
+        *next = 0;
+        later.clear();
         for hash in hashes.take(TOGETHER - 1) {
-            pending.push_back(index.begin_for_write(hash));
+            later.reserve_exact(TOGETHER - 1 - later.len());
+            later.push(index.begin_for_write(hash));
         }
-        index.prefetch_entry(&mut first, reader);
-        pending.iter_mut().for_each(|lookup| index.prefetch_entry(lookup, reader));
-        first
+        index.prefetch_key(first, reader);
+        for lookup in later {
+            index.prefetch_key(lookup, reader);
+        }
     }
 }
 
 impl<E: Entries> Index<E> {
+    /// Prefetches the slot of a key that a commit is about to write.
+    #[inline]
+    pub(crate) fn expect_write(&self, hash: u64) {
+        self.slots.fetch(hash);
+    }
+
     /// The caller must ask for the keys with these hashes, in their order.
     #[inline]
     pub(crate) fn resolver<H>(&self, hashes: H) -> Resolver<'_, E, impl LogReader, H> {
-        Resolver { index: self, reader: self.entries.reader(), pending: VecDeque::new(), hashes }
+        Resolver {
+            index: self,
+            reader: self.entries.reader(),
+            first: PendingLookup::default(),
+            later: Vec::new(),
+            next: 0,
+            hashes,
+        }
     }
 
-    /// [`Resolver::previous`] for each key.
-    pub(crate) fn resolve(&self, names: &[IndexKey<'_>]) -> Vec<Option<PreviousVersion>> {
-        let mut resolver = self.resolver(names.iter().map(|name| name.hash));
-        names.iter().map(|name| resolver.previous(name)).collect()
+    /// Prepares changes that are in the log already for [`Index::apply`]: finds their previous versions, and the
+    /// hidden ones among them.
+    pub(crate) fn resolve(&self, changes: &mut [Change<'_>]) {
+        let hashes = Vec::from_iter(changes.iter().map(|change| change.hash));
+        let mut resolver = self.resolver(hashes.into_iter());
+        let mut repeats = Repeats::default();
+        repeats.reset(changes.len());
+        for at in 0..changes.len() {
+            let (earlier, rest) = changes.split_at_mut(at);
+            let change = &mut rest[0];
+            change.before = resolver.previous(&change.name()).map(|before| before.version);
+            repeats.note(&change.name(), change.rank.0, earlier);
+        }
     }
 
     /// The key revision of the previous version; unknown if that version is unreadable. If compaction has

@@ -69,6 +69,8 @@ pub(crate) struct Index<E> {
     pub(crate) merge_requested: Trigger,
     /// Fires after a change, and after a scan of several runs.
     pub(crate) merge_may_be_due: Trigger,
+    /// Fires when [`Index::flush_buffers`] has work.
+    pub(crate) flush_is_due: Trigger,
     /// Ends the merges of [`Index::maintain_until_close`].
     is_closing: AtomicBool,
 }
@@ -97,6 +99,7 @@ impl<E: Entries> Index<E> {
             is_closing: AtomicBool::new(false),
             merge_requested: Trigger::default(),
             merge_may_be_due: Trigger::default(),
+            flush_is_due: Trigger::default(),
         }
     }
 
@@ -123,6 +126,15 @@ impl<E: Entries> Index<E> {
     /// Like [`Index::maintain`], for the merger task. [`Index::stop_merger`] aborts its merges.
     pub(crate) fn maintain_until_close(&self, current: View, idle: Duration) -> bool {
         self.merge_round(current, idle, true)
+    }
+
+    /// Sorts the long write buffers into runs, so that no commit has to.
+    pub(crate) fn flush_buffers(&self) {
+        for space in Space::ALL {
+            if self.ordered(space).flush_if_due(&self.keys_of(space), &self.merge_filter(space)) {
+                self.merge_may_be_due.fire();
+            }
+        }
     }
 
     /// The idle time that justifies every merge.
@@ -227,7 +239,7 @@ impl<E: Entries> Index<E> {
 
     /// Raises the oldest snapshot and returns it. Another caller may have passed a higher one; that stays
     /// valid, because views only get newer. Call this before dropping anything: see [`Self::oldest_snapshot`].
-    pub(super) fn raise_oldest_snapshot(&self, oldest_snapshot: View) -> View {
+    pub(crate) fn raise_oldest_snapshot(&self, oldest_snapshot: View) -> View {
         self.oldest_snapshot.raise(oldest_snapshot);
         self.oldest_snapshot()
     }

@@ -83,11 +83,27 @@ pub(crate) fn sequence_around(segment: &Segment, alignment: u64, offset: u64) ->
 /// This is called for every value that is overwritten for the first time. So each header is verified only
 /// once, like a value, and is not read at all if its key revision is cached.
 pub(crate) fn implied_revision(segment: &Segment, offset: u64) -> KeyRevision {
+    if let Some(map) = segment.kept_map() {
+        map.prefetch::<1>(offset.saturating_sub(frame::LENGTH));
+    }
     let nearest = segment.frame_starts().nearest(offset);
     nearest
         .revision
+        .or_else(|| revision_of_only_entry(segment, offset))
         .or_else(|| revision_from_headers(segment, nearest.start, offset))
         .unwrap_or(KeyRevision::UNKNOWN)
+}
+
+/// The only entry of a frame follows its header, so the headers before it need no reading.
+fn revision_of_only_entry(segment: &Segment, offset: u64) -> Option<KeyRevision> {
+    let start = offset.checked_sub(frame::LENGTH).filter(|_| offset < segment.end())?;
+    let (header, _) =
+        FrameHeader::decode(segment.kept_map()?.slice(start, frame::LENGTH)?, segment.nonce, start)?;
+    (header.entries == 1).then(|| revision_in(&header))
+}
+
+fn revision_in(header: &FrameHeader) -> KeyRevision {
+    if header.records_revisions { KeyRevision::first(header.sequence) } else { KeyRevision::UNKNOWN }
 }
 
 fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Option<KeyRevision> {
@@ -103,11 +119,7 @@ fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Opti
         };
         let end = start + header.frame_length();
         if end > offset {
-            let revision = if header.records_revisions {
-                KeyRevision::first(header.sequence)
-            } else {
-                KeyRevision::UNKNOWN
-            };
+            let revision = revision_in(&header);
             segment.frame_starts().cache_revision(start, end, revision);
             return Some(revision);
         }

@@ -247,7 +247,7 @@ pub(crate) struct FrameWriter<'a> {
     /// next.
     unhashed: Vec<Range<usize>>,
     hash_from: usize,
-    /// A buffer to join these parts, because a checksum call has a high fixed cost.
+    /// A buffer to join the salt and these parts, because a checksum call has a high fixed cost.
     hash_buffer: Vec<u8>,
 }
 
@@ -356,7 +356,8 @@ impl<'a> FrameWriter<'a> {
         let (offset, at) = (self.position(), self.buffer.len());
         self.buffer.extend_from_slice(&[0; frame::BYTES]);
         self.hash_from = self.buffer.len();
-        let hasher = header.salt(self.nonce, offset).hasher();
+        self.hash_buffer.extend_from_slice(&header.salt(self.nonce, offset).bytes());
+        let hasher = checksum::new_hasher();
         OpenFrame { header: FrameHeader { entries: 0, ..header }, offset, at, hasher }
     }
 
@@ -379,9 +380,12 @@ impl<'a> FrameWriter<'a> {
     }
 
     fn sum(&mut self, hasher: &mut crc32fast::Hasher) {
-        self.hash_buffer.clear();
-        self.unhashed.drain(..).for_each(|part| self.hash_buffer.extend_from_slice(&self.buffer[part]));
+        for part in &self.unhashed {
+            self.hash_buffer.extend_from_slice(&self.buffer[part.clone()]);
+        }
         hasher.update(&self.hash_buffer);
+        self.unhashed.clear();
+        self.hash_buffer.clear();
     }
 
     /// Adds an entry to the open frame.
@@ -432,6 +436,7 @@ impl<'a> FrameWriter<'a> {
 
     /// The same for a plain entry: a value in one piece under a key, without a deadline. Nearly all entries
     /// are plain.
+    #[inline(always)]
     fn plain_entry(
         &mut self,
         key: &[u8],

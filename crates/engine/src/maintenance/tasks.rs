@@ -125,6 +125,7 @@ impl Maintenance {
             // If a commit is being written, its frame carries the durable watermark.
             guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
                 writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
+                self.committer.buffers().trim();
                 writer.state.durable_watermark > writer.written_watermark
             })
         };

@@ -3,7 +3,8 @@
 //! | task | lane | work |
 //! | --- | --- | --- |
 //! | commit | urgent | leads the commits of futures |
-//! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the next two tasks |
+//! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the merger and the compactor |
+//! | flush | index | sorts the write buffers of the index into runs |
 //! | [`merger`] | index | merges the runs of the index |
 //! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and maps written pages |
 //! | receipts | bulk | removes old receipts, once the store has any |
@@ -106,6 +107,14 @@ impl Threads {
         });
         state.index.merge_requested.connect(&task);
         state.index.merge_may_be_due.connect(&task);
+
+        let task = self.add(maintenance, Lane::Index, "sorting new keys", |of, _| {
+            let index = &of.state.index;
+            index.flush_is_due.take();
+            index.flush_buffers();
+            (!index.flush_is_due.arm()).then_some(Duration::ZERO)
+        });
+        state.index.flush_is_due.connect(&task);
 
         let mut compactor = Compactor::new(state);
         let task = self.add(maintenance, Lane::Bulk, "compacting", move |of, stop| {

@@ -121,6 +121,7 @@ impl OpenStore {
         let writer = resume_and_publish(&context, recovered, &mut Ignore, publisher, &state.options, errors)?;
         let ranges = read_range_tombstones(&state.index).0;
         let committer = Committer {
+            buffers: Default::default(),
             state: Arc::clone(state),
             queue: Queue::new(state.options.queue_bytes_max),
             turns: pentad_turns::Queue::default(),

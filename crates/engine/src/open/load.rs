@@ -287,6 +287,7 @@ pub(super) fn load(
     load_namespaces(&state)?;
     let settings = Mutex::new(state.load_settings());
     let committer = Committer {
+        buffers: Default::default(),
         state: Arc::new(state),
         queue: Queue::new(options.queue_bytes_max),
         turns: pentad_turns::Queue::default(),

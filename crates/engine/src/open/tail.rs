@@ -139,15 +139,10 @@ impl Tail {
             };
             let space = Space::ALL[usize::from(entry.space)];
             let rank = (Sequence(entry.sequence), entry.ordinal);
-            changes.push(Change { space, key, hash: entry.hash, version, rank, before: None });
+            changes.push(Change::new(IndexKey { space, key, hash: entry.hash }, version, rank));
         }
         // These lookups overlap their reads of the replaced versions. `apply` would wait for each read.
-        let names: Vec<_> =
-            changes.iter().map(|&Change { space, key, hash, .. }| IndexKey { space, key, hash }).collect();
-        let replaced = index.resolve(&names);
-        for (change, replaced) in changes.iter_mut().zip(&replaced) {
-            change.before = replaced.map(|replaced| replaced.version);
-        }
+        index.resolve(&mut changes);
         let table = segments.now();
         let mut dropped = |version: &Extent| {
             if let Some(segment) = table.in_slot(version.address.segment_slot()) {
@@ -155,7 +150,8 @@ impl Tail {
             }
         };
         if !changes.is_empty() {
-            index.apply(&changes, now, &mut dropped);
+            index.raise_oldest_snapshot(now);
+            index.apply(&changes, &mut dropped);
         }
         index.collect(now, &mut dropped);
     }

@@ -210,6 +210,7 @@ impl Handle {
         let committer = &store.committer;
         // A forked child must not touch the turns of its parent.
         committer.check_writable()?;
+        committer.prefetch(&job);
         committer.ticket(&mut job).into_iter().for_each(Ticket::wait);
         committer.run(job)
     }
@@ -236,6 +237,7 @@ impl Handle {
             }
             Route::Local(store, permit) => {
                 store.committer.check_writable().and_then(|()| self.check(&job))?;
+                store.committer.prefetch(&job);
                 Ok(CommitFuture::after_turns(Arc::clone(&store.committer), job, permit))
             }
         }

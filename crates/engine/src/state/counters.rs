@@ -29,8 +29,9 @@ pub(crate) struct Counters {
 impl Counters {
     /// Records a published group of `commits` commits, and the total number of syncs.
     pub(crate) fn group(&self, commits: u64, syncs: u64) {
-        self.commits.fetch_add(commits, Ordering::Relaxed);
-        self.groups.fetch_add(1, Ordering::Relaxed);
+        // Only the group leader counts these, so a plain store loses nothing.
+        self.commits.store(self.commits.load(Ordering::Relaxed) + commits, Ordering::Relaxed);
+        self.groups.store(self.groups.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         self.syncs.store(syncs, Ordering::Relaxed);
     }
 

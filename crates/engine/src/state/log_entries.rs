@@ -157,6 +157,14 @@ impl LogReader for PinnedReader<'_> {
         fetch_in(self.held.table(), address);
     }
 
+    #[inline(always)]
+    fn fetch_key(&mut self, address: Address) {
+        if let Some(map) = self.held.table().in_slot(address.segment_slot()).and_then(|it| it.kept_map()) {
+            map.read_ahead(address.offset(), address.segment_slot());
+            map.prefetch::<2>(address.offset());
+        }
+    }
+
     fn revision(&self, address: Address) -> Option<KeyRevision> {
         revision_in(self.held.table(), address)
     }

@@ -1,12 +1,13 @@
 //! Batches: the operations of one commit, their conditions, and their durability.
 //!
 //! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
-//! values, and [`reads`] and [`writes`] serve transactions.
+//! values, and [`reads`] and [`writes`] serve transactions. [`spare`] saves the allocations of short batches.
 
 mod encoding;
 mod operation;
 mod payload;
 mod reads;
+mod spare;
 mod writes;
 
 use std::ops::RangeBounds;

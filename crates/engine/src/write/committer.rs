@@ -4,9 +4,10 @@
 
 use std::sync::{Arc, PoisonError};
 
-use super::batch::Batch;
+use super::batch::{Batch, Operation};
 use super::executor::Executor;
 use super::job::{Job, JobResult};
+use super::leader::buffers::GroupBuffers;
 use super::queue::Queue;
 use super::range_tombstones::LiveRangeTombstones;
 use super::settings::Settings;
@@ -26,6 +27,8 @@ pub(crate) struct Committer {
     pub(crate) turns: pentad_turns::Queue,
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
+    /// The group leader takes this lock after `writer`.
+    pub(crate) buffers: Mutex<GroupBuffers>,
     /// Creates segments. `None` in a read-only store.
     pub(crate) context: Option<LogContext>,
     /// The range tombstones in the log.
@@ -56,6 +59,18 @@ impl Committer {
     pub(crate) fn stream(&self) -> Result<StreamWriter> {
         self.check_writable()?;
         StreamWriter::create(self.context.as_ref().ok_or_else(|| self.closed_error())?)
+    }
+
+    /// Prefetches the slot of a job's first key. The cache miss then overlaps with the queue and the evaluation.
+    #[inline]
+    pub(crate) fn prefetch(&self, job: &Job) {
+        if let Some(batch) = job.batch()
+            && let Some(
+                Operation::Put { key, .. } | Operation::Delete { key } | Operation::Increment { key, .. },
+            ) = batch.contents.operations.first()
+        {
+            self.state.index.expect_write(batch.keyspace.hash(batch.contents.bytes(*key)));
+        }
     }
 
     /// Registers a namespace, unless it exists.
@@ -95,6 +110,10 @@ impl Committer {
 
     pub(crate) fn writer(&self) -> MutexGuard<'_, Option<LogWriter>> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn buffers(&self) -> MutexGuard<'_, GroupBuffers> {
+        self.buffers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `work` with the log writer while no group commits. If it fails fatally or panics, the store is

@@ -5,15 +5,18 @@
 
 mod revision;
 
-use self::revision::Revisions;
+use self::revision::revision_of;
 use super::committer::Committer;
 use super::item::ItemValue;
+use super::leader::buffers::emptied;
 use super::linking::Linking;
 use super::planted;
 use super::step::Step;
-use crate::env::large_vec;
-use crate::format::frame::{FrameHeader, FrameKind, rank_in};
-use crate::index::{Change, CommitPosition, IndexKey, PreviousVersion, Version};
+use crate::env::reserve_large;
+use crate::format::entry::KeyRevision;
+use crate::format::frame::{FrameHeader, FrameKind};
+use crate::index::{Change, CommitPosition, IndexKey, PreviousVersion, Repeats, Version};
+use crate::log::feature_flags::Feature;
 use crate::log::frame_writer::FrameWriter;
 use crate::log::writer::LogWriter;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
@@ -36,26 +39,43 @@ pub(super) struct Encoded<'s> {
     pub(super) bytes: u64,
     /// The streams to which they refer.
     pub(super) streams: Vec<SegmentId>,
+    repeats: Repeats,
+    /// The key revision of each change, unless no key can come twice.
+    revisions: Vec<KeyRevision>,
+}
+
+impl Encoded<'_> {
+    /// The commits of this group, and the memory of all else for the next one.
+    #[inline]
+    pub(super) fn without_changes(mut self) -> Encoded<'static> {
+        self.streams.clear();
+        self.revisions.clear();
+        let Self { commits, changes, streams, repeats, revisions, .. } = self;
+        Encoded { commits, changes: emptied(changes), bytes: 0, streams, repeats, revisions }
+    }
 }
 
 impl Committer {
-    /// Appends the frames of `steps` to `frames`. The caller must write them, or poison the store.
+    /// Appends the frames of `steps` to `frames`, and fills the empty `group`. The caller must write the frames, or
+    /// poison the store.
     pub(super) fn encode<'s>(
         &self,
+        group: &mut Encoded<'s>,
         writer: &mut LogWriter,
         frames: &mut FrameWriter<'s>,
         steps: &'s [Step<'_>],
         time: Timestamp,
         linking: Option<&Linking>,
-        records_revisions: bool,
-    ) -> Encoded<'s> {
+    ) {
         let index = &self.state.index;
         let count = steps.iter().map(|step| step.items().len()).sum();
-        let mut group = Encoded { changes: large_vec(count), ..Encoded::default() };
+        reserve_large(&mut group.changes, count);
+        let records_revisions = self.state.log.feature_flags.is_enabled(Feature::KeyRevisions);
         let is_in_deleted_range = self.deleted_ranges(steps);
         let mut resolver = index.resolver(steps.iter().flat_map(Step::items).map(|item| item.hash));
         let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
-        let mut revisions = records_revisions.then(|| Revisions::new(count, has_distinct_keys));
+        let may_repeat = count > 1 && !has_distinct_keys;
+        group.repeats.reset(if may_repeat { count } else { 0 });
         for step in steps {
             if let Step::Prune { retention_watermark, needs_frame: true, .. } = step {
                 let header = writer.next_header(FrameKind::RetentionWatermark, Sequence(0), time);
@@ -78,7 +98,14 @@ impl Committer {
                     let live = before.as_ref().filter(|before| before.version.is_live_at(plan.time))?;
                     Some(resolver.revision(&name, live))
                 };
-                let revision = revisions.as_mut().and_then(|it| it.next(item, plan, &group.changes, stored));
+                let commit = header.rank_of(item.entry().subject);
+                let earlier = group.repeats.note(&name, commit, &mut group.changes);
+                let earlier = earlier.map(|at| (&group.changes[at], group.revisions[at]));
+                let revision =
+                    if records_revisions { revision_of(item, plan, earlier, stored) } else { None };
+                if may_repeat {
+                    group.revisions.push(revision.unwrap_or_else(|| KeyRevision::first(header.sequence)));
+                }
                 let entry = match linking.filter(|_| plan.has_shared) {
                     Some(linking) => linking.entry(item, revision),
                     None => item.entry_with(revision),
@@ -95,20 +122,13 @@ impl Committer {
                 if let ItemValue::External { segment, .. } = item.value {
                     group.streams.push(segment);
                 }
-                group.changes.push(Change {
-                    space: name.space,
-                    key: name.key,
-                    hash: name.hash,
-                    version,
-                    rank: (rank_in(header.number, header.sequence, entry.subject), ordinal),
-                    before: before.map(|before| before.version),
-                });
+                let before = before.map(|before| before.version);
+                group.changes.push(Change { before, ..Change::new(name, version, (commit, ordinal)) });
             }
             frames.close(&mut frame);
             let tail = writer.active.segment.log_offset(frames.position());
             group.commits.push(Written { sequence: plan.sequence, offset, tail });
         }
-        group
     }
 
     /// Tells whether a key was deleted with its range. It then counts as new, also for the commit that deletes the
@@ -117,7 +137,8 @@ impl Committer {
     /// Call this before the lookups, because a sweep may remove a found version and then its tombstone.
     fn deleted_ranges(&self, steps: &[Step<'_>]) -> impl Fn(&IndexKey<'_>, &PreviousVersion) -> bool {
         let tombstones = self.state.index.range_tombstones();
-        let own = Vec::from_iter(steps.iter().filter_map(Step::plan).flat_map(|plan| &plan.ranges));
+        // Only a group of one commit has ranges of its own.
+        let own = steps.iter().find_map(Step::plan).map_or(&[][..], |plan| &plan.ranges);
         move |name, before| {
             tombstones.hides_from_any(name.space, name.key, &before.version)
                 || own.iter().any(|range| range.key.span.holds(name.space, name.key))

@@ -13,7 +13,6 @@ mod ranges;
 mod system;
 
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -22,7 +21,7 @@ use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span, Stor
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::{Overlay, PendingKey};
 use super::stream::StagedStream;
-use crate::env::large_vec;
+use crate::env::reserve_large;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::range::KeySpan;
@@ -43,13 +42,14 @@ pub(crate) struct Evaluation<'g> {
     view: View,
     /// The time of the last commit of the group. Later commits take place no earlier.
     time: Timestamp,
-    overlay: Overlay<'g>,
-    /// Whether an operation of the group may read the changes of an earlier one.
-    needs_overlay: bool,
+    /// `None` unless an operation of the group may read the changes of an earlier one.
+    overlay: Option<Box<Overlay<'g>>>,
+    /// Empty vectors for the items of the next plans.
+    pub(super) spare_items: Vec<Vec<Item<'static>>>,
     /// Whether a commit limits the number of keys, so that added keys are counted.
     counts_keys: bool,
     /// How many keys the group has added to each keyspace so far, minus the deleted ones.
-    added: HashMap<Keyspace, i64>,
+    added: Vec<(Keyspace, i64)>,
     /// The last assigned sequence.
     last_sequence: Sequence,
     streams: Vec<StagedStream>,
@@ -70,6 +70,7 @@ pub(crate) struct Evaluation<'g> {
 
 impl<'g> Evaluation<'g> {
     /// An evaluation of `batches` against the published state at `time`.
+    #[inline]
     pub(crate) fn new(
         state: &'g StoreState,
         time: Timestamp,
@@ -81,16 +82,17 @@ impl<'g> Evaluation<'g> {
         // Only a later operation on the same key could read the changes of an operation.
         let has_successors = !is_alone
             || batches.clone().any(|batch| batch.contents.operations.len() > 1 && !batch.has_distinct_keys);
+        let needs_overlay =
+            counts_keys || (has_successors && batches.any(|batch| batch.contents.summary.reads_state));
         let (sequence, tail) = state.published.both();
         Self {
             state,
             view: View { sequence, tail, time },
             time,
-            overlay: Overlay::default(),
-            needs_overlay: counts_keys
-                || (has_successors && batches.any(|batch| batch.contents.summary.reads_state)),
+            overlay: needs_overlay.then(Box::default),
+            spare_items: Vec::new(),
             counts_keys,
-            added: HashMap::new(),
+            added: Vec::new(),
             last_sequence,
             streams: Vec::new(),
             keyspace: Keyspace::OWN,
@@ -114,12 +116,13 @@ impl<'g> Evaluation<'g> {
     }
 
     /// The staged streams to which the commits of the group refer.
-    pub(crate) fn into_streams(self) -> Vec<StagedStream> {
-        self.streams
+    pub(crate) fn streams(&self) -> &[StagedStream] {
+        &self.streams
     }
 
     /// Converts one batch to a plan. If the batch fails, or a condition does not hold, later batches do not
     /// see it.
+    #[inline]
     pub(crate) fn plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
         if let Some(repeat) = self.plan_repeat(batch) {
             return Ok(repeat);
@@ -132,12 +135,12 @@ impl<'g> Evaluation<'g> {
         let planned = self.try_plan(batch);
         match &planned {
             Ok(plan) if plan.is_written() => {
-                self.overlay.keep();
+                self.overlay.iter_mut().for_each(|overlay| overlay.keep());
                 self.last_sequence = plan.sequence.unwrap_or(self.last_sequence);
                 self.time = plan.time;
             }
             _ => {
-                self.overlay.roll_back();
+                self.overlay.iter_mut().for_each(|overlay| overlay.roll_back());
                 self.added = added;
                 self.streams.truncate(streams);
                 self.dropped.truncate(dropped);
@@ -151,6 +154,7 @@ impl<'g> Evaluation<'g> {
     }
 
     /// Evaluates a batch. The caller rolls back the overlay if nothing is written.
+    #[inline]
     fn try_plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
         let contents = &batch.contents;
         for condition in &contents.conditions {
@@ -175,11 +179,13 @@ impl<'g> Evaluation<'g> {
         }
         self.enter(batch, None, &[])?;
         let before = self.added_to(batch.keyspace);
-        let (items, has_distinct_keys) = (large_vec(contents.operations.len()), batch.has_distinct_keys);
+        let mut items = self.spare_items.pop().unwrap_or_default();
+        reserve_large(&mut items, contents.entries());
+        let has_distinct_keys = batch.has_distinct_keys;
         let mut plan =
             Plan { applied: true, time: self.view.time, items, has_distinct_keys, ..Plan::default() };
         match contents.plain_puts() {
-            Some(rows) if !self.needs_overlay && !batch.previous && self.keyspace.is_own() => {
+            Some(rows) if self.overlay.is_none() && !batch.previous && self.keyspace.is_own() => {
                 plan.take_plain(rows, self.state.log.identity.alignment.bytes());
             }
             _ => self.plan_operations(batch, &mut plan)?,
@@ -211,10 +217,11 @@ impl<'g> Evaluation<'g> {
         Ok(plan)
     }
 
+    #[inline(never)]
     fn plan_operations(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
-        if self.needs_overlay {
-            self.overlay.reserve(self.keyspace, contents.summary.deletes);
+        if let Some(overlay) = &mut self.overlay {
+            overlay.reserve(self.keyspace, contents.summary.deletes);
         }
         for (at, operation) in contents.operations.iter().enumerate() {
             if contents.summary.deletes > 1 && at.is_multiple_of(current_state::PREFETCH_OPERATIONS) {
@@ -366,10 +373,13 @@ impl<'g> Evaluation<'g> {
             }
         });
         let mixed = keyspace.mixed(hash);
-        let group = self.overlay.with_hash(keyspace, mixed).map(|owner| match owner {
-            PendingKey::Key(space, key) => ItemKey::Found(*space, Bytes::copy_from_slice(key)),
-            PendingKey::Hash(keyspace, hash) => ItemKey::hash(*keyspace, *hash),
-        });
+        let group =
+            self.overlay.iter_mut().flat_map(|overlay| overlay.with_hash(keyspace, mixed)).map(|owner| {
+                match owner {
+                    PendingKey::Key(space, key) => ItemKey::Found(*space, Bytes::copy_from_slice(key)),
+                    PendingKey::Hash(keyspace, hash) => ItemKey::hash(*keyspace, *hash),
+                }
+            });
         let keys: Vec<_> = held.chain(group).collect();
         for key in keys {
             self.delete(plan, key, mixed);
@@ -378,7 +388,7 @@ impl<'g> Evaluation<'g> {
 
     #[inline]
     fn add(&mut self, plan: &mut Plan<'g>, item: Item<'g>) {
-        if self.needs_overlay {
+        if self.overlay.is_some() {
             self.note(&item);
         }
         plan.take(item, self.state.log.identity.alignment.bytes());
@@ -390,18 +400,19 @@ impl<'g> Evaluation<'g> {
             let existed = i64::from(self.find(item.entry().subject, item.hash).is_some());
             let exists = i64::from(!matches!(item.value, ItemValue::Tombstone));
             let IndexKey { space, key, .. } = item.name();
-            *self.added.entry(space.keyspace(key)).or_default() += exists - existed;
+            self.count_added(space.keyspace(key), exists - existed);
         }
-        self.overlay.record(item, self.last_sequence.next());
+        let sequence = self.last_sequence.next();
+        self.overlay.iter_mut().for_each(|overlay| overlay.record(item, sequence));
     }
 
     fn value(&mut self, contents: &'g Contents, value: &'g Content) -> Result<ItemValue<'g>> {
         let held = match value {
             Content::Copied(span) => return Ok(ItemValue::Borrowed(contents.bytes(*span))),
+            Content::Bytes(bytes) => return Ok(ItemValue::Borrowed(bytes)),
             Content::Held(held) => held,
         };
         match &**held {
-            Held::Bytes(bytes) => Ok(ItemValue::Borrowed(bytes)),
             Held::Value(value) => Ok(ItemValue::Borrowed(value)),
             Held::Shared(value) => Ok(ItemValue::Shared(value)),
             Held::Stream(stream) => {

@@ -4,16 +4,19 @@
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
 //! later commit.
 
+pub(crate) mod buffers;
+mod group;
 pub(crate) mod recorded;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use self::group::Group;
 use super::batch::{Batch, Operation, Span};
 use super::committer::Committer;
-use super::encode::{Encoded, Written};
-use super::evaluate::{Evaluation, Plan};
+use super::encode::Encoded;
+use super::evaluate::Evaluation;
 use super::job::{Job, JobResult};
 use super::planted;
 use super::queue::Leader;
@@ -23,21 +26,10 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::feature_flags::Feature;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
-use crate::numbers::Timestamp;
 use crate::options::Durability;
 
 /// A quick commit has at most this many bytes, in the queue, in its reads and in the log. It takes about a millisecond.
 const QUICK_BYTES_MAX: u64 = 256 << 10;
-
-/// Whether a commit needs a feature flag.
-type Uses = fn(&Plan<'_>) -> bool;
-
-/// The feature flags without which a commit cannot be written.
-const FEATURES: [(Feature, Uses); 3] = [
-    (Feature::NamedEntries, |plan| plan.items.iter().any(|item| item.key.is_system())),
-    (Feature::RangeTombstones, |plan| !plan.ranges.is_empty()),
-    (Feature::CompressedValues, |plan| plan.is_compressed),
-];
 
 impl Leader<Job, JobResult> for Committer {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
@@ -78,7 +70,15 @@ impl Leader<Job, JobResult> for Committer {
     }
 
     fn try_lead(&self, job: &Job) -> Option<JobResult> {
-        self.try_commit_group(&[job], true)?.pop()
+        let mut result = None;
+        self.try_commit_group(&[job], true, &mut |only| result = Some(only));
+        result
+    }
+
+    fn discard(&self, job: Job) {
+        if let Job::Commit(batch) = job {
+            batch.keep_as_spare();
+        }
     }
 
     fn is_quick(&self, job: &Job) -> bool {
@@ -117,11 +117,18 @@ impl Leader<Job, JobResult> for Committer {
 impl Committer {
     /// Evaluates and writes jobs as one group. Returns their results in order.
     fn commit_group(&self, jobs: &[&Job]) -> Vec<JobResult> {
-        self.try_commit_group(jobs, false).expect("only a quick group is declined")
+        let mut results = Vec::with_capacity(jobs.len());
+        self.try_commit_group(jobs, false, &mut |result| results.push(result));
+        results
     }
 
-    /// Like the previous method. If the group `must_be_quick` and is not, changes nothing and returns `None`.
-    fn try_commit_group<'g>(&'g self, jobs: &[&'g Job], must_be_quick: bool) -> Option<Vec<JobResult>> {
+    /// Like the previous method. If the group `must_be_quick` and is not, changes nothing and reports no result.
+    fn try_commit_group<'g>(
+        &'g self,
+        jobs: &[&'g Job],
+        must_be_quick: bool,
+        report: &mut dyn FnMut(JobResult),
+    ) {
         let state = &*self.state;
         let mut guard = self.writer();
         let ready = state
@@ -131,14 +138,16 @@ impl Committer {
             .and_then(|()| guard.as_mut().ok_or_else(|| state.lifecycle.closed_error()));
         let writer = match ready {
             Ok(writer) => writer,
-            Err(error) => return Some(jobs.iter().map(|_| Err(error.clone())).collect()),
+            Err(error) => return jobs.iter().for_each(|_| report(Err(error.clone()))),
         };
+        let mut buffers = self.buffers();
         let time = state.time.now();
         let batches = jobs.iter().filter_map(|&job| match job {
             Job::Commit(batch) => Some(&**batch),
             Job::Sync | Job::Prune(_) => None,
         });
         let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
+        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
         if must_be_quick {
             evaluation.limit_reads(QUICK_BYTES_MAX);
         }
@@ -146,71 +155,64 @@ impl Committer {
         let mut retention_watermark = state.batches.oldest_or_next();
         let mut recorded = writer.state.retention_watermark;
         let mut needs_sync = false;
-        let steps: Vec<Step<'_>> = jobs
-            .iter()
-            .map(|&job| match job {
-                Job::Commit(batch) => match evaluation.plan(batch) {
-                    Ok(plan) => {
-                        last_sequence = plan.sequence.unwrap_or(last_sequence);
-                        needs_sync |= self.waits_for_disk(job);
-                        Step::Commit(plan)
-                    }
-                    Err(error) => Step::Refused(error),
-                },
-                Job::Sync => {
-                    needs_sync = true;
-                    Step::Sync
+        let mut steps: Vec<Step<'_>> = std::mem::take(&mut buffers.steps);
+        steps.extend(jobs.iter().map(|&job| match job {
+            Job::Commit(batch) => match evaluation.plan(batch) {
+                Ok(plan) => {
+                    last_sequence = plan.sequence.unwrap_or(last_sequence);
+                    needs_sync |= self.waits_for_disk(job);
+                    Step::Commit(plan)
                 }
-                Job::Prune(before) => {
-                    needs_sync = true;
-                    let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
-                    let count = wanted.0 - retention_watermark.0;
-                    retention_watermark = wanted;
-                    let needs_frame = retention_watermark > recorded;
-                    recorded = recorded.max(retention_watermark);
-                    Step::Prune { retention_watermark, count, needs_frame }
-                }
-            })
-            .collect();
+                Err(error) => Step::Refused(error),
+            },
+            Job::Sync => {
+                needs_sync = true;
+                Step::Sync
+            }
+            Job::Prune(before) => {
+                needs_sync = true;
+                let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
+                let count = wanted.0 - retention_watermark.0;
+                retention_watermark = wanted;
+                let needs_frame = retention_watermark > recorded;
+                recorded = recorded.max(retention_watermark);
+                Step::Prune { retention_watermark, count, needs_frame }
+            }
+        }));
+        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
-        if must_be_quick
-            && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &steps, purpose))
-        {
-            return None;
+        let group = Group::new(&steps, evaluation.streams(), time, needs_sync, purpose);
+        if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
+            return buffers.keep(steps);
         }
-        let streams = evaluation.into_streams();
         let mut tail = state.published.tail();
-        match self.write_group(writer, &steps, &streams, time, needs_sync, purpose) {
-            Ok(commits) => {
-                // Every commit returns a greater tail than the one before, also within a group.
-                let mut tails = commits.iter().map(|commit| commit.tail);
-                let mut result_of = |step: Step<'_>| {
-                    if step.is_written() {
-                        tail = tails.next().unwrap_or(tail);
-                    }
-                    step.result(tail)
-                };
-                Some(steps.into_iter().map(&mut result_of).collect())
+        if let Err(failure) = self.write_group(writer, &group, &mut buffers.encoded) {
+            drop(buffers);
+            drop(guard);
+            let error = self.note_failure(failure);
+            if error.kind() != ErrorKind::DiskFull || jobs.iter().all(|job| job.purpose() == purpose) {
+                return jobs.iter().for_each(|_| report(Err(error.clone())));
             }
-            Err(failure) => {
-                drop(guard);
-                let error = self.note_failure(failure);
-                if error.kind() != ErrorKind::DiskFull || jobs.iter().all(|job| job.purpose() == purpose) {
-                    return Some(jobs.iter().map(|_| Err(error.clone())).collect());
-                }
-                Some(self.retry_with_reserve(jobs, purpose, &error))
-            }
+            return self.retry_with_reserve(jobs, purpose, &error).into_iter().for_each(report);
         }
+        // Every commit returns a greater tail than the one before, also within a group.
+        let mut tails = buffers.encoded.commits.iter().map(|commit| commit.tail);
+        for step in &mut steps {
+            if step.is_written() {
+                tail = tails.next().unwrap_or(tail);
+            }
+            report(step.take_result(tail));
+        }
+        buffers.keep(steps);
     }
 
     /// Whether the steps of a quick job need only one short write: no new disk space and no new feature flag.
-    fn needs_only_a_write(&self, writer: &LogWriter, steps: &[Step<'_>], purpose: WritePurpose) -> bool {
-        let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
-        bytes <= QUICK_BYTES_MAX
-            && writer.has_space(bytes, purpose)
+    fn needs_only_a_write(&self, writer: &LogWriter, group: &Group<'_>) -> bool {
+        group.bytes <= QUICK_BYTES_MAX
+            && writer.has_space(group.bytes, group.purpose)
             && self.state.log.feature_flags.is_enabled(Feature::KeyRevisions)
-            && self.missing_features(steps).next().is_none()
+            && self.missing_features(group).next().is_none()
     }
 
     /// If the disk was full for a group, runs only those of its jobs that may use more of the reserve.
@@ -223,22 +225,20 @@ impl Committer {
         retried.into_iter().map(result).map(|done| done.unwrap_or_else(|| Err(full.clone()))).collect()
     }
 
-    /// Writes the steps and makes them visible. Returns the position of each commit.
+    /// Writes a group and makes it visible. `spare` lends its memory, and gets the position of each commit.
     fn write_group(
         &self,
         writer: &mut LogWriter,
-        steps: &[Step<'_>],
-        streams: &[StagedStream],
-        time: Timestamp,
-        needs_sync: bool,
-        purpose: WritePurpose,
-    ) -> Result<Vec<Written>, WriteFailure> {
-        let bytes: u64 = steps.iter().map(Step::bytes_max).sum();
-        let mut group = Encoded::default();
+        group: &Group<'_>,
+        spare: &mut Encoded<'static>,
+    ) -> Result<(), WriteFailure> {
+        let Group { steps, streams, time, needs_sync, purpose, bytes, entries, .. } = *group;
+        let mut encoded = std::mem::take(spare);
+        encoded.commits.clear();
         if bytes > 0 {
             let state = &*self.state;
-            writer.check_group_fits(bytes, steps.iter().map(|step| step.items().len() as u64).sum())?;
-            for feature in self.missing_features(steps) {
+            writer.check_group_fits(bytes, entries as u64)?;
+            for feature in self.missing_features(group) {
                 state.log.feature_flags.enable(
                     feature,
                     &*state.environment.disk,
@@ -246,18 +246,20 @@ impl Committer {
                     &state.log.catalog,
                 )?;
             }
-            let records_revisions = self.enable_key_revisions(steps)?;
+            self.enable_key_revisions(steps)?;
             let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
             let linking =
                 self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?;
             self.add_streams_to_catalog(writer, streams)?;
             let mut frames = writer.begin();
-            frames.reserve(steps.iter().map(|step| step.items().len()).sum(), bytes);
-            group = self.encode(writer, &mut frames, steps, time, linking.as_ref(), records_revisions);
+            frames.reserve(entries, bytes);
+            self.encode(&mut encoded, writer, &mut frames, steps, time, linking.as_ref());
             // A lookup of this group may have met a lost part of the index, and taken a key for absent.
             state.scratch.check().map_err(WriteFailure::Fatal)?;
             if planted::publishes_too_early() {
-                return planted::publish_then_write(self, writer, frames, steps, group, time, needs_sync);
+                planted::publish_then_write(self, writer, frames, steps, &encoded, time, needs_sync)?;
+                *spare = encoded.without_changes();
+                return Ok(());
             }
             writer.announce_group();
             writer.write(frames)?;
@@ -265,17 +267,20 @@ impl Committer {
         if needs_sync {
             writer.sync()?;
         }
-        self.make_visible(writer, steps, &group, time);
-        Ok(group.commits)
+        self.make_visible(writer, steps, &encoded, time);
+        *spare = encoded.without_changes();
+        Ok(())
     }
 
-    /// The feature flags that must be enabled in the identity before these steps are written.
-    fn missing_features(&self, steps: &[Step<'_>]) -> impl Iterator<Item = Feature> {
-        let is_missing = |(feature, uses): &(Feature, Uses)| {
-            !self.state.log.feature_flags.is_enabled(*feature)
-                && steps.iter().filter_map(Step::plan).any(uses)
-        };
-        FEATURES.into_iter().filter(is_missing).map(|(feature, _)| feature)
+    /// The feature flags that must be enabled in the identity before a group is written.
+    #[inline]
+    fn missing_features(&self, group: &Group<'_>) -> impl Iterator<Item = Feature> {
+        group
+            .features
+            .iter()
+            .flatten()
+            .copied()
+            .filter(|feature| !self.state.log.feature_flags.is_enabled(*feature))
     }
 
     /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
@@ -308,12 +313,12 @@ impl Committer {
     }
 
     /// Enables key revisions in the identity before the first one is written, which happens at the first
-    /// commit into a store of an older format. Returns whether they are enabled.
-    fn enable_key_revisions(&self, steps: &[Step<'_>]) -> Result<bool, WriteFailure> {
+    /// commit into a store of an older format.
+    fn enable_key_revisions(&self, steps: &[Step<'_>]) -> Result<(), WriteFailure> {
         let state = &*self.state;
         let is_commit = |step: &Step<'_>| step.plan().is_some_and(|plan| plan.sequence.is_some());
         if state.log.feature_flags.is_enabled(Feature::KeyRevisions) || !steps.iter().any(is_commit) {
-            return Ok(state.log.feature_flags.is_enabled(Feature::KeyRevisions));
+            return Ok(());
         }
         match state.log.feature_flags.enable(
             Feature::KeyRevisions,
@@ -321,11 +326,10 @@ impl Committer {
             &state.dir,
             &state.log.catalog,
         ) {
-            Ok(()) => Ok(true),
             // On a full disk, a delete must not fail because the feature flag needs space. The next commit
             // tries again.
-            Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(false),
-            Err(failure) => Err(failure),
+            Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => Ok(()),
+            enabled => enabled,
         }
     }
 

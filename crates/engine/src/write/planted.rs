@@ -3,7 +3,7 @@
 //! Invariant: without the feature `sim` no bug is planted, and the compiler removes this code.
 
 use super::committer::Committer;
-use super::encode::{Encoded, Written};
+use super::encode::Encoded;
 use super::evaluate::Plan;
 use super::item::Item;
 use super::step::Step;
@@ -27,12 +27,12 @@ pub(super) fn publish_then_write(
     writer: &mut LogWriter,
     frames: FrameWriter<'_>,
     steps: &[Step<'_>],
-    group: Encoded<'_>,
+    group: &Encoded<'_>,
     time: Timestamp,
     needs_sync: bool,
-) -> Result<Vec<Written>, WriteFailure> {
+) -> Result<(), WriteFailure> {
     if planted(Bug::IndexBeforeLog) {
-        committer.make_visible(writer, steps, &group, time);
+        committer.make_visible(writer, steps, group, time);
     } else {
         committer.state.published.publish(writer.state.last_sequence, writer.tail());
     }
@@ -43,9 +43,9 @@ pub(super) fn publish_then_write(
     if planted(Bug::IndexBeforeLog) {
         writer.active.segment.set_end(writer.active.tail);
     } else {
-        committer.make_visible(writer, steps, &group, time);
+        committer.make_visible(writer, steps, group, time);
     }
-    Ok(group.commits)
+    Ok(())
 }
 
 /// All items of a commit. [`Bug::SystemEntriesApart`] leaves its system entries to [`split_frame`].

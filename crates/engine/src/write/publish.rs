@@ -1,8 +1,8 @@
 //! The last step of a group: the leader adds the written entries to the indexes and publishes them.
 //!
 //! Invariant: the indexes and the batch log know a commit before its sequence is published.
-
-use std::sync::Arc;
+//!
+//! Retention, expiries and garbage follow the bytes of the log, so most short commits skip them.
 
 use super::committer::Committer;
 use super::encode::Encoded;
@@ -27,9 +27,9 @@ impl Committer {
         let state = &*self.state;
         // Other processes come first. No catalog may then depend on a commit that they cannot see.
         writer.publish();
-        let segment = Arc::clone(&writer.active.segment);
+        let segment = &writer.active.segment;
         segment.set_end(writer.active.tail);
-        let Encoded { commits: written, changes, bytes, streams } = group;
+        let Encoded { commits: written, changes, bytes, streams, .. } = group;
         streams.iter().for_each(|stream| segment.refer(*stream));
         let mut commits = 0;
         for written in written {
@@ -46,12 +46,10 @@ impl Committer {
             state.index.reap(writer.state.time);
         }
         if !changes.is_empty() {
-            // At most the time of the group, because its commits may become the first ones in the history.
-            let oldest_snapshot = state.oldest_snapshot_at(began);
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
                 self.note_ranges(step, segment.log_offset(written.offset));
             }
-            state.index.apply(changes, oldest_snapshot, &mut |version| dead.note(version));
+            state.index.apply(changes, &mut |version| dead.note(version));
         }
         for plan in steps.iter().filter_map(Step::plan) {
             if let Some(by) = plan.sequence {
@@ -64,7 +62,7 @@ impl Committer {
                 state.namespaces.register(name, keyspace);
             }
         }
-        writer.active.is_full |= !streams.is_empty() && writer.context.streams_fill(&segment);
+        writer.active.is_full |= !streams.is_empty() && writer.context.streams_fill(segment);
         // Also on a stopped clock: a visible commit took place no later than now.
         let now = began.max(writer.state.time);
         if now > began {
@@ -83,14 +81,16 @@ impl Committer {
                 is_pruned = true;
             }
         }
+        state.counters.group(commits, writer.syncs);
         if is_pruned || state.is_retention_due(tail_before, writer.tail()) {
             state.apply_retention(writer.tail());
+            state.note_expiries_at(now);
+            let oldest_snapshot = planted::oldest_snapshot_past_readers(state, steps)
+                .unwrap_or_else(|| state.oldest_snapshot_at(now));
+            state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
+        } else if state.wakeups.has_watches() {
+            state.note_expiries_at(now);
         }
-        state.counters.group(commits, writer.syncs);
-        state.note_expiries_at(now);
-        let oldest_snapshot = planted::oldest_snapshot_past_readers(state, steps)
-            .unwrap_or_else(|| state.oldest_snapshot_at(now));
-        state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
         self.count_dead_bytes(dead);
     }
 

@@ -55,6 +55,9 @@ pub(crate) trait Leader<J, R> {
         false
     }
 
+    /// Drops a job that [`Leader::try_lead`] has executed. The thread no longer leads.
+    fn discard(&self, _job: J) {}
+
     /// Called when the callers have their results and the next group may begin.
     fn group_finished(&self) {}
 
@@ -181,7 +184,7 @@ impl<J, R> Queue<J, R> {
         self.step_down(lock(&self.state), Vec::new());
         let Some(result) = result else { return Err(job) };
         leader.group_finished();
-        drop(catch_unwind(AssertUnwindSafe(|| drop(job))));
+        drop(catch_unwind(AssertUnwindSafe(|| leader.discard(job))));
         Ok(result)
     }
 

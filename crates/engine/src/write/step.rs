@@ -54,15 +54,30 @@ impl<'g> Step<'g> {
         }
     }
 
-    pub(super) fn result(self, tail: LogOffset) -> JobResult {
-        let plan = match self {
-            Self::Refused(error) => return Err(error),
-            Self::Commit(Plan { answer: Some(answer), .. }) => return *answer,
-            Self::Commit(plan) => plan,
-            Self::Sync => Plan { applied: true, ..Plan::default() },
-            Self::Prune { count, .. } => Plan { applied: true, deleted: count, ..Plan::default() },
+    /// The result for the caller. Call it once.
+    #[inline]
+    pub(super) fn take_result(&mut self, tail: LogOffset) -> JobResult {
+        let done = Outcome {
+            applied: true,
+            sequence: None,
+            tail,
+            deleted: 0,
+            counter: None,
+            renewed: 0,
+            previous: Vec::new(),
         };
-        let Plan { applied, sequence, deleted, counter, renewed, previous, .. } = plan;
-        Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
+        match self {
+            Self::Refused(error) => Err(error.clone()),
+            Self::Commit(plan) => plan.answer.take().map_or_else(
+                || {
+                    let Plan { applied, sequence, deleted, counter, renewed, .. } = *plan;
+                    let previous = std::mem::take(&mut plan.previous);
+                    Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
+                },
+                |answer| *answer,
+            ),
+            Self::Sync => Ok(done),
+            Self::Prune { count, .. } => Ok(Outcome { deleted: *count, ..done }),
+        }
     }
 }

@@ -5,7 +5,6 @@ use pentad_keyspace::{
     Batch, Bytes, Content, Durability, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, escape_key,
 };
 
-use crate::backend::COPIED_BYTES_MAX;
 use crate::errors::{keyspace_error, of_commit};
 
 /// The namespace `name` of the store. The empty name is the main keyspace.
@@ -18,13 +17,8 @@ pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
 }
 
 pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
-    let copied = batch.steps.iter().map(|step| match step {
-        Step::Put { key, value: Content::Bytes(value), .. } if value.len() <= COPIED_BYTES_MAX => {
-            key.len() + value.len()
-        }
-        _ => 0,
-    });
-    let mut made = engine::Batch::with_capacity(batch.steps.len(), copied.sum());
+    let key_bytes = |step: &Step| if let Step::Put { key, .. } = step { key.len() } else { 0 };
+    let mut made = engine::Batch::with_capacity(batch.steps.len(), batch.steps.iter().map(key_bytes).sum());
     add_steps(&mut made, store, batch.steps, batch.is_ensured)?;
     made.in_turn(batch.turn).as_request(batch.request);
     if batch.previous {

@@ -36,7 +36,7 @@ impl File for RealFile {
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         let count = self.file.write_at(buffer, offset)?;
-        self.writeback.after_write(&self.file, offset..offset + count as u64)?;
+        self.writeback.after_write(&self.file, offset..offset + count as u64);
         Ok(count)
     }
 

@@ -1,81 +1,140 @@
 //! Writes a file back while it is still being appended to, so that a later sync has little left to wait for.
-//! A helper thread also syncs it now and then, because a device may keep much in a cache of its own.
+//! A helper thread does that, and also syncs the file now and then, because a device may keep much in a cache of its own.
 //!
 //! Invariant: no guarantee of durability depends on this module, and it hides no error. The system reports a failed
-//! writeback only once, so a sync first waits for the helper and returns its error.
+//! writeback only once, so a sync first waits for the helper's call and returns its error.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use std::{fs, io};
 
-use crate::env::lock::Mutex;
+use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::memory::page_cache::start_writeback;
 
 /// The unit of writeback. It is a multiple of every page size, so no later append meets a page in flight.
 const STEP_BYTES: u64 = 2 << 20;
 /// The helper syncs when this much was written back since the last sync.
 const SYNC_BYTES: u64 = 4 * STEP_BYTES;
+/// The helper ends after this time without a step.
+const LINGER: Duration = Duration::from_millis(200);
 
 /// The writeback of one file.
 #[derive(Debug, Default)]
-pub(super) struct Writeback(Mutex<State>);
+pub(super) struct Writeback {
+    helper: Mutex<Option<Helper>>,
+    progress: Arc<Progress>,
+    /// Whether the owner has synced since the last step. Relaxed, because it only saves work.
+    is_synced: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Helper {
+    steps: Sender<Range<u64>>,
+    thread: JoinHandle<()>,
+}
+
+/// Its lock is held during each writeback and each sync.
+#[derive(Debug, Default)]
+struct Progress(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     unsynced_bytes: u64,
-    helper: Option<JoinHandle<io::Result<()>>>,
-    /// The error of a helper, until a sync returns it.
+    /// The error of the helper, until a sync returns it.
     failure: Option<io::Error>,
 }
 
 impl Writeback {
-    /// Starts the writeback of the steps that a write to `written` has completed.
+    /// Asks for the writeback of the steps that a write to `written` has completed.
     #[inline]
-    pub(super) fn after_write(&self, file: &Arc<fs::File>, written: Range<u64>) -> io::Result<()> {
+    pub(super) fn after_write(&self, file: &Arc<fs::File>, written: Range<u64>) {
+        let is_short = written.end - written.start < STEP_BYTES;
         let steps = completed(written);
         if steps.is_empty() {
-            return Ok(());
+            return;
         }
-        start_writeback(file, steps.clone())?;
-        let file = Arc::clone(file);
-        self.sync_ahead(steps.end - steps.start, move || file.sync_data());
-        Ok(())
-    }
-
-    fn sync_ahead(&self, bytes: u64, sync: impl FnOnce() -> io::Result<()> + Send + 'static) {
-        // If the lock is held, a sync is under way.
-        let Ok(mut state) = self.0.try_lock() else { return };
-        state.unsynced_bytes += bytes;
-        if state.unsynced_bytes >= SYNC_BYTES && state.helper.as_ref().is_none_or(JoinHandle::is_finished) {
-            state.join();
-            // Without a thread, the next sync does the work.
-            state.helper = std::thread::Builder::new().name("pentad-sync".to_owned()).spawn(sync).ok();
+        // A file that is synced after short writes needs no helper.
+        let was_synced = self.is_synced.swap(false, Ordering::Relaxed);
+        if !(was_synced && is_short) {
+            self.send(file, steps);
         }
     }
 
-    /// Calls `sync` while no helper runs, unless a helper has failed.
+    #[cold]
+    fn send(&self, file: &Arc<fs::File>, steps: Range<u64>) {
+        let mut helper = self.helper.lock().unwrap_or_else(PoisonError::into_inner);
+        if helper.as_ref().is_some_and(|helper| helper.steps.send(steps.clone()).is_ok()) {
+            return;
+        }
+        helper.take().into_iter().for_each(Helper::stop);
+        let (sender, receiver) = mpsc::channel();
+        let (file, progress) = (Arc::clone(file), Arc::clone(&self.progress));
+        let help = move || progress.help(&file, steps, &receiver);
+        // Without a thread, the next sync does the work.
+        let thread = std::thread::Builder::new().name("pentad-sync".to_owned()).spawn(help).ok();
+        *helper = thread.map(|thread| Helper { steps: sender, thread });
+    }
+
+    /// Calls `sync` while the helper makes no call, unless the helper has failed.
     pub(super) fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.join();
+        self.is_synced.store(true, Ordering::Relaxed);
+        let mut state = self.progress.state();
+        state.unsynced_bytes = 0;
         state.failure.take().map_or_else(sync, Err)
     }
 }
 
-impl State {
-    fn join(&mut self) {
-        self.unsynced_bytes = 0;
-        let Some(helper) = self.helper.take() else { return };
-        if let Err(error) = helper.join().unwrap_or_else(|_| Err(io::Error::other("a sync panicked"))) {
-            self.failure.get_or_insert(error);
+impl Progress {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn help(&self, file: &fs::File, first: Range<u64>, later: &Receiver<Range<u64>>) {
+        let mut next = Some(first);
+        while let Some(first) = next {
+            // Joins the steps that have come during the last call.
+            let steps =
+                later.try_iter().fold(first, |all, one| all.start.min(one.start)..all.end.max(one.end));
+            self.advance(steps.end - steps.start, || start_writeback(file, steps), || file.sync_data());
+            next = later.recv_timeout(LINGER).ok();
+        }
+    }
+
+    fn advance(
+        &self,
+        bytes: u64,
+        write_back: impl FnOnce() -> io::Result<()>,
+        sync: impl FnOnce() -> io::Result<()>,
+    ) {
+        let mut state = self.state();
+        state.unsynced_bytes += bytes;
+        let mut result = write_back();
+        if state.unsynced_bytes >= SYNC_BYTES {
+            state.unsynced_bytes = 0;
+            result = result.and_then(|()| sync());
+        }
+        if let Err(error) = result {
+            state.failure.get_or_insert(error);
         }
     }
 }
 
-impl Drop for State {
+impl Helper {
+    fn stop(self) {
+        drop(self.steps);
+        // The helper calls only the system, and records its errors.
+        drop(self.thread.join());
+    }
+}
+
+impl Drop for Writeback {
     fn drop(&mut self) {
         // The helper holds the file open. Nobody relies on bytes that were never synced.
-        self.join();
+        self.helper.lock().unwrap_or_else(PoisonError::into_inner).take().into_iter().for_each(Helper::stop);
     }
 }
 
@@ -86,31 +145,40 @@ fn completed(written: Range<u64>) -> Range<u64> {
 #[cfg(test)]
 mod tests {
     use std::io;
+    use std::sync::Arc;
 
     use super::{STEP_BYTES, SYNC_BYTES, Writeback, completed};
 
     #[test]
     fn f07_a_sync_returns_the_error_of_a_helper_even_if_later_helpers_succeed() {
-        for later in [0, 2] {
+        let lost = || Err(io::Error::other("lost pages"));
+        for (later, fails_in_sync) in [(0, true), (2, true), (2, false)] {
             let writeback = Writeback::default();
-            writeback.sync_ahead(SYNC_BYTES, || Err(io::Error::other("lost pages")));
-            for _ in 0..later {
-                while !writeback.0.lock().unwrap().helper.as_ref().unwrap().is_finished() {
-                    std::thread::yield_now();
-                }
-                writeback.sync_ahead(SYNC_BYTES, || Ok(()));
+            if fails_in_sync {
+                writeback.progress.advance(SYNC_BYTES, || Ok(()), lost);
+            } else {
+                writeback.progress.advance(STEP_BYTES, lost, || Ok(()));
             }
+            (0..later).for_each(|_| writeback.progress.advance(SYNC_BYTES, || Ok(()), || Ok(())));
             assert_eq!(writeback.sync(|| Ok(())).unwrap_err().to_string(), "lost pages");
         }
     }
 
     #[test]
     fn a_file_that_is_synced_often_gets_no_helper() {
+        let file = Arc::new(tempfile::tempfile().unwrap());
         let writeback = Writeback::default();
-        for _ in 0..10 {
-            writeback.sync_ahead(STEP_BYTES, || Err(io::Error::other("a helper ran")));
+        let complete_step =
+            |step: u64| writeback.after_write(&file, step * STEP_BYTES - 1..step * STEP_BYTES);
+        for step in 1..10 {
             writeback.sync(|| Ok(())).unwrap();
+            complete_step(step);
         }
+        assert!(writeback.helper.lock().unwrap().is_none());
+        complete_step(10);
+        assert!(writeback.helper.lock().unwrap().is_some());
+        drop(writeback);
+        assert_eq!(Arc::strong_count(&file), 1, "the helper has ended");
     }
 
     #[test]

@@ -123,7 +123,7 @@ enum Transition {
 
 impl Deltas {
     /// Records that the newest version of a key changed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn replace(
         &mut self,
         keyspace: Keyspace,
@@ -203,6 +203,9 @@ impl LiveKeys {
     /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
     pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: Deltas) {
         self.last_commit = self.last_commit.max(commit);
+        if deltas.plain.is_none() && deltas.expiring.is_empty() {
+            return;
+        }
         let next_deadline = self.next_deadline();
         for (keyspace, keys) in deltas.plain() {
             self.counts.apply(keyspace, Step::Plain(keys), next_deadline);

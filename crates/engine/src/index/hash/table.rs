@@ -167,7 +167,28 @@ impl SlotTable {
         }
     }
 
+    /// The fast path of [`Self::set`]: inserts a key if no entry matches its fingerprint and no split is due. Returns
+    /// whether it did.
+    #[inline(always)]
+    pub(crate) fn insert_if_unmatched(&self, hash: u64, address: Address) -> bool {
+        let len = self.len();
+        if len >= self.state().split_due_at() {
+            return false;
+        }
+        let mixed = self.secret.mix(hash);
+        let (number, page, fingerprint) = self.page_to_write(mixed);
+        let Search::IsNot { free: Some((position, distance)), .. } =
+            search(page, home(mixed), fingerprint, &mut |_| true)
+        else {
+            return false;
+        };
+        self.store((number, page), position, Slot::new(fingerprint, distance, address));
+        self.count(len + 1);
+        true
+    }
+
     /// Changes the address of an entry. Returns whether it was found. Does not read the log.
+    #[inline]
     pub(crate) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
         let mixed = self.secret.mix(hash);
         let (number, page, fingerprint) = self.page_to_write(mixed);
@@ -250,13 +271,13 @@ impl SlotTable {
     }
 
     /// Prefetches the home line of a hash, and the next line, into which a full line overflows.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn fetch(&self, hash: u64) {
         self.start_for_write(hash);
     }
 
     /// The same, and starts [`Self::first`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn start_for_write(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start_ahead(hash);
         if let Some(page) = started.in_memory {
@@ -356,7 +377,7 @@ impl SlotTable {
     }
 
     /// Only for the writer, which never sees a split in progress.
-    #[inline]
+    #[inline(always)]
     fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Fingerprint) {
         let place = self.state().place(mixed);
         let page = self.directory.page(place.page);

@@ -5,8 +5,7 @@
 //! - The list is newest first. A record is newer than all records of its key in later runs.
 //! - History runs come last. A reader skips those that its view does not need. A history run is dropped when
 //!   no view before its cutoff is left.
-//! - Readers never wait for a merge. A flush moves the buffer into the list under the lock of the buffer, so they
-//!   find each record once.
+//! - Readers never wait for a background merge. [`backlog`] says when they wait for a sort.
 //! - A run in the current list has all relocations in its entry pointers.
 //! - A merge loses no relocation. A relocation in one of its inputs is logged, and replayed in the output
 //!   before the output is published. If the log is full, relocations wait for the merge.
@@ -14,9 +13,10 @@
 //!   separately.
 //!
 //! **Locks**, in order: `merger` for a whole background merge; then `writer` for a flush, for a push with its
-//! small merges, for a relocation, and for the start and the end of a background merge; then `buffer`. A load takes
+//! small merges, for a relocation, and for the start and the end of a background merge; then `backlog`. A load takes
 //! `deferred` before `writer`.
 
+mod backlog;
 mod deferred;
 mod picker;
 
@@ -27,9 +27,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 
+use self::backlog::Backlog;
 pub(crate) use self::deferred::Runs;
 use super::merge::{Abort, MergeFilter, Merged, Scope, merge};
-use super::run::{Bounds, Keys, List, Record, Run, Source, Sources, WriteBuffer, build};
+use super::run::{Keys, List, Run, Source, WriteBuffer};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::address::Address;
 use crate::format::bytes::length_u64;
@@ -66,9 +67,8 @@ pub(crate) struct RunList {
     list: ArcSwap<List>,
     writer: Mutex<Writer>,
     merger: Mutex<()>,
-    /// Cursors share it, and an append copies it if one does.
-    buffer: Mutex<Arc<WriteBuffer>>,
-    /// The length of `buffer`, readable without its lock. A flush resets it after it has stored the list.
+    backlog: Mutex<Backlog>,
+    /// The length of `backlog`, readable without its lock. A flush lowers it after it has stored the list.
     buffered: AtomicUsize,
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
     // Relaxed: it only decides when the next merge begins.
@@ -85,6 +85,8 @@ struct Writer {
     damaged: List,
     /// The number of records in each deferred run.
     deferred_lengths: Vec<usize>,
+    /// The memory of the last flushed buffer, for the next one.
+    spare_buffer: Arc<WriteBuffer>,
 }
 
 /// A merge in the background.
@@ -116,7 +118,9 @@ impl RunList {
         self.end_deferral(|_, _| Vec::new());
         let _merger = self.merger();
         let mut writer = self.writer();
-        self.flush_with(&mut writer);
+        *self.backlog() = Backlog::default();
+        self.buffered.store(0, Ordering::Release);
+        writer.spare_buffer = Arc::default();
         writer.damaged.clear();
         self.list.store(Arc::default());
     }
@@ -126,56 +130,6 @@ impl RunList {
         self.load_deferred();
         self.flush();
         self.list.load_full()
-    }
-
-    /// Like [`Self::push`], but keeps a few records in the write buffer. A run for each small commit would
-    /// cost a third of the commit.
-    pub(crate) fn append<K: AsRef<[u8]>>(
-        &self,
-        records: &[Record<K>],
-        keys: &dyn Keys,
-        filter: &impl MergeFilter,
-    ) {
-        let mut buffer = self.buffer();
-        if !buffer.has_room_for(records) {
-            drop(buffer);
-            if !WriteBuffer::default().has_room_for(records) {
-                return self.push(records, keys, filter);
-            }
-            self.add_run(None, keys, filter);
-            buffer = self.buffer();
-        }
-        Arc::make_mut(&mut buffer).extend(records);
-        self.buffered.store(buffer.len(), Ordering::Release);
-    }
-
-    /// Moves the records of the write buffer into a new run.
-    pub(crate) fn flush(&self) {
-        if self.buffered.load(Ordering::Acquire) > 0 {
-            self.flush_with(&mut self.writer());
-        }
-    }
-
-    fn flush_with(&self, _locked: &mut Writer) {
-        let mut buffer = self.buffer();
-        if buffer.len() > 0 {
-            let list = prepended(Some(Arc::make_mut(&mut buffer).take_run()), &self.list.load());
-            self.list.store(Arc::new(list));
-            self.buffered.store(0, Ordering::Release);
-        }
-    }
-
-    /// Adds the records of one or more commits as a new run, and merges small runs. The records must be
-    /// sorted by key, with the versions of a key newest first. They must be newer than all earlier records.
-    pub(crate) fn push<K: AsRef<[u8]>>(
-        &self,
-        records: &[Record<K>],
-        keys: &dyn Keys,
-        filter: &impl MergeFilter,
-    ) {
-        if !records.is_empty() {
-            self.add_run(Some(build(records, keys.scratch())), keys, filter);
-        }
     }
 
     /// Flushes the buffer, adds a run if there is one, and merges the small runs that are due.
@@ -309,21 +263,6 @@ impl RunList {
         !self.writer().damaged.is_empty()
     }
 
-    /// A snapshot for a reader, and the buffered records between the bounds. It has the buffer only if there are any.
-    pub(super) fn sources(&self, bounds: Bounds<'_>) -> (Sources, Range<usize>) {
-        self.load_deferred();
-        if self.buffered.load(Ordering::Acquire) == 0 {
-            return (Sources { buffer: None, runs: self.list.load_full() }, 0..0);
-        }
-        let mut buffer = self.buffer();
-        if !buffer.is_sorted() {
-            Arc::make_mut(&mut buffer).sort();
-        }
-        let records = buffer.range(bounds);
-        let shared = (!records.is_empty()).then(|| Arc::clone(&buffer));
-        (Sources { buffer: shared, runs: self.list.load_full() }, records)
-    }
-
     /// Whether all these runs are still in the list.
     pub(super) fn are_current(&self, runs: &List) -> bool {
         let list = self.list.load();
@@ -357,10 +296,6 @@ impl RunList {
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
         self.writer.lock().expect(POISONED)
-    }
-
-    fn buffer(&self) -> MutexGuard<'_, Arc<WriteBuffer>> {
-        self.buffer.lock().expect(POISONED)
     }
 
     fn merger(&self) -> MutexGuard<'_, ()> {

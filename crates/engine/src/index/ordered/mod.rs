@@ -22,10 +22,10 @@
 //!
 //! # Writes and merges
 //!
-//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. A large
-//! commit group adds a run. Small groups fill a write buffer, which becomes a run when it is full.
-//! Adjacent runs of similar size are merged, four at a time. The writer merges the small runs, and a background
-//! thread merges the others. That thread merges more if scans are slowed by many runs, and down to one run in an
+//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. Commits append
+//! their records to a write buffer, unsorted. A background task sorts a long buffer into a run, unless a reader needs it
+//! first. Adjacent runs of similar size are merged, four at a time. Small runs are merged at once, and the others by a
+//! background thread. That thread merges more if scans are slowed by many runs, and down to one run in an
 //! idle store.
 //!
 //! The versions of a key are ordered newest first, within a run and across the list. So records need no
@@ -70,6 +70,6 @@ pub(crate) use cursor::{Cursor, Filled, Row};
 pub(crate) use list::Runs;
 pub(crate) use merge::Direction;
 pub(crate) use ordered_index::{DeadShare, OrderedIndex};
-pub(crate) use run::{Bounds, Keys, List, Record, Run, RunBuilder, SpaceKeys, key_word, shared};
+pub(crate) use run::{Bounds, Keys, List, Run, RunBuilder, SpaceKeys, key_word, shared, sort_positions};
 pub(crate) use visibility_filter::VisibilityFilter;
 pub(crate) use walk::{Step, Visited, Visitor};

@@ -121,16 +121,22 @@ impl OrderedIndex {
         self.runs.current().records
     }
 
-    /// Adds the versions of one or more commits. They must be sorted by key, and the versions of a key newest
-    /// first.
-    pub(crate) fn push<E: Entries>(
+    /// See [`RunList::append`].
+    #[inline]
+    pub(crate) fn append<'k, E: Entries>(
         &self,
-        records: &[Record<&[u8]>],
+        records: impl Iterator<Item = Record<&'k [u8]>> + Clone,
         keys: &SpaceKeys<'_, E>,
         merge_filter: &VisibilityFilter<'_, E>,
-    ) {
-        self.runs.append(records, keys, merge_filter);
-        self.gaps.cut(records.iter().map(|(key, ..)| *key));
+    ) -> bool {
+        let is_flush_due = self.runs.append(records.clone(), keys, merge_filter);
+        self.gaps.cut(records.map(|(key, ..)| key));
+        is_flush_due
+    }
+
+    /// See [`RunList::flush_if_due`].
+    pub(crate) fn flush_if_due(&self, keys: &dyn Keys, filter: &impl MergeFilter) -> bool {
+        self.runs.flush_if_due(keys, filter)
     }
 
     /// See [`RunList::relocate`]. A merge may have removed a record already. Then there is nothing to update.
@@ -158,7 +164,7 @@ impl OrderedIndex {
         let is_quiet = is_merge_requested || idle >= IDLE_MIN;
         if is_quiet {
             // Scans then need no lock.
-            self.runs.flush();
+            self.runs.flush_and_trim();
         }
         let is_long = |records: usize| is_quiet && idle.as_nanos() >= IDLE_NS * records as u128;
         let is_due =
@@ -290,6 +296,7 @@ impl OrderedIndex {
 
     /// An estimate of the bytes held.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        u64::try_from(self.runs.size().bytes).expect("lengths are at most 64 bits")
+        u64::try_from(self.runs.size().bytes + self.runs.buffered_bytes())
+            .expect("lengths are at most 64 bits")
     }
 }

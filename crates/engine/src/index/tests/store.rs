@@ -96,22 +96,11 @@ impl Store {
         }
         let writes = || commits.iter().flat_map(|writes| writes.iter());
         let named = writes().map(|&(space, key, _)| IndexKey { space, key, hash: hash_of(space, key) });
-        let before = self.index.resolve(&Vec::from_iter(named));
-        let changes: Vec<Change<'_>> = writes()
-            .zip(versions.iter().zip(&before))
-            .map(|(&(space, key, _), (&version, before))| {
-                let rank = self.index.rank(&version);
-                Change {
-                    space,
-                    key,
-                    hash: hash_of(space, key),
-                    version,
-                    rank,
-                    before: before.map(|before| before.version),
-                }
-            })
-            .collect();
-        let dropped = names(|dropped| self.index.apply(&changes, oldest_snapshot, dropped));
+        let change = |(name, version): (_, &Version)| Change::new(name, *version, self.index.rank(version));
+        let mut changes = Vec::from_iter(named.zip(&versions).map(change));
+        self.index.resolve(&mut changes);
+        self.index.raise_oldest_snapshot(oldest_snapshot);
+        let dropped = names(|dropped| self.index.apply(&changes, dropped));
         (versions, dropped)
     }
 

@@ -46,24 +46,12 @@ impl World {
             (hash_of(Space::Keys, &key), key, version)
         };
         let written: Vec<_> = changes.iter().map(append).collect();
-        let names = written.iter().map(|(hash, key, _)| IndexKey { space: Space::Keys, key, hash: *hash });
-        let before = self.index.resolve(&Vec::from_iter(names));
-        let changes: Vec<_> = written
-            .iter()
-            .zip(&before)
-            .map(|((hash, key, version), before)| {
-                let rank = self.index.rank(version);
-                Change {
-                    space: Space::Keys,
-                    key,
-                    hash: *hash,
-                    version: *version,
-                    rank,
-                    before: before.map(|before| before.version),
-                }
-            })
-            .collect();
-        self.index.apply(&changes, self.views.oldest_snapshot(), &mut |version| self.drop_one(version));
+        let mut changes = Vec::from_iter(written.iter().map(|(hash, key, version)| {
+            Change::new(IndexKey { space: Space::Keys, key, hash: *hash }, *version, self.index.rank(version))
+        }));
+        self.index.resolve(&mut changes);
+        self.index.raise_oldest_snapshot(self.views.oldest_snapshot());
+        self.index.apply(&changes, &mut |version| self.drop_one(version));
         self.views.publish(sequence, self.log.tail());
     }
 

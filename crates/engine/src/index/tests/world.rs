@@ -82,26 +82,15 @@ impl World {
             let (space, hash) = name(of);
             index::IndexKey { space, key: &of.1, hash }
         });
-        let before = self.index.resolve(&Vec::from_iter(names));
-        let commit: Vec<Change<'_>> = changes
-            .iter()
-            .zip(&before)
-            .map(|((of, version), before)| {
-                let (space, hash) = name(of);
-                Change {
-                    space,
-                    key: &of.1,
-                    hash,
-                    version: *version,
-                    rank: self.index.rank(version),
-                    before: before.map(|before| before.version),
-                }
-            })
+        let mut commit: Vec<Change<'_>> = names
+            .zip(changes.iter())
+            .map(|(name, (_, version))| Change::new(name, *version, self.index.rank(version)))
             .collect();
-        let (oldest_snapshot, dropped) = (self.oldest_snapshot(), &mut self.dropped);
-        self.index.apply(&commit, oldest_snapshot, &mut |version| {
-            assert!(dropped.insert(version.bytes), "twice: {version:?}")
-        });
+        self.index.resolve(&mut commit);
+        self.index.raise_oldest_snapshot(self.oldest_snapshot());
+        let dropped = &mut self.dropped;
+        self.index
+            .apply(&commit, &mut |version| assert!(dropped.insert(version.bytes), "twice: {version:?}"));
         for ((name, version), ordinal) in changes.iter().zip(0..) {
             self.model.set(name, (sequence, ordinal), *version);
         }

@@ -18,6 +18,9 @@ pub(in crate::log) const SPACING: u64 = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct FrameStarts {
     known: RwLock<Starts>,
+    /// No frame before this offset is remembered any more, so most commits need no lock.
+    // Relaxed: one thread at a time notes frames.
+    next_due: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -40,8 +43,19 @@ pub(in crate::log) struct Nearest {
 
 impl Starts {
     /// The index of the last start at or before `offset`.
+    #[inline]
     fn at(&self, offset: u64) -> Option<usize> {
-        self.starts.partition_point(|start| bytes(*start) <= offset).checked_sub(1)
+        let last = self.starts.len().checked_sub(1)?;
+        let units = offset / UNIT;
+        // Frames often have similar lengths, so an interpolation finds the start or the one before.
+        let guess = (units * last as u64).checked_div(self.starts[last].into()).unwrap_or(0);
+        let guess = usize::try_from(guess).map_or(last, |guess| guess.min(last));
+        let near = guess.saturating_sub(1)..(guess + 2).min(last + 1);
+        let is_near = bytes(self.starts[near.start]) <= offset
+            && self.starts.get(near.end).is_none_or(|next| bytes(*next) > offset);
+        let within = if is_near { near } else { 0..last + 1 };
+        let before = self.starts[within.clone()].partition_point(|start| bytes(*start) <= offset);
+        (within.start + before).checked_sub(1)
     }
 }
 
@@ -64,9 +78,10 @@ impl FrameStarts {
     /// These starts, ascending, in units of [`UNIT`] bytes.
     pub(crate) fn of(starts: Vec<u32>) -> Self {
         let revisions = starts.iter().map(|_| AtomicU64::new(0)).collect();
-        Self { known: RwLock::new(Starts { starts, revisions }) }
+        Self { known: RwLock::new(Starts { starts, revisions }), next_due: AtomicU64::new(0) }
     }
 
+    #[inline]
     fn read<R>(&self, read: impl FnOnce(&Starts) -> R) -> R {
         read(&self.known.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -77,13 +92,18 @@ impl FrameStarts {
     }
 
     /// Notes that a frame starts at `offset`. Must be called in order.
+    #[inline]
     pub(crate) fn note(&self, offset: u64) {
+        if offset < self.next_due.load(Ordering::Relaxed) {
+            return;
+        }
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let due = known.starts.last().map_or(0, |last| bytes(*last) + SPACING);
         // A start that does not fit into 32 bits is reached from the last one that does.
         if offset >= due
             && let Ok(start) = u32::try_from(offset / UNIT)
         {
+            self.next_due.store(offset + SPACING, Ordering::Relaxed);
             known.starts.push(start);
             known.revisions.push(AtomicU64::new(0));
         }

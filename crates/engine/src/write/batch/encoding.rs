@@ -178,8 +178,8 @@ fn take_operation(input: &mut impl Read, batch: &mut Batch, values: &mut Values<
 fn put_value<'o, W: Write>(output: &'o mut W, contents: &Contents, value: &Content) -> io::Result<&'o mut W> {
     let bytes: &[u8] = match value {
         Content::Copied(span) => contents.bytes(*span),
+        Content::Bytes(bytes) => bytes,
         Content::Held(held) => match &**held {
-            Held::Bytes(bytes) => bytes,
             Held::Value(value) => value,
             Held::Shared(value) => &value.bytes,
             Held::Stream(stream) => {

@@ -1,9 +1,10 @@
-//! The contents of a batch. Keys and short values are copied into one buffer, so an operation needs no
+//! The contents of a batch. Keys and short borrowed values are copied into one buffer, so an operation needs no
 //! allocation of its own, and the leader reads them sequentially.
 //!
 //! Invariant: a [`Span`] is only valid for the [`Contents`] that created it.
 
 use std::fmt;
+use std::mem::take;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -20,13 +21,15 @@ use crate::record_log::share::SharedValue;
 use crate::value::Value;
 use crate::write::stream::StagedStream;
 
-/// Owned values up to this length are copied too, which is cheaper than counting references.
-const COPIED_OWNED_MAX: usize = 512;
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
 const COPIED_BORROWED_MAX: usize = 32 << 10;
 
 /// Spare capacity after the first key, so that a short value needs no second allocation.
 const SPARE_BYTES: usize = 256;
+
+/// A spare batch keeps this much memory.
+const KEPT_BYTES_MAX: usize = 8 << 10;
+const KEPT_OPERATIONS_MAX: usize = 64;
 
 /// How many rows ahead a value is prefetched, and how many cache lines of it. The cache miss then overlaps
 /// with the copying of the rows before it.
@@ -44,13 +47,13 @@ pub(crate) struct Span {
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
     Copied(Span),
+    Bytes(Bytes),
     Held(Box<Held>),
 }
 
-/// A value outside the buffer.
+/// A value that the store or a record log holds.
 #[derive(Clone, Debug)]
 pub(crate) enum Held {
-    Bytes(Bytes),
     Value(Value),
     Stream(StagedStream),
     Shared(SharedValue),
@@ -178,7 +181,7 @@ pub(crate) struct Summary {
     pub(crate) longest_value: u64,
     /// How many operations only switch the keyspace.
     pub(crate) keyspace_switches: usize,
-    /// How many operations put a copied value without an expiry.
+    /// How many operations put a value in memory without an expiry.
     plain_puts: usize,
     /// How many operations are deletes.
     pub(crate) deletes: usize,
@@ -203,6 +206,17 @@ impl Contents {
             operations: Vec::with_capacity(operations),
             ..Self::default()
         }
+    }
+
+    /// Empty contents with the memory of these, unless that is large.
+    #[inline]
+    pub(super) fn take_memory(&mut self) -> Self {
+        if self.buffer.capacity() > KEPT_BYTES_MAX || self.operations.capacity() > KEPT_OPERATIONS_MAX {
+            return Self::default();
+        }
+        self.buffer.clear();
+        self.operations.clear();
+        Self { buffer: take(&mut self.buffer), operations: take(&mut self.operations), ..Self::default() }
     }
 
     pub(super) fn reserve(&mut self, operations: usize, bytes: usize) {
@@ -231,9 +245,6 @@ impl Contents {
             (PayloadSource::Borrowed(bytes), Expiry::Never) if bytes.len() <= COPIED_BORROWED_MAX => {
                 self.put_plain(key, bytes);
             }
-            (PayloadSource::Bytes(bytes), Expiry::Never) if bytes.len() <= COPIED_OWNED_MAX => {
-                self.put_plain(key, bytes);
-            }
             _ => {
                 let key = self.copy(key);
                 self.put_any(key, value, expiry);
@@ -241,6 +252,7 @@ impl Contents {
         }
     }
 
+    #[inline]
     fn put_plain(&mut self, key: &[u8], value: &[u8]) {
         let start = self.make_room(key.len() + value.len());
         self.buffer.extend_from_slice(key);
@@ -260,9 +272,11 @@ impl Contents {
         self.operations.extend(std::iter::once_with(put));
     }
 
+    #[inline]
     pub(super) fn put_any(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         self.count_key(key.length);
         let value = self.value(value);
+        self.summary.plain_puts += usize::from(expiry == Expiry::Never && !matches!(value, Content::Held(_)));
         self.operations.push(Operation::Put { key, value, expiry });
     }
 
@@ -272,6 +286,7 @@ impl Contents {
             Operation::Put { key, value: Content::Copied(value), .. } => {
                 (self.bytes(*key), self.bytes(*value))
             }
+            Operation::Put { key, value: Content::Bytes(value), .. } => (self.bytes(*key), &value[..]),
             _ => unreachable!("the summary counts the plain puts"),
         });
         (self.summary.plain_puts == self.operations.len()).then_some(rows)
@@ -435,18 +450,14 @@ impl Contents {
         self.summary.longest_key = self.summary.longest_key.max(length);
     }
 
+    #[inline]
     fn value(&mut self, value: Payload<'_>) -> Content {
         let (length, content) = match value.0 {
             PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
                 (bytes.len(), Content::Copied(self.copy(bytes)))
             }
-            PayloadSource::Borrowed(bytes) => {
-                (bytes.len(), Content::Held(Box::new(Held::Bytes(Bytes::copy_from_slice(bytes)))))
-            }
-            PayloadSource::Bytes(bytes) if bytes.len() <= COPIED_OWNED_MAX => {
-                (bytes.len(), Content::Copied(self.copy(&bytes)))
-            }
-            PayloadSource::Bytes(bytes) => (bytes.len(), Content::Held(Box::new(Held::Bytes(bytes)))),
+            PayloadSource::Borrowed(bytes) => (bytes.len(), Content::Bytes(Bytes::copy_from_slice(bytes))),
+            PayloadSource::Bytes(bytes) => (bytes.len(), Content::Bytes(bytes)),
             PayloadSource::Value(value) => (value.len(), Content::Held(Box::new(Held::Value(value)))),
             PayloadSource::Shared(value) => {
                 self.summary.has_shared = true;

@@ -122,7 +122,7 @@ impl From<String> for Payload<'_> {
 }
 
 impl From<Bytes> for Payload<'_> {
-    /// Short values are copied into the batch. Longer ones are shared until the commit has finished.
+    /// The batch shares the bytes until the commit has finished.
     fn from(bytes: Bytes) -> Self {
         Self(PayloadSource::Bytes(bytes))
     }

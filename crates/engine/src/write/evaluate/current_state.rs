@@ -86,7 +86,7 @@ impl<'g> Evaluation<'g> {
 
     /// The live entry of a subject. `hash` is the hash that the index uses.
     pub(super) fn find(&self, subject: Subject<'_>, hash: u64) -> Option<LiveEntry<'g>> {
-        if let Some(pending) = self.overlay.get(subject) {
+        if let Some(pending) = self.overlay.as_ref().and_then(|overlay| overlay.get(subject)) {
             return match pending {
                 Pending::Deleted => None,
                 Pending::Live { deadline: Some(deadline), .. } if *deadline <= self.view.time => None,

@@ -12,6 +12,7 @@ use crate::write::batch::{Batch, StoreKeyspace};
 impl<'g> Evaluation<'g> {
     /// Switches to the keyspace `place`, or to that of the committing handle if `place` is `None`. `dropped`
     /// has the namespaces that the batch has dropped.
+    #[inline]
     pub(super) fn enter(
         &mut self,
         batch: &Batch,
@@ -38,7 +39,15 @@ impl<'g> Evaluation<'g> {
     }
 
     pub(super) fn added_to(&self, keyspace: Keyspace) -> i64 {
-        self.added.get(&keyspace).copied().unwrap_or(0)
+        self.added.iter().find(|(counted, _)| *counted == keyspace).map_or(0, |(_, keys)| *keys)
+    }
+
+    pub(super) fn count_added(&mut self, keyspace: Keyspace, keys: i64) {
+        match self.added.iter_mut().find(|(counted, _)| *counted == keyspace) {
+            Some((_, added)) => *added += keys,
+            None if self.counts_keys => self.added.push((keyspace, keys)),
+            None => {}
+        }
     }
 
     /// Drops the namespace with this name, if it exists.

@@ -92,7 +92,7 @@ impl<'g> Evaluation<'g> {
         plan.deleted += list.count();
         plan.range_keys += list.count();
         if self.counts_keys {
-            *self.added.entry(keyspace).or_default() -= list.count().cast_signed();
+            self.count_added(keyspace, -list.count().cast_signed());
         }
         self.ranges.push(span.clone());
         let key = RangeKey { id: RangeId::default(), span };
@@ -137,7 +137,11 @@ impl<'g> Evaluation<'g> {
 
     /// The keys of a range that the group has written, ascending.
     fn own_between(&mut self, span: &KeySpan) -> Vec<Bytes> {
-        self.overlay.keys_between(span).map(Bytes::copy_from_slice).collect()
+        self.overlay
+            .iter_mut()
+            .flat_map(|overlay| overlay.keys_between(span))
+            .map(Bytes::copy_from_slice)
+            .collect()
     }
 
     /// Whether a range has as many live keys as the condition says, and none that was written later.
@@ -207,14 +211,14 @@ impl<'g> Evaluation<'g> {
         let (keyspace, space) = (self.keyspace, self.keyspace.keys());
         let is_same = |key: &[u8]| {
             let full = keyspace.full(key);
-            self.overlay.get(space.subject(&full)).is_none()
+            self.overlay.as_ref().is_none_or(|overlay| overlay.get(space.subject(&full)).is_none())
                 && index.is_unchanged(space, &full, keyspace.hash(key), view)
         };
         reads.keys.iter().all(is_same)
             && (planted(Bug::PhantomMissed)
                 || reads.ranges.iter().all(|bounds| {
                     let span = KeySpan::new(space, keyspace.bounds(bounds.clone()));
-                    self.overlay.keys_between(&span).next().is_none()
+                    self.overlay.as_mut().is_none_or(|overlay| overlay.keys_between(&span).next().is_none())
                         && index.is_unchanged_between(space, span.bounds(), view)
                 }))
     }

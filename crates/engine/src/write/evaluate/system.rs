@@ -16,7 +16,13 @@ use crate::write::receipt::Receipt;
 
 impl<'g> Evaluation<'g> {
     /// Adds the system entries of a batch to its plan.
+    #[inline]
     pub(super) fn plan_system(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+        let has_none = batch.contents.system.is_empty() && plan.dropped.is_empty() && plan.ranges.is_empty();
+        if has_none && batch.receipt.is_none() { Ok(()) } else { self.add_system_entries(batch, plan) }
+    }
+
+    fn add_system_entries(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         for (keyspace, name_entry) in plan.dropped.clone() {
             let (key, value) = dropped_entry(keyspace, plan.sequence.unwrap_or_default());
             let value = ItemValue::Owned(PayloadBytes::Owned(value.into()));

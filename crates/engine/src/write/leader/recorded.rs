@@ -2,6 +2,7 @@
 //!
 //! Invariant: a crash keeps a prefix of the group, and each batch of that prefix has its record, even a refused one.
 
+use super::group::Group;
 use crate::error::Result;
 use crate::log::feature_flags::Feature;
 use crate::log::writer::{WriteFailure, WritePurpose};
@@ -27,7 +28,10 @@ impl Committer {
             log.feature_flags.enable(Feature::Bundles, disk, &state.dir, &log.catalog)?;
             let time = state.time.now();
             let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches.iter());
-            let (mut steps, mut entries) = (Vec::with_capacity(batches.len()), Vec::new());
+            let mut buffers = self.buffers();
+            std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+            let mut steps: Vec<Step<'_>> = std::mem::take(&mut buffers.steps);
+            let mut entries = Vec::new();
             for batch in batches {
                 let planned = check_limits(batch, &state.options).and_then(|()| evaluation.plan(batch));
                 let result = planned.as_ref().map(|plan| evaluation.outcome_of(plan)).map_err(Clone::clone);
@@ -36,7 +40,11 @@ impl Committer {
                 evaluation.add_records(batch, &mut plan, entries.drain(..));
                 steps.push(Step::Commit(plan));
             }
-            self.write_group(writer, &steps, &evaluation.into_streams(), time, false, purpose)
+            std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+            let group = Group::new(&steps, evaluation.streams(), time, false, purpose);
+            self.write_group(writer, &group, &mut buffers.encoded)?;
+            buffers.keep(steps);
+            Ok(())
         })?;
         state.wakeups.notify();
         Ok(())

@@ -79,7 +79,6 @@ fn f19_of_two_transactions_in_one_group_that_read_what_the_other_writes_one_comm
 /// them: closing the store would wait for that same leader.
 #[test]
 fn a_value_that_holds_the_last_handle_of_the_store_closes_it_when_it_is_let_go() {
-    /// Shorter values are copied into the batch, and the original is dropped at once.
     static LONG: [u8; 10_000] = [7; 10_000];
     struct Owner(#[expect(dead_code, reason = "held for its drop")] crate::Store);
     impl AsRef<[u8]> for Owner {

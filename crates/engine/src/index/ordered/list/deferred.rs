@@ -63,12 +63,12 @@ impl RunList {
     pub(crate) fn current(&self) -> CurrentSize {
         // The locks keep a record from counting twice.
         let writer = self.has_deferred.load(Ordering::Acquire).then(|| self.writer());
-        let buffer = self.buffer();
+        let backlog = self.backlog();
         let list = self.list.load();
         let deferred = writer.as_ref().map_or(&[][..], |writer| &writer.deferred_lengths);
         let runs = || {
             let loaded = list.iter().filter(|run| !run.is_history()).map(|run| run.len());
-            loaded.chain(deferred.iter().copied()).chain([buffer.len()]).filter(|length| *length > 0)
+            loaded.chain(deferred.iter().copied()).chain([backlog.len()]).filter(|length| *length > 0)
         };
         CurrentSize { records: runs().sum(), runs: runs().count(), largest: runs().max().unwrap_or(0) }
     }

@@ -1,21 +1,50 @@
-//! The write buffer: the records of small commit groups, with their whole keys.
+//! The write buffer: the records of recent commits, with their whole keys.
 //!
-//! The writer only appends. The next reader, or the flush, sorts the new records in.
+//! The writer only appends. Readers sort a short buffer in place, and a flush sorts any buffer into a run.
 //!
 //! Invariant: a record is newer than all records that were appended before it, and than all records in the runs.
 
 use std::ops::Range;
 
-use super::builder::{Record, build};
+use super::builder::{Record, build_unsorted};
 use super::pointer::EntryPointer;
 use super::seek::{Bounds, Target};
 use super::sorted_run::Run;
 use crate::env::Scratch;
 use crate::planted::{NewerBug, planted};
 
-/// The limits of the buffer. They bound a reader's sort, and the writer's copy of a buffer that a reader holds.
-const RECORDS_MAX: usize = 256;
-const KEY_BYTES_MAX: usize = 32 << 10;
+/// A number of records, and the bytes of their keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BufferSize {
+    pub(crate) records: usize,
+    key_bytes: usize,
+}
+
+impl BufferSize {
+    /// Bounds a reader's sort in place, and the writer's copy of a buffer that a reader holds.
+    pub(crate) const SHORT: Self = Self { records: 256, key_bytes: 32 << 10 };
+    /// Above this size, the background task sorts the buffer. Tests reach smaller limits.
+    pub(crate) const DUE: Self =
+        Self { records: if cfg!(test) { 512 } else { 16 << 10 }, key_bytes: 1 << 20 };
+    /// Bounds the sort for which a reader may wait.
+    pub(crate) const MAX: Self = Self { records: 4 * Self::DUE.records, key_bytes: 4 * Self::DUE.key_bytes };
+
+    pub(crate) fn of<'k>(records: impl Iterator<Item = Record<&'k [u8]>>) -> Self {
+        records.fold(Self::default(), |size, (key, ..)| size.plus(Self { records: 1, key_bytes: key.len() }))
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self { records: self.records + other.records, key_bytes: self.key_bytes + other.key_bytes }
+    }
+
+    pub(crate) fn is_within(self, limit: Self) -> bool {
+        self.records <= limit.records && self.key_bytes <= limit.key_bytes
+    }
+
+    pub(crate) fn memory_bytes(self) -> usize {
+        self.records * size_of::<Record<Range<usize>>>() + self.key_bytes
+    }
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteBuffer {
@@ -31,17 +60,17 @@ impl WriteBuffer {
         self.records.len()
     }
 
-    pub(crate) fn has_room_for<K: AsRef<[u8]>>(&self, records: &[Record<K>]) -> bool {
-        let key_bytes = || records.iter().map(|(key, ..)| key.as_ref().len()).sum::<usize>();
-        self.len() + records.len() <= RECORDS_MAX && self.keys.len() + key_bytes() <= KEY_BYTES_MAX
+    pub(crate) fn size(&self) -> BufferSize {
+        BufferSize { records: self.len(), key_bytes: self.keys.len() }
     }
 
-    /// Adds records. The versions of a key must come newest first.
-    pub(crate) fn extend<K: AsRef<[u8]>>(&mut self, records: &[Record<K>]) {
-        for (key, address, kind) in records.iter().rev() {
+    /// Adds records, oldest first.
+    #[inline]
+    pub(crate) fn extend<'k>(&mut self, records: impl Iterator<Item = Record<&'k [u8]>>) {
+        for (key, address, kind) in records {
             let start = self.keys.len();
-            self.keys.extend_from_slice(key.as_ref());
-            self.records.push((start..self.keys.len(), *address, *kind));
+            self.keys.extend_from_slice(key);
+            self.records.push((start..self.keys.len(), address, kind));
         }
     }
 
@@ -49,6 +78,7 @@ impl WriteBuffer {
         self.order.len() == self.len()
     }
 
+    /// Sorts the new records of a short buffer in.
     pub(crate) fn sort(&mut self) {
         for number in self.order.len()..self.len() {
             let number = u16::try_from(number).expect("the buffer is short");
@@ -80,7 +110,12 @@ impl WriteBuffer {
 
     #[inline]
     pub(super) fn record(&self, position: usize) -> Record<&[u8]> {
-        let (key, address, kind) = &self.records[usize::from(self.order[position])];
+        self.appended(usize::from(self.order[position]))
+    }
+
+    #[inline]
+    fn appended(&self, number: usize) -> Record<&[u8]> {
+        let (key, address, kind) = &self.records[number];
         (&self.keys[key.clone()], *address, *kind)
     }
 
@@ -89,14 +124,14 @@ impl WriteBuffer {
         EntryPointer::new(address, kind, position > 0 && self.record(position - 1).0 == key)
     }
 
-    /// Empties the buffer into a run.
-    pub(crate) fn take_run(&mut self) -> Run {
-        self.sort();
-        let records = Vec::from_iter((0..self.len()).map(|position| self.record(position)));
-        let run = build(&records, Scratch::unbounded());
+    pub(crate) fn to_run(&self, scratch: &Scratch) -> Run {
+        build_unsorted(self.len(), |number| self.appended(number), scratch)
+    }
+
+    /// Keeps the memory.
+    pub(crate) fn clear(&mut self) {
         self.keys.clear();
         self.records.clear();
         self.order.clear();
-        run
     }
 }

@@ -1,29 +1,41 @@
 //! Builds a run.
 //!
-//! Invariant: the caller passes the records sorted by key, and the versions of a key newest first.
+//! Invariant: a [`RunBuilder`] gets the records sorted by key, and the versions of a key newest first.
 
 use super::front_coding::{BLOCK, CodedKeys, encode, shared, stored};
 use super::pointer::EntryPointer;
+use super::sort::sort_positions;
 use super::sorted_run::Run;
-use crate::env::{Scratch, SpillVec};
+use crate::env::{Scratch, SpillVec, prefetch_bytes};
 use crate::format::address::Address;
 use crate::format::bytes::length_u64;
 use crate::index::version::VersionKind;
 use crate::planted::{NewerBug, planted};
 
+/// This many scattered records are read together, so that their cache misses overlap.
+const GATHERED: usize = 32;
+
 /// A key, with the address and the kind of one version.
 pub(crate) type Record<K> = (K, Address, VersionKind);
 
-/// Builds a run of these records.
-pub(crate) fn build<K: AsRef<[u8]>>(records: &[Record<K>], scratch: &Scratch) -> Run {
-    let key_bytes = records.iter().map(|(key, ..)| stored(key.as_ref()).len() + 2).sum();
-    let mut run = RunBuilder::new(records.len(), key_bytes, scratch);
+/// Builds a run of `count` records in any order. Of the versions of a key, the one with the last position is the newest.
+pub(crate) fn build_unsorted<'k>(
+    count: usize,
+    record_at: impl Fn(usize) -> Record<&'k [u8]>,
+    scratch: &Scratch,
+) -> Run {
+    let key_bytes = (0..count).map(|at| stored(record_at(at).0).len() + 2).sum();
+    let mut run = RunBuilder::new(count, key_bytes, scratch);
     let mut previous = None;
-    for (key, address, kind) in records {
-        let key = key.as_ref();
-        let shared = previous.map_or(0, |previous| shared(previous, key));
-        run.append((key, *address, *kind), shared, previous.is_some() && shared == key.len());
-        previous = Some(key);
+    let mut records = Vec::with_capacity(count.min(GATHERED));
+    for positions in sort_positions(0..count, |at| record_at(at).0).chunks(GATHERED) {
+        records.extend(positions.iter().map(|(_, at)| record_at(*at)));
+        records.iter().for_each(|(key, ..)| prefetch_bytes::<1>(key));
+        for (key, address, kind) in records.drain(..) {
+            let shared = previous.map_or(0, |previous| shared(previous, key));
+            run.append((key, address, kind), shared, previous.is_some() && shared == key.len());
+            previous = Some(key);
+        }
     }
     run.finish()
 }

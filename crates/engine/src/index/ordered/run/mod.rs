@@ -17,14 +17,16 @@ mod front_coding;
 mod long_keys;
 mod pointer;
 mod seek;
+mod sort;
 mod sorted_run;
 mod sources;
 
-pub(crate) use buffer::WriteBuffer;
-pub(crate) use builder::{Record, RunBuilder, build};
+pub(crate) use buffer::{BufferSize, WriteBuffer};
+pub(crate) use builder::{Record, RunBuilder, build_unsorted};
 pub(crate) use fences::partition;
 pub(crate) use front_coding::{KeyDecoder, is_long, key_word, shared, stored};
 pub(crate) use long_keys::{Keys, Missing, SpaceKeys};
 pub(crate) use seek::{Bounds, Target};
+pub(crate) use sort::sort_positions;
 pub(crate) use sorted_run::Run;
 pub(crate) use sources::{List, Source, Sources};

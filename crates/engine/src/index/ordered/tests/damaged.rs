@@ -28,7 +28,11 @@ impl Corrupted {
             self.versions.entry(key.clone()).or_default().insert(0, *address);
             self.keys.insert(*address, key.clone());
         }
-        self.runs.push(&records, &self.log, &KeepAll);
+        self.runs.push(
+            records.iter().map(|(key, address, kind)| (&key[..], *address, *kind)),
+            &self.log,
+            &KeepAll,
+        );
     }
 
     fn damage(&mut self, random: &mut Random, count: usize) {

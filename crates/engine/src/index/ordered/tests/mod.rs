@@ -1,6 +1,7 @@
 //! Tests of the runs: against a model, scenario by scenario, and under threads.
 
 mod against_model;
+mod backlog;
 mod damaged;
 mod log;
 mod model;

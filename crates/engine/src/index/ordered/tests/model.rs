@@ -41,20 +41,16 @@ impl MergeFilter for MayGo {
 impl Pair {
     /// Pushes versions of these keys, in their order; a key may come several times.
     pub(super) fn push(&mut self, keys: &[(Vec<u8>, VersionKind)]) {
-        let mut commit: BTreeMap<Vec<u8>, Versions> = BTreeMap::new();
+        let mut records = Vec::new();
         for (key, kind) in keys {
-            let version = (self.log.append(key), *kind);
-            commit.entry(key.clone()).or_default().insert(0, version);
-            self.keys.entry(key.clone()).or_default().insert(0, version);
+            let address = self.log.append(key);
+            records.push((&key[..], address, *kind));
+            self.keys.entry(key.clone()).or_default().insert(0, (address, *kind));
         }
-        let records: Vec<_> = commit
-            .iter()
-            .flat_map(|(key, versions)| versions.iter().map(move |(address, kind)| (key, *address, *kind)))
-            .collect();
         if self.is_buffered {
-            self.runs.append(&records, &self.log, &self.may_go);
+            self.runs.append(records.into_iter(), &self.log, &self.may_go);
         } else {
-            self.runs.push(&records, &self.log, &self.may_go);
+            self.runs.push(records.into_iter(), &self.log, &self.may_go);
         }
     }
 

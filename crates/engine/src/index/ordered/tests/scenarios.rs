@@ -29,7 +29,7 @@ fn records<'a>(log: &Log, keys: &[&'a [u8]]) -> Vec<(&'a [u8], Address, VersionK
 #[test]
 fn nothing_is_found_in_an_empty_list_and_an_empty_push_changes_nothing() {
     let (runs, log) = (RunList::default(), Log::default());
-    runs.push::<&[u8]>(&[], &log, &KeepAll);
+    runs.push(std::iter::empty(), &log, &KeepAll);
     assert_eq!(runs.size().runs, 0);
     assert!(runs.versions(b"", &log).is_empty());
     for direction in [Direction::Forward, Direction::Backward] {
@@ -130,7 +130,7 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
     for part in 0..3 {
         let part: Vec<&[u8]> = keys.iter().skip(part).step_by(3).map(Vec::as_slice).collect();
         let records = records(&log, &part);
-        runs.push(&records, &log, &KeepAll);
+        runs.push(records.iter().rev().copied(), &log, &KeepAll);
         addresses.extend(records.iter().map(|(key, address, _)| (key.to_vec(), *address)));
     }
     let mut random = Random::new(5);
@@ -175,11 +175,11 @@ fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {
         (0..40).map(|number| format!("{number:02} {}", "x".repeat(200)).into_bytes()).collect();
     for part in 0..2 {
         let part: Vec<&[u8]> = keys.iter().skip(part).step_by(2).map(Vec::as_slice).collect();
-        runs.push(&records(&log, &part), &log, &KeepAll);
+        runs.push(records(&log, &part).iter().rev().copied(), &log, &KeepAll);
     }
     // Two runs with the same keys as well, so that heads tie and the log is asked.
     let all: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-    runs.push(&records(&log, &all), &log, &KeepAll);
+    runs.push(records(&log, &all).iter().rev().copied(), &log, &KeepAll);
     let move_all = || {
         for key in &keys {
             for from in runs.versions(key, &log) {
@@ -261,8 +261,8 @@ fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
         let newest = versions.iter().map(|(_, address, _)| *address).collect();
         let middle = keys.len() / 2;
         let older = records(&log, &[&keys[middle]]);
-        runs.push(&older, &log, &KeepAll);
-        runs.push(&versions, &log, &KeepAll);
+        runs.push(older.iter().rev().copied(), &log, &KeepAll);
+        runs.push(versions.iter().rev().copied(), &log, &KeepAll);
         let restless =
             Relocating { moves, runs: &runs, log: &log, keys: &keys, newest: RefCell::new(newest) };
         assert!(runs.maintain(&log, &restless, Effort::Full));
@@ -325,7 +325,7 @@ fn a_lookahead_returns_the_next_addresses_without_advancing() {
     let (runs, log) = (RunList::default(), Log::default());
     let keys: Vec<Vec<u8>> = (0..200).map(|number| format!("{number:03}").into_bytes()).collect();
     let records = records(&log, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
-    runs.push(&records, &log, &KeepAll);
+    runs.push(records.iter().rev().copied(), &log, &KeepAll);
     let mut expected: Vec<Address> = records.iter().map(|(_, address, _)| *address).collect();
     for direction in [Direction::Forward, Direction::Backward] {
         let mut cursor = runs.cursor(None, &log, (Bound::Unbounded, Bound::Unbounded), direction);
@@ -393,7 +393,7 @@ fn versions_stay_in_order_when_some_move_to_the_history_and_others_are_gone() {
         let versions: Vec<Address> = (0..4)
             .map(|_| {
                 let record = records(&log, &[key]);
-                runs.push(&record, &log, &KeepAll);
+                runs.push(record.iter().rev().copied(), &log, &KeepAll);
                 record[0].1
             })
             .collect();
@@ -431,7 +431,7 @@ fn f12_a_rewrite_with_an_older_cutoff_hides_nothing_from_later_views() {
     let view = |sequence| View { sequence: crate::Sequence(sequence), ..View::default() };
     let (log, runs) = (Log::default(), RunList::default());
     for _ in 0..2 {
-        runs.push(&[(b"key", log.append(b"key"), VALUE)], &log, &KeepAll);
+        runs.push(records(&log, &[b"key"]).into_iter(), &log, &KeepAll);
     }
     runs.maintain(&log, &CutoffAt(view(2)), Effort::MoveHistory);
     runs.maintain(&log, &CutoffAt(view(1)), Effort::Rewrite);

@@ -47,8 +47,8 @@ impl World {
         keys.dedup();
         let runs = RunList::default();
         let log = Log::default();
-        let records: Vec<_> = keys.iter().map(|key| (key, log.append(key), VALUE)).collect();
-        runs.push(&records, &log, &KeepAll);
+        let records: Vec<_> = keys.iter().map(|key| (&key[..], log.append(key), VALUE)).collect();
+        runs.push(records.iter().copied(), &log, &KeepAll);
         let newest = records.iter().map(|(_, address, _)| *address).collect();
         Self { runs, log, keys, newest: Mutex::new(newest), is_over: AtomicBool::new(false) }
     }
@@ -65,9 +65,9 @@ impl World {
             let mut records = Vec::new();
             for number in numbers {
                 newest[number] = self.log.append(&self.keys[number]);
-                records.push((&self.keys[number], newest[number], VALUE));
+                records.push((&self.keys[number][..], newest[number], VALUE));
             }
-            self.runs.append(&records, &self.log, &NewestOnly);
+            self.runs.append(records.into_iter(), &self.log, &NewestOnly);
             drop(newest);
             thread::yield_now();
         }
@@ -76,6 +76,7 @@ impl World {
 
     fn maintain(&self, effort: Effort) {
         while !self.is_over.load(Ordering::Acquire) {
+            self.runs.flush_if_due(&self.log, &NewestOnly);
             self.runs.maintain(&self.log, &NewestOnly, effort);
             thread::yield_now();
         }

@@ -1,0 +1,50 @@
+//! [`Group`]: the evaluated jobs that one write of the log takes, and the space and the features that they need.
+
+use crate::log::feature_flags::Feature;
+use crate::log::writer::WritePurpose;
+use crate::numbers::Timestamp;
+use crate::write::step::Step;
+use crate::write::stream::StagedStream;
+
+pub(super) struct Group<'s> {
+    pub(super) steps: &'s [Step<'s>],
+    pub(super) streams: &'s [StagedStream],
+    pub(super) time: Timestamp,
+    pub(super) needs_sync: bool,
+    pub(super) purpose: WritePurpose,
+    /// The most bytes that the frames can take.
+    pub(super) bytes: u64,
+    pub(super) entries: usize,
+    /// The feature flags without which the frames cannot be written.
+    pub(super) features: [Option<Feature>; 3],
+}
+
+impl<'s> Group<'s> {
+    #[inline]
+    pub(super) fn new(
+        steps: &'s [Step<'s>],
+        streams: &'s [StagedStream],
+        time: Timestamp,
+        needs_sync: bool,
+        purpose: WritePurpose,
+    ) -> Self {
+        let mut group =
+            Self { steps, streams, time, needs_sync, purpose, bytes: 0, entries: 0, features: [None; 3] };
+        for step in steps {
+            group.bytes += step.bytes_max();
+            group.entries += step.items().len();
+            let Some(plan) = step.plan() else { continue };
+            // System entries come last.
+            if plan.items.last().is_some_and(|item| item.key.is_system()) {
+                group.features[0] = Some(Feature::NamedEntries);
+            }
+            if !plan.ranges.is_empty() {
+                group.features[1] = Some(Feature::RangeTombstones);
+            }
+            if plan.is_compressed {
+                group.features[2] = Some(Feature::CompressedValues);
+            }
+        }
+        group
+    }
+}
