@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use pentad_any::{AsyncStore, LocalOptions, OpenMode, Options};
 use pentad_client::{Client, Security};
-use pentad_engine::{Alignment, Durability, Retention};
+use pentad_engine::{Alignment, Durability, Retention, SizeBound};
 use pentad_keyspace::{Address, ErrorKind};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -39,6 +39,11 @@ pub(crate) struct Settings {
     pub(crate) alignment_64: bool,
     pub(crate) keep_commits: Option<u64>,
     pub(crate) whole_history: bool,
+    // The pickles of earlier versions lack these two.
+    #[pyo3(default)]
+    pub(crate) size_max: Option<u64>,
+    #[pyo3(default)]
+    pub(crate) evict: bool,
     pub(crate) certs: Option<PathBuf>,
     pub(crate) token: Option<String>,
     pub(crate) token_file: Option<PathBuf>,
@@ -86,6 +91,8 @@ impl Settings {
             ("alignment", self.alignment_64, &[directory]),
             ("keep_commits", self.keep_commits.is_some(), &[directory, bucket]),
             ("whole_history", self.whole_history, &[directory]),
+            ("size_max", self.size_max.is_some(), &[directory]),
+            ("evict", self.evict, &[directory]),
             ("certs", self.certs.is_some(), &[cluster]),
             ("token", self.token.is_some(), &[cluster]),
             ("token_file", self.token_file.is_some(), &[cluster]),
@@ -94,6 +101,9 @@ impl Settings {
         match keywords.iter().find(|(_, is_given, places)| *is_given && !places.contains(&place)) {
             Some((name, _, places)) => {
                 Err(InputError::new_err(format!("`{name}` is for {}, not for {place}", places.join(" or "))))
+            }
+            None if self.evict && self.size_max.is_none_or(|bytes| bytes == 0) => {
+                Err(InputError::new_err("`evict` needs a `size_max` in bytes"))
             }
             None => Ok(()),
         }
@@ -120,14 +130,17 @@ impl Settings {
 ///   only to a new store.
 /// - `keep_commits`: how many commits `Store.watch` and `Store.at` can go back to. The store remembers it. By default,
 ///   the remembered number, or the commits in the last 64 MiB.
-/// - `whole_history`: reads the whole log, so that `Store.at` also reaches commits from before this open.
+/// - `whole_history`: reads the whole log at once. Otherwise the first `Store.at` of a commit before this open does that.
+/// - `size_max`: the most bytes of live entries, at least 65,536. At that size, writes that add data raise DiskFullError.
+///   The store remembers it, and 0 removes it.
+/// - `evict`: at `size_max`, deletes the entries that were written longest ago instead. The store remembers both together.
 ///
 /// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
 /// seconds a failing request is repeated; 30 by default.
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, shared=false, follow=false, create=true, durability="disk",
-    lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, certs=None, token=None,
-    token_file=None, deadline=None))]
+    lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, size_max=None, evict=false,
+    certs=None, token=None, token_file=None, deadline=None))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
@@ -141,6 +154,8 @@ pub(crate) fn open(
     alignment: u32,
     keep_commits: Option<u64>,
     whole_history: bool,
+    size_max: Option<u64>,
+    evict: bool,
     certs: Option<PathBuf>,
     token: Option<String>,
     token_file: Option<PathBuf>,
@@ -172,6 +187,8 @@ pub(crate) fn open(
         alignment_64,
         keep_commits,
         whole_history,
+        size_max,
+        evict,
         certs,
         token,
         token_file,
@@ -204,6 +221,12 @@ fn directory_options(settings: &Settings) -> Options {
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }
+    options = match settings.size_max {
+        None => options,
+        Some(0) => options.size_bound(SizeBound::NONE),
+        Some(bytes) if settings.evict => options.size_bound(SizeBound::evicting(bytes)),
+        Some(bytes) => options.size_bound(SizeBound::refusing(bytes)),
+    };
     Options::new().directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)))
 }
 

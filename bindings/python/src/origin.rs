@@ -43,8 +43,10 @@ impl Origin {
         };
         let settings = Settings {
             create: false,
-            // The store remembers its retention.
+            // The store remembers its retention and its size bound.
             keep_commits: None,
+            size_max: None,
+            evict: false,
             certs: settings.certs.map(path::absolute).transpose()?,
             token_file: settings.token_file.map(path::absolute).transpose()?,
             ..settings

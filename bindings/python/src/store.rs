@@ -360,7 +360,8 @@ impl Store {
         Ok(report.damage.iter().map(describe).collect())
     }
 
-    /// Sizes and counts of the store on this machine; sizes are in bytes.
+    /// Sizes and counts of the store on this machine; sizes are in bytes. A store with a `size_max` also reports it,
+    /// and the "size_bytes" that it limits.
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let store = self.handle.directory()?;
         let stats = py.detach(|| store.stats());
@@ -378,8 +379,13 @@ impl Store {
             ("commits", stats.commits),
             ("syncs", stats.syncs),
             ("written_bytes", stats.written_bytes),
+            ("evicted_entries", stats.evicted_entries),
         ] {
             numbers.set_item(name, number)?;
+        }
+        if let Some(bound) = store.size_bound() {
+            numbers.set_item("size_max", bound.bytes())?;
+            numbers.set_item("size_bytes", py.detach(|| store.size_bytes()).map_err(of_engine)?)?;
         }
         Ok(numbers)
     }

@@ -53,7 +53,7 @@ def test_a_wrong_address_of_a_cluster_is_refused(nodes: str) -> None:
 
 def test_a_place_names_the_keyword_that_it_cannot_follow(node: str, tmp_path: Path) -> None:
     of_files: dict[str, Any] = {"durability": "os", "lock_timeout": 1, "alignment": 64, "whole_history": True}
-    of_files |= {"shared": True, "follow": True}
+    of_files |= {"shared": True, "follow": True, "size_max": 1 << 20, "evict": True}
     of_nodes: dict[str, Any] = {"certs": tmp_path, "token": "secret", "token_file": tmp_path}
     refused = [
         ("a directory", str(tmp_path / "store"), of_nodes | {"deadline": 1}),

@@ -27,6 +27,9 @@ mod tables {}
 #[doc = include_str!("../../../docs/guide/transactions.md")]
 mod transactions {}
 
+#[doc = include_str!("../../../docs/operations/size.md")]
+mod size {}
+
 #[doc = include_str!("../../../docs/operations/store.md")]
 mod store {}
 

@@ -75,7 +75,7 @@ pub use watch::{AsyncWatch, Watch};
 #[cfg(feature = "cluster")]
 pub use pentad_client::{self as client, Client, ClientBuilder, Security};
 #[cfg(feature = "directory")]
-pub use pentad_engine::{self as engine, Retention};
+pub use pentad_engine::{self as engine, Retention, SizeBound};
 #[cfg(feature = "tables")]
 pub use pentad_engine::{Codec, KeyType, TableDefinition, TableKey};
 pub use pentad_keyspace::{

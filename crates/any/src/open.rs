@@ -58,7 +58,7 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
     Options::new().open(address)
 }
 
-/// The settings of a store. A place ignores the settings that it does not have.
+/// The settings of a store. A place ignores the settings that it does not have, except for a size bound.
 ///
 /// ```no_run
 /// use pentad_any::{Durability, Options, Store};
@@ -85,6 +85,8 @@ pub struct Options {
     is_compressed: Option<bool>,
     #[cfg(feature = "directory")]
     retention: Option<crate::Retention>,
+    #[cfg(feature = "directory")]
+    size_bound: Option<crate::SizeBound>,
     #[cfg(feature = "directory")]
     directory: crate::LocalOptions,
     #[cfg(feature = "cluster")]
@@ -131,6 +133,14 @@ impl Options {
     #[cfg(feature = "directory")]
     pub fn retention(mut self, retention: crate::Retention) -> Self {
         self.retention = Some(retention);
+        self
+    }
+
+    /// Bounds the size of the live entries of a directory, which records the bound. An open of a bucket or a cluster
+    /// fails with [`ErrorKind::Unsupported`](crate::ErrorKind); a cluster takes its bound from its nodes.
+    #[cfg(feature = "directory")]
+    pub fn size_bound(mut self, bound: crate::SizeBound) -> Self {
+        self.size_bound = Some(bound);
         self
     }
 
@@ -186,6 +196,9 @@ impl Options {
         if let Some(retention) = self.retention {
             options = options.retention(retention);
         }
+        if let Some(bound) = self.size_bound {
+            options = options.size_bound(bound);
+        }
         match self.durability {
             Durability::Default => options,
             Durability::Durable => options.durability(pentad_engine::Durability::Disk),
@@ -224,6 +237,12 @@ impl Options {
         expect(unused_variables, reason = "a cluster has no modes")
     )]
     pub fn open_address(&self, address: &Address, mode: OpenMode) -> Result<AsyncStore> {
+        #[cfg(feature = "directory")]
+        if self.size_bound.is_some() && !matches!(address, Address::Directory(_)) {
+            let text =
+                "`size_bound` is for a directory; a cluster takes it from its nodes, and a bucket has none";
+            return Err(crate::Error::new(crate::ErrorKind::Unsupported, text));
+        }
         match address {
             #[cfg(feature = "directory")]
             Address::Directory(path) => {

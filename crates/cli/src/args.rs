@@ -6,6 +6,7 @@
 
 mod backup;
 mod bench;
+mod bound;
 mod cluster;
 mod config;
 mod copy;
@@ -24,11 +25,13 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use pentad_engine::{Compression, Options};
-use pentad_keyspace::{Address, Bytes};
+use pentad_keyspace::{Address, Bytes, KeyRange};
 
 pub(crate) use self::backup::{BackupArgs, BackupsArgs, RestoreArgs};
 use self::bench::BENCH_AFTER_HELP;
 pub(crate) use self::bench::{BenchArgs, KeyShape};
+use self::bound::BOUND_AFTER_HELP;
+pub(crate) use self::bound::BoundArgs;
 use self::cluster::{CLUSTER_AFTER_HELP, SERVE_AFTER_HELP};
 pub(crate) use self::cluster::{ClusterArgs, ClusterVerb, ConsistencyLevel, LogFormat, ServeArgs};
 use self::config::CONFIG_AFTER_HELP;
@@ -138,6 +141,9 @@ pub(crate) enum Verb {
     /// Show sizes and counts
     #[command(after_help = help::STATS)]
     Stats(StatsArgs),
+    /// Bound the size of the store, with or without eviction
+    #[command(after_help = BOUND_AFTER_HELP)]
+    Bound(BoundArgs),
     /// Read everything and check every checksum
     #[command(after_help = help::VERIFY)]
     Verify,
@@ -201,6 +207,24 @@ pub(crate) struct AsOf {
     /// Read the store as of this commit, which must be in `log`
     #[arg(long, value_name = "SEQ", conflicts_with = "damaged")]
     pub(crate) at: Option<u64>,
+}
+
+/// The entries that `export` and `copy` take.
+#[derive(Args, Debug)]
+pub(crate) struct Selection {
+    /// Read the store as of this commit, which must be in `log`
+    #[arg(long, value_name = "SEQ")]
+    pub(crate) at: Option<u64>,
+    /// Only keys with this prefix
+    #[arg(long, value_name = "P")]
+    prefix: Option<OsString>,
+}
+
+impl Selection {
+    pub(crate) fn range(&self, global: &Global) -> Result<KeyRange> {
+        let prefix = global.key("prefix", self.prefix.as_deref())?.filter(|prefix| !prefix.is_empty());
+        Ok(prefix.map_or(KeyRange::ALL, KeyRange::prefix))
+    }
 }
 
 /// Arguments of `get`.

@@ -33,6 +33,7 @@ fn run(mut arguments: Arguments) -> Result<()> {
         Verb::Watch(arguments) => verbs::history::watch::run(global, arguments),
         Verb::Prune(arguments) => verbs::history::prune::run(global, arguments),
         Verb::Stats(arguments) => verbs::maintenance::stats::run(global, arguments),
+        Verb::Bound(arguments) => verbs::maintenance::bound::run(global, arguments),
         Verb::Verify => verbs::maintenance::verify::run(global),
         Verb::Repair(arguments) => verbs::maintenance::repair::run(global, arguments),
         Verb::Compact(arguments) => verbs::maintenance::compact::run(global, arguments),

@@ -9,7 +9,8 @@ use std::sync::{Arc, OnceLock};
 
 use pentad_engine::Store;
 use pentad_keyspace::{
-    At, Blocking, Bytes, Consistency, Items, Keyspace, Lookup, Row, Scan, Status, View, escape_key, wait,
+    At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Row, Scan, Status, View,
+    escape_key, wait,
 };
 
 use crate::error::{Failure, Result};
@@ -22,6 +23,10 @@ pub(crate) struct Place {
     pub(crate) shown: String,
     /// The same keyspace in the engine, if it is in a directory.
     pub(crate) store: Option<Store>,
+    /// The keys that an export or a copy takes.
+    pub(crate) range: KeyRange,
+    /// The name of a namespace that only the view still has. The keyspace is then the main one.
+    dropped_name: Option<String>,
     at: At,
     view: OnceLock<Arc<dyn View>>,
 }
@@ -37,7 +42,22 @@ impl Deref for Place {
 impl Place {
     /// A place whose view shows the state `at`.
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>, shown: String, store: Option<Store>, at: At) -> Self {
-        Self { keyspace, shown, store, at, view: OnceLock::new() }
+        Self { keyspace, shown, store, range: KeyRange::ALL, dropped_name: None, at, view: OnceLock::new() }
+    }
+
+    /// The same place and view for the keys of `range`, in its namespaces too.
+    pub(crate) fn limited_to(&self, range: KeyRange) -> Self {
+        Self { range, ..self.clone() }
+    }
+
+    /// The name of the namespace; empty for the main keyspace.
+    pub(crate) fn name(&self) -> &str {
+        self.dropped_name.as_deref().unwrap_or_else(|| self.keyspace.name())
+    }
+
+    /// The state that the view shows.
+    pub(crate) fn at(&self) -> At {
+        self.at
     }
 
     /// The directory of the store, if it is on this machine.
@@ -64,13 +84,31 @@ impl Place {
         }
         let found =
             if create { self.namespace(name, true) } else { self.find_namespace(name, self.consistency()) };
-        let keyspace = wait(found)?.ok_or_else(absent)?;
+        let is_past = matches!(self.at, At::Commit(_));
+        let keyspace = match wait(found)? {
+            Some(keyspace) => keyspace,
+            None if is_past => return self.dropped_part(name),
+            None => return Err(absent()),
+        };
         let store = self.store.as_ref().map(|store| store.find_namespace(name)).transpose()?.flatten();
-        let mut part = Self::new(keyspace, self.shown.clone(), store, self.at);
+        let mut part = Self::new(keyspace, self.shown.clone(), store, self.at).limited_to(self.range.clone());
         if let Some(view) = self.view.get() {
             part.view = wait(view.namespace(name))?.ok_or_else(absent)?.into();
+        } else if is_past {
+            part.view = match wait(part.view(self.at)) {
+                // A new namespace has taken the name since.
+                Err(error) if error.kind() == ErrorKind::KeyNotFound => return self.dropped_part(name),
+                view => view?.into(),
+            };
         }
         Ok(part)
+    }
+
+    /// The namespace that had the name at the commit of the view.
+    fn dropped_part(&self, name: &str) -> Result<Self> {
+        let view = wait(self.held()?.namespace(name))?;
+        let view = view.ok_or_else(|| self.not_found("namespace", name.as_bytes()))?;
+        Ok(Self { dropped_name: Some(name.to_owned()), view: view.into(), ..self.clone() })
     }
 
     /// The view of the verb. The first call takes it.

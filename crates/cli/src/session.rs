@@ -61,17 +61,7 @@ pub(crate) fn read<T>(
     as_of: AsOf,
     work: impl FnOnce(&Place) -> Result<T>,
 ) -> Result<T> {
-    let session = Session::of(global)?;
-    let now = At::Now(session.consistency(reading.consistency)?);
-    let access = match (reading.damaged, as_of.at) {
-        (true, _) => session.check_directory("--damaged").map(|()| Access::Damaged)?,
-        (false, Some(_)) => Access::History,
-        (false, None) => Access::Read,
-    };
-    Session { at: as_of.at.map_or(now, At::Commit), ..session }.open(access, |place| {
-        place.needs(as_of.at.is_none() || place.capabilities().history, "--at")?;
-        work(place)
-    })
+    Session::of(global)?.read(reading, as_of, work)
 }
 
 /// Runs `work` on the place that the arguments name.
@@ -124,6 +114,25 @@ impl<'a> Session<'a> {
         Ok(level.map(Into::into).unwrap_or_default())
     }
 
+    /// Runs `work` on the place, for reading as of a commit or now.
+    pub(crate) fn read<T>(
+        self,
+        reading: Reading,
+        as_of: AsOf,
+        work: impl FnOnce(&Place) -> Result<T>,
+    ) -> Result<T> {
+        let now = At::Now(self.consistency(reading.consistency)?);
+        let access = match (reading.damaged, as_of.at) {
+            (true, Some(_)) => {
+                return Err(Failure::Usage("--at and --damaged cannot be used together".to_owned()));
+            }
+            (true, None) => self.check_directory("--damaged").map(|()| Access::Damaged)?,
+            (false, Some(_)) => Access::History,
+            (false, None) => Access::Read,
+        };
+        Session { at: as_of.at.map_or(now, At::Commit), ..self }.open(access, work)
+    }
+
     /// Runs `work` on the place.
     pub(crate) fn open<T>(&self, access: Access, work: impl FnOnce(&Place) -> Result<T>) -> Result<T> {
         let opened = self.open_store(access)?;
@@ -135,6 +144,7 @@ impl<'a> Session<'a> {
             };
             let place =
                 Place::new(Arc::clone(opened.keyspace()), shown, opened.as_engine().cloned(), self.at);
+            place.needs(matches!(self.at, At::Now(_)) || place.capabilities().history, "--at")?;
             match self.namespace {
                 Some(name) => work(&place.part(name, access == Access::Create)?),
                 None => work(&place),

@@ -83,7 +83,7 @@ pub use log::closed_store::ClosedStore;
 pub use log::recovery::policy::Skipped;
 pub use maintenance::compaction::CompactReport;
 pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
-pub use options::{Durability, Options, Retention, VerifyReads};
+pub use options::{Durability, Options, Retention, SizeBound, VerifyReads};
 pub use progress::{Answer, Progress};
 pub use read::commits::{CommitRecord, Commits};
 pub use read::entry::EntryInfo;

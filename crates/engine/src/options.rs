@@ -2,8 +2,11 @@
 //!
 //! Invariant: the defaults work. An open checks the options before it touches the disk.
 
+mod size_bound;
+
 use std::time::Duration;
 
+pub use self::size_bound::SizeBound;
 use crate::compression::Compression;
 use crate::env::Environment;
 use crate::error::{Error, ErrorKind, Result};
@@ -70,6 +73,8 @@ pub struct Options {
     pub(crate) default_retention: Retention,
     pub(crate) history_bytes: Option<u64>,
     pub(crate) whole_history: bool,
+    pub(crate) size_bound: Option<SizeBound>,
+    pub(crate) checks_size: bool,
     pub(crate) snapshots_max: u64,
     pub(crate) durability: Durability,
     pub(crate) verify_reads: VerifyReads,
@@ -111,6 +116,8 @@ impl Options {
             default_retention: Retention::Automatic,
             history_bytes: None,
             whole_history: false,
+            size_bound: None,
+            checks_size: true,
             snapshots_max: 65_536,
             durability: Durability::default(),
             verify_reads: VerifyReads::default(),
@@ -165,16 +172,16 @@ impl Options {
     /// The most bytes of replaced, deleted and expired entries that are kept so that [`Store::at`](crate::Store::at) can read
     /// older sequences. 0 keeps none; `u64::MAX` keeps all that the batch log reaches back to. Each kept
     /// version takes about 40 bytes of memory besides its entry on disk. The store records the limit as it
-    /// records the retention. Default: the recorded limit, or else 64 MiB, or a quarter of the live data if
-    /// that is more. With [`Options::whole_history`], the default is the recorded limit or none.
+    /// records the retention. Default: the recorded limit, or none. Without a limit, the index keeps about as many
+    /// bytes as the default retention, and older versions are read from the log.
     pub fn history_bytes(mut self, bytes: u64) -> Self {
         self.history_bytes = Some(bytes);
         self
     }
 
-    /// Builds the indexes from the log even if there is a checkpoint, so that older sequences are readable as
-    /// far back as the disk holds them. Without this option, the history of a store that opens from a
-    /// checkpoint begins with the next commit. With it, opening takes time in proportion to the log, and only
+    /// Builds the indexes from the log even if there is a checkpoint, and keeps all older versions in them. Opening
+    /// then takes time in proportion to the log. In return no [`Store::at`](crate::Store::at) has to replay the log,
+    /// watches find the previous values of commits before the open, and compaction keeps those commits readable. Only
     /// the retention and a stated [`Options::history_bytes`] shorten the history. Default no.
     pub fn whole_history(mut self, whole: bool) -> Self {
         self.whole_history = whole;
@@ -379,7 +386,7 @@ impl Options {
                 format!("segment_bytes is {}; it must be between 4 KiB and 1 GiB", self.segment_bytes),
             ));
         }
-        Ok(())
+        self.size_bound.map_or(Ok(()), SizeBound::check)
     }
 
     /// Repeats `attempt` while it fails because of a lock, for as long as these options permit.

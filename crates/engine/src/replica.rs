@@ -16,3 +16,5 @@ pub use crate::record_log::{
     Group, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats, SMALL_BYTES_MAX, SMALL_COUNT_MAX,
     SMALL_KEY_BYTES_MAX,
 };
+#[doc(hidden)]
+pub use crate::state::size::{is_protected_namespace, oldest::OldEntry};

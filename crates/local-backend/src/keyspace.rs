@@ -1,7 +1,7 @@
 //! `Directory`: the keyspace of a store on this machine.
 //!
-//! Invariants: reads are ready at their first poll and copy no value. Deadlines go in and come out on the wall
-//! clock, even if store time is ahead of it.
+//! Invariants: reads copy no value, and are ready at their first poll unless they replay the log for an old commit.
+//! Deadlines go in and come out on the wall clock, even if store time is ahead of it.
 
 mod batch;
 mod direct;
@@ -125,6 +125,15 @@ impl Keyspace for Directory {
     }
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
+        if let At::Commit(sequence) = at
+            && self.store.needs_replay(Sequence(sequence))
+        {
+            // The calls below find the result of this one.
+            let store = self.store.own_keyspace();
+            on_thread("pentad-replay", move |_| store.at(Sequence(sequence)))?
+                .await?
+                .map_err(keyspace_error)?;
+        }
         let snapshot = match at {
             At::Now(_) => self.present()?.snapshot(),
             At::Commit(sequence)

@@ -57,7 +57,8 @@ pub use keyspace::{Directory, DirectoryView};
 pub use options::LocalOptions;
 
 pub use pentad_engine::{
-    Alignment, Durability, Error, ErrorKind, Options, Retention, Store, Value, VerifyReads, key_hash,
+    Alignment, Durability, Error, ErrorKind, Options, Retention, SizeBound, Store, Value, VerifyReads,
+    key_hash,
 };
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, EntryMetadata, ErrorCode,

@@ -73,7 +73,7 @@ class StorageError(Error, OSError):
 
 
 class DiskFullError(StorageError):
-    """The disk or a quota is full. Nothing was written. Free some space and try again; deletes still work."""
+    """The disk, a quota or ``size_max`` is reached. Nothing was written. Free some space; deletes still work."""
 
 
 class PoisonedError(Error):

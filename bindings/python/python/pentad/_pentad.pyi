@@ -57,6 +57,8 @@ def open(  # noqa: A001
     alignment: Literal[8, 64] = 8,
     keep_commits: int | None = None,
     whole_history: bool = False,
+    size_max: int | None = None,
+    evict: bool = False,
     certs: _Path | None = None,
     token: str | None = None,
     token_file: _Path | None = None,

@@ -6,7 +6,7 @@ use clap::Args;
 use pentad_client::Security;
 use pentad_keyspace::Address;
 
-use super::Global;
+use super::{Global, Selection};
 use crate::error::{Failure, Result};
 use crate::session::Session;
 
@@ -17,6 +17,10 @@ FROM and TO are a directory, pentad://HOST:PORT,HOST:PORT or s3://BUCKET/PREFIX.
 Copies the store as of one commit, so stop its writers first: keys, values, deadlines, entries stored by hash only, and
 all namespaces. --namespace copies one. Sequences, history, the write order and tokens are not copied. The source is not
 changed. At the end the command counts the entries of the target; if the count is wrong, the exit code is 3.
+
+--at copies an older commit, also into the source itself. That undoes a delete, and keeps the deadlines. A namespace that
+was dropped since comes back only if --namespace names it.
+  pentad copy orders orders --at 1041 --prefix user: --force
 
 After a failure or Ctrl-C the target is incomplete. Repeat the command with --force. That deletes nothing, so begin with
 an empty target if keys were deleted from the source since.
@@ -36,6 +40,8 @@ pub(crate) struct CopyArgs {
     /// Add to a target that has entries, and replace those with the same keys
     #[arg(long)]
     pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) selection: Selection,
     /// Like --certs, for the source only
     #[arg(long, value_name = "DIR")]
     from_certs: Option<PathBuf>,

@@ -87,6 +87,8 @@ pub(crate) struct ExportArgs {
     #[arg(long)]
     pub(crate) drop_keys: bool,
     #[command(flatten)]
+    pub(crate) selection: super::Selection,
+    #[command(flatten)]
     pub(crate) reading: Reading,
 }
 
@@ -158,6 +160,9 @@ Exports the keyspace of the store, or with --namespace NAME that namespace. A no
 --all-namespaces writes the keyspace of the store and every namespace as of one commit, and import creates them again:
   pentad --store demo export rescued.jsonl --all-namespaces
   pentad --store copy import rescued.jsonl
+
+--at exports an older commit. A namespace that was dropped since is exported only if --namespace names it:
+  pentad --store demo export lost.jsonl --at 1041 --prefix user:
 
 The formats are those of import, and import reads them back. A note says if the import needs an option for that, or if
 deadlines or entries without keys are lost. Without --format, the extension of PATH decides; a path without one becomes

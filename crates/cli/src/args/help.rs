@@ -43,7 +43,10 @@ With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no c
 \"checkpoint_failure\" (or null), \"unfinished_tail_bytes\", \"namespaces_fault\" (why some namespaces are unknown, or
 null), \"scrub\": null without a scrub, or {\"bytes_per_second\", \"done_bytes\", \"total_bytes\", \"passes\",
 \"last_pass_ns\" (null before the first pass), \"found\", \"findings\": like \"damage\" of verify}}. In a cluster or a
-bucket only \"keys\", \"sequence\", \"oldest_batch\", \"oldest_readable\" and \"namespaces_fault\".";
+bucket only \"keys\", \"sequence\", \"oldest_batch\", \"oldest_readable\" and \"namespaces_fault\".
+
+Every place adds \"namespaces\": [{\"name\" (empty for the main keyspace), \"keys\", \"bytes\" (estimated beyond 4,096
+keys; null in a bucket)}]. A directory with a size bound adds \"bound\", the object of `pentad bound`.";
 
 pub(super) const PRUNE: &str = "\
 No entry changes. `log`, `watch` and --at can no longer go back to the pruned commits, and compaction can free their space:

@@ -1,8 +1,10 @@
 //! Limits on the resources of a node.
 
 use clap::{Args, value_parser};
-use pentad_engine::Retention;
+use pentad_engine::{Retention, SizeBound};
 use pentad_server::ServerBuilder;
+
+use super::bound::{size_bound, size_max};
 
 /// Limits of `serve`.
 #[derive(Args, Clone, Copy, Debug)]
@@ -26,6 +28,12 @@ pub(crate) struct LimitArgs {
     /// Bytes of the batch log to retain, or `all` until `prune`; the node records it [default: 64 MiB]
     #[arg(long, value_name = "BYTES", value_parser = retention)]
     pub(crate) retention: Option<Retention>,
+    /// Maximum bytes of live entries, or `none`; the node records it [default: none]
+    #[arg(long, value_name = "BYTES", value_parser = size_max)]
+    size_max: Option<u64>,
+    /// At --size-max, delete the entries that were written longest ago instead of refusing writes
+    #[arg(long)]
+    evict: bool,
 }
 
 fn retention(text: &str) -> Result<Retention, &'static str> {
@@ -36,6 +44,12 @@ fn retention(text: &str) -> Result<Retention, &'static str> {
 }
 
 impl LimitArgs {
+    /// The size bound, if the arguments set or remove one.
+    pub(crate) fn size_bound(self) -> crate::error::Result<Option<SizeBound>> {
+        let bound = size_bound(self.size_max.unwrap_or(SizeBound::NONE.bytes()), self.evict)?;
+        Ok(self.size_max.map(|_| bound))
+    }
+
     /// A server with these limits.
     pub(crate) fn apply(self, builder: ServerBuilder) -> ServerBuilder {
         let size = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pentad_client::InterfaceLimits;
 use pentad_client::security::Security;
-use pentad_engine::{Compression, Retention};
+use pentad_engine::{Compression, Retention, SizeBound};
 use pentad_server::{BucketRole, Server, ServerBuilder};
 
 use crate::raft::{LogSettings, Timing};
@@ -29,6 +29,7 @@ pub struct NodeBuilder {
     pub(super) compression: Compression,
     pub(super) index_memory_bytes: Option<u64>,
     pub(super) whole_history: bool,
+    pub(super) size_bound: Option<SizeBound>,
     pub(super) segment_bytes: Option<u64>,
     pub(super) bucket: Option<(std::sync::Arc<dyn pentad_keyspace::SharedBucket>, BucketRole)>,
 }
@@ -53,6 +54,7 @@ impl NodeBuilder {
             compression: Compression::None,
             index_memory_bytes: None,
             whole_history: false,
+            size_bound: None,
             segment_bytes: None,
             bucket: None,
         }
@@ -228,10 +230,17 @@ impl NodeBuilder {
         self
     }
 
-    /// See [`Options::whole_history`](pentad_engine::Options::whole_history). Clients of etcd need it to read and
-    /// watch the revisions from before a restart.
+    /// See [`Options::whole_history`](pentad_engine::Options::whole_history). Clients of etcd need it to watch
+    /// the revisions from before a restart.
     pub fn whole_history(mut self, whole: bool) -> Self {
         self.whole_history = whole;
+        self
+    }
+
+    /// See [`Options::size_bound`](pentad_engine::Options::size_bound). The bound of the leader applies, so give every
+    /// node the same one. The node records it. A server of a bucket refuses it.
+    pub fn size_bound(mut self, bound: SizeBound) -> Self {
+        self.size_bound = Some(bound);
         self
     }
 

@@ -43,6 +43,12 @@ impl NodeBuilder {
     /// - other kinds if a file or socket cannot be opened.
     pub fn start(self) -> Result<Node> {
         if let Some((bucket, role)) = self.bucket {
+            if self.size_bound.is_some() {
+                return Err(Error::new(
+                    ErrorKind::InvalidInput,
+                    "`size_bound` is not available for a bucket",
+                ));
+            }
             return Ok(Node::new(
                 self.server.start_bucket(bucket, role).map_err(Failure::from)?,
                 None,
@@ -54,6 +60,7 @@ impl NodeBuilder {
         let has_own_port = self.server.listen.as_ref().is_some_and(|address| !address.ends_with(":0"));
         let options = Options::new().compression(self.compression).whole_history(self.whole_history);
         let options = self.index_memory_bytes.into_iter().fold(options, Options::index_memory_bytes);
+        let options = self.size_bound.into_iter().fold(options, Options::size_bound);
         let (lock, mut started) = (|| Ok(DataDirectory::open(&self.dir)?), None);
         let server = self.server.start_backend(lock, |host, address, directory| {
             // This comes first, because it frees the disk space that is reserved for the start.

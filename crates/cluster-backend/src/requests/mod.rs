@@ -6,11 +6,13 @@
 //! | `read_index` | asks the leader for a read index, once for many readers |
 //! | `write` | takes a write to the leader, and repeats it |
 //! | `propose` | turns a write into entries of the log |
+//! | `size_bound` | refuses a write or evicts before it, at the size bound |
 //! | `turns` | lets a transaction that has lost a conflict commit next |
 
 mod propose;
 mod read;
 mod read_index;
+mod size_bound;
 mod turns;
 mod write;
 

@@ -82,6 +82,11 @@ impl Writes {
         if planted(Bug::FenceAlwaysLifted) {
             write.take_fences();
         }
+        let size_bound = group.view().store().size_bound();
+        let _admitted = match size_bound {
+            Some(bound) => Some(Box::pin(self.size.admit(group, bound, write)).await?),
+            None => None,
+        };
         let (ticket, term) = self.turns.enter(write, change.turn, || group.term());
         if let Some(term) = term {
             return Box::pin(in_term(group, term, propose(group, change))).await;

@@ -19,6 +19,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::propose::ENTRY_ITEMS_MAX;
+use super::size_bound::SizeAdmission;
 use super::turns::NodeTimers;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
@@ -29,6 +30,7 @@ use crate::{env, peers, random};
 pub(crate) struct Writes {
     pub(super) node: Arc<NodeState>,
     pub(super) turns: Turns<NodeTimers>,
+    pub(super) size: SizeAdmission,
     request_ids: RequestIds,
 }
 
@@ -37,6 +39,7 @@ impl Writes {
         Ok(Self {
             node,
             turns: Turns::new(Some(random::number()?)),
+            size: SizeAdmission::default(),
             request_ids: RequestIds::new(random::id()?.to_vec().into()),
         })
     }

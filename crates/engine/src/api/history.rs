@@ -8,6 +8,7 @@ use super::store::Store;
 use crate::error::Result;
 use crate::numbers::Sequence;
 use crate::options::Retention;
+use crate::processes::handle::Handle;
 use crate::processes::request::Command;
 use crate::read::commits::{CommitRecord, Commits};
 use crate::read::snapshot::{PinnedView, Snapshot};
@@ -21,9 +22,13 @@ impl Store {
     /// The store as it was after the commit `sequence`: a view like that of [`Store::snapshot`], which
     /// evaluates deadlines at the time of that commit.
     ///
-    /// A sequence is readable while the batch log retains its commit and the entries that were replaced since
-    /// take no more than [`Options::history_bytes`](crate::Options::history_bytes);
-    /// [`Store::oldest_view`] returns the first readable one. An open view stays readable, like any snapshot.
+    /// A sequence is readable while the batch log retains its commit; [`Store::oldest_view`] returns the first readable
+    /// one. An open view stays readable, like any snapshot.
+    ///
+    /// The index has the recent commits. For a commit before the open or before a large delete, the first call replays
+    /// the log, which takes as long as an open without a checkpoint. Later calls share that result until it has been
+    /// unused for a minute. A compaction ends the reads of such commits, so automatic compactions wait for up to a
+    /// day while the disk has space. A stated [`Options::history_bytes`](crate::Options::history_bytes) ends them too.
     ///
     /// The newest commit is always readable, even if the store has no history: when it is empty, after an
     /// open from a checkpoint, or after a prune of everything. That commit stays readable while later ones
@@ -52,17 +57,34 @@ impl Store {
         state.lifecycle.check_open()?;
         state.check_not_recreated(self.keyspace(), sequence)?;
         state.check_snapshots()?;
-        Ok(Snapshot { pinned: PinnedView::at(&state, self.keyspace(), sequence)? })
+        let pinned = match PinnedView::at(&state, self.keyspace(), sequence) {
+            Err(_) if state.is_replayable(sequence) => {
+                let has_lock = matches!(*self.handle, Handle::Locked(_));
+                let replayed = state.0.replayed_state(sequence, has_lock)?;
+                replayed.check_snapshots()?;
+                PinnedView::at(&replayed, self.keyspace(), sequence)?
+            }
+            pinned => pinned?,
+        };
+        Ok(Snapshot { pinned })
     }
 
-    /// The first commit of the history; `None` if the history is empty. From this commit on, [`Store::at`]
-    /// reads every commit at its own time, and a watch can report previous values.
+    /// Whether [`Store::at`] would replay the log, so that an async caller should use another thread.
+    #[doc(hidden)]
+    pub fn needs_replay(&self, sequence: Sequence) -> bool {
+        let state = self.state();
+        state.environment.background
+            && state.is_replayable(sequence)
+            && state.replayed.cached(sequence).is_none()
+    }
+
+    /// The first commit of the history in the index; `None` if it is empty. From this commit on, [`Store::at`]
+    /// needs no replay, and a watch can report previous values.
     pub fn oldest_readable(&self) -> Option<Sequence> {
         self.state().oldest_readable()
     }
 
-    /// The oldest sequence that [`Store::at`] accepts: [`Store::oldest_readable`], or the commit that was the
-    /// newest one before the history began. Sequence 0 is the empty store.
+    /// The oldest sequence that [`Store::at`] accepts. Sequence 0 is the empty store.
     pub fn oldest_view(&self) -> Sequence {
         self.state().oldest_view()
     }

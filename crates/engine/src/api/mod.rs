@@ -17,6 +17,7 @@ pub(crate) mod table;
 mod time;
 
 pub(crate) mod maintenance;
+mod size;
 pub(crate) mod stats;
 pub(crate) mod store;
 

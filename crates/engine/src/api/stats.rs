@@ -74,6 +74,8 @@ pub struct Stats {
     pub stream_segments: u64,
     /// Commits since the store was opened.
     pub commits: u64,
+    /// Entries that this process has evicted at the [size bound](crate::SizeBound) since the store was opened.
+    pub evicted_entries: u64,
     /// Groups in which these commits were written.
     pub groups: u64,
     /// Syncs of the log since the store was opened.
@@ -172,6 +174,7 @@ impl Store {
             segments,
             stream_segments: streams,
             commits,
+            evicted_entries: state.size.evicted_entries.load(Ordering::Relaxed),
             groups,
             syncs,
             written_bytes: state.counters.appended(self.tail()),

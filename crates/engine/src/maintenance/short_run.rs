@@ -64,6 +64,10 @@ impl Maintenance {
         {
             return Ok(());
         }
+        // This run has made a large delete, which a later run may want to undo.
+        if self.state.has_history_moved() && self.state.should_postpone_compaction() {
+            return Ok(());
+        }
         threads.stop_compactor();
         // The close must cancel a requested compaction, and not wait for it.
         if self.state.compaction_lock.try_lock().is_err() {

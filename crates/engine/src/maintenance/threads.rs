@@ -21,6 +21,7 @@ mod compactor;
 mod delay;
 mod marker;
 mod merger;
+mod postponement;
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;

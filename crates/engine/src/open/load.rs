@@ -46,6 +46,7 @@ use crate::state::lifecycle::Lifecycle;
 use crate::state::namespaces::Namespaces;
 use crate::state::pins::Pins;
 use crate::state::published::Published;
+use crate::state::replayed_history::ReplayedHistory;
 use crate::state::store_state::{LogFiles, StoreState};
 use crate::state::time::StoreTime;
 use crate::state::wakeups::Wakeups;
@@ -268,7 +269,9 @@ pub(super) fn load(
         receipts: Default::default(),
         batches,
         time,
-        // `load_settings` decides these three.
+        replayed: ReplayedHistory::new(history, begin),
+        // `load_settings` decides these four.
+        size: Default::default(),
         retention: Mutex::new(Retention::All),
         history_bytes: None,
         clock_offset: Mutex::default(),
@@ -364,6 +367,9 @@ pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFi
     state.note_expiries();
     state.apply_retention(state.published.tail());
     state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
+    if state.size.bound.is_some() {
+        maintenance.sweep_deleted();
+    }
     // A full disk must not prevent an open, so the maintenance tries again.
     match committer.record_settings() {
         Err(error) if error.kind() != ErrorKind::DiskFull => return Err(error),

@@ -13,10 +13,12 @@
 //! A reader beside a writer takes no lock. It must [`observe`] the store first, and a [`replayer`] then keeps it
 //! up to date. [`follow`] has these steps, and the promotion of a reader to the writer.
 //!
-//! [`verify`] is here because it opens a store to check its indexes.
+//! [`verify`] is here because it opens a store to check its indexes, and [`history`] because it opens one to read
+//! older commits.
 
 mod checkpoint;
 pub(crate) mod follow;
+mod history;
 pub(crate) mod load;
 pub(crate) mod namespaces;
 mod observe;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::handle::Handle;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::head::{Flag, Flags, Word, WriterOptions};
-use crate::options::Retention;
+use crate::options::{Retention, SizeBound};
 use crate::write::settings::encode_retention;
 
 /// Every server of etcd's protocol has this option, and must be able to restart beside local writers. A read
@@ -74,6 +74,10 @@ impl Handle {
         }
         if options.history_bytes.is_some() && options.history_bytes != recorded.history_bytes() {
             names.push("`history_bytes`");
+        }
+        if options.size_bound.is_some_and(|wanted| wanted != recorded.size_bound().unwrap_or(SizeBound::NONE))
+        {
+            names.push("size bound");
         }
         let epoch = generation.word(Word::Epoch);
         let leader = WriterOptions::decode(generation.word(Word::Options), epoch);

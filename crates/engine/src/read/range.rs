@@ -8,6 +8,7 @@
 
 pub(crate) mod estimate;
 mod fast_path;
+mod keyspace_bytes;
 pub(crate) mod page;
 mod visit;
 

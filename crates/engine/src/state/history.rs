@@ -45,15 +45,6 @@ impl StoreState {
     pub(crate) fn not_readable(&self, sequence: Sequence) -> Error {
         let oldest = self.oldest_view();
         let text = format!("the store as of commit {sequence} is not kept: retained from {oldest}");
-        // The log may still hold the commit if this open read a checkpoint instead of the log.
-        let may_be_found = !self.options.whole_history && self.history_bytes != Some(0);
-        let listed = self.batches.oldest(self.published.sequence()).is_some_and(|oldest| sequence >= oldest);
-        let text = match may_be_found && listed {
-            true => {
-                format!("{text}; a store that is opened with `Options::whole_history` reads further back")
-            }
-            false => text,
-        };
         Error::new(ErrorKind::NotRetained, text)
     }
 
@@ -64,8 +55,13 @@ impl StoreState {
         (oldest <= newest).then_some(oldest)
     }
 
-    /// The oldest sequence at which a view can be pinned.
+    /// The oldest readable sequence, with or without a replay.
     pub(crate) fn oldest_view(&self) -> Sequence {
+        self.oldest_replayable().unwrap_or_else(|| self.oldest_indexed())
+    }
+
+    /// The oldest sequence at which a view of this state can be pinned.
+    pub(super) fn oldest_indexed(&self) -> Sequence {
         let base = self.pins.base(self.batches.oldest_or_next());
         base.or_else(|| self.oldest_readable()).unwrap_or_else(|| self.published.sequence())
     }
@@ -82,6 +78,7 @@ impl StoreState {
     /// Ends the history. Only the newest commit stays readable.
     pub(crate) fn end_history(&self) {
         self.pins.end_history(self.batches.oldest_or_next(), || Some(self.view()));
+        self.replayed.forget_before(self.pins.history_begin());
         self.changed.fire();
     }
 
@@ -98,6 +95,9 @@ impl StoreState {
         let newest = self.published.sequence();
         let before = self.pins.history_begin();
         let mut begin = self.batches.oldest_or_next().max(before).max(first);
+        if first > before {
+            self.replayed.forget_before(first);
+        }
         if begin > newest || self.history_limit() == Some(0) {
             self.end_history_at(newest);
             return Ok(());
@@ -107,6 +107,9 @@ impl StoreState {
             // If replaced versions do not account for the surplus, expired ones do. They can go only at the
             // time of a later commit.
             begin = begin.max(self.index.due_for(surplus).unwrap_or(newest).next());
+            if self.history_bytes.is_some() {
+                self.replayed.forget_before(begin);
+            }
         }
         if (begin.0 - before.0) <= (newest.0 - before.0) / LAG_DIVISOR
             && surplus == 0
@@ -154,7 +157,13 @@ impl StoreState {
         if self.history_bytes.is_none() && (self.options.whole_history || held <= HISTORY_BYTES_MIN) {
             return 0;
         }
-        held.saturating_sub(self.history_bytes_max())
+        let mut limit = self.history_bytes_max();
+        if self.history_bytes.is_none() {
+            // The batch log may exceed its window a little. Overwrites alone must not shorten the history.
+            limit = limit.max(self.retention_bytes().unwrap_or(0));
+            limit = limit.saturating_add(limit / 16);
+        }
+        held.saturating_sub(limit)
     }
 
     /// The limit on the size of the history. In a whole history, the default limits only old streams.

@@ -6,7 +6,8 @@
 //! - Visibility: [`published`] holds the last visible commit, and [`pins`] holds the views that readers use.
 //!   Together with the store [`time`], they decide which versions the index must keep.
 //! - The past: [`batch_log`] holds the range of retained commits, and [`retention`] moves its beginning.
-//!   [`history`] decides how far back a read at an older sequence can go.
+//!   [`history`] decides how far back a read at an older sequence can go, and [`replayed_history`] reaches further.
+//! - [`size`] measures the live entries for the size bound, and finds the oldest ones.
 //! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
 //! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
 //!   [`idle_watches`] lets the watches of other [`watched_keys`] sleep, and [`key_summaries`] lets them skip commits.
@@ -25,7 +26,9 @@ pub(crate) mod namespaces;
 pub(crate) mod pins;
 pub(crate) mod published;
 pub(crate) mod receipt_counter;
+pub(crate) mod replayed_history;
 pub(crate) mod retention;
+pub(crate) mod size;
 pub(crate) mod store_state;
 pub(crate) mod time;
 pub(crate) mod wakeups;

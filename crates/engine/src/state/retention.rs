@@ -70,7 +70,14 @@ impl StoreState {
     }
 
     fn automatic_bytes(&self) -> u64 {
-        AUTOMATIC_BYTES_MIN.max(self.live_bytes().saturating_sub(self.index.held_bytes()) / 4)
+        self.automatic_bytes_min().max(self.live_bytes().saturating_sub(self.index.held_bytes()) / 4)
+    }
+
+    /// The batch log of a small bounded store must not dwarf its entries.
+    fn automatic_bytes_min(&self) -> u64 {
+        let Some(bound) = self.size.bound else { return AUTOMATIC_BYTES_MIN };
+        let watched_bytes = if self.wakeups.has_watches() { WATCHED_BYTES } else { 0 };
+        (bound.bytes() / 4).clamp(watched_bytes, AUTOMATIC_BYTES_MIN)
     }
 
     fn drop_outside_window(&self, retention: Retention, tail: LogOffset) -> Result<()> {
@@ -90,7 +97,7 @@ impl StoreState {
             Retention::Bytes(bytes) => self.drop_outside_bytes(tail, |_| bytes.max(watched_bytes)),
             Retention::Automatic => self.drop_outside_bytes(tail, |kept| {
                 // The cheap test first: summing up the live bytes takes longer.
-                if kept <= AUTOMATIC_BYTES_MIN { u64::MAX } else { self.automatic_bytes() }
+                if kept <= self.automatic_bytes_min() { u64::MAX } else { self.automatic_bytes() }
             }),
             Retention::Age(age) => {
                 let ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);

@@ -17,6 +17,8 @@ use super::namespaces::Namespaces;
 use super::pins::Pins;
 use super::published::Published;
 use super::receipt_counter::ReceiptCounter;
+use super::replayed_history::ReplayedHistory;
+use super::size::Size;
 use super::time::ClockOffset;
 use super::time::StoreTime;
 use super::wakeups::Wakeups;
@@ -54,6 +56,8 @@ pub(crate) struct StoreState {
     pub(crate) retention: Mutex<Retention>,
     /// The limit on the history, from the options or the settings.
     pub(crate) history_bytes: Option<u64>,
+    pub(crate) replayed: ReplayedHistory,
+    pub(crate) size: Size,
     pub(crate) time: StoreTime,
     pub(crate) clock_offset: Mutex<ClockOffset>,
     /// Whether an entry has expired since the log last recorded the time.
@@ -241,6 +245,7 @@ impl StoreState {
     /// Unmaps the files of a closed store whose threads have ended, so that their removal frees their space.
     /// If a view is in use, the last one does it.
     pub(crate) fn release_files(&self) {
+        self.replayed.close();
         self.lifecycle.release_is_due.store(true, Ordering::SeqCst);
         self.release_files_if_due();
     }

@@ -1,6 +1,9 @@
 //! [`Committer`], the entry point of the write path: it queues jobs, and lends the log writer to maintenance.
+//! [`size_bound`] refuses or evicts in a bounded store.
 //!
 //! Invariant: only the current leader of the queue writes to the log.
+
+mod size_bound;
 
 use std::sync::{Arc, PoisonError};
 

@@ -213,6 +213,9 @@ impl<'g> Evaluation<'g> {
         plan.has_shared = contents.summary.has_shared;
         plan.tighten_bytes_max();
         plan.compress(self.state.options.compression);
+        if let Some(bound) = self.state.size.checked_bound {
+            self.state.check_size(bound, &plan, self.view, self.last_sequence == self.view.sequence)?;
+        }
         self.plan_system(batch, &mut plan)?;
         Ok(plan)
     }

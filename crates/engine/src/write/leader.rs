@@ -130,6 +130,11 @@ impl Committer {
         report: &mut dyn FnMut(JobResult),
     ) {
         let state = &*self.state;
+        if let Some(bound) = state.size.checked_bound
+            && !self.make_room(bound, jobs, must_be_quick, |eviction| self.commit_group(&[eviction]).pop())
+        {
+            return;
+        }
         let mut guard = self.writer();
         let ready = state
             .lifecycle

@@ -10,8 +10,9 @@ use super::batch::Batch;
 use super::committer::Committer;
 use super::job::Job;
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::{Durability, Retention};
+use crate::options::{Durability, Retention, SizeBound};
 use crate::read::system_entries::SETTINGS;
+use crate::state::size::Size;
 use crate::state::store_state::StoreState;
 use crate::state::time::ClockOffset;
 use crate::write::executor::Executor;
@@ -25,6 +26,7 @@ pub(crate) struct Settings {
     retention: Recorded,
     history_bytes: Recorded,
     clock_offset: Recorded,
+    size_bound: Recorded,
 }
 
 /// The entry of one setting.
@@ -37,11 +39,16 @@ enum Recorded {
 }
 
 impl Settings {
-    const NAMES: [&str; 3] = ["retention", "history-bytes", "clock-offset"];
+    const NAMES: [&str; 4] = ["retention", "history-bytes", "clock-offset", "size-bound"];
 
     fn entries(&mut self) -> impl Iterator<Item = (Vec<u8>, &mut Recorded)> {
         let keys = Self::NAMES.map(|name| [SETTINGS, name.as_bytes()].concat());
-        keys.into_iter().zip([&mut self.retention, &mut self.history_bytes, &mut self.clock_offset])
+        keys.into_iter().zip([
+            &mut self.retention,
+            &mut self.history_bytes,
+            &mut self.clock_offset,
+            &mut self.size_bound,
+        ])
     }
 
     /// The remembered retention, if it is readable.
@@ -52,6 +59,11 @@ impl Settings {
     /// The remembered limit on the history, if it is readable.
     pub(crate) fn history_bytes(&self) -> Option<u64> {
         if let Recorded::Value([bytes, _]) = self.history_bytes { Some(bytes) } else { None }
+    }
+
+    /// The remembered size bound, if it is readable.
+    pub(crate) fn size_bound(&self) -> Option<SizeBound> {
+        if let Recorded::Value(words) = self.size_bound { Some(SizeBound::decode(words)) } else { None }
     }
 }
 
@@ -100,6 +112,7 @@ impl StoreState {
         self.retention = self.options.retention.or(settings.retention()).unwrap_or(unknown).into();
         let unknown = (settings.history_bytes == Recorded::Unreadable).then_some(u64::MAX);
         self.history_bytes = self.options.history_bytes.or(settings.history_bytes()).or(unknown);
+        self.size = Size::new(self.options.size_bound.or(settings.size_bound()), self.options.checks_size);
         self.resume_clock_offset(match settings.clock_offset {
             Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
             Recorded::Absent | Recorded::Unreadable => ClockOffset::default(),
@@ -157,11 +170,12 @@ impl Committer {
             state.options.retention.map(encode_retention),
             state.options.history_bytes.map(|bytes| [bytes, 0]),
             knows_offset.then_some([offset.ns, offset.since_ns]),
+            state.options.size_bound.map(SizeBound::encode),
         ];
         // A store with the default retention and a right clock needs no entry.
         let default =
             Some(state.options.default_retention).filter(|default| *default == Retention::Automatic);
-        let implied = [default.map(encode_retention), None, Some([0, 0])];
+        let implied = [default.map(encode_retention), None, Some([0, 0]), Some(SizeBound::NONE.encode())];
         let (mut next, mut batch) = (*settings, Batch::new());
         for (((key, recorded), wanted), implied) in next.entries().zip(wanted).zip(implied) {
             let Some(words) = wanted.filter(|_| *recorded != Recorded::Absent || wanted != implied) else {

@@ -96,6 +96,12 @@ impl Files for Directory {
         ] {
             add(name, help, &value);
         }
+        if let Some(bound) = self.store.size_bound()
+            && let Ok(size) = self.store.size_bytes()
+        {
+            add("pentad_store_size_bytes", "Bytes of the live entries, which the size bound limits.", &size);
+            add("pentad_store_size_max_bytes", "The size bound.", &bound.bytes());
+        }
         let age = stats.oldest_snapshot_age.unwrap_or_default().as_secs_f64();
         add("pentad_store_oldest_snapshot_seconds", "Age of the oldest open snapshot.", &age);
         for (name, help, value) in [

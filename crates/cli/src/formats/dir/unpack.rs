@@ -54,7 +54,7 @@ impl Unpacked {
     /// the view hides them.
     pub(crate) fn count_unnamed(&mut self, place: &Place, listed: u64) -> Result<()> {
         let now = place.extent()?;
-        if now.sequence == place.held()?.sequence() {
+        if place.range == KeyRange::ALL && now.sequence == place.held()?.sequence() {
             self.unnamed += now.entries.saturating_sub(listed);
         }
         Ok(())
@@ -81,7 +81,7 @@ pub(crate) fn unpack(place: &Place, target: &Path, policy: Policy, progress: &Pr
     let mut writer = Unpacker::new(place, target, policy.force)?;
     let mut unpacked = Unpacked::default();
     let mut has_git_files = false;
-    for row in place.rows(Scan { deadlines: true, ..Scan::keys(KeyRange::ALL) })? {
+    for row in place.rows(Scan { deadlines: true, ..Scan::keys(place.range.clone()) })? {
         let written = row.map_err(Failure::from).and_then(|Row { key, deadline, .. }| {
             let bytes = key.len() as u64 + writer.write(&key)?;
             unpacked.lost_deadlines += u64::from(deadline.is_some());
@@ -150,7 +150,7 @@ fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64>
     let own = store.and_then(|store| store.strip_prefix(target).ok());
     let mut count = 0;
     let mut previous = Vec::new();
-    for row in place.rows(Scan::keys(KeyRange::ALL))? {
+    for row in place.rows(Scan::keys(place.range.clone()))? {
         interrupt::check()?;
         let key = row?.key;
         check(&key).map_err(|why| refused(&key, &why))?;

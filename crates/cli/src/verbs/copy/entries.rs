@@ -25,7 +25,9 @@ pub(crate) fn copy_entries(
     let by_age = |values, limit| Ok::<_, Failure>(Blocking(from.held()?.newest_first(values, limit)));
     // `newer` has the prehashed entries that shadow a keyed one. The oldest entry is at `end`.
     let (mut prehashed, mut newer, mut end) = (HashSet::new(), HashSet::new(), 0);
-    let entries = from.held()?.may_have_prehashed().then(|| by_age(Values::None, usize::MAX)).transpose()?;
+    // No prefix selects an entry without a key.
+    let has_prehashed = from.range == KeyRange::ALL && from.held()?.may_have_prehashed();
+    let entries = has_prehashed.then(|| by_age(Values::None, usize::MAX)).transpose()?;
     for (entry, rank) in entries.into_iter().flatten().zip(1..) {
         interrupt::check()?;
         let Aged { key, hash, .. } = entry?;
@@ -63,7 +65,7 @@ pub(crate) fn copy_entries(
             add_hashed(loader, hash, value)?;
         }
     }
-    for row in from.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(KeyRange::ALL) })? {
+    for row in from.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(from.range.clone()) })? {
         let row = row?;
         let value = content(from, Lookup::Key(&row.key), row.value, loader, progress)?;
         see(&row.key);

@@ -1,16 +1,16 @@
 //! The steps of a copy: check the target, copy one view of the source, count, report.
 //!
-//! Invariants: the source is only read. A refused copy writes nothing, and does not fence off the writer of a
+//! Invariants: the source is only read, unless an older commit returns into it. A refused copy writes nothing, and does not fence off the writer of a
 //! bucket.
 
 use std::time::Instant;
 
 use pentad_client::security::TOKENS;
-use pentad_keyspace::{Address, At, KeyRange, Namespaces, Scan, escape_key, wait};
+use pentad_keyspace::{Address, At, Namespaces, Scan, escape_key, wait};
 use serde_json::json;
 
 use super::{copy_entries, key_types};
-use crate::args::{CopyArgs, Global};
+use crate::args::{AsOf, CopyArgs, Global, Reading};
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::loader::Loader;
@@ -42,11 +42,13 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     let [source, target] = arguments.sessions(global)?;
     interrupt::watch()?;
     let begun = Instant::now();
-    let (copied, sequence, has_changed) = source.open(Access::Read, |from| {
+    let (as_of, range) = (AsOf { at: arguments.selection.at }, arguments.selection.range(global)?);
+    let (copied, sequence, has_changed) = source.read(Reading::default(), as_of, |from| {
         let sequence = from.held()?.sequence();
+        let from = &from.limited_to(range);
         let copied = copy_store(from, &target, global.namespace().is_none(), arguments.force)?;
         // The copy is complete, also if the source no longer answers.
-        Ok((copied, sequence, from.extent().is_ok_and(|now| now.sequence > sequence)))
+        Ok((copied, sequence, as_of.at.is_none() && from.extent().is_ok_and(|now| now.sequence > sequence)))
     })?;
     let mut output = Output::new();
     if global.json {
@@ -68,7 +70,11 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
             human::duration(begun.elapsed()),
             counted(copied.found, "entry", "entries"),
         ))?;
-        output.line("sequences, history and tokens are not copied; the source is unchanged")?;
+        output.line(match as_of.at {
+            None => "sequences, history and tokens are not copied; the source is unchanged",
+            Some(_) if global.namespace().is_some() => "sequences and history are not copied",
+            Some(_) => "sequences, history and tokens are not copied; a namespace that was dropped since needs --namespace",
+        })?;
     }
     output.finish()?;
     if has_changed {
@@ -86,6 +92,8 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
         key_types::records(from, into, &names)
     };
     match (&target.address, from.directory()) {
+        (Address::Directory(path), Some(source))
+            if is_past(from) && real_path(path)? == real_path(source)? => {}
         (Address::Directory(path), Some(source)) if real_path(path)?.starts_with(real_path(source)?) => {
             let text = format!("cannot copy to {}: it is the source, or inside it", path.display());
             return Err(Failure::Refused(text));
@@ -137,9 +145,14 @@ fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
     fault.map_or(Ok(names), |fault| Err(Failure::Damage(fault)))
 }
 
+/// An older commit may return into its own store.
+fn is_past(from: &Place) -> bool {
+    matches!(from.at(), At::Commit(_))
+}
+
 fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Result<()> {
     let refused = |why: &str| Err(Failure::Refused(format!("cannot copy to {}: {why}", into.shown)));
-    if from.store_id() == into.store_id() && from.name() == into.name() {
+    if from.store_id() == into.store_id() && from.name() == into.name() && !is_past(from) {
         return refused("it is the source");
     }
     if force {
@@ -161,7 +174,7 @@ fn count(from: &Place, into: &Place, copied: u64, force: bool) -> Result<u64> {
     let mut expired = 0;
     if found < copied {
         let now = wait(into.view(At::NOW))?.time();
-        for row in from.rows(Scan { deadlines: true, ..Scan::keys(KeyRange::ALL) })? {
+        for row in from.rows(Scan { deadlines: true, ..Scan::keys(from.range.clone()) })? {
             expired += u64::from(row?.deadline.is_some_and(|deadline| deadline <= now));
         }
     }
@@ -186,7 +199,7 @@ mod tests {
     use std::time::Duration;
 
     use pentad_engine::Store;
-    use pentad_keyspace::Batch;
+    use pentad_keyspace::{Batch, KeyRange};
     use pentad_local_backend::Directory;
 
     use super::*;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use pentad_engine::Timestamp;
-use pentad_keyspace::{Bytes, KeyRange, Lookup, Namespaces, Row, Scan, Values, escape_key, wait};
+use pentad_keyspace::{Bytes, Lookup, Namespaces, Row, Scan, Values, escape_key, wait};
 
 use super::target::Target;
 use crate::args::ExportArgs;
@@ -93,7 +93,9 @@ impl Export<'_> {
     fn write_keyspace(&mut self, place: &Place, namespace: Option<&str>) -> Result<()> {
         let holds_deadlines = matches!(self.format, Format::Jsonl | Format::Json);
         let mut listed = 0;
-        for row in place.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(KeyRange::ALL) })? {
+        for row in
+            place.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(place.range.clone()) })?
+        {
             interrupt::check()?;
             listed += 1;
             let format = self.format.name();

@@ -61,10 +61,11 @@ fn export(
 ) -> Result<()> {
     interrupt::watch()?;
     let begun = Instant::now();
+    let range = arguments.selection.range(global)?;
     let (exported, sequence, Namespaces { names: others, fault }) =
-        session::read(global, arguments.reading, AsOf::default(), |place| {
+        session::read(global, arguments.reading, AsOf { at: arguments.selection.at }, |place| {
             let sequence = place.held()?.sequence();
-            let exported = write(place)?;
+            let exported = write(&place.limited_to(range))?;
             let omits_others = global.namespace().is_none() && !arguments.all_namespaces;
             let others = if omits_others {
                 wait(place.namespaces(place.consistency()))?.of_users()

@@ -1,8 +1,10 @@
 //! The verbs that inspect, check, compact, back up and repair a whole store.
 
 pub(crate) mod backup;
+pub(crate) mod bound;
 pub(crate) mod compact;
 pub(crate) mod repair;
 pub(crate) mod restore;
+mod space;
 pub(crate) mod stats;
 pub(crate) mod verify;

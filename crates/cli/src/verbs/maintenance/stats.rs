@@ -9,6 +9,8 @@ use pentad_engine::{Retention, ScrubStats, Sequence, Stats, Store};
 use pentad_keyspace::{ErrorKind, Status, wait};
 use serde_json::{Value, json};
 
+use super::bound;
+use super::space::Space;
 use super::verify::{damage_line, damage_object};
 use crate::args::{AsOf, Global, StatsArgs};
 use crate::error::Result;
@@ -21,7 +23,11 @@ use crate::text::time::rfc3339;
 /// Prints the sizes.
 pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
     let (lines, object) = session::read(global, arguments.reading, AsOf::default(), |place| {
-        place.store.as_ref().map_or_else(|| of_keyspace(place), |store| Ok(of_store(store)))
+        let (mut lines, mut object) = place.store.as_ref().map_or_else(|| of_keyspace(place), of_store)?;
+        let spaces = Space::of_all(place)?;
+        lines.extend(spaces.iter().map(Space::row).map(line));
+        object["namespaces"] = spaces.iter().map(Space::object).collect();
+        Ok((lines, object))
     })?;
     let mut output = Output::new();
     if global.json {
@@ -60,12 +66,17 @@ fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
 }
 
 /// The sizes and the unusual settings of a store, for people and for programs.
-fn of_store(store: &Store) -> (Vec<String>, Value) {
+fn of_store(store: &Store) -> Result<(Vec<String>, Value)> {
     let stats = store.stats();
     let (mut lines, mut object) = (lines(&stats), object(&stats));
     if let Some(retention) = retention(store.retention()) {
         lines.push(line(("retention", retention.clone())));
         object["retention"] = retention.into();
+    }
+    if let Some(bound) = store.size_bound() {
+        let size = store.size_bytes()?;
+        lines.push(line(("size", bound::describe(Some(bound), size))));
+        object["bound"] = bound::object(Some(bound), size);
     }
     let seconds = store.clock_offset().as_secs();
     if seconds > 0 {
@@ -73,7 +84,7 @@ fn of_store(store: &Store) -> (Vec<String>, Value) {
         lines.push(line(("clock", format!("{behind} behind the latest time that the store has seen"))));
         object["clock_offset_seconds"] = seconds.into();
     }
-    (lines, object)
+    Ok((lines, object))
 }
 
 /// A retention other than the default, in words.

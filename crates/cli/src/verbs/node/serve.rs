@@ -94,10 +94,12 @@ fn start(
     options: ServerBuilder,
 ) -> Result<(Server, Option<Store>)> {
     let (retention, whole_history) = (arguments.limits.retention, arguments.etcd.is_some());
+    let size_bound = arguments.limits.size_bound()?;
     match data {
         Data::Store => {
             let engine = global.options().create(arguments.standalone).whole_history(whole_history);
             let engine = retention.into_iter().fold(engine, Options::retention);
+            let engine = size_bound.into_iter().fold(engine, Options::size_bound);
             let store = match engine.clone().shared(cfg!(unix)).open(global.store()?) {
                 Err(error) if error.kind() == ErrorKind::InvalidInput => {
                     let store = engine.open(global.store()?)?;
@@ -124,6 +126,7 @@ fn start(
             node = node.log_bytes_kept(arguments.log_bytes_kept).one_copy(!arguments.two_copies);
             node = node.whole_history(whole_history).compression(global.compression());
             node = retention.into_iter().fold(node, NodeBuilder::retention);
+            node = size_bound.into_iter().fold(node, NodeBuilder::size_bound);
             node = global.index_memory_bytes.into_iter().fold(node, NodeBuilder::index_memory_bytes);
             node = arguments.join.iter().fold(node, NodeBuilder::join);
             node = if arguments.wait { node.wait() } else { node };
@@ -190,9 +193,11 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
         ("--moved", arguments.moved),
         ("--new-cluster", arguments.new_cluster),
     ];
+    let size_bound = arguments.limits.size_bound()?;
     if let Address::Bucket(url) = global.address()? {
         let for_directories = [
             ("--retention", arguments.limits.retention.is_some()),
+            ("--size-max", size_bound.is_some()),
             ("--etcd", arguments.etcd.is_some()),
             ("--d-engine", arguments.d_engine.is_some()),
         ];

@@ -10,6 +10,7 @@ mod recovery;
 mod scenarios;
 mod secure;
 mod shared_store;
+mod size_bound;
 mod standalone;
 mod views;
 mod writer;

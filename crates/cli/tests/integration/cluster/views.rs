@@ -93,7 +93,7 @@ fn f12_a_node_reads_its_newest_commit_after_a_restart_and_after_a_prune() {
         cluster.nodes[0].end();
         cluster.nodes[0].start(&["--redis", &address]);
         let stats = &done(&cluster, &["stats", "--json"]).json()[0];
-        assert_eq!(stats["oldest_readable"], stats["sequence"], "the node has read a checkpoint");
+        assert_eq!(stats["oldest_readable"], stats["oldest_batch"], "a replay reads the older commits");
         if count == 2 {
             check_listings_while_writing(&cluster, &rows);
         }

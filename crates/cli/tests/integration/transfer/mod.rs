@@ -3,6 +3,8 @@
 mod columns;
 pub(crate) mod copy;
 mod exports;
+#[cfg(unix)]
+mod past;
 mod rows;
 mod simd_r_drive;
 mod spreadsheets;

@@ -186,6 +186,7 @@ impl GroupDirectory {
 pub(super) fn open_store(path: &DiskPath, create: bool, options: Options) -> Result<Store> {
     let machine = path.environment();
     let environment = Environment { clock: Arc::new(StoppedClock::over(machine.clock)), ..machine };
+    let options = options.without_size_checks();
     Ok(options.durability(Durability::Os).create(create).environment(environment).open(path)?)
 }
 

@@ -145,6 +145,11 @@ impl Scratch {
         })
     }
 
+    /// The most memory for all arrays together.
+    pub(crate) fn memory_limit(&self) -> u64 {
+        self.0.as_ref().map_or(u64::MAX, |budget| budget.limit())
+    }
+
     /// The length of all files together.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.0.as_ref().map_or(0, |budget| budget.file_bytes.load(Ordering::Relaxed))

@@ -118,7 +118,8 @@ pub(crate) struct Deltas {
 #[derive(Clone, Copy, Debug)]
 enum Transition {
     Added,
-    Removed,
+    /// With the size of the version.
+    Removed(u64),
 }
 
 impl Deltas {
@@ -145,7 +146,7 @@ impl Deltas {
                 VersionKind::Tombstone => {}
             }
         };
-        note(before, -1, Transition::Removed);
+        note(before, -1, Transition::Removed(before.map_or(0, |before| before.bytes)));
         note(after, 1, Transition::Added);
     }
 
@@ -216,8 +217,16 @@ impl LiveKeys {
                     self.deadlines.insert(deadline.words());
                     1
                 }
-                // A missing deadline was reaped, so its key has already left the count.
-                Transition::Removed => -i64::from(self.deadlines.remove(deadline.words())),
+                Transition::Removed(_) if self.deadlines.remove(deadline.words()) => -1,
+                // A missing deadline was reaped, so its key has already left the count. From now on the garbage
+                // queue counts the bytes of the version.
+                Transition::Removed(bytes) => {
+                    let [at, hash, keyspace] = deadline.words();
+                    if self.expired.remove([at, hash, keyspace, bytes]) {
+                        self.expired_bytes -= bytes;
+                    }
+                    0
+                }
             };
             self.counts.apply(deadline.keyspace, Step::Expiring(keys), next_deadline);
         }

@@ -15,7 +15,8 @@ use super::output::Output;
 use super::rewrite::CompactReport;
 use crate::error::Result;
 use crate::format::catalog::Catalog;
-use crate::index::Move;
+use crate::format::segment_header::SegmentKind;
+use crate::index::{Extent, Move};
 use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -46,6 +47,7 @@ impl Maintenance {
             state.index.prepare_moves();
         }
         let input_ids: BTreeSet<SegmentId> = inputs.iter().map(|segment| segment.id).collect();
+        state.replayed.release();
         let unused = self.unused_streams(&input_ids, &output);
         let retention_watermark = state.batches.oldest_or_next();
         let removed: Vec<Arc<Segment>> = inputs.iter().cloned().chain(unused).collect();
@@ -61,6 +63,7 @@ impl Maintenance {
         }
         let time = state.time.now();
         let history = state.history_on_disk();
+        state.replayed.forget_before(history);
         let swapped = |catalog: &mut Catalog| {
             catalog.time = catalog.time.max(time);
             catalog.segments.retain(|record| !removed_ids.contains(&record.id));
@@ -95,9 +98,11 @@ impl Maintenance {
                 to: entry.to(&output).1,
                 only_hides: entry.as_tombstone(),
             }));
-            state
-                .index
-                .relocate(&moves, |at, bytes| entries[at].place(&output).0.count_live(bytes.cast_signed()));
+            state.index.relocate(&moves, |at, bytes| {
+                // The size of the store must not count an entry twice.
+                state.count_dead(&Extent { address: moves[at].from, bytes });
+                entries[at].place(&output).0.count_live(bytes.cast_signed());
+            });
             limiter.step_uncancellable(RELOCATION_COST_BYTES * entries.len() as u64);
         }
         report.entries += output.reported_entries;
@@ -128,6 +133,9 @@ impl Maintenance {
         // lease.
         let mut unused = self.state.log.segments.all();
         unused.retain(|segment| !segment.kind.has_frames() && !segment.is_leased());
+        if self.state.replayed.is_open() {
+            unused.retain(|segment| segment.kind != SegmentKind::Stream);
+        }
         let mut used = output.streams.clone();
         for segment in self.state.log.segments.all().iter().filter(|segment| !input_ids.contains(&segment.id))
         {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::StopSignal;
 use super::delay::{self, NextRun, SECOND};
+use super::postponement::Postponement;
 use crate::env::{Lane, Uptime};
 use crate::error::{ErrorKind, Result};
 use crate::log::reserve::SEGMENTS_LEFT;
@@ -38,6 +39,7 @@ pub(super) struct Compactor {
     idle_checks: u32,
     quiet_checks: u32,
     mapped: MapProgress,
+    postponement: Postponement,
 }
 
 impl Compactor {
@@ -48,6 +50,7 @@ impl Compactor {
             idle_checks: 0,
             quiet_checks: 0,
             mapped: MapProgress::default(),
+            postponement: Postponement::default(),
         }
     }
 
@@ -110,7 +113,9 @@ impl Compactor {
         // The dropped entries count as garbage from then on.
         maintenance.sweep_namespaces();
         maintenance.try_sweep_ranges();
-        if state.options.auto_compact && maintenance.compaction_is_due(limit) {
+        let is_due = state.options.auto_compact && maintenance.compaction_is_due(limit);
+        let is_postponed = self.postponement.lasts(state, is_due);
+        if is_due && !is_postponed {
             // Under constant writes a compaction may never end, so the stores take turns.
             let must_yield =
                 || stop.is_set() || (state.published.tail() != self.seen && Lane::Bulk.has_backlog());
@@ -128,7 +133,10 @@ impl Compactor {
         // segment.
         let is_late = || state.published.tail().0.saturating_sub(self.seen.0) > state.options.segment_bytes;
         let is_quiet = self.quiet_checks >= QUIET_CHECKS;
-        if is_quiet && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || wait(time))) {
+        if is_quiet
+            && !is_postponed
+            && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || wait(time)))
+        {
             record(state, "sorting", sorted, next);
             self.quiet_checks = 0;
         }

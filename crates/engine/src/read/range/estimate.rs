@@ -16,8 +16,8 @@ pub struct Estimate {
     /// Number of keys. Keys that were deleted or overwritten lately may count too, until the index has merged
     /// its runs.
     pub keys: u64,
-    /// Bytes of their entries on disk, at the store's average per key. Streams do not count, because they
-    /// have files of their own.
+    /// Bytes of their entries on disk, at the store's average per key, without streams. For a whole keyspace, the
+    /// average is that of its own entries, and its streams count.
     pub bytes: u64,
 }
 
@@ -48,7 +48,7 @@ impl Snapshot {
     }
 
     /// The number of entries, if it is known without a scan.
-    fn recorded_len(&self) -> Option<u64> {
+    pub(super) fn recorded_len(&self) -> Option<u64> {
         let (state, view) = (&self.pinned.state, self.pinned.view);
         let keyspace = self.pinned.keyspace;
         if !state.namespaces.is_visible(keyspace, view) {
@@ -81,7 +81,8 @@ impl Snapshot {
         state.check_readable(is_readable).map(|()| count)
     }
 
-    /// The estimated size of `bounds`. Costs a few searches, whatever the size.
+    /// The estimated size of `bounds`. Costs a few searches, whatever the size. For all keys it reads the headers of
+    /// up to 4,096 entries.
     ///
     /// # Errors
     ///
@@ -93,10 +94,16 @@ impl Snapshot {
         if !state.namespaces.is_visible(keyspace, self.pinned.view) {
             return Ok(Estimate::default());
         }
-        let bounds = keyspace.bounds(bounds_of(&bounds));
+        let bounds = bounds_of(&bounds);
+        let is_whole =
+            matches!(borrowed(&bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded));
+        let bounds = keyspace.bounds(bounds);
         state.note_expiries();
         let live = state.index.total_len();
         let keys = state.index.count_about(keyspace.keys(), borrowed(&bounds)).min(live);
+        if is_whole {
+            return Ok(Estimate { keys, bytes: self.keyspace_bytes(keys)? });
+        }
         let bytes = u128::from(state.live_bytes()) * u128::from(keys) / u128::from(live.max(1));
         Ok(Estimate { keys, bytes: u64::try_from(bytes).unwrap_or(u64::MAX) })
     }

@@ -240,28 +240,6 @@ fn f11_a_prune_of_what_retention_gave_up_is_durable() {
     assert_eq!(store.oldest_batch(), Some(Sequence(9)));
 }
 
-/// After a clean close the batch log still lists commits that `Store::at` refuses. The error names the option
-/// that makes them readable.
-#[test]
-fn f12_the_refusal_of_an_older_sequence_names_the_option_that_reads_it() {
-    let (options, _) = simulated();
-    // A checkpoint lets the open skip the log, and with it the history.
-    let options = options.checkpoint_bytes(0);
-    let store = options.open("/store").unwrap();
-    let first = put(&store, "key", "1");
-    put(&store, "key", "2");
-    store.close().unwrap();
-    let store = options.clone().whole_history(false).open("/store").unwrap();
-    assert_eq!(store.oldest_batch(), Some(first));
-    let refused = refusal(&store, first.0);
-    assert!(refused.contains("Options::whole_history"), "{refused}");
-    store.close().unwrap();
-    let store = options.open("/store").unwrap();
-    assert_eq!(value_at(&store, first, "key").as_deref(), Some("1"));
-    store.prune(Sequence(2)).unwrap();
-    assert!(!refusal(&store, first.0).contains("whole_history"), "it cannot help any more");
-}
-
 /// Checks that the newest commit is readable, and stays so while its key is overwritten and compacted.
 fn check_newest_stays_readable(store: &Store) {
     let newest = store.sequence();
@@ -286,6 +264,7 @@ fn f12_the_newest_commit_is_readable_without_a_history_and_stays_so() {
     store.close().unwrap();
     let store = options.open("/store").unwrap();
     assert_eq!(store.oldest_readable(), None, "the open has read a checkpoint");
+    store.prune(store.sequence()).unwrap();
     check_newest_stays_readable(&store);
     store.prune(Sequence(u64::MAX)).unwrap();
     check_newest_stays_readable(&store);

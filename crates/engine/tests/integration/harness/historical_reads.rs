@@ -19,9 +19,14 @@ pub(crate) fn check_older(store: &Store, past: &History, context: &str) {
     let [from, kept] = [oldest, store.oldest_batch()].map(|oldest| oldest.unwrap_or(next));
     assert!(from >= kept, "{context}: {from} can be read, {kept} is kept");
     let begin = oldest.map_or(newest + 1, |oldest| oldest.0);
+    // A replay of the log may read further back.
     let first = store.oldest_view().0;
-    assert!(first <= newest && (begin - 1..=begin).contains(&first), "{context}: {first} before {begin}");
-    if first > 0 {
+    assert!(
+        first <= newest && (kept.0.min(begin - 1)..=begin).contains(&first),
+        "{context}: {first} before {begin}"
+    );
+    // A replay costs as much as an open, so only some checks make one.
+    if first > 0 && (first + 1 >= begin || newest.is_multiple_of(4)) {
         check_at(store, first, state_at(past, first), context);
     }
     for sequence in first.checked_sub(1).into_iter().chain([newest + 1]) {

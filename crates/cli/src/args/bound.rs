@@ -1,0 +1,49 @@
+//! The arguments for the size bound, of `bound` and `serve`.
+
+use clap::Args;
+use pentad_engine::SizeBound;
+
+use crate::error::{Failure, Result};
+
+pub(super) const BOUND_AFTER_HELP: &str = "\
+The size counts the keys, values and headers of the live entries in all namespaces. At the bound, writes that add data
+fail, and deletes work. The store records the bound, so every later writer keeps it. A missing store is created.
+  pentad --store cache.pentad bound 1000000000 --evict
+
+A running writer must be stopped first. A server or a node takes the bound with `pentad serve --size-max`.
+
+With --json, one object: {\"size_bytes\", \"size_max\" (null without a bound), \"evict\"}.";
+
+/// Arguments of `bound`.
+#[derive(Args, Debug)]
+pub(crate) struct BoundArgs {
+    /// The most bytes of live entries, or `none`
+    #[arg(value_name = "BYTES", value_parser = size_max)]
+    size_max: u64,
+    /// At the bound, delete the entries that were written longest ago
+    #[arg(long)]
+    evict: bool,
+}
+
+impl BoundArgs {
+    pub(crate) fn bound(&self) -> Result<SizeBound> {
+        size_bound(self.size_max, self.evict)
+    }
+}
+
+pub(super) fn size_max(text: &str) -> std::result::Result<u64, &'static str> {
+    match text {
+        "none" => Ok(SizeBound::NONE.bytes()),
+        bytes => bytes.parse().map_err(|_| "expected `none` or a number of bytes"),
+    }
+}
+
+pub(super) fn size_bound(size_max: u64, evict: bool) -> Result<SizeBound> {
+    match evict {
+        true if size_max == SizeBound::NONE.bytes() => {
+            Err(Failure::Usage("--evict needs a size bound in bytes".to_owned()))
+        }
+        true => Ok(SizeBound::evicting(size_max)),
+        false => Ok(SizeBound::refusing(size_max)),
+    }
+}

@@ -1,0 +1,56 @@
+//! `bound`: sets or removes the size bound of a directory.
+//!
+//! Invariant: the verb deletes nothing. A store that evicts does so at its next write.
+
+use pentad_engine::SizeBound;
+use pentad_keyspace::Address;
+use serde_json::{Value, json};
+
+use crate::args::{BoundArgs, Global};
+use crate::error::{Failure, Result};
+use crate::output::Output;
+use crate::session::{self, Access};
+use crate::text::human;
+
+/// Records the bound in the store.
+pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
+    let refuse = |text: &str| Err(Failure::Usage(text.to_owned()));
+    match global.address()? {
+        Address::Cluster(_) => return refuse("a server takes its size bound from `pentad serve --size-max`"),
+        Address::Bucket(_) => return refuse("a size bound is not available for a store on object storage"),
+        Address::Directory(_) if global.namespace().is_some() => {
+            return refuse("a size bound covers the whole store, so --namespace does not apply");
+        }
+        Address::Directory(_) => {}
+    }
+    let options = global.options().size_bound(arguments.bound()?);
+    let (bound, size) = session::files(global, options, Access::Create, |store| {
+        // Only the process that leads a shared store records settings.
+        store.check_options()?;
+        Ok((store.size_bound(), store.size_bytes()?))
+    })?;
+    let mut output = Output::new();
+    if global.json {
+        output.json(&object(bound, size))?;
+    } else {
+        output.line(&describe(bound, size))?;
+    }
+    output.finish()
+}
+
+/// The size and its bound, for people.
+pub(super) fn describe(bound: Option<SizeBound>, size: u64) -> String {
+    let size = human::bytes(size);
+    let Some(bound) = bound else { return format!("{size}, without a bound") };
+    let policy = if bound.evicts() { "evicts the oldest writes" } else { "refuses more data" };
+    format!("{size} of at most {}; the store then {policy}", human::bytes(bound.bytes()))
+}
+
+/// The same for programs.
+pub(super) fn object(bound: Option<SizeBound>, size: u64) -> Value {
+    json!({
+        "size_bytes": size,
+        "size_max": bound.map(SizeBound::bytes),
+        "evict": bound.is_some_and(SizeBound::evicts),
+    })
+}

@@ -1,0 +1,64 @@
+//! The space of each namespace, for `stats`.
+
+use pentad_keyspace::{ErrorKind, KeyRange, escape_key, wait};
+use serde_json::{Value, json};
+
+use crate::error::{Failure, Result};
+use crate::place::Place;
+use crate::text::human;
+
+/// The entries of one namespace.
+pub(super) struct Space {
+    /// Empty for the main keyspace.
+    name: String,
+    keys: u64,
+    /// An estimate; `None` in a bucket.
+    bytes: Option<u64>,
+}
+
+impl Space {
+    /// The space of `place`, and of every namespace if `place` is the main keyspace.
+    pub(super) fn of_all(place: &Place) -> Result<Vec<Self>> {
+        let mut all = vec![Self::of(place)?];
+        if !place.name().is_empty() {
+            return Ok(all);
+        }
+        let names = match wait(place.namespaces(place.consistency())) {
+            // A token for one namespace cannot list the others.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Vec::new(),
+            namespaces => namespaces?.of_users().names,
+        };
+        for name in names {
+            match place.part(&name, false).and_then(|part| Self::of(&part)) {
+                // Another client has dropped it since.
+                Err(Failure::Absent(_)) => {}
+                space => all.push(space?),
+            }
+        }
+        Ok(all)
+    }
+
+    fn of(place: &Place) -> Result<Self> {
+        let estimate = || wait(async { place.view(place.at()).await?.estimate(KeyRange::ALL).await });
+        let bytes = match place.capabilities().estimates.then(estimate).transpose() {
+            // A token for a prefix cannot measure the other keys.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
+            estimate => estimate?.map(|estimate| estimate.bytes),
+        };
+        Ok(Self { name: place.name().to_owned(), keys: place.extent()?.entries, bytes })
+    }
+
+    /// The label and the text of a row for people.
+    pub(super) fn row(&self) -> (&'static str, String) {
+        let keys = human::counted(self.keys, "key", "keys");
+        let bytes = self.bytes.map(|bytes| format!(", about {}", human::bytes(bytes))).unwrap_or_default();
+        match &*self.name {
+            "" => ("main keyspace", format!("{keys}{bytes}")),
+            name => ("namespace", format!("{}: {keys}{bytes}", escape_key(name.as_bytes()))),
+        }
+    }
+
+    pub(super) fn object(&self) -> Value {
+        json!({ "name": self.name, "keys": self.keys, "bytes": self.bytes })
+    }
+}

@@ -1,0 +1,76 @@
+//! `copy --at` and `export --at` bring deleted entries back into a running store.
+
+use std::process::Stdio;
+
+use pentad_testkit::{Process, free_address};
+
+use crate::run::Ran;
+use crate::support::Sandbox;
+
+/// Deletes a prefix and drops a namespace, calls `restart`, and undoes both.
+fn undo_in(sandbox: &Sandbox, store: &str, mut restart: impl FnMut()) {
+    let run = |command: &mut std::process::Command| Ran::from(command.output().unwrap());
+    let done = |ran: Ran| {
+        assert_eq!(ran.code, 0, "{}", ran.errors);
+        ran
+    };
+    let verb = |line: &str| done(run(&mut sandbox.pentad_on(store, &Vec::from_iter(line.split(' ')))));
+    let copy = |options: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pentad"));
+        run(command.current_dir(sandbox.path("")).args(["copy", store, store]).args(options.split(' ')))
+    };
+    // Enough data that the close writes a checkpoint.
+    sandbox.write(
+        "rows.tsv",
+        String::from_iter((0..1000).map(|row| format!("row:{row}\t{}\n", "v".repeat(400)))),
+    );
+    for line in
+        ["import rows.tsv", "put user:1 ada --ttl 1h", "put other old", "put 17 tea --namespace orders"]
+    {
+        verb(line);
+    }
+    verb("put 1 first --namespace again");
+    let deadline = |key: &str| verb(&format!("info {key} --json")).json()[0]["expires"].clone();
+    let (expires, at) = (deadline("user:1"), verb("stats --json").json()[0]["sequence"].clone());
+    assert!(!expires.is_null());
+    for line in ["del user:1", "put other new", "namespaces --drop orders", "namespaces --drop again"] {
+        verb(line);
+    }
+    verb("put 2 second --namespace again");
+    restart();
+
+    let exported = verb(&format!("export - --format tsv --at {at} --prefix user:"));
+    assert_eq!(exported.text(), "user:1\tada\n");
+    assert!(copy(&format!("--at {at} --prefix user:")).errors.contains("--force"));
+    assert!(copy("--force").errors.contains("it is the source"));
+    assert!(copy("--at 999999 --force").errors.contains("does not exist yet"));
+    done(copy(&format!("--at {at} --prefix user: --force")));
+    done(copy(&format!("--at {at} --namespace orders")));
+    done(copy(&format!("--at {at} --namespace again --force")));
+    assert_eq!((deadline("user:1"), verb("get other").text()), (expires, "new"));
+    assert_eq!(verb("get 17 --namespace orders").text(), "tea");
+    assert_eq!(verb("scan --namespace again").text(), "1\tfirst\n2\tsecond\n");
+}
+
+#[test]
+fn f37_an_older_prefix_and_namespace_return_into_a_directory() {
+    undo_in(&Sandbox::new(), "store", || ());
+}
+
+#[test]
+fn f37_an_older_prefix_and_namespace_return_into_a_restarted_server_and_node() {
+    for kind in ["--standalone", "--new-cluster"] {
+        let (sandbox, address) = (Sandbox::new(), free_address());
+        let serve = || {
+            let mut command = sandbox.pentad(&["serve", "--listen", &address, "--insecure", kind]);
+            Process::serve(command.stderr(Stdio::null())).0
+        };
+        let mut server = serve();
+        undo_in(&sandbox, &format!("pentad://{address}"), || {
+            let pid = rustix::process::Pid::from_child(&server);
+            rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+            assert!(server.wait().unwrap().success());
+            server = serve();
+        });
+    }
+}

@@ -1,0 +1,229 @@
+//! Keeps a cluster within its size bound. The leader refuses a write, or evicts, before it proposes the write.
+//!
+//! Invariants:
+//! - No replica decides anything: it applies the write, or the ordinary deletes of an eviction.
+//! - An eviction deletes no key that was written again since the leader chose it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pentad_client::wire::complete::{self as wire, command, condition, operation::Kind};
+use pentad_engine::replica::{OldEntry, is_protected_namespace};
+use pentad_engine::{SizeBound, Store};
+
+use super::propose::propose;
+use crate::env;
+use crate::error::{Error, ErrorKind, Result};
+use crate::raft::Group;
+
+/// An estimate of the header and the padding of an entry. The next measurement corrects it.
+const ENTRY_BYTES: u64 = 32;
+/// The length of a key hash.
+const HASH_BYTES: u64 = 8;
+
+/// The leader's account of the space below the bound.
+#[derive(Debug, Default)]
+pub(super) struct SizeAdmission {
+    budget: Mutex<Budget>,
+    /// The bytes of the admitted writes without a result.
+    unapplied_bytes: AtomicU64,
+    /// Held by the write that measures the store or evicts.
+    measuring: tokio::sync::Mutex<()>,
+}
+
+/// The bytes that writes may add in this term before the next measurement.
+#[derive(Debug, Default)]
+struct Budget {
+    term: u64,
+    free_bytes: u64,
+}
+
+/// An admitted write. It counts until it is dropped.
+#[derive(Debug)]
+pub(super) struct Admitted<'a> {
+    admission: &'a SizeAdmission,
+    bytes: u64,
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.admission.unapplied_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
+impl SizeAdmission {
+    /// Waits until the write fits. The caller's deadline ends that wait.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::DiskFull`] if it does not fit. The write has not been proposed after any error.
+    pub(super) async fn admit(
+        &self,
+        group: &Group,
+        bound: SizeBound,
+        write: &wire::Write,
+    ) -> Result<Admitted<'_>> {
+        let added = changes(write).map(|change| change.bytes).fold(0, u64::saturating_add);
+        // Another node refuses the write because it does not lead.
+        if added == 0 || !group.is_leader() {
+            return Ok(self.count(0));
+        }
+        let term = group.term();
+        if let Some(admitted) = self.take(term, added) {
+            return Ok(admitted);
+        }
+        let _measuring = self.measuring.lock().await;
+        if let Some(admitted) = self.take(term, added) {
+            return Ok(admitted);
+        }
+        self.budget().free_bytes = 0;
+        loop {
+            // Read first, so that a write that ends meanwhile is counted at least once.
+            let unapplied = self.unapplied_bytes.load(Ordering::Acquire);
+            let size = read(group, Store::size_bytes).await?;
+            let free = bound.bytes().saturating_sub(size + unapplied);
+            let added = if added <= free { added } else { growth_of(write, &group.view().store())? };
+            if added <= free {
+                let admitted = self.count(added);
+                *self.budget() = Budget { term, free_bytes: (free - added).min(bound.step_bytes()) };
+                return Ok(admitted);
+            }
+            let refusal = || Error::new(ErrorKind::DiskFull, bound.refusal(size + unapplied, added));
+            if !bound.evicts() || added > bound.bytes() {
+                return Err(refusal());
+            }
+            let wanted = (size + unapplied + added).saturating_sub(bound.bytes()) + bound.step_bytes();
+            let entries = read(group, move |store| store.oldest_entries(wanted)).await?;
+            if entries.is_empty() {
+                // The unapplied writes fill the store, and the next eviction takes them.
+                return if size + added <= bound.bytes() { Ok(self.count(added)) } else { Err(refusal()) };
+            }
+            match propose(group, command::Kind::Write(eviction_of(&entries)).into()).await {
+                // The outcome of the eviction says nothing about the write.
+                Err(error) if error.kind() != ErrorKind::KeyNotFound => {
+                    return Err(Error::new(error.kind(), format!("cannot evict: {error}")));
+                }
+                // After a dropped namespace or a failed condition, the next round chooses again.
+                _ => {}
+            }
+        }
+    }
+
+    fn budget(&self) -> MutexGuard<'_, Budget> {
+        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self, term: u64, bytes: u64) -> Option<Admitted<'_>> {
+        let mut budget = self.budget();
+        budget.free_bytes = budget.free_bytes.checked_sub(bytes).filter(|_| budget.term == term)?;
+        Some(self.count(bytes))
+    }
+
+    fn count(&self, bytes: u64) -> Admitted<'_> {
+        self.unapplied_bytes.fetch_add(bytes, Ordering::AcqRel);
+        Admitted { admission: self, bytes }
+    }
+}
+
+/// Runs a read that waits for the commits of the replica.
+async fn read<T: Send + 'static>(
+    group: &Group,
+    read: impl FnOnce(&Store) -> pentad_engine::Result<T> + Send + 'static,
+) -> Result<T> {
+    let store: Arc<Store> = group.view().store();
+    let result = env::spawn_blocking(move || read(&store)).await;
+    Ok(result.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??)
+}
+
+/// An operation outside the protected namespaces.
+struct Change<'w> {
+    namespace: &'w str,
+    /// The key whose entry it replaces or deletes, if that is certain.
+    key: Option<&'w [u8]>,
+    /// The size of its new entry.
+    bytes: u64,
+}
+
+fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
+    let staged_length = |staged: &Option<wire::Staged>| staged.as_ref().map_or(0, |staged| staged.length);
+    let mut namespace = "";
+    write.kinds().filter_map(move |kind| {
+        let (key, bytes) = match kind {
+            Kind::Within(next) => {
+                namespace = &next.name;
+                return None;
+            }
+            Kind::Put(put) => (Some(&put.key), entry_bytes(&put.key, put.value.len() as u64)),
+            Kind::PutStaged(put) => (Some(&put.key), entry_bytes(&put.key, staged_length(&put.value))),
+            Kind::PutHashed(put) => {
+                let length = staged_length(&put.staged).max(put.value.len() as u64);
+                (None, length.saturating_add(ENTRY_BYTES + HASH_BYTES))
+            }
+            // A counter that exists hardly grows.
+            Kind::Increment(increment) => (Some(&increment.key), entry_bytes(&increment.key, 1)),
+            Kind::Rename(rename) => (None, rename.to.len().saturating_sub(rename.from.len()) as u64),
+            Kind::StagedWrite(staged) => (None, staged.length),
+            Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => (Some(&delete.key), 0),
+            Kind::DeleteHashed(_)
+            | Kind::DeleteRange(_)
+            | Kind::SetExpiry(_)
+            | Kind::MakeNamespace(_)
+            | Kind::DropNamespace(_)
+            | Kind::Stage(_)
+            | Kind::Tail(_) => return None,
+        };
+        let key = key.map(|key| &key[..]);
+        (!is_protected_namespace(namespace)).then_some(Change { namespace, key, bytes })
+    })
+}
+
+fn entry_bytes(key: &[u8], value_length: u64) -> u64 {
+    value_length.saturating_add(ENTRY_BYTES + key.len() as u64)
+}
+
+/// The bytes that a write adds, minus the bytes that it replaces and deletes.
+fn growth_of(write: &wire::Write, store: &Store) -> Result<u64> {
+    let mut added: u64 = 0;
+    let mut last_changes = BTreeMap::new();
+    for Change { namespace, key, bytes } in changes(write) {
+        match key {
+            Some(key) => _ = last_changes.insert((namespace, key), bytes),
+            None => added = added.saturating_add(bytes),
+        }
+    }
+    let mut freed = 0;
+    for ((namespace, key), bytes) in last_changes {
+        added = added.saturating_add(bytes);
+        let keyspace = if namespace.is_empty() {
+            Some(store.own_keyspace())
+        } else {
+            store.find_namespace(namespace)?
+        };
+        if let Some(keyspace) = keyspace {
+            freed += keyspace.entry_info(key)?.map_or(0, |info| entry_bytes(key, info.length));
+        }
+    }
+    Ok(added.saturating_sub(freed))
+}
+
+fn eviction_of(entries: &[OldEntry]) -> wire::Write {
+    let mut write = wire::Write::default();
+    let condition = |key, expect| wire::Condition { key, expect: Some(expect) };
+    for neighbours in entries.chunk_by(|one, next| one.namespace == next.namespace) {
+        let namespace = wire::Namespace { name: neighbours[0].namespace.clone() };
+        write.conditions.push(condition(Default::default(), condition::Expect::Within(namespace.clone())));
+        write.operations.push(Kind::Within(namespace).into());
+        for entry in neighbours {
+            let Some(key) = entry.key.clone() else {
+                write.operations.push(Kind::DeleteHashed(entry.key_hash).into());
+                continue;
+            };
+            write
+                .conditions
+                .push(condition(key.clone(), condition::Expect::UnmodifiedSince(entry.sequence.0)));
+            write.operations.push(Kind::Delete(wire::Delete { key }).into());
+        }
+    }
+    write
+}

@@ -1,0 +1,126 @@
+//! [`SizeBound`]: the most bytes that the live entries of a store may take.
+
+use super::Options;
+use crate::error::{Error, ErrorKind, Result};
+
+/// A smaller bound is more likely a number in another unit.
+const BYTES_MIN: u64 = 64 << 10;
+/// A bound does not make segments or the intervals between checkpoints shorter than this.
+const SCALED_BYTES_MIN: u64 = 1 << 20;
+
+/// The most bytes that the live entries of a store may take, and what happens at that size.
+///
+/// The size counts the keys, the stored values and the headers of the entries in all namespaces. It omits older
+/// versions, garbage and the store's own records, so the store takes more space on the disk.
+///
+/// ```
+/// use pentad_engine::{ErrorKind, Options, SizeBound};
+///
+/// let store = Options::new().size_bound(SizeBound::refusing(100_000)).open_in_memory()?;
+/// store.put("first", vec![0; 60_000])?;
+/// assert_eq!(store.put("second", vec![0; 60_000]).unwrap_err().kind(), ErrorKind::DiskFull);
+///
+/// let cache = Options::new().size_bound(SizeBound::evicting(100_000)).open_in_memory()?;
+/// cache.put("first", vec![0; 60_000])?;
+/// cache.put("second", vec![0; 60_000])?;
+/// assert!(!cache.contains_key("first")?);
+/// # Ok::<(), pentad_engine::Error>(())
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeBound {
+    bytes: u64,
+    evicts: bool,
+}
+
+impl SizeBound {
+    /// No bound. It removes the one that a store has recorded.
+    pub const NONE: Self = Self::refusing(u64::MAX);
+
+    /// A commit that would take the store beyond `bytes` fails with [`ErrorKind::DiskFull`]. Commits that add no
+    /// data always work. An open refuses a bound below 64 KiB.
+    pub const fn refusing(bytes: u64) -> Self {
+        Self { bytes, evicts: false }
+    }
+
+    /// The store deletes the entries that were written longest ago, in ordinary commits, until a new commit fits.
+    /// The order is approximate. It never evicts tokens, the leases of etcd or the types of tables.
+    pub const fn evicting(bytes: u64) -> Self {
+        Self { bytes, evicts: true }
+    }
+
+    /// The bound in bytes.
+    pub const fn bytes(self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether the store evicts at the bound.
+    pub const fn evicts(self) -> bool {
+        self.evicts
+    }
+
+    /// The bytes that an eviction frees beyond the need, and that commits may add between two measurements.
+    #[doc(hidden)]
+    pub fn step_bytes(self) -> u64 {
+        (self.bytes / 64).min(1 << 20)
+    }
+
+    /// The message for a write that adds `added` bytes to a store of `size` bytes.
+    #[doc(hidden)]
+    pub fn refusal(self, size: u64, added: u64) -> String {
+        let advice = match self.evicts {
+            true => "Eviction cannot make that much room; raise the bound",
+            false => "Reads and deletes continue; delete entries, or raise the bound",
+        };
+        format!(
+            "the store has reached its size bound of {} bytes: its entries take {size}, and the write adds \
+             {added}; nothing was written. {advice}",
+            self.bytes
+        )
+    }
+
+    pub(super) fn check(self) -> Result<()> {
+        if self.bytes >= BYTES_MIN {
+            return Ok(());
+        }
+        let text = format!("the size bound is {} bytes; it must be at least {BYTES_MIN}", self.bytes);
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    }
+
+    /// The form in the settings of a store.
+    pub(crate) fn encode(self) -> [u64; 2] {
+        [self.bytes, self.evicts.into()]
+    }
+
+    /// A policy of a later version refuses, because that loses nothing.
+    pub(crate) fn decode([bytes, policy]: [u64; 2]) -> Self {
+        Self { bytes, evicts: policy == 1 }
+    }
+}
+
+impl Options {
+    /// Bounds the size of the live entries. The store records the bound as it records the retention, and
+    /// [`SizeBound::NONE`] removes it. Default: the recorded bound, or none.
+    ///
+    /// A bound below 512 MiB also lowers the defaults of [`Options::segment_bytes`] and [`Options::checkpoint_bytes`]
+    /// to an eighth of it, or 1 MiB if that is more. The automatic retention is a quarter of a bound below 256 MiB.
+    pub fn size_bound(mut self, bound: SizeBound) -> Self {
+        let defaults = Self::new();
+        let scaled = (bound.bytes / 8).max(SCALED_BYTES_MIN);
+        if self.segment_bytes == defaults.segment_bytes {
+            self.segment_bytes = scaled.min(defaults.segment_bytes);
+        }
+        if self.checkpoint_bytes == defaults.checkpoint_bytes {
+            self.checkpoint_bytes = scaled.min(defaults.checkpoint_bytes);
+        }
+        self.size_bound = Some(bound);
+        self
+    }
+
+    /// For a replica: the store records its bound, but neither refuses nor evicts. Replicas measure different sizes,
+    /// so their leader must decide before it proposes a write.
+    #[doc(hidden)]
+    pub fn without_size_checks(mut self) -> Self {
+        self.checks_size = false;
+        self
+    }
+}

@@ -1,0 +1,43 @@
+//! Estimates the space of a whole keyspace from its own entries, because namespaces differ in the size of theirs.
+
+use std::ops::{Bound, ControlFlow};
+
+use crate::error::Result;
+use crate::index::Direction;
+use crate::read::snapshot::Snapshot;
+
+/// A larger keyspace is sampled at this many places, with this many entries at each.
+const PLACES: usize = 256;
+const ENTRIES_PER_PLACE: u64 = 16;
+
+impl Snapshot {
+    /// The bytes of the entries of the keyspace, and of its present streams. `keys` is an estimate of their number.
+    pub(super) fn keyspace_bytes(&self, keys: u64) -> Result<u64> {
+        let (state, keyspace, view) = (&self.pinned.state, self.pinned.keyspace, self.pinned.view);
+        let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
+        let (lower, upper) = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+        let is_small = keys <= PLACES as u64 * ENTRIES_PER_PLACE;
+        let (dividers, entries_max) = match is_small {
+            true => (Vec::new(), u64::MAX),
+            false => (state.index.dividers(keyspace.keys(), (lower, upper), PLACES), ENTRIES_PER_PLACE),
+        };
+        let (mut entries, mut bytes) = (0, 0);
+        for start in [lower].into_iter().chain(dividers.iter().map(|key| Bound::Included(&key[..]))) {
+            let last = entries_max.saturating_add(entries);
+            state.index.scan(keyspace.keys(), (start, upper), view, Direction::Forward, |_, entry| {
+                entries += 1;
+                bytes += entry.bytes;
+                if entries < last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            });
+        }
+        if is_small {
+            state.index.scan_hash_only(keyspace, view, |version| bytes += version.bytes);
+        } else {
+            let all = self.recorded_len().unwrap_or(keys);
+            let scaled = u128::from(bytes) * u128::from(all) / u128::from(entries.max(1));
+            bytes = u64::try_from(scaled).unwrap_or(u64::MAX);
+        }
+        bytes += state.stream_bytes(|of| of == keyspace);
+        state.lifecycle.check_open().map(|()| bytes)
+    }
+}

@@ -1,0 +1,217 @@
+//! A store with a size bound refuses or evicts.
+
+use std::io::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
+use pentad_engine::{Batch, Durability, ErrorKind, Options, Retention, Sequence, SizeBound, Store};
+
+const BOUND: u64 = 256 << 10;
+const VALUE: [u8; 1000] = [7; 1000];
+
+fn simulated() -> (Options, SimClock) {
+    let clock = SimClock::new(1_700_000_000_000_000_000);
+    let environment = Environment {
+        disk: Arc::new(SimDisk::new(1)),
+        clock: Arc::new(clock.clone()),
+        random: Arc::new(SimRandom::new(1)),
+        background: false,
+    };
+    (Options::new().environment(environment).durability(Durability::Os).segment_bytes(64 << 10), clock)
+}
+
+fn bounded(bound: SizeBound) -> Store {
+    simulated().0.size_bound(bound).open("/store").unwrap()
+}
+
+fn key(number: u64) -> String {
+    format!("key {number:06}")
+}
+
+/// Puts new keys until the store refuses one. Checks that it is then full, and returns their number.
+fn fill(store: &Store, prefix: &str) -> u64 {
+    let refusal = |number| Some((number, store.put(format!("{prefix}{}", key(number)), &VALUE).err()?));
+    let (count, error) = (0..1000).find_map(refusal).expect("the store refuses a put");
+    assert_eq!(error.kind(), ErrorKind::DiskFull);
+    assert!(error.to_string().contains("size bound of 262144 bytes"), "{error}");
+    let size = store.size_bytes().unwrap();
+    assert!((BOUND - 1100..=BOUND).contains(&size), "{size}");
+    count
+}
+
+fn put_stream(store: &Store, key: &str, length: usize) -> pentad_engine::Result<()> {
+    let mut stream = store.stream()?;
+    stream.write_all(&vec![1; length]).unwrap();
+    store.put(key, stream.finish()?).map(drop)
+}
+
+#[test]
+fn at_the_size_bound_only_writes_that_add_data_fail() {
+    let store = bounded(SizeBound::refusing(BOUND));
+    let count = fill(&store, "");
+    assert!((245..262).contains(&count), "{count}");
+    store.put(key(0), &VALUE).unwrap();
+    assert_eq!(store.put(key(0), vec![0; 3000]).unwrap_err().kind(), ErrorKind::DiskFull);
+    let mut batch = Batch::new();
+    batch.rename(key(1), key(999)).set_expiry(key(2), Duration::from_secs(60));
+    batch.delete(key(3)).put(key(998), &VALUE);
+    store.commit(batch).unwrap();
+    let mut batch = Batch::new();
+    batch.delete(key(4)).delete(key(4)).put("double", vec![0; 3500]);
+    assert_eq!(store.commit(batch).unwrap_err().kind(), ErrorKind::DiskFull);
+    store.namespace("pentad-tokens").unwrap().put("token", vec![0; 3000]).unwrap();
+    assert_eq!(store.len(), count, "nothing was evicted");
+}
+
+#[test]
+fn every_kind_of_delete_makes_room_below_the_size_bound_at_once() {
+    let (options, clock) = simulated();
+    let options = options.range_tombstone_keys(100).checkpoint_bytes(0).retention(Retention::All);
+    let store = options.clone().size_bound(SizeBound::refusing(BOUND)).open("/store").unwrap();
+    let count = fill(&store, "a");
+    (0..count).for_each(|number| _ = store.delete(format!("a{}", key(number))).unwrap());
+    assert_eq!(fill(&store, "b"), count);
+    store.delete_prefix("b").unwrap();
+    assert!(fill(&store.namespace("cache").unwrap(), "") > 240);
+    store.drop_namespace("cache").unwrap();
+    // An expired entry that a put replaces once counted twice among the older versions.
+    for _ in 0..3 {
+        (0..200).for_each(|number| {
+            drop(store.put_expiring(key(number), &VALUE, Duration::from_secs(1)).unwrap())
+        });
+        assert!(store.size_bytes().unwrap() > 200_000);
+        clock.advance(2_000_000_000);
+        assert_eq!(store.size_bytes().unwrap(), 0);
+    }
+    put_stream(&store, "long", 200_000).unwrap();
+    assert_eq!(put_stream(&store, "longer", 100_000).unwrap_err().kind(), ErrorKind::DiskFull);
+    store.delete("long").unwrap();
+    assert_eq!(fill(&store, "c"), count);
+    store.delete_prefix("c").unwrap();
+    store.close().unwrap();
+    assert_eq!(fill(&options.open("/store").unwrap(), "d"), count, "the store has recorded the bound");
+}
+
+#[test]
+fn the_size_bound_ignores_system_entries_and_survives_compactions() {
+    let store = bounded(SizeBound::refusing(BOUND));
+    let count = fill(&store, "");
+    let size = store.size_bytes().unwrap();
+    for round in 0..3 {
+        let mut batch = Batch::new();
+        (0..100).for_each(|number| _ = batch.put_system(key(number + 50 * round), VALUE));
+        store.commit(batch).unwrap();
+        assert!(store.size_bytes().unwrap().abs_diff(size) <= 8 * count);
+        store.prune(Sequence(u64::MAX)).unwrap();
+        store.compact().unwrap();
+        assert!(store.size_bytes().unwrap().abs_diff(size) <= 8 * count);
+    }
+}
+
+#[test]
+fn a_size_bound_is_checked_recorded_and_removed() {
+    let (options, _) = simulated();
+    let open = |bound| options.clone().size_bound(bound).open("/store");
+    assert_eq!(open(SizeBound::refusing(100)).unwrap_err().kind(), ErrorKind::InvalidInput);
+    drop(open(SizeBound::evicting(BOUND)).unwrap());
+    assert_eq!(options.open("/store").unwrap().size_bound(), Some(SizeBound::evicting(BOUND)));
+    let replica = options.clone().without_size_checks().open("/store").unwrap();
+    (0..300).for_each(|number| drop(replica.put(key(number), &VALUE).unwrap()));
+    assert_eq!(replica.len(), 300, "a replica decides nothing");
+    drop(replica);
+    drop(open(SizeBound::NONE).unwrap());
+    assert_eq!(options.open("/store").unwrap().size_bound(), None);
+}
+
+#[test]
+fn eviction_at_the_size_bound_deletes_the_oldest_writes_in_ordinary_commits() {
+    let options = simulated().0.retention(Retention::All).size_bound(SizeBound::evicting(BOUND));
+    let store = options.open("/store").unwrap();
+    let protected =
+        ["pentad-tokens", "etcd-leases", "pentad-tables"].map(|name| store.namespace(name).unwrap());
+    protected.iter().for_each(|namespace| drop(namespace.put("kept", &VALUE).unwrap()));
+    let other = store.namespace("other").unwrap();
+    let mut batch = Batch::new();
+    batch.put("first", &VALUE).put_hashed(7, &VALUE);
+    other.commit(batch).unwrap();
+    put_stream(&other, "long", 100_000).unwrap();
+    // Descending keys, so that a compaction reverses their order.
+    for number in (0..1000).rev() {
+        store.put(key(number), &VALUE).unwrap();
+        store.put("hot", "rewritten").unwrap();
+        assert!(store.size_bytes().unwrap() <= BOUND);
+        if number == 950 {
+            store.prune(Sequence(u64::MAX)).unwrap();
+            store.compact().unwrap();
+        }
+    }
+    let left = store.len() - 1;
+    assert!(left > 235 && (0..left).all(|number| store.contains_key(key(number)).unwrap()), "{left}");
+    assert!(other.is_empty() && protected.iter().all(|namespace| namespace.len() == 1));
+    let changes = store.commits(Sequence(0)).unwrap().flat_map(|commit| commit.unwrap().changes);
+    let deleted = Vec::from_iter(changes.filter(|(_, value)| value.is_none()).map(|(key, _)| key));
+    assert_eq!(deleted, Vec::from_iter((left..1000).rev().map(key)));
+    assert_eq!(store.stats().evicted_entries, 1000 - left + 3);
+
+    assert_eq!(store.put("huge", vec![0; 300_000]).unwrap_err().kind(), ErrorKind::DiskFull);
+    assert_eq!(store.len(), left + 1, "a write that can never fit evicts nothing");
+}
+
+#[test]
+fn rivals_stay_within_the_size_bound() {
+    for bound in [SizeBound::refusing(BOUND), SizeBound::evicting(BOUND)] {
+        let store = Options::new().size_bound(bound).open_in_memory().unwrap();
+        std::thread::scope(|scope| {
+            for thread in 0..32 {
+                let store = &store;
+                scope.spawn(move || {
+                    for number in 0..40 {
+                        let put = store.put(key(100 * thread + number), &VALUE).map_err(|error| error.kind());
+                        assert!(
+                            put.is_ok() || (!bound.evicts() && put == Err(ErrorKind::DiskFull)),
+                            "{put:?}"
+                        );
+                    }
+                });
+            }
+        });
+        let size = store.size_bytes().unwrap();
+        assert!((BOUND * 9 / 10..=BOUND).contains(&size), "{bound:?}: {size}");
+    }
+}
+
+/// `docs/operations/size.md` states this plan. The rounds of maintenance stand in for the background task.
+#[test]
+fn f33_a_cache_that_takes_twenty_times_its_size_bound_stays_within_its_plan() {
+    const BOUND: u64 = 8 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options::new().environment(Environment { background: false, ..Environment::real() });
+    let options = options.durability(Durability::Os).size_bound(SizeBound::evicting(BOUND));
+    let store = options.open(dir.path()).unwrap();
+    let mut peak = 0;
+    for number in 0..20 * BOUND / 8192 {
+        store.put(key(number.wrapping_mul(7919) % 100_003), vec![1; 8192]).unwrap();
+        if number % 256 == 0 {
+            peak = peak.max(store.disk_bytes());
+            store.maintain().unwrap();
+        }
+    }
+    assert!(peak <= 3 * BOUND, "{peak} bytes");
+    assert!((BOUND * 9 / 10..=BOUND).contains(&store.size_bytes().unwrap()));
+}
+
+#[test]
+fn the_estimate_of_a_namespace_uses_the_size_of_its_own_entries() {
+    let store = simulated().0.open("/store").unwrap();
+    let [short, long] = ["short", "long"].map(|name| store.namespace(name).unwrap());
+    let mut batch = Batch::new();
+    (0..20_000).for_each(|number| _ = batch.put(key(number), "v"));
+    short.commit(batch).unwrap();
+    (0..100).for_each(|number| drop(long.put(key(number), &VALUE).unwrap()));
+    put_stream(&long, "stream", 900_000).unwrap();
+    let bytes = [&store, &short, &long].map(|it| it.snapshot().unwrap().estimate::<&str>(..).unwrap().bytes);
+    assert!(bytes[0] == 0 && (1_000_000..1_010_000).contains(&bytes[2]), "{bytes:?}");
+    assert_eq!(bytes.iter().sum::<u64>(), store.size_bytes().unwrap());
+}
