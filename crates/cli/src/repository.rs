@@ -34,6 +34,18 @@ impl<'a> Repository<'a> {
         Ok(Self { path, options, mount })
     }
 
+    /// The repository of a continuous backup. It is created if it is missing.
+    pub(crate) fn continuous(global: &Global, path: &'a Path) -> Result<Self> {
+        let repository = Self::at(global, path, true)?;
+        repository.mount.iter().for_each(Mount::make_continuous);
+        Ok(repository)
+    }
+
+    /// As [`Self::publish`], with a fixed number of requests. It frees no space.
+    pub(crate) fn publish_round(&self) -> Result<()> {
+        self.mount.as_ref().map_or(Ok(()), Mount::publish_round)
+    }
+
     pub(crate) fn backups(&self) -> pentad_engine::Result<Backups> {
         self.options.open_backups(self.path)
     }

@@ -11,6 +11,8 @@
 //! | let a program read a replica and not write to it | [`Store::read_only_handle`](crate::Store::read_only_handle) |
 
 pub use crate::backup::{ArrivingBackup, LentBackup, MissingPart};
+#[doc(hidden)]
+pub use crate::backup::{BackupPosition, BackupSource};
 pub use crate::record_log::share::SharedRecord;
 pub use crate::record_log::{
     Group, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats, SMALL_BYTES_MAX, SMALL_COUNT_MAX,

@@ -26,6 +26,7 @@ mod kv;
 mod leases;
 mod member;
 mod ranges;
+mod revisions;
 mod rows;
 mod server;
 mod session;

@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::errors;
 use crate::leases;
 use crate::ranges::single_key;
-use crate::session::{revision, sequence};
+use crate::revisions::Revisions;
 use crate::wire::KeyValue;
 
 /// The view of a revision. Revision 0 is `present`.
@@ -20,10 +20,12 @@ pub(crate) async fn view_at(
     present: &Arc<dyn View>,
     wanted: i64,
 ) -> Result<Arc<dyn View>, Status> {
-    match revision(present.sequence()) {
+    let revisions = Revisions::of_view(&**present);
+    match revisions.revision(present.sequence()) {
         now if wanted <= 0 || wanted == now => Ok(Arc::clone(present)),
         now if wanted > now => Err(errors::future_revision()),
-        _ => keyspace.view(At::Commit(sequence(wanted))).await.map_err(errors::of),
+        _ if revisions.is_lost(wanted) => Err(errors::compacted()),
+        _ => keyspace.view(At::Commit(revisions.sequence(wanted))).await.map_err(errors::of),
     }
 }
 
@@ -33,14 +35,14 @@ pub(crate) async fn row(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>
         return Ok(None);
     };
     let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
-    Ok(Some(complete(key.clone(), value, info, attachments.as_deref()).await?))
+    Ok(Some(complete(view, key.clone(), value, info, attachments.as_deref()).await?))
 }
 
 /// The same with an empty value, which saves a lookup.
 pub(crate) async fn row_without_value(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>, Status> {
     let Some(info) = view.info(Lookup::Key(key)).await.map_err(errors::of)? else { return Ok(None) };
     let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
-    Ok(Some(complete(key.clone(), Bytes::new(), info, attachments.as_deref()).await?))
+    Ok(Some(complete(view, key.clone(), Bytes::new(), info, attachments.as_deref()).await?))
 }
 
 pub(crate) type Rows = BoxStream<'static, Result<KeyValue, Status>>;
@@ -61,7 +63,7 @@ pub(crate) fn stream_rows(view: Arc<dyn View>, scan: Scan) -> Rows {
                 let Some(info) = view.info(Lookup::Key(&key)).await.map_err(errors::of)? else {
                     return Ok(None);
                 };
-                complete(key, value, info, attachments.as_deref()).await.map(Some)
+                complete(&*view, key, value, info, attachments.as_deref()).await.map(Some)
             }
         });
         Ok(rows.boxed())
@@ -86,6 +88,7 @@ pub(crate) fn count_bytes(bytes: &mut u32, row: &KeyValue) -> Result<(), Status>
 }
 
 async fn complete(
+    view: &dyn View,
     key: Bytes,
     value: Bytes,
     info: Info,
@@ -99,9 +102,10 @@ async fn complete(
     };
     // A later write without a lease leaves a stale attachment, which has another sequence.
     let attachment = attachment.filter(|(_, attachment)| attachment.sequence == info.sequence);
+    let revisions = Revisions::of_view(view);
     Ok(KeyValue {
-        create_revision: revision(info.created.unwrap_or(info.sequence)),
-        mod_revision: revision(info.sequence),
+        create_revision: revisions.revision(info.created.unwrap_or(info.sequence)),
+        mod_revision: revisions.revision(info.sequence),
         // Early versions of Pentad did not record it.
         version: info.versions.map_or(1, i64::from),
         lease: attachment.and_then(|(id, _)| leases::id(&id)).unwrap_or(0),

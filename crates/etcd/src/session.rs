@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 
 use crate::errors;
 use crate::member::Member;
+use crate::revisions::Revisions;
 use crate::wire::ResponseHeader;
 
 /// The metadata in which etcd clients send their token.
@@ -117,15 +118,5 @@ pub(crate) fn header(caller: &Guest, revision: i64) -> Option<ResponseHeader> {
 
 /// The header of an answer about the newest revision that this node has.
 pub(crate) fn header_now(caller: &Guest) -> Option<ResponseHeader> {
-    header(caller, revision(caller.complete_status().applied_sequence))
-}
-
-/// The revision of a commit. An empty store is at revision 1.
-pub(crate) fn revision(sequence: u64) -> i64 {
-    i64::try_from(sequence.saturating_add(1)).unwrap_or(i64::MAX)
-}
-
-/// The commit of a revision above 0.
-pub(crate) fn sequence(revision: i64) -> u64 {
-    u64::try_from(revision).unwrap_or(0).saturating_sub(1)
+    header(caller, Revisions::of_node(caller).revision(caller.complete_status().applied_sequence))
 }

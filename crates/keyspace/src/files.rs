@@ -19,6 +19,9 @@ pub trait Files: Send + Sync {
     /// Identifies the history of the store. It outlasts a restart, but not a restore.
     fn incarnation(&self) -> [u8; 16];
 
+    /// The time of the last restore from a backup.
+    fn restored_at(&self) -> Option<u64>;
+
     /// The time of the store on the wall clock.
     fn time(&self) -> u64;
 
@@ -51,6 +54,9 @@ pub trait Files: Send + Sync {
 
     /// A backup of this moment. Compactions wait until it is dropped.
     fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>>;
+
+    /// Keeps the log from the segment `copied` on for a continuous backup. Returns whether the log has that segment.
+    fn hold_log(&self, backup: &str, copied: u64) -> bool;
 }
 
 /// The record of a backup, and the segments that it names.

@@ -221,6 +221,12 @@ pub trait View: Debug + Send + Sync + 'static {
         None
     }
 
+    /// The time of the last restore from a backup, if this process has the files of the store.
+    #[doc(hidden)]
+    fn restored_at(&self) -> Option<u64> {
+        None
+    }
+
     /// The direct path of transactions, if the store is in this process. A wrapper must not forward this.
     #[doc(hidden)]
     fn direct(&self) -> Option<&dyn crate::direct::DirectView> {

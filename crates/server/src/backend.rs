@@ -45,10 +45,15 @@ impl From<Arc<dyn Keyspace>> for Source {
 }
 
 impl Source {
-    pub(crate) fn files(&self) -> Result<&dyn Files> {
+    pub fn files(&self) -> Result<&dyn Files> {
         let text = "this call needs the files of a store, but the server serves a bucket; give `backup` and `verify` \
                     the URL of the bucket";
         self.keyspace.files().ok_or_else(|| Failure::invalid(text))
+    }
+
+    /// A backup whose files are those of the store. Compactions wait until it is dropped.
+    pub async fn lend_backup(self) -> Result<Arc<dyn BackupFiles>> {
+        blocking(move || self.files()?.lend_backup()).await.map_err(failure_of)
     }
 
     pub(crate) async fn namespace(self, name: &str, consistency: Consistency) -> Result<Self> {
@@ -176,8 +181,13 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The files of a backup that has every acknowledged write.
     async fn backup(&self) -> Result<Arc<dyn BackupFiles>> {
-        let source = self.current()?;
-        blocking(move || source.files()?.lend_backup()).await.map_err(failure_of)
+        self.current()?.lend_backup().await
+    }
+
+    /// The same for a round of the continuous backup `name`, which has the log up to the segment `copied`.
+    async fn backup_round(&self, name: &str, copied: u64) -> Result<Arc<dyn BackupFiles>> {
+        self.current()?.files()?.hold_log(name, copied);
+        self.backup().await
     }
 
     fn take_backup(self: Arc<Self>, to: &Path) -> Result<Backup> {

@@ -8,12 +8,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use pentad_client::wire::latest::{BackupRequest, Role};
-use pentad_client::{Client, Failure, FailureKind};
+use pentad_client::{BackupStream, Client, Failure, FailureKind};
+use pentad_engine::replica::ArrivingBackup;
 use pentad_engine::{BackupReport, Backups, Options};
 use pentad_keyspace::{Error, ErrorKind};
 
 /// How long a node may take to begin: its snapshot waits for a compaction.
-const BEGIN_MAX: Duration = Duration::from_secs(300);
+pub const BEGIN_MAX: Duration = Duration::from_secs(300);
 /// How long to wait for the next bytes.
 const NEXT_MAX: Duration = Duration::from_secs(60);
 
@@ -53,7 +54,7 @@ pub async fn take(
     skipped: &dyn Fn(&Failure),
 ) -> Result<BackupReport, BackupError> {
     let mut last = Failure::new(FailureKind::Unavailable, "no member of the cluster answers");
-    let members = in_order(client, to, options).await?;
+    let members = in_order(client, newest_replica(to, options)).await?;
     let former = client.cluster().former_ids().await;
     for address in members {
         match fetch(client, &address, &former, to, options, progress).await {
@@ -68,11 +69,14 @@ pub async fn take(
     Err(last.into())
 }
 
-/// The members that answer: first the source of the newest backup, last the leader, which has the most other
-/// work.
-async fn in_order(client: &Client, to: &Path, options: &Options) -> Result<Vec<String>, Failure> {
-    let known = options.open_backups(to).and_then(|backups| backups.list()).ok();
-    let newest = known.and_then(|backups| Some(backups.last()?.incarnation));
+/// The incarnation of the replica from which the newest backup in `to` came.
+pub fn newest_replica(to: &Path, options: &Options) -> Option<[u8; 16]> {
+    let backups = options.open_backups(to).and_then(|backups| backups.list()).ok()?;
+    Some(backups.last()?.incarnation)
+}
+
+/// The members that answer: first the one with the replica `newest`, last the leader, which has the most other work.
+pub async fn in_order(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<String>, Failure> {
     let members = client.cluster().members().await?.members;
     let mut answering = Vec::new();
     for member in members.into_iter().filter(|member| member.reachable) {
@@ -96,11 +100,24 @@ async fn fetch(
     options: &Options,
     progress: Progress<'_>,
 ) -> Result<BackupReport, BackupError> {
-    let mut sent = client.with_deadline(BEGIN_MAX).cluster().backup_from(address).await?;
+    let sent = client.with_deadline(BEGIN_MAX).cluster().backup_from(address).await?;
+    let begun = Backups::receive_after_recovery(to, cluster_id(&sent)?, former, sent.record(), options);
+    transfer(sent, begun.map_err(BackupError::Local)?, progress).await
+}
+
+/// The cluster to which a backup belongs.
+#[expect(clippy::result_large_err, reason = "this is the error of every call of the client")]
+pub fn cluster_id(sent: &BackupStream) -> Result<[u8; 16], Failure> {
     let unnamed = |_| Failure::new(FailureKind::Mismatch, "the node did not report its cluster id");
-    let cluster_id = sent.cluster_id()[..].try_into().map_err(unnamed)?;
-    let begun = Backups::receive_after_recovery(to, cluster_id, former, sent.record(), options);
-    let mut arriving = begun.map_err(BackupError::Local)?;
+    sent.cluster_id()[..].try_into().map_err(unnamed)
+}
+
+/// Fetches the missing parts, and completes the backup.
+pub async fn transfer(
+    mut sent: BackupStream,
+    mut arriving: ArrivingBackup,
+    progress: Progress<'_>,
+) -> Result<BackupReport, BackupError> {
     let (mut done, total) = (0, arriving.missing().map(|part| part.end - part.start).sum());
     sent.ask(arriving.missing().map(|part| BackupRequest {
         segment: part.name.clone(),

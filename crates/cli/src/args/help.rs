@@ -191,21 +191,31 @@ first, which sends only new data.
 
 TO can be s3://BUCKET/PREFIX (also gs://, az://), in a build with the feature s3, gcs or azure. Credentials come from the environment.
 
+--follow runs until a signal, and then copies once more. In each interval it copies the new commits, and prints the last one and the lag.
+An idle store causes no request to TO. If TO or the store fails, it reports the lag and tries again; writes go on. It reports a gap if
+the store has dropped commits meanwhile.
+  pentad --store data.pentad backup s3://bucket/backups --follow --keep-for 7d
+
 On the same file system, finished files are linked instead of copied, which takes neither time nor space. Such a backup survives the
 loss of the store's directory, but not of the disk.
 
 With --json, one object: {\"number\", \"sequence\", \"oldest\" (the first commit that it can list), \"taken\" (RFC 3339), \"files\",
-\"bytes\", \"copied\", \"copied_bytes\", \"linked\", \"reused\", \"given_up\"}.";
+\"bytes\", \"copied\", \"copied_bytes\", \"linked\", \"reused\", \"given_up\"}. With --follow, one for each copy: the fields of `backups`, and
+\"copied_bytes\", \"lag_seconds\", \"gap_after\" (the last commit before a new gap, or null).";
 
 pub(super) const BACKUPS: &str = "\
 Shows one backup on each line, oldest first: number, time (UTC), last commit, files, bytes. A file that several backups share counts for
-each of them.
+each of them. A backup of --follow also shows the commits and the times that `restore --at` takes; any other has only its last
+commit. Gaps go to standard error.
 
-With --json, one object for each backup: {\"number\", \"sequence\", \"oldest\", \"taken\", \"files\", \"bytes\"}.";
+With --json, one object for each backup: {\"number\", \"sequence\", \"oldest\", \"taken\", \"files\", \"bytes\"}, and unless it is the
+backup of a bucket, {\"continuous\", \"first_sequence\", \"first_time\", \"last_time\"}.";
 
 pub(super) const RESTORE: &str = "\
 Creates the store that --store names; it must not exist. It appears when every byte is verified and durable. Its sequences continue those of
 the original. FROM is only read.
+
+--at restores exactly the state after a commit or at a time. `pentad backups` shows the possible ones; any other is refused with exit code 2.
 
 The backup of a bucket needs an empty URL as --store. After a failure, delete the objects there.
 
@@ -219,4 +229,4 @@ it.
   pentad serve --store n1 --listen 127.0.0.1:7420 --insecure
 
 With --json, one object: {\"number\", \"sequence\", \"oldest\", \"taken\", \"files\", \"bytes\", \"entries\", \"seconds\", \"damage\": like that of
-verify}.";
+verify}. \"sequence\" is the last commit of the new store.";

@@ -1,7 +1,7 @@
 //! `backup`, `backups` and `restore` for a store on object storage. `mount.rs` serves the backups of other stores.
 
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pentad_engine::Timestamp;
 use pentad_keyspace::Address;
@@ -19,10 +19,17 @@ use crate::text::time::rfc3339;
 
 /// Adds a backup of the store at `url`.
 pub(crate) fn backup(global: &Global, url: &str, arguments: &BackupArgs) -> Result<()> {
+    if arguments.follow {
+        let text = "--follow is for a directory or a cluster; a store on object storage takes single backups";
+        return Err(Failure::Usage(text.to_owned()));
+    }
     let to = url_of(&arguments.to)?;
     let backups = options(&to)?.open_backups(&to).map_err(refusal)?;
     let taken = backups.take(url).map_err(refusal)?;
-    let count = arguments.keep.and_then(|count| usize::try_from(count).ok());
+    let count = match arguments.keep_for {
+        Some(age) => Some(count_younger(&backups, age)?.max(1)),
+        None => arguments.keep.and_then(|count| usize::try_from(count).ok()),
+    };
     let given_up = match backups.keep_newest(count.unwrap_or(usize::MAX)) {
         Err(error) if count.is_none() => {
             warn(&format!("unused objects stay until the next backup: {error}"));
@@ -53,6 +60,14 @@ pub(crate) fn backup(global: &Global, url: &str, arguments: &BackupArgs) -> Resu
     print(global, &object, &line)
 }
 
+fn count_younger(backups: &Backups, age: Duration) -> Result<usize> {
+    let is_younger = |backup: &&Backup| {
+        let taken = UNIX_EPOCH + Duration::from_nanos(backup.taken_ns);
+        SystemTime::now().duration_since(taken).unwrap_or_default() <= age
+    };
+    Ok(backups.list()?.iter().filter(is_younger).count())
+}
+
 /// Whether `place` has the backups of a store on object storage.
 pub(crate) fn has_backups(place: &Path) -> Result<bool> {
     Ok(find(place)?.is_some_and(|backups| !backups.is_empty()))
@@ -76,8 +91,8 @@ pub(crate) fn list_backups(global: &Global, place: &Path) -> Result<()> {
 
 /// Makes a store at `url` from a backup.
 pub(crate) fn restore(global: &Global, url: &str, arguments: &RestoreArgs) -> Result<()> {
-    if arguments.cluster || arguments.damaged {
-        let text = "--cluster and --damaged are not available for a store on object storage";
+    if arguments.cluster || arguments.damaged || arguments.at.is_some() {
+        let text = "--at, --cluster and --damaged are not available for a store on object storage";
         return Err(Failure::Usage(text.to_owned()));
     }
     // Refuses a store in memory.

@@ -21,6 +21,14 @@ impl Mount {
         match *self {}
     }
 
+    pub(crate) fn make_continuous(&self) {
+        match *self {}
+    }
+
+    pub(crate) fn publish_round(&self) -> Result<()> {
+        match *self {}
+    }
+
     pub(crate) fn publish(&self) -> Result<()> {
         match *self {}
     }

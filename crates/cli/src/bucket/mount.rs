@@ -9,6 +9,8 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
+#[cfg(unix)]
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -54,6 +56,16 @@ impl Mount {
         Ok(())
     }
 
+    /// Prepares for the rounds of a continuous backup.
+    pub(crate) fn make_continuous(&self) {
+        self.archive.make_continuous();
+    }
+
+    /// Makes the changes durable, without a listing.
+    pub(crate) fn publish_round(&self) -> Result<()> {
+        Ok(self.archive.publish_unlisted()?)
+    }
+
     /// The name of `path` in the archive; `None` if it is on the real disk.
     fn name(&self, path: &Path) -> Option<String> {
         Some(path.strip_prefix(&self.root).ok()?.to_str()?.replace(std::path::MAIN_SEPARATOR, "/"))
@@ -68,6 +80,11 @@ impl Disk for Mount {
     fn hold(&self, dir: &Path, marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
         let held = if self.name(dir).is_some() { None } else { self.local.hold(dir, marker)? };
         Ok(held.map(|local| Arc::new(Self { local, ..self.clone() }) as Arc<dyn Disk>))
+    }
+
+    #[cfg(unix)]
+    fn descriptor(&self, dir: &Path) -> Option<BorrowedFd<'_>> {
+        self.local.descriptor(dir)
     }
 
     fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {

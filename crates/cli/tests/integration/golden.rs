@@ -62,6 +62,24 @@ fn released_stores_and_backups_open_whole() {
     }
 }
 
+/// The archive has a backup that followed `put a 1`, `put a 2`, `--namespace shop put tea 3`, `del a` and `compact --prune`.
+#[test]
+fn f37_a_continuous_backup_of_format_3_restores_each_commit() {
+    let sandbox = unpack("continuous-3");
+    let tea = Some("3");
+    for (at, a, tea) in
+        [("1", Some("1"), None), ("2", Some("2"), None), ("3", Some("2"), tea), ("4", None, tea)]
+    {
+        done(&sandbox, at, &["restore", "backups", "--at", at]);
+        let get = |arguments: &[&str]| {
+            let ran = Ran::from(sandbox.pentad_on(at, arguments).output().unwrap());
+            (ran.code == 0).then(|| ran.text().to_owned())
+        };
+        assert_eq!(get(&["get", "a"]).as_deref(), a, "{at}");
+        assert_eq!(get(&["get", "tea", "--namespace", "shop"]).as_deref(), tea, "{at}");
+    }
+}
+
 #[test]
 fn a_released_node_starts_and_hands_its_data_to_a_new_one() {
     for sandbox in RELEASES.map(unpack) {

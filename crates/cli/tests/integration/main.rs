@@ -18,6 +18,8 @@ mod config;
 mod endpoints;
 mod endpoints_namespaces;
 mod entries;
+#[cfg(target_os = "linux")]
+mod follow;
 #[cfg(unix)]
 mod golden;
 mod health;

@@ -27,11 +27,10 @@ impl fmt::Debug for BackupStream {
 }
 
 impl BackupStream {
-    /// Makes the node of `link` take a backup.
-    pub(super) async fn open(link: &Link) -> Result<Self, Failure> {
+    /// Makes the node of `link` take a backup, with the request `first`.
+    pub(super) async fn open(link: &Link, first: BackupRequest) -> Result<Self, Failure> {
         let (asking, requests) = mpsc::unbounded_channel();
-        // The first request starts the backup.
-        drop(asking.send(BackupRequest::default()));
+        drop(asking.send(first));
         let answers = link.cluster().backup(UnboundedReceiverStream::new(requests)).await?.into_inner();
         let mut stream = Self {
             asking: Some(asking),

@@ -203,8 +203,20 @@ impl<'c> Cluster<'c> {
     /// If the node does not respond, or cannot reach a majority; [`FailureKind::Unsupported`] if it is too
     /// old for backups.
     pub async fn backup_from(self, address: &str) -> Result<BackupStream, Failure> {
+        self.backup_round_from(address, "", 0).await
+    }
+
+    /// The same for a round of the continuous backup `name`. The node keeps its log from the segment `copied` on.
+    #[doc(hidden)]
+    pub async fn backup_round_from(
+        self,
+        address: &str,
+        name: &str,
+        copied: u64,
+    ) -> Result<BackupStream, Failure> {
+        let first = crate::wire::BackupRequest { segment: name.to_owned(), start: copied, end: 0 };
         let link = Link::new(address, &self.client.inner.known_nodes.dialer)?;
-        match timeout_at(Instant::now() + self.client.deadline, BackupStream::open(&link)).await {
+        match timeout_at(Instant::now() + self.client.deadline, BackupStream::open(&link, first)).await {
             Ok(opened) => opened,
             Err(_) => Err(Failure::new(FailureKind::TimedOut, format!("{address} took no backup in time"))),
         }

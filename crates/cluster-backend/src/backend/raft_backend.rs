@@ -174,6 +174,16 @@ impl Backend for RaftBackend {
         Ok(Arc::new(SnapshotBackup::new(self.node.group()?.backup().await?)?))
     }
 
+    /// A snapshot lets compactions go on during the long first round. But it copies the active segment, so the later
+    /// rounds read the files of the store.
+    async fn backup_round(&self, name: &str, copied: u64) -> Result<Arc<dyn BackupFiles>> {
+        if !self.current()?.files()?.hold_log(name, copied) {
+            return self.backup().await;
+        }
+        self.refresh(CATCH_UP_MAX).await?;
+        self.current()?.lend_backup().await
+    }
+
     fn take_backup(self: Arc<Self>, to: &Path) -> Result<Backup> {
         let node = Arc::clone(&self.node);
         let files = wait(node.host.run(async move { self.backup().await })).ok_or_else(stopped)??;

@@ -66,6 +66,13 @@ impl Store {
         self.state().log.identity.incarnation
     }
 
+    /// The wall clock at the last restore of this store from a backup; `None` if it was never restored. A restored
+    /// store uses the sequences of its lost commits again. So a program that keeps a sequence elsewhere should keep
+    /// this value with it, and start anew when the value changes. The replicas of a cluster agree on it.
+    pub fn restored_at(&self) -> Option<Timestamp> {
+        self.state().log.identity.restored_at()
+    }
+
     /// Records [`Store::clock_offset`] as permanent, so that replicas of this store use it too. The store must
     /// not be shared.
     #[doc(hidden)]

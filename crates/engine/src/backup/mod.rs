@@ -16,18 +16,25 @@
 //! | `restore` | makes a store from a backup and verifies it |
 //! | `lend` | lends the files of a backup to a server |
 //! | `receive` | receives a backup of a cluster's replica over a network |
+//! | `source` | lends backups of a directory that another process writes |
+//! | `continuous` | plans a round of a backup that follows the log |
+//! | `cut` | ends the log of such a backup at the point of a restore |
 //! | `report` | the public reports |
 
+mod continuous;
+mod cut;
 mod lend;
 mod point;
 mod receive;
 mod report;
 mod repository;
 mod restore;
+mod source;
 mod take;
 mod transfer;
 
-pub use lend::LentBackup;
+pub use lend::{BackupPosition, LentBackup};
 pub use receive::{ArrivingBackup, MissingPart};
-pub use report::{BackupInfo, BackupReport, RestoreReport};
+pub use report::{BackupInfo, BackupReport, RestorePoint, RestoreReport};
 pub use repository::Backups;
+pub use source::BackupSource;

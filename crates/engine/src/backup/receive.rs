@@ -6,16 +6,20 @@
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use super::report::BackupReport;
+use super::continuous::Round;
+use super::report::{BackupInfo, BackupReport};
 use super::repository::{Backups, info};
 use super::take::write_record;
 use super::transfer::{COMPARED_BYTES, Transfer, length_at, unfinished};
 use crate::env::{Access, File, Lock, LockMode};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupFault, BackupRecord, Owner, length_of};
+use crate::format::catalog::SegmentRecord;
 use crate::format::identity::Identity;
 use crate::format::names;
+use crate::format::segment_header::SegmentKind;
 use crate::options::Options;
 
 /// A part of a segment that the backup still needs.
@@ -36,7 +40,7 @@ pub struct MissingPart {
 pub struct ArrivingBackup {
     backups: Backups,
     _lock: Box<dyn Lock>,
-    record: BackupRecord,
+    round: Round,
     missing: Vec<(MissingPart, Delivery)>,
     open: Option<OpenPart>,
     report: BackupReport,
@@ -94,14 +98,37 @@ impl Backups {
         record: &[u8],
         options: &Options,
     ) -> Result<ArrivingBackup> {
-        let mut record = BackupRecord::decode(record).map_err(|fault| {
-            let what = match fault {
-                BackupFault::Version(_) => "the backup is of a newer version; use a newer Pentad",
-                BackupFault::Foreign | BackupFault::Damaged => "the sender sent no valid backup record",
-            };
-            Error::new(ErrorKind::InvalidInput, what)
-        })?;
-        let owner = match Self::open_with(dir.as_ref(), options).map(|backups| backups.owner) {
+        Self::begin(dir.as_ref(), cluster_id, former_ids, record, options, None)
+    }
+
+    /// Like [`Backups::receive_after_recovery`], for one round of a continuous backup. A backup that covers
+    /// `span_max` gets a successor. For a plain store, `cluster_id` is its incarnation.
+    ///
+    /// # Errors
+    ///
+    /// As [`Backups::receive`].
+    #[doc(hidden)]
+    pub fn receive_round(
+        dir: &Path,
+        cluster_id: [u8; 16],
+        former_ids: &[[u8; 16]],
+        record: &[u8],
+        options: &Options,
+        span_max: Duration,
+    ) -> Result<ArrivingBackup> {
+        Self::begin(dir, cluster_id, former_ids, record, options, Some(span_max))
+    }
+
+    fn begin(
+        dir: &Path,
+        cluster_id: [u8; 16],
+        former_ids: &[[u8; 16]],
+        record: &[u8],
+        options: &Options,
+        span_max: Option<Duration>,
+    ) -> Result<ArrivingBackup> {
+        let mut record = decode_sent(record)?;
+        let owner = match Self::open_with(dir, options).map(|backups| backups.owner) {
             Ok(Owner::Cluster(id)) if former_ids.contains(&id) => id,
             // The next call reports the errors.
             _ => cluster_id,
@@ -109,28 +136,44 @@ impl Backups {
         // The server of a plain store names itself by the incarnation. Its backups continue the local ones.
         let plain = Identity::decode(&record.catalog.identity).ok().filter(|it| it.incarnation == cluster_id);
         let owner = plain.map_or(Owner::Cluster(owner), |identity| Owner::Store(identity.store_id));
-        let backups = Self::open_or_create(dir.as_ref(), owner, options)?;
+        let backups = Self::open_or_create(dir, owner, options)?;
         let lock = backups.lock(LockMode::Exclusive)?;
         record.number = backups.next_number()?;
-        let report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
+        let round = match span_max {
+            Some(span_max) => Round::continuous(&backups, record, span_max)?,
+            None => Round::of_new(record),
+        };
+        let backup = info(round.records.last().expect("every round writes a record"));
+        let report = BackupReport { backup, copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
         let mut arriving =
-            ArrivingBackup { backups, _lock: lock, record, missing: Vec::new(), open: None, report };
+            ArrivingBackup { backups, _lock: lock, round, missing: Vec::new(), open: None, report };
         arriving.find_missing()?;
         Ok(arriving)
     }
 }
 
+/// Decodes the record of a lent backup.
+pub(super) fn decode_sent(record: &[u8]) -> Result<BackupRecord> {
+    BackupRecord::decode(record).map_err(|fault| {
+        let what = match fault {
+            BackupFault::Version(_) => "the backup is of a newer version; use a newer Pentad",
+            BackupFault::Foreign | BackupFault::Damaged => "the sender sent no valid backup record",
+        };
+        Error::new(ErrorKind::InvalidInput, what)
+    })
+}
+
 impl ArrivingBackup {
     /// Determines the missing parts.
     fn find_missing(&mut self) -> Result<()> {
-        for segment in &self.record.catalog.segments {
+        for segment in &self.round.segments {
             let (to, end) = (self.backups.segment(segment), length_of(segment));
             if length_at(self.backups.disk(), &to)?.is_some_and(|existing| existing >= end) {
                 self.report.reused += 1;
                 continue;
             }
             let name = names::backed_up(segment);
-            let (start, delivery) = match self.backups.prefix_of(segment)? {
+            let (start, delivery) = match self.prefix_of(segment)? {
                 Some((earlier, known)) => {
                     (known.saturating_sub(COMPARED_BYTES), Delivery::Extension { earlier, known, to })
                 }
@@ -139,6 +182,37 @@ impl ArrivingBackup {
             self.missing.push((MissingPart { name, start, end }, delivery));
         }
         Ok(())
+    }
+
+    /// The file and the length of an earlier copy that can be extended to `segment`.
+    fn prefix_of(&self, segment: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
+        if segment.kind == SegmentKind::Linked {
+            // Among the backups of a store, the earlier file may be the one that a record log writes to.
+            let is_copy = matches!(self.backups.owner, Owner::Cluster(_)) && self.round.previous.is_some();
+            if !is_copy {
+                return Ok(None);
+            }
+        }
+        let Some(previous) = &self.round.previous else { return self.backups.prefix_of(segment) };
+        // The previous record saves a listing of all segments, unless another backup has extended the file.
+        let Some(known) = previous.catalog.record(segment.id) else { return Ok(None) };
+        let (earlier, length) = (self.backups.segment(known), length_of(known));
+        if length < length_of(segment) && length_at(self.backups.disk(), &earlier)? == Some(length) {
+            return Ok(Some((earlier, length)));
+        }
+        self.backups.prefix_of(segment)
+    }
+
+    /// The continuous backup that this round cannot continue, because the sender lacks the log after it.
+    #[doc(hidden)]
+    pub fn interrupted(&self) -> Option<BackupInfo> {
+        self.round.interrupted
+    }
+
+    /// Whether this round copies a part of the next backup. A removal of backups would remove that part too.
+    #[doc(hidden)]
+    pub fn is_preparing_base(&self) -> bool {
+        self.round.is_preparing_base
     }
 
     /// The missing parts, in the order in which they must be written.
@@ -256,7 +330,9 @@ impl ArrivingBackup {
             return Err(Error::new(ErrorKind::InvalidInput, "the backup did not arrive whole"));
         }
         self.backups.sync(&self.backups.segments())?;
-        write_record(&self.backups, &self.record)?;
+        for record in &self.round.records {
+            write_record(&self.backups, record)?;
+        }
         Ok(self.report)
     }
 }

@@ -22,6 +22,35 @@ pub struct BackupInfo {
     /// The [incarnation](crate::Store::incarnation) of the source. Backups of the same incarnation share
     /// files.
     pub incarnation: [u8; 16],
+    /// Whether the backup has followed the log. If so, it has every state from `first_sequence` to `sequence`, and
+    /// from `first_time` to `last_time`. Any other backup has one state.
+    pub is_continuous: bool,
+    /// The first commit after which the store can be restored.
+    pub first_sequence: Sequence,
+    /// The first time to which the store can be restored.
+    pub first_time: Timestamp,
+    /// The last such time.
+    pub last_time: Timestamp,
+}
+
+impl BackupInfo {
+    /// Whether this backup has the state at `point`.
+    pub fn covers(&self, point: RestorePoint) -> bool {
+        match point {
+            RestorePoint::Sequence(sequence) => (self.first_sequence..=self.sequence).contains(&sequence),
+            RestorePoint::Time(time) => (self.first_time..=self.last_time).contains(&time),
+        }
+    }
+}
+
+/// A state of a store, for [`Backups::restore_at`](super::Backups::restore_at).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RestorePoint {
+    /// The state right after this commit.
+    Sequence(Sequence),
+    /// The state with all commits up to this [store time](crate::Store::now).
+    Time(Timestamp),
 }
 
 /// The result of taking a backup.
@@ -46,6 +75,8 @@ pub struct BackupReport {
 pub struct RestoreReport {
     /// The restored backup.
     pub backup: BackupInfo,
+    /// The last commit in the new store.
+    pub sequence: Sequence,
     /// Verified entries, including dead ones.
     pub entries: u64,
     /// The damage that was found. Always empty after [`Backups::restore`](super::Backups::restore), which

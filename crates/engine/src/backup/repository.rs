@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use super::report::BackupInfo;
+use super::report::{BackupInfo, RestorePoint};
 use crate::env::{Disk, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{
@@ -16,7 +17,6 @@ use crate::format::backup::{
 };
 use crate::format::catalog::SegmentRecord;
 use crate::format::identity::Identity;
-use crate::format::segment_header::SegmentKind;
 use crate::format::{NUMBERS_END, names};
 use crate::log::catalog_file::{read_file, write_file};
 use crate::log::create::sync_name;
@@ -139,6 +139,32 @@ impl Backups {
             };
             removed.extend(is_removed.then_some(number));
         }
+        self.remove(&removed)
+    }
+
+    /// Removes the backups that have ended longer ago than `age`, with the files that only they needed. Returns how
+    /// many were removed. The newest backup always stays, and so does the newest one of each restored copy.
+    ///
+    /// # Errors
+    ///
+    /// As [`Backups::keep_newest`].
+    pub fn keep_younger_than(&self, age: Duration) -> Result<usize> {
+        let _lock = self.lock(LockMode::Exclusive)?;
+        let now_ns = self.options.environment.clock.wall_ns();
+        let mut histories = BTreeSet::new();
+        let mut removed = Vec::new();
+        for number in self.numbers()?.into_iter().rev() {
+            let record = self.record(number)?;
+            let is_newest = histories.insert(self.history_id(&record));
+            if !is_newest && Duration::from_nanos(now_ns.saturating_sub(record.taken_ns)) > age {
+                removed.push(number);
+            }
+        }
+        self.remove(&removed)
+    }
+
+    /// Removes backups, which are listed newest first, and all unused files. The caller must hold the lock.
+    fn remove(&self, removed: &[u64]) -> Result<usize> {
         for &number in removed.iter().rev() {
             let path = self.dir.join(names::backup(number));
             self.disk().remove_file(&path).map_err(|e| Error::io("remove", &path, &e))?;
@@ -176,6 +202,40 @@ impl Backups {
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
+    /// The newest backup that has the state at `point`. As for the newest backup, restored copies are ambiguous.
+    pub(super) fn covering(&self, point: RestorePoint) -> Result<u64> {
+        let mut found: BTreeMap<[u8; 16], u64> = BTreeMap::new();
+        let mut unreadable = None;
+        for number in self.numbers()? {
+            match self.record(number) {
+                Ok(record) if info(&record).covers(point) => {
+                    found.insert(self.history_id(&record), number);
+                }
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::Damaged => unreadable = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        let mut numbers = Vec::from_iter(found.into_values());
+        numbers.sort_unstable();
+        match numbers[..] {
+            [number] => Ok(number),
+            [] => Err(unreadable.unwrap_or_else(|| {
+                let text = format!("no backup in {} has {}", self.dir.display(), describe(point));
+                Error::new(ErrorKind::NotRetained, text)
+            })),
+            [first, second, ..] => {
+                let text = format!(
+                    "backups {first} and {second} in {} both have {}, for a store and for a restored copy of it; \
+                     say which",
+                    self.dir.display(),
+                    describe(point)
+                );
+                Err(Error::new(ErrorKind::InvalidInput, text))
+            }
+        }
+    }
+
     /// Removes the files in `segments` to which no record refers.
     fn remove_unused(&self) -> Result<()> {
         let mut used = BTreeSet::new();
@@ -194,7 +254,7 @@ impl Backups {
     }
 
     /// The numbers of the backups, ascending.
-    fn numbers(&self) -> Result<Vec<u64>> {
+    pub(super) fn numbers(&self) -> Result<Vec<u64>> {
         let names = self.disk().list(&self.dir).map_err(|e| Error::io("list", &self.dir, &e))?;
         let names = names.into_iter().filter_map(|name| name.into_string().ok());
         let mut numbers: Vec<u64> = names.filter_map(|name| names::parse_backup(&name)).collect();
@@ -241,10 +301,6 @@ impl Backups {
     /// The file and the length of the longest prefix of a segment in an earlier backup. `None` if there is
     /// none, or if a backup has more than this prefix, because that may be the same file.
     pub(super) fn prefix_of(&self, record: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
-        if record.kind == SegmentKind::Linked {
-            // The earlier file may be the one that a record log writes to.
-            return Ok(None);
-        }
         let dir = self.segments();
         let listed = self.disk().list(&dir).map_err(|e| Error::io("list", &dir, &e))?;
         let names = listed.into_iter().filter_map(|name| name.into_string().ok());
@@ -260,7 +316,7 @@ impl Backups {
 
     /// Identifies the backups that continue each other. For a store this is the incarnation, which a restore
     /// changes. The replicas of a cluster count as one.
-    fn history_id(&self, record: &BackupRecord) -> [u8; 16] {
+    pub(super) fn history_id(&self, record: &BackupRecord) -> [u8; 16] {
         match self.owner {
             Owner::Store(_) => incarnation_of(record),
             Owner::Cluster(id) => id,
@@ -288,22 +344,35 @@ impl Backups {
     }
 }
 
+/// A point, for messages.
+pub(super) fn describe(point: RestorePoint) -> String {
+    match point {
+        RestorePoint::Sequence(sequence) => format!("the state after commit {sequence}"),
+        RestorePoint::Time(_) => "the state at that time".to_owned(),
+    }
+}
+
 /// The incarnation of the store from which a backup came.
-fn incarnation_of(record: &BackupRecord) -> [u8; 16] {
+pub(super) fn incarnation_of(record: &BackupRecord) -> [u8; 16] {
     // An unreadable identity gets an incarnation of its own. Restoring the backup reports the error.
     Identity::decode(&record.catalog.identity).map(|identity| identity.incarnation).unwrap_or_default()
 }
 
 /// The public description of a backup.
 pub(super) fn info(record: &BackupRecord) -> BackupInfo {
+    let taken = Timestamp(record.taken_ns);
     BackupInfo {
         number: record.number,
         sequence: record.catalog.last_sequence,
         oldest: record.catalog.retention_watermark,
-        taken: Timestamp(record.taken_ns),
+        taken,
         files: record.catalog.segments.len() as u64,
         bytes: record.catalog.segments.iter().map(length_of).sum(),
         incarnation: incarnation_of(record),
+        is_continuous: record.start.is_some(),
+        first_sequence: record.start.map_or(record.catalog.last_sequence, |start| start.sequence),
+        first_time: record.start.map_or(taken, |start| start.time),
+        last_time: record.start.map_or(taken, |_| record.catalog.time),
     }
 }
 

@@ -4,22 +4,27 @@
 //! and are durable. Until then nothing is at its path. The repository is only read. File names are computed
 //! from numbers in the record, not taken from it.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 
-use super::report::RestoreReport;
-use super::repository::{Backups, info};
+use super::cut::Cut;
+use super::report::{RestorePoint, RestoreReport};
+use super::repository::{Backups, describe, info};
 use super::transfer::Transfer;
 use crate::api::maintenance::verify;
 use crate::check::report::{Damage, VerifyReport};
 use crate::env::{LockMode, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
-use crate::format::identity::{Identity, IdentityFault, LogKind};
+use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::identity::{Features, Identity, IdentityFault, LogKind};
 use crate::format::names;
+use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::{self, write_file};
 use crate::log::create::{make_lock, remove_known};
 use crate::log::directory::free_parent;
 use crate::log::writer::WriteFailure;
+use crate::numbers::Sequence;
 use crate::progress::{Answer, OnProgress, Progress};
 
 impl Backups {
@@ -48,7 +53,36 @@ impl Backups {
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<RestoreReport> {
         let mut flow = |done| progress(done).flow();
-        Restore { backups: self, accepts_damage: false }.run(number, to.as_ref(), &mut flow)
+        Restore::of(self).run(number, to.as_ref(), &mut flow)
+    }
+
+    /// Like [`Backups::restore`], but the new store has the state at `point`. Without a `number`, the newest backup
+    /// that [covers](crate::BackupInfo::covers) the point is used. Entries keep their deadlines, so those that have
+    /// expired since are absent.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::NotRetained`] if no backup has that state; otherwise as [`Backups::restore`].
+    pub fn restore_at<A: Answer>(
+        &self,
+        number: Option<u64>,
+        point: RestorePoint,
+        to: impl AsRef<Path>,
+        progress: &mut dyn FnMut(Progress) -> A,
+    ) -> Result<RestoreReport> {
+        let mut flow = |done| progress(done).flow();
+        Restore { point: Some(point), ..Restore::of(self) }.run(number, to.as_ref(), &mut flow)
+    }
+
+    /// Makes a replica from a snapshot. It goes on with the same history, so it keeps the
+    /// [`restored_at`](crate::Store::restored_at) of its source.
+    ///
+    /// # Errors
+    ///
+    /// As [`Backups::restore`].
+    #[doc(hidden)]
+    pub fn restore_replica(&self, to: &Path) -> Result<RestoreReport> {
+        Restore { is_replica: true, ..Restore::of(self) }.run(None, to, &mut |_| ControlFlow::Continue(()))
     }
 
     /// Like [`Backups::restore`], but accepts a damaged backup and lists the damage in the report. The new
@@ -64,23 +98,35 @@ impl Backups {
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<RestoreReport> {
         let mut flow = |done| progress(done).flow();
-        Restore { backups: self, accepts_damage: true }.run(number, to.as_ref(), &mut flow)
+        Restore { accepts_damage: true, ..Restore::of(self) }.run(number, to.as_ref(), &mut flow)
     }
 }
 
 struct Restore<'a> {
     backups: &'a Backups,
     accepts_damage: bool,
+    is_replica: bool,
+    /// `None` for the end of the backup.
+    point: Option<RestorePoint>,
 }
 
-impl Restore<'_> {
+impl<'a> Restore<'a> {
+    fn of(backups: &'a Backups) -> Self {
+        Self { backups, accepts_damage: false, is_replica: false, point: None }
+    }
+
     fn run(&self, number: Option<u64>, to: &Path, progress: &mut OnProgress<'_>) -> Result<RestoreReport> {
         let _lock = self.backups.lock(LockMode::Shared)?;
-        let number = match number {
-            Some(number) => number,
-            None => self.backups.newest()?,
+        let number = match (number, self.point) {
+            (Some(number), _) => number,
+            (None, Some(point)) => self.backups.covering(point)?,
+            (None, None) => self.backups.newest()?,
         };
         let record = self.backups.record(number)?;
+        if let Some(point) = self.point.filter(|point| !info(&record).covers(*point)) {
+            let text = format!("backup {number} in {} lacks {}", self.backups.dir.display(), describe(point));
+            return Err(Error::new(ErrorKind::NotRetained, text));
+        }
         let disk = self.backups.disk();
         let parent = free_parent(
             self.backups.disk(),
@@ -93,28 +139,38 @@ impl Restore<'_> {
         random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", to, &e))?;
         let name = format!("{}{:016x}", names::RESTORING_SIBLING, u64::from_le_bytes(suffix));
         let sibling = parent.join(name);
-        let made = self.fill(&record, &sibling, progress).and_then(|verified| {
+        let made = self.fill(&record, &sibling, progress).and_then(|(sequence, verified)| {
             if !self.accepts_damage && !verified.damage.is_empty() {
                 return Err(self.damaged(&record, &verified.damage));
             }
             disk.rename(&sibling, to).map_err(|e| Error::io("move the new store to", to, &e))?;
             uninterrupted(|| disk.sync_dir(&parent))
                 .map_err(|e| Error::io("sync the directory", &parent, &e))?;
-            Ok(verified)
+            Ok((sequence, verified))
         });
         if made.is_err() {
             remove_known(disk, &sibling);
         }
-        let VerifyReport { entries, damage, .. } = made?;
+        let (sequence, VerifyReport { entries, damage, .. }) = made?;
         let moved = |damage: Damage| {
             let file = damage.file.file_name().map_or_else(|| damage.file.clone(), |name| to.join(name));
             Damage { file, ..damage }
         };
-        Ok(RestoreReport { backup: info(&record), entries, damage: damage.into_iter().map(moved).collect() })
+        Ok(RestoreReport {
+            backup: info(&record),
+            sequence,
+            entries,
+            damage: damage.into_iter().map(moved).collect(),
+        })
     }
 
-    /// Creates the store in `dir`, the identity last, and verifies all of it.
-    fn fill(&self, record: &BackupRecord, dir: &Path, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
+    /// Creates the store in `dir`, the identity last, and verifies all of it. Also returns its last commit.
+    fn fill(
+        &self,
+        record: &BackupRecord,
+        dir: &Path,
+        progress: &mut OnProgress<'_>,
+    ) -> Result<(Sequence, VerifyReport)> {
         let disk = self.backups.disk();
         disk.create_dir(dir).map_err(|e| Error::io("create", dir, &e))?;
         make_lock(disk, &dir.join(names::LOCK))?;
@@ -127,12 +183,8 @@ impl Restore<'_> {
             total_bytes,
             activity: format!("the restoration of backup {}", record.number),
         };
-        for segment in &record.catalog.segments {
-            let to = dir.join(names::segment(segment.id, segment.kind));
-            transfer.copy(&self.backups.segment(segment), &to, length_of(segment))?;
-        }
         let identity = self.identity(record)?;
-        let mut catalog = record.catalog.clone();
+        let mut catalog = self.copy_segments(record, &identity, dir, &mut transfer)?;
         catalog.identity = identity.encode();
         catalog_file::replace(disk, dir, &catalog).map_err(WriteFailure::into_error)?;
         write_file(disk, &dir.join(names::IDENTITY), &identity.encode(), true)?;
@@ -143,10 +195,48 @@ impl Restore<'_> {
                 total_bytes,
             })
         };
-        verify(dir, &self.backups.options, &mut verifying)
+        Ok((catalog.last_sequence, verify(dir, &self.backups.options, &mut verifying)?))
     }
 
-    /// The identity of the new store: the backup's identity with a new incarnation.
+    /// Copies the segments that the new store needs, and returns its catalog.
+    fn copy_segments(
+        &self,
+        record: &BackupRecord,
+        identity: &Identity,
+        dir: &Path,
+        transfer: &mut Transfer<'_>,
+    ) -> Result<Catalog> {
+        let mut copy = |segment: &SegmentRecord| {
+            let to = dir.join(names::segment(segment.id, segment.kind));
+            transfer.copy(&self.backups.segment(segment), &to, length_of(segment))
+        };
+        let Some(start) = record.start else {
+            record.catalog.segments.iter().try_for_each(copy)?;
+            return Ok(record.catalog.clone());
+        };
+        let mut cut = Cut::new(&self.backups.options.environment, dir, identity, start, self.point);
+        let mut catalog = Catalog { segments: Vec::new(), ..record.catalog.clone() };
+        let mut segments = record.catalog.segments.clone();
+        segments.sort_by_key(|segment| segment.kind != SegmentKind::Log);
+        for mut segment in segments {
+            if !cut.needs(&segment) {
+                continue;
+            }
+            copy(&segment)?;
+            if segment.kind == SegmentKind::Log {
+                match cut.read(&mut segment) {
+                    // The verification lists this damage.
+                    Err(error) if self.accepts_damage && error.kind() == ErrorKind::Damaged => {}
+                    read => read?,
+                }
+            }
+            catalog.add(segment);
+        }
+        cut.finish(&mut catalog)?;
+        Ok(catalog)
+    }
+
+    /// The identity of the new store: the backup's identity with a new incarnation, and the time of the restore.
     fn identity(&self, record: &BackupRecord) -> Result<Identity> {
         let path = self.backups.dir.join(names::backup(record.number));
         let identity = Identity::decode(&record.catalog.identity).map_err(|fault| match fault {
@@ -172,7 +262,12 @@ impl Restore<'_> {
         let mut incarnation = [0; 16];
         let random = &self.backups.options.environment.random;
         random.fill(&mut incarnation).map_err(|e| Error::io("draw an incarnation for", &path, &e))?;
-        Ok(Identity { incarnation, ..identity })
+        let mut identity = Identity { incarnation, ..identity };
+        if !self.is_replica {
+            identity.features.compatible |= Features::RESTORED;
+            identity.created_ns = self.backups.options.environment.clock.wall_ns();
+        }
+        Ok(identity)
     }
 
     fn damaged(&self, record: &BackupRecord, damage: &[Damage]) -> Error {

@@ -10,7 +10,7 @@ use super::report::BackupReport;
 use super::repository::{Backups, info};
 use super::transfer::{Linkable, Sharing, Transfer};
 use crate::api::store::Store;
-use crate::env::LockMode;
+use crate::env::{Disk, LockMode};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::catalog::SegmentRecord;
@@ -92,12 +92,17 @@ impl Store {
 
 /// The repository at `to`, which must be outside the store.
 fn open_outside(state: &StoreState, to: &Path) -> Result<Backups> {
-    let disk = &state.options.environment.disk;
+    check_outside(&*state.options.environment.disk, &state.dir, to)?;
+    Backups::open_or_create(to, Owner::Store(state.log.identity.store_id), &state.options)
+}
+
+/// Fails if `to` is inside the store in `dir`.
+pub(super) fn check_outside(disk: &dyn Disk, dir: &Path, to: &Path) -> Result<()> {
     let mut around = Some(to);
     while let Some(path) = around {
         let here = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         if disk.kind(here).map_err(|e| Error::io("look at", here, &e))?.is_some() {
-            if disk.canonicalize(here).map_err(|e| Error::io("resolve", here, &e))?.starts_with(&state.dir) {
+            if disk.canonicalize(here).map_err(|e| Error::io("resolve", here, &e))?.starts_with(dir) {
                 let text = format!("{} is inside the store; backups go elsewhere", to.display());
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
@@ -105,7 +110,7 @@ fn open_outside(state: &StoreState, to: &Path) -> Result<Backups> {
         }
         around = path.parent();
     }
-    Backups::open_or_create(to, Owner::Store(state.log.identity.store_id), &state.options)
+    Ok(())
 }
 
 fn take(
@@ -118,7 +123,7 @@ fn take(
     let number = backups.next_number()?;
     let BackupPoint { catalog, active } = BackupPoint::capture(committer, note)?;
     let taken_ns = committer.state.environment.clock.wall_ns();
-    let record = BackupRecord { number, taken_ns, catalog };
+    let record = BackupRecord { number, taken_ns, catalog, start: None };
     let disk = backups.disk();
     let mut transfer = Transfer {
         disk,
@@ -157,7 +162,9 @@ fn take(
 /// Copies the parts of a segment that no backup has. Returns the number of copied bytes.
 fn copy(backups: &Backups, transfer: &mut Transfer<'_>, segment: &SegmentRecord, from: &Path) -> Result<u64> {
     let (to, length) = (backups.segment(segment), length_of(segment));
-    if let Some((earlier, known)) = backups.prefix_of(segment)?
+    // The earlier file of a linked segment may be the one that a record log writes to.
+    if segment.kind != SegmentKind::Linked
+        && let Some((earlier, known)) = backups.prefix_of(segment)?
         && let Some(bytes) = transfer.continue_copy(from, (&earlier, known), &to, length)?
     {
         return Ok(bytes);

@@ -7,6 +7,7 @@ use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::catalog::{Catalog, SegmentRecord};
 use super::segment_header::SegmentKind;
 use super::{NUMBERS_END, VERSION, checksum, magic};
+use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 const REPOSITORY_MAGIC: [u8; 16] = magic(b"REPO");
 const BACKUP_MAGIC: [u8; 16] = magic(b"BKUP");
@@ -42,6 +43,9 @@ const OF_CLUSTER: u32 = 2;
 
 /// The version of a record with linked segments.
 const WITH_LINKED: u32 = 2;
+
+/// The version of a record with a [`Start`]. An older program would restore it without its range tombstones.
+const CONTINUOUS: u32 = 3;
 
 /// Encodes the `repository` file.
 pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
@@ -84,6 +88,49 @@ pub(crate) struct BackupRecord {
     pub(crate) taken_ns: u64,
     /// All segments are sealed, at the length that belongs to the backup.
     pub(crate) catalog: Catalog,
+    /// Set in a continuous backup.
+    pub(crate) start: Option<Start>,
+}
+
+/// The state of the store when a continuous backup began. The backup has every state from there on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Start {
+    pub(crate) frame: FrameNumber,
+    pub(crate) sequence: Sequence,
+    pub(crate) time: Timestamp,
+    /// That state needs no segment with this id or a higher one.
+    pub(crate) next_segment: SegmentId,
+}
+
+impl Start {
+    const BYTES: usize = 32;
+
+    /// The state at the end of a catalog.
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        Self {
+            frame: catalog.last_frame,
+            sequence: catalog.last_sequence,
+            time: catalog.time,
+            next_segment: catalog.next_segment,
+        }
+    }
+
+    fn encode(self) -> Vec<u8> {
+        [self.frame.0, self.sequence.0, self.time.0, self.next_segment.0].map(u64::to_le_bytes).concat()
+    }
+
+    fn decode(bytes: &[u8; Self::BYTES]) -> Self {
+        Self {
+            frame: FrameNumber(u64_at(bytes, 0)),
+            sequence: Sequence(u64_at(bytes, 8)),
+            time: Timestamp(u64_at(bytes, 16)),
+            next_segment: SegmentId(u64_at(bytes, 24)),
+        }
+    }
+
+    fn precedes(self, end: Self) -> bool {
+        self.frame <= end.frame && self.sequence <= end.sequence && self.time <= end.time
+    }
 }
 
 impl BackupRecord {
@@ -97,15 +144,21 @@ impl BackupRecord {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let catalog = self.catalog.encode();
-        let mut bytes = vec![0; HEAD + catalog.len() + FOOTER];
+        let mut body = self.start.map(Start::encode).unwrap_or_default();
+        body.extend(self.catalog.encode());
+        let mut bytes = vec![0; HEAD + body.len() + FOOTER];
         put_at(&mut bytes, 0, &BACKUP_MAGIC);
         let has_linked = self.catalog.of_kind(SegmentKind::Linked).next().is_some();
-        put_at(&mut bytes, 16, &if has_linked { WITH_LINKED } else { VERSION }.to_le_bytes());
+        let version = match self.start {
+            Some(_) => CONTINUOUS,
+            None if has_linked => WITH_LINKED,
+            None => VERSION,
+        };
+        put_at(&mut bytes, 16, &version.to_le_bytes());
         put_at(&mut bytes, 24, &self.number.to_le_bytes());
         put_at(&mut bytes, 32, &self.taken_ns.to_le_bytes());
-        put_at(&mut bytes, 40, &length_u64(catalog.len()).to_le_bytes());
-        put_at(&mut bytes, HEAD, &catalog);
+        put_at(&mut bytes, 40, &length_u64(body.len()).to_le_bytes());
+        put_at(&mut bytes, HEAD, &body);
         let sum_at = bytes.len() - 4;
         let sum = checksum::plain(&bytes[..sum_at]);
         put_at(&mut bytes, sum_at, &sum.to_le_bytes());
@@ -114,7 +167,7 @@ impl BackupRecord {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BackupFault> {
         match begins_with(bytes, BACKUP_MAGIC) {
-            Err(BackupFault::Version(WITH_LINKED)) => {}
+            Err(BackupFault::Version(WITH_LINKED | CONTINUOUS)) => {}
             begins => begins?,
         }
         let claimed = Self::claimed_length(bytes);
@@ -125,8 +178,17 @@ impl BackupRecord {
         if !is_zero(&bytes[20..24]) || !is_zero(&bytes[48..HEAD]) || !is_zero(&bytes[end..end + 4]) {
             return Err(BackupFault::Damaged);
         }
-        let catalog = Catalog::decode(&bytes[HEAD..end]).ok_or(BackupFault::Damaged)?;
-        let record = Self { number: u64_at(bytes, 24), taken_ns: u64_at(bytes, 32), catalog };
+        let (start, catalog) = if u32_at(bytes, 16) == CONTINUOUS {
+            let (start, rest) = bytes[HEAD..end].split_first_chunk().ok_or(BackupFault::Damaged)?;
+            (Some(Start::decode(start)), rest)
+        } else {
+            (None, &bytes[HEAD..end])
+        };
+        let catalog = Catalog::decode(catalog).ok_or(BackupFault::Damaged)?;
+        if start.is_some_and(|start| !start.precedes(Start::of(&catalog))) {
+            return Err(BackupFault::Damaged);
+        }
+        let record = Self { number: u64_at(bytes, 24), taken_ns: u64_at(bytes, 32), catalog, start };
         let is_whole = record.catalog.segments.iter().all(|segment| segment.sealed.is_some());
         let is_valid = is_whole && (1..NUMBERS_END).contains(&record.number);
         if is_valid { Ok(record) } else { Err(BackupFault::Damaged) }
@@ -163,7 +225,7 @@ fn footer_is_valid(bytes: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{BackupFault, BackupRecord, Owner, decode_repository, encode_repository};
+    use super::{BackupFault, BackupRecord, Owner, Start, decode_repository, encode_repository};
     use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
     use crate::format::segment_header::SegmentKind;
     use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
@@ -194,7 +256,25 @@ mod tests {
             history: Sequence(2),
             segments: vec![segment],
         };
-        BackupRecord { number: 7, taken_ns: 1 << 60, catalog }
+        BackupRecord { number: 7, taken_ns: 1 << 60, catalog, start: None }
+    }
+
+    #[test]
+    fn f37_a_continuous_record_has_its_start_before_the_catalog() {
+        let start = Start {
+            frame: FrameNumber(1),
+            sequence: Sequence(2),
+            time: Timestamp(3),
+            next_segment: SegmentId(4),
+        };
+        let record = BackupRecord { start: Some(start), ..sample() };
+        let bytes = record.encode();
+        assert_eq!(bytes[16], 3);
+        assert_eq!(bytes[64..96], [1_u64, 2, 3, 4].map(u64::to_le_bytes).concat());
+        assert_eq!(bytes[96..bytes.len() - 8], record.catalog.encode());
+        assert_eq!(BackupRecord::decode(&bytes), Ok(record));
+        let late = BackupRecord { start: Some(Start { sequence: Sequence(4), ..start }), ..sample() };
+        assert_eq!(BackupRecord::decode(&late.encode()), Err(BackupFault::Damaged));
     }
 
     #[test]

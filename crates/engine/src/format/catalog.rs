@@ -178,6 +178,11 @@ impl Catalog {
     }
 
     /// The record of a segment.
+    pub(crate) fn record(&self, id: SegmentId) -> Option<&SegmentRecord> {
+        self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &self.segments[at])
+    }
+
+    /// The same for a change.
     pub(crate) fn record_mut(&mut self, id: SegmentId) -> Option<&mut SegmentRecord> {
         self.segments.iter_mut().find(|s| s.id == id)
     }

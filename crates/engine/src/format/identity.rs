@@ -5,6 +5,7 @@
 use super::bytes::{array_at, is_zero, put_at, u32_at, u64_at};
 use super::limits::Alignment;
 use super::{checksum, magic};
+use crate::numbers::Timestamp;
 
 /// Length of the file in bytes.
 pub(crate) const LENGTH: usize = 128;
@@ -86,6 +87,8 @@ pub(crate) struct Features {
 }
 
 impl Features {
+    /// Compatible: the store was restored from a backup, and its creation time is the time of that restore.
+    pub(crate) const RESTORED: u64 = 1;
     /// Incompatible: entries may belong to a namespace, metadata frames may occur, and checkpoints have runs
     /// of both.
     pub(crate) const NAMED_ENTRIES: u64 = 1;
@@ -147,6 +150,11 @@ pub(crate) fn checksum_is_valid(bytes: &[u8]) -> bool {
 }
 
 impl Identity {
+    /// The wall clock at the last restore from a backup, if there was one.
+    pub(crate) fn restored_at(&self) -> Option<Timestamp> {
+        (self.features.compatible & Features::RESTORED != 0).then_some(Timestamp(self.created_ns))
+    }
+
     /// The kind of log in the directory.
     pub(crate) fn log_kind(&self) -> LogKind {
         if self.features.incompatible & Features::RECORD_LOG == 0 {

@@ -110,6 +110,8 @@ pub(crate) enum Flag {
     Server,
     /// It may open this segment by its name.
     Pin(SegmentId),
+    /// It is a backup that has yet to copy the log from this segment on.
+    Backup(SegmentId),
     /// It is a member whose receipts have this number.
     Slot(u64),
 }
@@ -129,6 +131,7 @@ impl From<Flag> for u64 {
             Flag::Server => 9,
             Flag::Epoch(epoch) => (3 << 60) + epoch % (1 << 32),
             Flag::Pin(segment) => 64 + segment.0 % (1 << 61),
+            Flag::Backup(segment) => (7 << 59) + segment.0 % (1 << 59),
             Flag::Slot(number) => (1 << 62) + number,
         }
     }

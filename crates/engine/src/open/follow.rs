@@ -34,7 +34,7 @@ pub(crate) struct PinnedStore {
     /// The version of the head from before that moment.
     pub(crate) version: u64,
     flags: Arc<Flags>,
-    log: LogState,
+    pub(crate) log: LogState,
 }
 
 /// The flags of a store that must be shared.

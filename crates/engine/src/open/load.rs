@@ -268,6 +268,7 @@ pub(super) fn load(
         pins: Pins::new(begin),
         receipts: Default::default(),
         batches,
+        log_holds: Default::default(),
         time,
         replayed: ReplayedHistory::new(history, begin),
         // `load_settings` decides these four.

@@ -21,7 +21,7 @@ pub(crate) mod follow;
 mod history;
 pub(crate) mod load;
 pub(crate) mod namespaces;
-mod observe;
+pub(crate) mod observe;
 pub(crate) mod open_store;
 mod ranges;
 mod rebuild;

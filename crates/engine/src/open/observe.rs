@@ -35,15 +35,15 @@ impl Drop for ReaderLock {
 
 /// A state of the log, and the head from before it.
 #[derive(Debug)]
-pub(super) struct Observation {
+pub(crate) struct Observation {
     /// `None` if both copies of the catalog are lost.
-    pub(super) log: Option<Observed>,
-    pub(super) head: Option<Head>,
+    pub(crate) log: Option<Observed>,
+    pub(crate) head: Option<Head>,
     pub(super) version: u64,
 }
 
 /// Observes the store. If no writer runs, [`Flag::Scanning`] stays raised.
-pub(super) fn observe(flags: &Flags, options: &Options) -> Result<Observation> {
+pub(crate) fn observe(flags: &Flags, options: &Options) -> Result<Observation> {
     let clock = SystemClock::new();
     let begun = clock.monotonic_ns();
     loop {

@@ -216,6 +216,12 @@ impl Snapshot {
         self.pinned.state.to_wall_time(deadline)
     }
 
+    /// See [`Store::restored_at`](crate::Store::restored_at).
+    #[doc(hidden)]
+    pub fn restored_at(&self) -> Option<Timestamp> {
+        self.pinned.state.log.identity.restored_at()
+    }
+
     /// All rows in key order; see [`Store::iter`](crate::Store::iter).
     pub fn iter(&self) -> Range {
         Range::new(self.pinned.clone(), (Bound::Unbounded, Bound::Unbounded))

@@ -7,6 +7,7 @@
 //!   Together with the store [`time`], they decide which versions the index must keep.
 //! - The past: [`batch_log`] holds the range of retained commits, and [`retention`] moves its beginning.
 //!   [`history`] decides how far back a read at an older sequence can go, and [`replayed_history`] reaches further.
+//!   [`log_holds`] keeps the log for backups.
 //! - [`size`] measures the live entries for the size bound, and finds the oldest ones.
 //! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
 //! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
@@ -22,6 +23,7 @@ pub(crate) mod idle_watches;
 pub(crate) mod key_summaries;
 pub(crate) mod lifecycle;
 pub(crate) mod log_entries;
+pub(crate) mod log_holds;
 pub(crate) mod namespaces;
 pub(crate) mod pins;
 pub(crate) mod published;

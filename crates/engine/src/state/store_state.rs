@@ -52,6 +52,7 @@ pub(crate) struct StoreState {
     pub(crate) published: Published,
     pub(crate) pins: Pins,
     pub(crate) batches: BatchLog,
+    pub(crate) log_holds: super::log_holds::LogHolds,
     /// The current retention. The options or the settings give its first value.
     pub(crate) retention: Mutex<Retention>,
     /// The limit on the history, from the options or the settings.

@@ -9,6 +9,7 @@ mod background;
 mod backup;
 mod busy_recovery;
 mod cluster_backup;
+mod continuous_backup;
 mod crash;
 mod found_by_fuzzing;
 mod golden;

@@ -10,8 +10,9 @@ use super::range::answer;
 use super::transaction::perform;
 use crate::errors;
 use crate::ranges::{range_of, single_key};
+use crate::revisions::{Revisions, revision_of};
 use crate::rows::view_at;
-use crate::session::{Session, header, header_now, revision, sequence};
+use crate::session::{Session, header, header_now};
 use crate::wire::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse, kv_server::Kv,
@@ -56,13 +57,14 @@ impl Kv for Session {
         caller.may_prune().map_err(errors::of)?;
         let wanted = request.get_ref().revision;
         let status = self.member.keys.status(Consistency::Linearizable).await.map_err(errors::of)?;
-        if wanted > revision(status.sequence) {
+        let revisions = Revisions::of_node(&caller);
+        if wanted > revisions.revision(status.sequence) {
             return Err(errors::future_revision());
         }
-        if Some(sequence(wanted)) < status.oldest_view || wanted <= 0 {
+        if Some(revisions.sequence(wanted)) < status.oldest_view || wanted <= 0 || revisions.is_lost(wanted) {
             return Err(errors::compacted());
         }
-        caller.keyspace().prune(sequence(wanted)).await.map_err(errors::of)?;
+        caller.keyspace().prune(revisions.sequence(wanted)).await.map_err(errors::of)?;
         Ok(Response::new(CompactionResponse { header: header_now(&caller) }))
     }
 }
@@ -75,7 +77,7 @@ impl Session {
             if request.serializable { Consistency::Eventual } else { Consistency::Linearizable };
         let present = self.member.keys.view(At::Now(consistency)).await.map_err(errors::of)?;
         // Clients watch from the revision after that of the header, so it must not be newer than the rows.
-        let header = header(caller, revision(present.sequence()));
+        let header = header(caller, revision_of(&*present));
         let is_single = single_key(&range).is_some();
         let answering =
             answer(view_at(&*self.member.keys, &present, request.revision).await?, range, request);

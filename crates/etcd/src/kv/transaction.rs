@@ -22,8 +22,9 @@ use tonic::Status;
 use super::range::{scan_of, select};
 use super::{permission, validation};
 use crate::ranges::{range_of, single_key};
+use crate::revisions::{Revisions, revision_of};
 use crate::rows::{row, rows, stream_rows, view_at};
-use crate::session::{header, revision};
+use crate::session::header;
 use crate::wire::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RequestOp,
     ResponseOp, TxnRequest, TxnResponse, compare, request_op::Request as Op, response_op::Response as Answer,
@@ -63,7 +64,7 @@ pub(crate) async fn perform(
             continue;
         }
         if !work.has_writes {
-            settle(&mut response, caller, revision(view.sequence()), 0);
+            settle(&mut response, caller, revision_of(&*view), 0);
             return Ok((response, memory));
         }
         for key in &work.kept {
@@ -80,7 +81,7 @@ pub(crate) async fn perform(
                         .await
                         .map_err(errors::answer_lost)?;
                 }
-                settle(&mut response, caller, revision(sequence), outcome.deleted);
+                settle(&mut response, caller, Revisions::of_view(&*view).revision(sequence), outcome.deleted);
                 return Ok((response, memory));
             }
             // After a conflict the comparison mostly fails, and the transaction needs no turn then.

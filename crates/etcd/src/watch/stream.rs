@@ -22,7 +22,8 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::watcher::{Readiness, Watcher};
 use crate::errors;
 use crate::ranges::range_of;
-use crate::session::{Session, header, revision};
+use crate::revisions::Revisions;
+use crate::session::{Session, header};
 use crate::wire::{
     KeyValue, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
     watch_server::Watch,
@@ -122,7 +123,7 @@ impl Watches {
     }
 
     fn now(&self) -> i64 {
-        revision(self.keys.sequence_seen())
+        Revisions::of_node(&self.caller).revision(self.keys.sequence_seen())
     }
 
     async fn create(&mut self, mut request: WatchCreateRequest) -> Result<(), Status> {
@@ -181,8 +182,8 @@ impl Watches {
         let mut response = WatchResponse { canceled: true, ..Default::default() };
         if errors::is_compacted(&status) {
             let log = self.keys.status(Consistency::Eventual).await.map_err(errors::of)?;
-            response.compact_revision =
-                revision(log.oldest_commit.max(log.oldest_view).unwrap_or(log.sequence));
+            response.compact_revision = Revisions::of_node(&self.caller)
+                .revision(log.oldest_commit.max(log.oldest_view).unwrap_or(log.sequence));
         } else {
             response.cancel_reason = reason(status)?;
         }

@@ -18,8 +18,8 @@ use tonic::Status;
 
 use crate::errors;
 use crate::ranges::filter_of;
+use crate::revisions::Revisions;
 use crate::rows::{row, row_without_value, view_at};
-use crate::session::{revision, sequence};
 use crate::wire::{Event, KeyValue, WatchCreateRequest, event::EventType, watch_create_request::FilterType};
 
 /// The time for a node to replace its store by a snapshot.
@@ -45,6 +45,8 @@ pub(super) struct Watcher {
     pub(super) readiness: Arc<Readiness>,
     range: KeyRange,
     log: Box<dyn Watch>,
+    /// The numbering of the store that `log` reads.
+    revisions: Revisions,
     /// An event that was read, but was too new for its reader.
     peeked: Option<keyspace::Event>,
 }
@@ -59,11 +61,12 @@ impl Watcher {
         readiness: Readiness,
     ) -> Result<Self, Status> {
         // A watch of a future revision begins with the next one, and skips the events that are too early.
-        // Revision 1 has no commit.
+        // The first revision has no commit.
         let first =
-            if (1..=now).contains(&request.start_revision) { request.start_revision.max(2) } else { now + 1 };
-        let log = open_log(caller, &range, sequence(first), &request).await?;
-        Ok(Self { request, readiness: Arc::new(readiness), range, log, peeked: None })
+            if (1..=now).contains(&request.start_revision) { request.start_revision } else { now + 1 };
+        let revisions = Revisions::of_node(caller);
+        let log = open_log(caller, &range, revisions.sequence(first).max(1), &request).await?;
+        Ok(Self { request, readiness: Arc::new(readiness), range, log, revisions, peeked: None })
     }
 
     /// The next revision to report and its events, or none for a progress notification. `None` if the watch
@@ -75,7 +78,7 @@ impl Watcher {
         last: i64,
     ) -> Result<Option<(i64, Vec<Event>)>, Status> {
         while let Some(event) = self.read(caller, last).await? {
-            let at = revision(match &event {
+            let at = self.revisions.revision(match &event {
                 keyspace::Event::Commit(commit) => commit.sequence,
                 keyspace::Event::Expired { sequence, .. } => *sequence,
                 keyspace::Event::Progress(next) => next.saturating_sub(1),
@@ -112,7 +115,8 @@ impl Watcher {
     /// Polls the log, and waits while it catches up with the revision `last`.
     async fn poll_log(&mut self, last: i64) -> Poll<Option<keyspace::Result<keyspace::Event>>> {
         let readiness = Arc::clone(&self.readiness).into();
-        let is_behind = |log: &dyn Watch| log.resume_at() <= sequence(last);
+        let last = self.revisions.sequence(last);
+        let is_behind = |log: &dyn Watch| log.resume_at() <= last;
         poll_fn(|context| {
             // An idle watch must wake its readiness, and a watch that catches up must wake this task.
             if is_behind(&*self.log) {
@@ -131,7 +135,7 @@ impl Watcher {
     async fn read(&mut self, caller: &Guest, last: i64) -> Result<Option<keyspace::Event>, Status> {
         while self.peeked.is_none() {
             let polled = self.poll_log(last).await;
-            let (next, start) = (self.log.resume_at(), sequence(self.request.start_revision));
+            let (next, start) = (self.log.resume_at(), self.revisions.sequence(self.request.start_revision));
             let can_reopen =
                 |kind| kind == ErrorKind::Closed || (kind == ErrorKind::NotRetained && next < start);
             match polled {
@@ -143,6 +147,7 @@ impl Watcher {
                 Poll::Ready(_) => {
                     tokio::time::sleep(REOPEN_AFTER).await;
                     self.log = open_log(caller, &self.range, next, &self.request).await?;
+                    self.revisions = Revisions::of_node(caller);
                 }
             }
         }
@@ -209,7 +214,11 @@ async fn open_log(
     mut from: u64,
     watch: &WatchCreateRequest,
 ) -> Result<Box<dyn Watch>, Status> {
-    let (keys, start) = (caller.keyspace(), sequence(watch.start_revision));
+    let revisions = Revisions::of_node(caller);
+    if revisions.is_lost(watch.start_revision) {
+        return Err(errors::compacted());
+    }
+    let (keys, start) = (caller.keyspace(), revisions.sequence(watch.start_revision));
     loop {
         let request =
             keyspace::WatchRequest { filter: filter_of(range), from: Some(from), ..Default::default() };

@@ -19,6 +19,10 @@ impl Files for Directory {
         self.store.incarnation()
     }
 
+    fn restored_at(&self) -> Option<u64> {
+        self.store.restored_at().map(|time| time.0)
+    }
+
     fn time(&self) -> u64 {
         self.store.to_wall_time(self.store.now()).0
     }
@@ -165,6 +169,10 @@ impl Files for Directory {
             return Err(Error::new(ErrorKind::Other, "the store has lent no backup"));
         };
         Ok(Arc::new(Lent { backup, _release }))
+    }
+
+    fn hold_log(&self, backup: &str, copied: u64) -> bool {
+        self.store.hold_log(backup, copied)
     }
 }
 

@@ -51,6 +51,10 @@ impl View for DirectoryView {
         self.0.to_wall_time(self.0.time()).0
     }
 
+    fn restored_at(&self) -> Option<u64> {
+        self.0.restored_at().map(|time| time.0)
+    }
+
     async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
         let value = match lookup {
             Lookup::Key(key) => self.0.get(key),

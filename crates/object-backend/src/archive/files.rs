@@ -1,18 +1,22 @@
 //! `Archive` and `ArchiveFile`: the interface to the files of an archive.
 //!
 //! Invariant: other programs see no change before `publish`. An open file holds two chunks in memory
-//! at most.
+//! at most, and a continuous archive has a bounded cache.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::cache::ChunkCache;
 use super::index::{Chunk, Index, length_of};
 use super::objects::Objects;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
 const CHUNK_BYTES: usize = 8 << 20;
+/// A continuous archive keeps unused objects for this long, because a restore may be reading them.
+const UNUSED_AGE: Duration = Duration::from_secs(3_600);
 
 /// Files in an object store. They grow at their end, and only the new bytes are uploaded.
 ///
@@ -25,6 +29,49 @@ pub struct Archive(Arc<Mutex<State>>);
 struct State {
     objects: Objects,
     index: Index,
+    /// Set in a continuous archive.
+    cache: Option<ChunkCache>,
+}
+
+impl State {
+    fn chunk(&mut self, chunk: &Chunk) -> Result<Bytes> {
+        let Some(cache) = &mut self.cache else { return self.objects.get_chunk(chunk) };
+        if let Some(bytes) = cache.get(&chunk.name) {
+            return Ok(bytes);
+        }
+        let bytes = self.objects.get_chunk(chunk)?;
+        cache.insert(&chunk.name, bytes.clone());
+        Ok(bytes)
+    }
+
+    /// Uploads the next bytes of a file. A continuous archive adds the last chunks to the same object while they are
+    /// not much longer than it. So the number of chunks follows the length of the file, and not the number of flushes.
+    fn append(&mut self, file: usize, tail: &[u8]) -> Result<()> {
+        let chunks = &self.index.files[file];
+        let (mut kept, mut length) = (chunks.len(), tail.len() as u64);
+        for chunk in chunks.iter().rev().take_while(|_| self.cache.is_some()) {
+            let more = chunk.end - chunk.start;
+            if more > 2 * length || length + more > CHUNK_BYTES as u64 {
+                break;
+            }
+            kept -= 1;
+            length += more;
+        }
+        let (start, merged) = (length_of(&chunks[..kept]), chunks[kept..].to_vec());
+        let mut bytes = Vec::new();
+        for chunk in &merged {
+            bytes.extend_from_slice(&self.chunk(chunk)?);
+        }
+        bytes.extend_from_slice(tail);
+        let bytes = Bytes::from(bytes);
+        let chunk = self.objects.put_chunk(start, bytes.clone())?;
+        if let Some(cache) = &mut self.cache {
+            cache.insert(&chunk.name, bytes);
+        }
+        self.index.files[file].truncate(kept);
+        self.index.files[file].push(chunk);
+        Ok(())
+    }
 }
 
 /// An open file of an [`Archive`].
@@ -41,7 +88,14 @@ pub struct ArchiveFile {
 impl Archive {
     pub(crate) fn open(location: Location) -> Result<Self> {
         let (objects, index) = Objects::open(location)?;
-        Ok(Self(Arc::new(Mutex::new(State { objects, index }))))
+        Ok(Self(Arc::new(Mutex::new(State { objects, index, cache: None }))))
+    }
+
+    /// Prepares for many short appends. The archive then merges short chunks, so a file can no longer be truncated to
+    /// every earlier length. [`Archive::remove_unused`] spares the objects that were in use during the last hour.
+    #[doc(hidden)]
+    pub fn make_continuous(&self) {
+        self.state().cache.get_or_insert_default();
     }
 
     /// Every change is one step, so a panic cannot leave the state inconsistent.
@@ -91,8 +145,15 @@ impl Archive {
     /// [`ErrorKind::Damaged`] if an object of a file is gone. After any error, the archive has all of
     /// the changes or none.
     pub fn publish(&self) -> Result<()> {
-        let State { objects, index } = &mut *self.state();
+        let State { objects, index, .. } = &mut *self.state();
         objects.publish(index)
+    }
+
+    /// The same without a listing, so it does not notice a missing object.
+    #[doc(hidden)]
+    pub fn publish_unlisted(&self) -> Result<()> {
+        let State { objects, index, .. } = &mut *self.state();
+        objects.publish_unlisted(index)
     }
 
     /// Deletes the objects that no published file needs, also those of killed writers. A program that
@@ -102,7 +163,8 @@ impl Archive {
     ///
     /// If the object store fails. The files stay whole.
     pub fn remove_unused(&self) -> Result<()> {
-        self.state().objects.remove_unused()
+        let state = self.state();
+        state.objects.remove_unused(if state.cache.is_some() { UNUSED_AGE } else { Duration::ZERO })
     }
 }
 
@@ -131,14 +193,14 @@ impl ArchiveFile {
     ///
     /// If an object is missing or truncated, or if the object store fails.
     pub fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> Result<usize> {
-        let state = self.archive.state();
+        let mut state = self.archive.state();
         let chunks = &state.index.files[self.number];
-        let (start, bytes) = match chunks.get(chunks.partition_point(|chunk| chunk.end <= offset)) {
+        let (start, bytes) = match chunks.get(chunks.partition_point(|chunk| chunk.end <= offset)).cloned() {
             None => (length_of(chunks), &self.tail[..]),
             Some(chunk) => {
-                let cached = match self.cached.take().filter(|(cached, _)| cached == chunk) {
+                let cached = match self.cached.take().filter(|(cached, _)| *cached == chunk) {
                     Some(cached) => cached,
-                    None => (chunk.clone(), state.objects.get_chunk(chunk)?),
+                    None => (chunk.clone(), state.chunk(&chunk)?),
                 };
                 (chunk.start, &self.cached.insert(cached).1[..])
             }
@@ -171,9 +233,7 @@ impl ArchiveFile {
     /// If the object store fails. The call can be repeated.
     pub fn flush(&mut self) -> Result<()> {
         if !self.tail.is_empty() {
-            let State { objects, index } = &mut *self.archive.state();
-            let chunks = &mut index.files[self.number];
-            chunks.push(objects.put_chunk(length_of(chunks), Bytes::copy_from_slice(&self.tail))?);
+            self.archive.state().append(self.number, &self.tail)?;
             self.tail.clear();
         }
         Ok(())

@@ -6,8 +6,9 @@
 //! | `index/GENERATION` | the names and chunks of all files; the highest generation is valid |
 //!
 //! No object is ever replaced, and nobody holds a lock. `index.rs` has the format, `objects.rs` the
-//! order of requests, and `files.rs` the interface.
+//! order of requests, `cache.rs` the recent chunks, and `files.rs` the interface.
 
+mod cache;
 mod files;
 mod index;
 mod objects;

@@ -4,10 +4,11 @@
 //! n + 1 last, only if it does not exist. So one of several writers wins. The winner removes only
 //! unused chunks up to its own generation, and never those of a writer that can still win.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{ObjectStoreExt as _, PutMode};
 
@@ -28,7 +29,8 @@ pub(super) struct Objects {
 /// The objects that exist.
 #[derive(Default)]
 struct Listing {
-    indexes: BTreeSet<u64>,
+    /// The generation of each index, and its time by the clock of the object store.
+    indexes: BTreeMap<u64, SystemTime>,
     /// The generation and the length of each chunk.
     chunks: BTreeMap<String, (u64, u64)>,
     /// One object that is not part of an archive.
@@ -37,7 +39,13 @@ struct Listing {
 
 impl Listing {
     fn newest(&self) -> u64 {
-        self.indexes.last().copied().unwrap_or(0)
+        self.indexes.last_key_value().map_or(0, |(generation, _)| *generation)
+    }
+
+    /// The generation that was the newest one `age` before the generation `own` appeared.
+    fn newest_before(&self, own: u64, age: Duration) -> Option<u64> {
+        let limit = self.indexes.get(&own)?.checked_sub(age)?;
+        self.indexes.range(..=own).rev().find(|(_, time)| **time <= limit).map(|(generation, _)| *generation)
     }
 }
 
@@ -101,6 +109,30 @@ impl Objects {
         if listing.newest() != self.generation {
             return Err(self.fenced());
         }
+        let generation = self.create_index(index)?;
+        // Others may have created this generation and removed it again since the listing.
+        self.check_newest(generation)?;
+        self.generation = generation;
+        Ok(())
+    }
+
+    /// The same with two requests, however many objects the archive has.
+    pub(super) fn publish_unlisted(&mut self, index: &Index) -> Result<()> {
+        if self.generation == 0 {
+            return self.publish(index);
+        }
+        let generation = self.create_index(index)?;
+        // Others may have created this generation and removed it again. They would have removed its predecessor too.
+        match self.threads.background.wait(self.location.objects.head(&self.index_path(self.generation))) {
+            Ok(_) => self.generation = generation,
+            Err(object_store::Error::NotFound { .. }) => return Err(self.fenced()),
+            Err(error) => return Err(self.failed("read", &error)),
+        }
+        Ok(())
+    }
+
+    /// Creates the next generation, and returns its number.
+    fn create_index(&self, index: &Index) -> Result<u64> {
         let generation = self.generation + 1;
         let (path, text) = (self.index_path(generation), Bytes::from(index.encode()));
         let put = self.location.objects.put_opts(&path, text.clone().into(), PutMode::Create.into());
@@ -111,29 +143,33 @@ impl Objects {
             Err(object_store::Error::AlreadyExists { .. }) => return Err(self.fenced()),
             Err(error) => return Err(self.failed("write to", &error)),
         }
-        // Others may have created this generation and removed it again since the listing.
-        self.check_newest(generation)?;
-        self.generation = generation;
-        Ok(())
+        Ok(generation)
     }
 
-    /// Removes the chunks that the published index does not name, and all indexes but the last two.
-    pub(super) fn remove_unused(&self) -> Result<()> {
+    /// Takes the index that was the newest one `age` before the published one. Removes the chunks that neither it nor a
+    /// later index names, and the indexes before its predecessor.
+    pub(super) fn remove_unused(&self, age: Duration) -> Result<()> {
         if self.generation == 0 {
             return Ok(());
         }
-        let path = self.index_path(self.generation);
+        let listing = self.list()?;
+        let Some(oldest) = listing.newest_before(self.generation, age) else { return Ok(()) };
+        let path = self.index_path(oldest);
         let index =
             Index::decode(&self.get(&path)?).ok_or_else(|| self.damaged(&path, "fails its checksum"))?;
-        let Listing { indexes, mut chunks, .. } = self.list()?;
-        chunks.retain(|_, (generation, _)| *generation <= self.generation);
+        let Listing { indexes, mut chunks, .. } = listing;
+        chunks.retain(|_, (generation, _)| *generation <= oldest);
         for chunk in index.files.iter().flatten() {
             chunks.remove(&chunk.name);
         }
-        let old = indexes.range(..self.generation - 1).map(|generation| self.index_path(*generation));
-        for path in old.chain(chunks.keys().map(|name| self.chunk_path(name))) {
-            match self.threads.background.wait(self.location.objects.delete(&path)) {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+        let old = indexes.range(..oldest - 1).map(|(generation, _)| self.index_path(*generation));
+        let paths = Vec::from_iter(old.chain(chunks.keys().map(|name| self.chunk_path(name))).map(Ok));
+        let deleting =
+            async { self.location.objects.delete_stream(stream::iter(paths).boxed()).collect().await };
+        let results: Vec<_> = self.threads.background.wait(deleting);
+        for deleted in results {
+            match deleted {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
                 Err(error) => return Err(self.failed("remove unused objects of", &error)),
             }
         }
@@ -151,7 +187,7 @@ impl Objects {
             let name = object.location.filename().unwrap_or_default();
             match name.get(..12).and_then(|digits| digits.parse().ok()) {
                 Some(generation) if object.location == self.index_path(generation) => {
-                    listing.indexes.insert(generation);
+                    listing.indexes.insert(generation, object.last_modified.into());
                 }
                 Some(generation) if name.len() == 12 + 1 + 32 && object.location == self.chunk_path(name) => {
                     listing.chunks.insert(name.to_owned(), (generation, object.size));

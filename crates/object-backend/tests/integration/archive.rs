@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use pentad_object_backend::{Archive, ErrorKind, ObjectBackend};
 use tempfile::TempDir;
@@ -92,4 +93,55 @@ fn nothing_is_built_on_a_lost_chunk() {
     assert_eq!(archive.file("a").unwrap().read_at(&mut [0], 0).unwrap_err().kind(), ErrorKind::Damaged);
     append(&archive, "a", "two");
     assert_eq!(archive.publish().unwrap_err().kind(), ErrorKind::Damaged);
+}
+
+fn open_continuous(place: &TempDir) -> Archive {
+    let archive = open(place);
+    archive.make_continuous();
+    archive
+}
+
+#[test]
+fn f37_short_appends_leave_few_chunks_and_a_reader_has_an_hour_for_the_old_ones() {
+    let place = TempDir::new().unwrap();
+    let archive = open_continuous(&place);
+    let append_and_publish = |count| {
+        for _ in 0..count {
+            append(&archive, "a", "x");
+            archive.publish_unlisted().unwrap();
+        }
+        archive.remove_unused().unwrap();
+    };
+    append_and_publish(1);
+    let reader = open(&place);
+    append_and_publish(99);
+    assert_eq!((read(&reader, "a"), chunks(&place).len()), ("x".to_owned(), 100));
+
+    let two_hours_ago = SystemTime::now() - Duration::from_secs(7_200);
+    for index in fs::read_dir(place.path().join("index")).unwrap() {
+        let index = fs::File::options().write(true).open(index.unwrap().path()).unwrap();
+        index.set_modified(two_hours_ago).unwrap();
+    }
+    let reader = open(&place);
+    append_and_publish(3);
+    assert_eq!((read(&reader, "a"), read(&open(&place), "a")), ("x".repeat(100), "x".repeat(103)));
+    assert!(chunks(&place).len() <= 10, "{:?}", chunks(&place));
+}
+
+#[test]
+fn f37_a_writer_that_lists_nothing_is_refused_however_far_behind() {
+    for ahead in [1, 4] {
+        let place = TempDir::new().unwrap();
+        let slow = open_continuous(&place);
+        slow.publish_unlisted().unwrap();
+        let fast = open(&place);
+        for _ in 0..ahead {
+            append(&fast, "a", "f");
+            fast.publish().unwrap();
+            fast.remove_unused().unwrap();
+        }
+        append(&slow, "a", "s");
+        assert_eq!(slow.publish_unlisted().unwrap_err().kind(), ErrorKind::Fenced);
+        assert_eq!(read(&open(&place), "a"), "f".repeat(ahead));
+    }
 }

@@ -27,6 +27,8 @@ const PIECE_BYTES: usize = 512 << 10;
 const PIECES_AHEAD: usize = 4;
 /// How long the caller may take to accept a message, or to request the next part.
 const CALLER_MAX: Duration = Duration::from_secs(60);
+/// The limit on the name of a continuous backup.
+const NAME_BYTES_MAX: usize = 64;
 
 type Sent = ReceiverStream<Result<wire::BackupResponse, Status>>;
 
@@ -35,8 +37,12 @@ pub(super) async fn send(
     service: Arc<Service>,
     mut requests: Streaming<wire::BackupRequest>,
 ) -> Result<Response<futures_util::stream::Chain<Sent, Sent>>, Status> {
-    next(&mut requests).await?.ok_or_else(|| Failure::invalid("no backup was asked for"))?;
-    let files = service.backend.backup().await?;
+    let first = next(&mut requests).await?.ok_or_else(|| Failure::invalid("no backup was asked for"))?;
+    let files = match first.segment.len() {
+        0 => service.backend.backup().await?,
+        1..=NAME_BYTES_MAX => service.backend.backup_round(&first.segment, first.start).await?,
+        _ => return Err(Failure::invalid("the name of the continuous backup is too long").into()),
+    };
     let (pieces, receiver) = mpsc::channel(PIECES_AHEAD);
     // The error bypasses the queue, so that a caller who has let the queue fill up still receives it.
     let (failed, failure) = mpsc::channel(1);

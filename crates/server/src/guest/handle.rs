@@ -105,6 +105,12 @@ impl Guest {
         Ok(self.service.backend.time()?)
     }
 
+    /// The time of the store's last restore from a backup.
+    #[doc(hidden)]
+    pub fn restored_at(&self) -> Option<u64> {
+        self.service.backend.current().ok()?.keyspace.files()?.restored_at()
+    }
+
     /// The prefix, possibly empty, of the keys of a namespace that the token may read; `None` if it may read
     /// none. The node does not count that as a refusal.
     ///

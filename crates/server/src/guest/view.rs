@@ -155,6 +155,10 @@ impl View for GuestView {
         self.time
     }
 
+    fn restored_at(&self) -> Option<u64> {
+        self.view.restored_at()
+    }
+
     async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
         let lookup = self.guest.admit_value(&self.name, lookup)?;
         self.current()?.view.get(lookup).await

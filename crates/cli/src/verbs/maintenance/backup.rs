@@ -20,6 +20,9 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     if let Some(url) = global.bucket()? {
         return bucket::backup(global, &url, arguments);
     }
+    if arguments.follow {
+        return super::follow::run(global, arguments);
+    }
     interrupt::watch()?;
     let to = Repository::at(global, &arguments.to, true)?;
     let progress = Progress::new("backing up", Some(0));
@@ -39,13 +42,8 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     progress.clear();
     let taken = taken?;
     to.publish()?;
-    let given_up = match arguments.keep {
-        None => 0,
-        Some(count) => {
-            let count = usize::try_from(count).unwrap_or(usize::MAX);
-            to.backups().and_then(|backups| backups.keep_newest(count)).map_err(refusal)?
-        }
-    };
+    let has_limit = arguments.keep.is_some() || arguments.keep_for.is_some();
+    let given_up = if has_limit { remove_old(&to, arguments)? } else { 0 };
     if given_up > 0 {
         to.publish()?;
     }
@@ -56,6 +54,17 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
         output.line(&taken_line(&taken, given_up))?;
     }
     output.finish()
+}
+
+/// Removes the backups beyond the limit of the arguments, and all unused files. Returns the number of these backups.
+pub(super) fn remove_old(repository: &Repository<'_>, arguments: &BackupArgs) -> Result<usize> {
+    let backups = repository.backups().map_err(refusal)?;
+    let count = arguments.keep.and_then(|count| usize::try_from(count).ok());
+    let removed = match arguments.keep_for {
+        Some(age) => backups.keep_younger_than(age),
+        None => backups.keep_newest(count.unwrap_or(usize::MAX)),
+    };
+    removed.map_err(refusal)
 }
 
 fn of_cluster(
@@ -71,11 +80,15 @@ fn of_cluster(
     };
     let skipped = |it: &pentad_client::Failure| warn(&format!("no backup of the replica at {}", it.message));
     let taking = cluster_backup::take(&client, to.path, &to.options, &mut report, &skipped);
-    pentad_keyspace::wait(client.drive(taking)).map_err(|error| match error {
+    pentad_keyspace::wait(client.drive(taking)).map_err(failure_of)
+}
+
+pub(super) fn failure_of(error: BackupError) -> Failure {
+    match error {
         BackupError::Remote(failure) => failure.into(),
         BackupError::Local(error) => refusal(error),
         BackupError::Cancelled => Failure::Interrupted.after("no backup was made".to_owned()),
-    })
+    }
 }
 
 /// Lists the backups.
@@ -96,7 +109,27 @@ pub(crate) fn list(global: &Global, arguments: &BackupsArgs) -> Result<()> {
             output.line(&line(backup))?;
         }
     }
-    output.finish()
+    output.finish()?;
+    let continuous = Vec::from_iter(backups.iter().filter(|backup| backup.is_continuous));
+    for (earlier, later) in continuous.iter().zip(continuous.iter().skip(1)) {
+        if earlier.last_time < later.first_time {
+            warn(&gap_line(earlier, later));
+        }
+    }
+    Ok(())
+}
+
+/// Describes the gap between two continuous backups.
+pub(super) fn gap_line(earlier: &BackupInfo, later: &BackupInfo) -> String {
+    format!(
+        "gap: backup {} ends with commit {} at {}, and backup {} begins with commit {} at {}",
+        earlier.number,
+        earlier.sequence,
+        rfc3339(earlier.last_time),
+        later.number,
+        later.first_sequence,
+        rfc3339(later.first_time),
+    )
 }
 
 /// Classifies a backup error by exit code: either the arguments are unusable, or the machine failed.
@@ -130,14 +163,24 @@ fn taken_line(taken: &BackupReport, given_up: usize) -> String {
 
 /// Formats a backup as a line of a list.
 pub(super) fn line(backup: &BackupInfo) -> String {
-    format!(
+    let mut line = format!(
         "{}\t{}\tcommit {}\t{}\t{}",
         backup.number,
         rfc3339(backup.taken),
         backup.sequence,
         human::counted(backup.files, "file", "files"),
         human::bytes(backup.bytes),
-    )
+    );
+    if backup.is_continuous {
+        line.push_str(&format!(
+            "\trestores commits {} to {}, {} to {}",
+            backup.first_sequence,
+            backup.sequence,
+            rfc3339(backup.first_time),
+            rfc3339(backup.last_time),
+        ));
+    }
+    line
 }
 
 /// Formats a backup as fields of a JSON object.
@@ -149,6 +192,10 @@ pub(super) fn object(backup: &BackupInfo) -> Map<String, Value> {
         ("taken", rfc3339(backup.taken).into()),
         ("files", backup.files.into()),
         ("bytes", backup.bytes.into()),
+        ("continuous", backup.is_continuous.into()),
+        ("first_sequence", u64::from(backup.first_sequence).into()),
+        ("first_time", rfc3339(backup.first_time).into()),
+        ("last_time", rfc3339(backup.last_time).into()),
     ];
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }

@@ -3,6 +3,8 @@
 pub(crate) mod backup;
 pub(crate) mod bound;
 pub(crate) mod compact;
+mod follow;
+mod follow_source;
 pub(crate) mod repair;
 pub(crate) mod restore;
 mod space;

@@ -1,5 +1,6 @@
 //! `restore`: makes a new store from a backup.
 
+use std::path::Path;
 use std::time::Instant;
 
 use pentad_cluster_backend::Node;
@@ -42,23 +43,28 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
     let failure = |error: pentad_engine::Error| match error.kind() {
         ErrorKind::Cancelled => Failure::Interrupted.after(format!("{} was not created", path.display())),
         ErrorKind::Damaged => Failure::Damage(error.to_string()),
+        ErrorKind::NotRetained => Failure::Refused(format!(
+            "{error}; `pentad backups {}` shows the commits and times that can be restored",
+            arguments.from.display()
+        )),
         _ => refusal(error),
     };
-    let report = if arguments.cluster {
-        Node::restore(path, |store| {
-            backups.restore(arguments.number, store, &mut on_progress).map_err(failure)
-        })
-    } else if arguments.damaged {
-        backups.restore_damaged(arguments.number, path, &mut on_progress).map_err(failure)
-    } else {
-        backups.restore(arguments.number, path, &mut on_progress).map_err(failure)
+    let mut restore = |store: &Path| {
+        let restored = match arguments.at {
+            Some(point) => backups.restore_at(arguments.number, point, store, &mut on_progress),
+            None if arguments.damaged => backups.restore_damaged(arguments.number, store, &mut on_progress),
+            None => backups.restore(arguments.number, store, &mut on_progress),
+        };
+        restored.map_err(failure)
     };
+    let report = if arguments.cluster { Node::restore(path, restore) } else { restore(path) };
     progress.clear();
     let report = report?;
-    let RestoreReport { backup, entries, damage, .. } = &report;
+    let RestoreReport { backup, sequence, entries, damage, .. } = &report;
     let mut output = Output::new();
     if global.json {
         let mut object = object(backup);
+        object.insert("sequence".to_owned(), sequence.0.into());
         object.insert("entries".to_owned(), (*entries).into());
         object.insert("seconds".to_owned(), json!(begun.elapsed().as_secs_f64()));
         let damage = damage.iter().map(|damage| Value::from(damage_object(damage)));
@@ -71,7 +77,7 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
         output.line(&format!(
             "restored: backup {}, up to commit {}, {} ({}) in {}, {}",
             backup.number,
-            backup.sequence,
+            sequence,
             human::counted(*entries, "entry", "entries"),
             human::bytes(backup.bytes),
             path.display(),
@@ -80,10 +86,11 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
     }
     output.finish()?;
     if arguments.cluster {
+        let moment =
+            if arguments.at.is_some() { format!("commit {sequence}") } else { rfc3339(backup.taken) };
         warn(&format!(
-            "the new cluster has the tokens of {}: a token that was revoked since is valid again. If the nodes ask for tokens, check \
-             `pentad token list` before clients can reach them",
-            rfc3339(backup.taken)
+            "the new cluster has the tokens of {moment}: a token that was revoked since is valid again. If the nodes ask for tokens, check \
+             `pentad token list` before clients can reach them"
         ));
     }
     match damage.len() as u64 {

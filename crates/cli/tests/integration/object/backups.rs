@@ -60,3 +60,28 @@ fn f25_removed_backups_free_their_objects_and_damaged_ones_make_no_store() {
     assert_eq!(long_chunk(), None);
     shell.done("--store new restore URL");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn f37_a_directory_in_use_is_backed_up_and_an_idle_one_causes_no_request() {
+    use crate::follow::Follower;
+
+    let shell = Shell::new();
+    let sandbox = &shell.both.sandbox;
+    let store = pentad_engine::Store::open(sandbox.path("store")).unwrap();
+    store.put("key", "1").unwrap();
+    shell.done("--store store backup URL/single");
+    store.close().unwrap();
+
+    let follower = Follower::start(shell.command("--store store backup URL/busy --follow"));
+    follower.wait_for(2);
+    shell.done("--store store put key 2");
+    follower.wait_for(3);
+    let rounds = follower.wait_until_idle();
+    assert!(rounds < 10, "{rounds} rounds for one commit");
+    // Each round has an index, and so has the first cleanup.
+    assert_eq!(
+        fs::read_dir(sandbox.path("objects/busy/index")).unwrap().count(),
+        follower.rounds().len() + 1
+    );
+}

@@ -25,7 +25,7 @@ fn f30_servers_of_a_bucket_lose_and_repeat_no_write() {
     super::served::a_counter_outlives_its_writers(&shell(&server, SECRET_KEY));
 }
 
-fn shell(server: &Server, secret: &str) -> Shell {
+pub(super) fn shell(server: &Server, secret: &str) -> Shell {
     let variables = vec![
         ("AWS_ENDPOINT_URL", server.endpoint()),
         ("AWS_ACCESS_KEY_ID", KEY_ID.to_owned()),

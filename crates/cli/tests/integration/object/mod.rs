@@ -3,6 +3,8 @@
 mod backups;
 #[cfg(feature = "s3")]
 mod bucket;
+#[cfg(all(feature = "s3", target_os = "linux"))]
+mod drill;
 mod maintenance;
 #[cfg(feature = "s3")]
 mod served;

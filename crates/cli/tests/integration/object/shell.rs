@@ -25,12 +25,17 @@ impl Shell {
         }
     }
 
-    pub(super) fn run(&self, line: &str) -> Ran {
+    pub(super) fn command(&self, line: &str) -> Command {
         let words =
             line.split(' ').map(|word| word.replace("NODE", &self.both.address).replace("URL", &self.url));
         let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
         command.env_clear().envs(self.variables.clone()).current_dir(self.both.sandbox.path(""));
-        command.args(words).output().unwrap().into()
+        command.args(words);
+        command
+    }
+
+    pub(super) fn run(&self, line: &str) -> Ran {
+        self.command(line).output().unwrap().into()
     }
 
     pub(super) fn done(&self, line: &str) -> Ran {

@@ -242,11 +242,7 @@ pub(super) struct Prepared {
 impl Prepared {
     fn make(group: &Arc<GroupDirectory>, files: &DiskPath, meta: &SnapshotMeta) -> Result<Self> {
         let path = group.new_store();
-        Options::new().environment(files.environment()).open_backups(files)?.restore(
-            None,
-            &path,
-            &mut |_| (),
-        )?;
+        Options::new().environment(files.environment()).open_backups(files)?.restore_replica(&path)?;
         let mut prepared = Self { machine: None, path, is_taken: false };
         let machine = Machine::load(group.open_store(&prepared.path, false)?)?;
         if machine.applied() != meta.last_log_id || *machine.membership() != meta.last_membership {

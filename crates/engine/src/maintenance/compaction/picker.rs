@@ -326,7 +326,8 @@ impl Maintenance {
                 // The prefix ends at the first skipped segment, because the log must have no gap.
                 is_in_prefix &= sealed.contains(&segment.id)
                     && segment.last_sequence() < retention_watermark.0
-                    && !damaged.contains(&segment.id);
+                    && !damaged.contains(&segment.id)
+                    && !state.is_held_for_backup(segment);
                 is_in_prefix
             }
         });

@@ -145,8 +145,8 @@ impl Compactor {
         } else if limit == GarbageLimit::Idle {
             self.renew_checkpoint(maintenance, next);
         }
-        // The end of another process's pin causes no event.
-        if state.log.catalog.remove_unpinned() {
+        // The end of another process's pin, or of a backup's hold, causes no event.
+        if state.log.catalog.remove_unpinned() || state.waits_for_backup() {
             next.within(SECOND);
         }
         if is_quiet {

@@ -1,0 +1,180 @@
+//! `BackupSource`: lends backups of a directory that another process writes, for a continuous backup.
+//!
+//! It builds no index. It reads the catalog, and the headers of the frames since its last call.
+//!
+//! Invariant: the files of a lent backup stay pinned until that backup is dropped.
+
+use std::path::{Path, PathBuf};
+
+use super::lend::{BackupPosition, LentBackup};
+use super::point::BackupPoint;
+use super::take::check_outside;
+use crate::env::Access;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
+use crate::format::{UNIT, names, segment_header};
+use crate::log::frame_reader::{FileSource, FrameReader};
+use crate::log::head::{Flag, Flags, Word};
+use crate::log::recovery::followed::Observed;
+use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
+use crate::open::follow::PinnedStore;
+use crate::open::load::find_and_hold;
+use crate::open::observe::observe;
+use crate::options::Options;
+
+/// A writer needs several syncs for a new catalog, so it rarely overtakes a reader even once.
+const ATTEMPTS_MAX: u32 = 100;
+
+/// A directory whose log a continuous backup follows.
+#[derive(Debug)]
+pub struct BackupSource {
+    dir: PathBuf,
+    options: Options,
+    flags: Flags,
+    /// The first segment that the writer is asked not to compact.
+    held: Option<SegmentId>,
+    tail: Option<Tail>,
+}
+
+/// The part of the active segment that has been read.
+#[derive(Clone, Copy, Debug)]
+struct Tail {
+    segment: SegmentId,
+    epoch: u32,
+    end: Sealed,
+    time: Timestamp,
+}
+
+impl BackupSource {
+    /// Follows the store in `dir` for the backups in `to`.
+    ///
+    /// # Errors
+    ///
+    /// There is no store, `to` is inside it, or processes cannot share a store on this system.
+    pub fn open(dir: &Path, to: &Path, options: &Options) -> Result<Self> {
+        let (dir, mut options) = find_and_hold(dir, options, false)?;
+        options.shared = false;
+        check_outside(&*options.environment.disk, &dir, to)?;
+        let flags = open_flags(&dir, &options)?;
+        // The backup may have frames that are not synced, so a recovery must leave them in their place.
+        flags.raise(Flag::Reader)?;
+        Ok(Self { dir, options, flags, held: None, tail: None })
+    }
+
+    /// A backup with every visible commit.
+    ///
+    /// # Errors
+    ///
+    /// The store is gone or damaged, or its writer admits no readers.
+    pub fn lend(&mut self) -> Result<LentBackup> {
+        let (observed, pins) = self.observe()?;
+        let Observed { mut catalog, frame, .. } = observed;
+        let lent = match frame.or(catalog.closed.then_some(catalog.last_frame)) {
+            Some(last) => {
+                self.seal(&mut catalog, last)?;
+                LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pins)
+            }
+            None => self.lend_after_crash()?,
+        };
+        if self.held.is_none() {
+            self.release_before(lent.position())?;
+        }
+        Ok(lent)
+    }
+
+    /// Lets the writer compact the log before the last segment of a backup that is durable.
+    ///
+    /// # Errors
+    ///
+    /// The system refuses a lock.
+    pub fn release_before(&mut self, copied: BackupPosition) -> Result<()> {
+        let segment = SegmentId(copied.segment);
+        self.flags.raise(Flag::Backup(segment))?;
+        match self.held.replace(segment) {
+            Some(earlier) if earlier != segment => self.flags.lower(Flag::Backup(earlier)),
+            _ => Ok(()),
+        }
+    }
+
+    /// A catalog with all segments to which the visible frames refer, and the flags that pin them.
+    fn observe(&self) -> Result<(Observed, Flags)> {
+        for _ in 0..ATTEMPTS_MAX {
+            let pins = open_flags(&self.dir, &self.options)?;
+            let observation = observe(&pins, &self.options)?;
+            pins.lower(Flag::Scanning)?;
+            let log = observation.log.ok_or_else(|| {
+                let text = format!("{} has no catalog; was the store removed?", self.dir.display());
+                Error::new(ErrorKind::StoreNotFound, text)
+            })?;
+            let published = observation.head.map_or(0, |head| head.load(Word::Catalog));
+            if log.frame.is_none() || published <= log.catalog.generation {
+                return Ok((log, pins));
+            }
+        }
+        let text = format!("the catalog of {} changes faster than it can be read", self.dir.display());
+        Err(Error::new(ErrorKind::Locked, text))
+    }
+
+    /// Only recovery can tell where the log of a killed writer ends.
+    fn lend_after_crash(&self) -> Result<LentBackup> {
+        let pinned = PinnedStore::open(&self.dir, &self.options)?;
+        let mut catalog = BackupPoint::capture(&pinned.store.committer, || ())?.catalog;
+        // The capture has the present time, but a new writer may already have commits before it.
+        catalog.time = pinned.log.time;
+        Ok(LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pinned))
+    }
+
+    /// Makes `catalog` that of a store that was closed after the frame `last`.
+    fn seal(&mut self, catalog: &mut Catalog, last: FrameNumber) -> Result<()> {
+        if let Some(active) = catalog.segments.iter_mut().find(|segment| segment.sealed.is_none()) {
+            let tail = self.read_tail(active, catalog.epoch, last)?;
+            self.tail = Some(tail);
+            active.sealed = Some(tail.end);
+            catalog.last_frame = tail.end.last_frame;
+            catalog.last_sequence = catalog.last_sequence.max(tail.end.last_sequence);
+            catalog.time = catalog.time.max(tail.time);
+        }
+        catalog.durable_watermark = catalog.last_frame;
+        catalog.closed = true;
+        catalog.active_end = 0;
+        Ok(())
+    }
+
+    fn read_tail(&self, active: &SegmentRecord, epoch: u32, last: FrameNumber) -> Result<Tail> {
+        let empty = Sealed {
+            length: segment_header::LENGTH,
+            last_frame: FrameNumber(active.first_frame.0 - 1),
+            last_sequence: Sequence(0),
+        };
+        let known = self.tail.filter(|tail| tail.segment == active.id && tail.epoch == epoch);
+        let mut tail = known.unwrap_or(Tail { segment: active.id, epoch, end: empty, time: Timestamp(0) });
+        let path = self.dir.join(names::segment(active.id, active.kind));
+        let io = |e| Error::io("read", &path, &e);
+        let file = self.options.environment.disk.open(&path, Access::Read).map_err(io)?;
+        let (source, end) = (FileSource::new(&*file, None), file.length().map_err(io)?);
+        // The alignment matters only for entries.
+        let mut frames = FrameReader { source, nonce: active.nonce, alignment: UNIT, end };
+        while tail.end.last_frame < last {
+            let header = frames.header(tail.end.length).map_err(io)?.map(|(header, _)| header);
+            let Some(header) = header.filter(|header| header.number == tail.end.last_frame.next()) else {
+                return Err(Error::damaged(&path, tail.end.length, "an acknowledged frame cannot be read"));
+            };
+            tail.end.length += header.frame_length();
+            tail.end.last_frame = header.number;
+            tail.end.last_sequence = tail.end.last_sequence.max(header.sequence);
+            tail.time = header.time;
+        }
+        Ok(tail)
+    }
+}
+
+fn open_flags(dir: &Path, options: &Options) -> Result<Flags> {
+    Flags::open(&*options.environment.disk, dir, false)?.ok_or_else(|| {
+        let text = format!(
+            "a backup cannot follow {}; that needs Linux or macOS, and a local file system. Serve the store, \
+             and follow the server",
+            dir.display()
+        );
+        Error::new(ErrorKind::InvalidInput, text)
+    })
+}

@@ -1,0 +1,263 @@
+//! F37: continuous backups beside a writer, and restores to the points that they cover.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::replica::LentBackup;
+use pentad_engine::{
+    BackupInfo, Backups, Batch, ErrorKind, Options, RestorePoint, Result, Retention, Sequence, Store,
+    Timestamp,
+};
+
+const SECOND_NS: u64 = 1_000_000_000;
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// The value and the deadline of each key, by namespace.
+type State = BTreeMap<String, BTreeMap<Vec<u8>, (Vec<u8>, Option<Timestamp>)>>;
+
+fn state_of(store: &Store) -> State {
+    let entries = |keyspace: Store| {
+        let entry = |row: Result<(bytes::Bytes, pentad_engine::Value)>| {
+            let (key, value) = row.unwrap();
+            (key.to_vec(), (value.to_vec(), keyspace.entry_info(&*key).unwrap().unwrap().deadline))
+        };
+        keyspace.range::<&[u8]>(..).map(entry).collect()
+    };
+    let named = store.namespaces().into_iter().map(|name| (name.clone(), store.namespace(&name).unwrap()));
+    named.chain([(String::new(), store.clone())]).map(|(name, keyspace)| (name, entries(keyspace))).collect()
+}
+
+/// Options under which a compaction drops every commit that no backup holds.
+fn forgetful() -> Options {
+    Options::new()
+        .segment_bytes(4096)
+        .retention(Retention::Commits(0))
+        .range_tombstone_keys(1)
+        .auto_compact(false)
+}
+
+fn simulated(disk: &SimDisk, clock: &SimClock, seed: u64) -> Options {
+    let (disk, clock, random) =
+        (Arc::new(disk.clone()), Arc::new(clock.clone()), Arc::new(SimRandom::new(seed)));
+    forgetful().environment(Environment { disk, clock, random, background: false })
+}
+
+/// Makes exactly one commit, of any kind.
+fn commit(store: &Store, random: &mut Rng) {
+    let before = store.sequence();
+    let keyspace = if random.chance(300) { store.namespace("shop").unwrap() } else { store.clone() };
+    let key = format!("{}:{}", random.below(3), random.below(8));
+    let value = vec![random.bits().to_le_bytes()[0]; random.index(600)];
+    let mut batch = Batch::new();
+    match random.below(12) {
+        0 => batch.delete_prefix(&key[..1]),
+        1 => batch.delete(key),
+        2 => batch.put_expiring(key, value, 400 * DAY),
+        3 => {
+            let mut stream = keyspace.stream().unwrap();
+            stream.write_all(&value.repeat(9)).unwrap();
+            batch.put(key, stream.finish().unwrap())
+        }
+        4 if keyspace.namespace_name().is_none() && random.chance(300) => batch.drop_namespace("shop"),
+        _ => batch.put(key, value),
+    };
+    batch.always();
+    keyspace.commit(batch).unwrap();
+    assert_eq!(store.sequence(), before.next());
+}
+
+/// Copies a round. Returns the backup that it could not continue.
+fn round(lent: &LentBackup, to: &Path, options: &Options, span_max: Duration) -> Result<Option<BackupInfo>> {
+    let owner = lent.position().incarnation;
+    let mut arriving = Backups::receive_round(to, owner, &[], lent.record(), options, span_max)?;
+    for (number, part) in Vec::from_iter(arriving.missing().cloned()).into_iter().enumerate() {
+        let mut bytes = vec![0; usize::try_from(part.end - part.start).unwrap()];
+        lent.read(&part.name, part.start, &mut bytes)?;
+        arriving.write(number, &bytes)?;
+    }
+    let interrupted = arriving.interrupted();
+    arriving.finish().map(|_| interrupted)
+}
+
+/// A round as a server makes it, into `/backups`.
+fn served_round(store: &Store, options: &Options, span_max: Duration) -> Result<Option<BackupInfo>> {
+    store.lend_backup(|lent| {
+        let interrupted = round(&lent, Path::new("/backups"), options, span_max)?;
+        store.hold_log("test", lent.position().segment);
+        Ok(interrupted)
+    })?
+}
+
+/// Restores a point, and checks that the new store has `state`, also after a commit and a compaction.
+fn check(options: &Options, backups: &Path, point: RestorePoint, sequence: Sequence, state: &State) {
+    let to = backups.with_file_name(format!("restored {point:?}"));
+    let report = options.open_backups(backups).unwrap().restore_at(None, point, &to, &mut |_| ()).unwrap();
+    let store = options.open(&to).unwrap();
+    assert_eq!((report.sequence, store.sequence()), (sequence, sequence), "{point:?}");
+    assert!(state_of(&store) == *state, "{point:?}");
+    store.delete("absent").unwrap();
+    store.compact().unwrap();
+    store.close().unwrap();
+    assert!(state_of(&options.open(&to).unwrap()) == *state, "{point:?} after a compaction");
+}
+
+fn check_refused(options: &Options, backups: &Path, point: RestorePoint) {
+    let to = backups.with_file_name("refused");
+    let refused =
+        options.open_backups(backups).unwrap().restore_at(None, point, &to, &mut |_| ()).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::NotRetained, "{refused}");
+}
+
+/// The compactions remove range tombstones whose keys the base of the backup still has.
+#[test]
+fn f37_every_commit_and_time_comes_back_through_compactions_and_new_bases() {
+    for seed in 1..=3 {
+        let (disk, clock) = (SimDisk::new(seed), SimClock::new(1_700_000_000 * SECOND_NS));
+        let (options, backups) = (simulated(&disk, &clock, seed), Path::new("/backups"));
+        let (store, mut random) = (options.open("/store").unwrap(), Rng::new(seed));
+        let span_max = Duration::from_secs(70);
+        commit(&store, &mut random);
+        served_round(&store, &options, span_max).unwrap();
+        let mut states = Vec::new();
+        for _ in 0..90 {
+            clock.advance(SECOND_NS);
+            states.push((store.sequence(), store.now(), state_of(&store)));
+            clock.advance(SECOND_NS);
+            commit(&store, &mut random);
+            if random.chance(250) {
+                store.compact().unwrap();
+            }
+            if random.chance(200) {
+                assert_eq!(served_round(&store, &options, span_max).unwrap(), None);
+            }
+        }
+        assert_eq!(served_round(&store, &options, span_max).unwrap(), None);
+        assert!(options.open_backups(backups).unwrap().list().unwrap().len() > 1);
+        for (sequence, time, state) in &states {
+            let is_by_time = random.chance(500);
+            let point =
+                if is_by_time { RestorePoint::Time(*time) } else { RestorePoint::Sequence(*sequence) };
+            check(&options, backups, point, *sequence, state);
+        }
+        check_refused(&options, backups, RestorePoint::Sequence(Sequence(0)));
+        check_refused(&options, backups, RestorePoint::Sequence(store.sequence().next()));
+        check_refused(&options, backups, RestorePoint::Time(Timestamp(store.now().0 + 1)));
+    }
+}
+
+#[test]
+fn f37_a_round_that_is_cut_at_any_operation_leaves_the_backup_whole() {
+    for operations in 0.. {
+        let (disk, clock) = (SimDisk::new(1), SimClock::new(1_700_000_000 * SECOND_NS));
+        let (target, mut random) = (SimDisk::new(2), Rng::new(7));
+        let store = simulated(&disk, &clock, 1).open("/store").unwrap();
+        let mut states = vec![state_of(&store)];
+        served_round(&store, &simulated(&target, &clock, 2), DAY).unwrap();
+        for _ in 0..12 {
+            commit(&store, &mut random);
+            states.push(state_of(&store));
+        }
+        target.fail_after(operations);
+        let is_done = served_round(&store, &simulated(&target, &clock, 3), Duration::ZERO).is_ok();
+        let options = simulated(&target.crash(operations), &clock, 4);
+        let last = options.open_backups("/backups").unwrap().list().unwrap().pop().unwrap().sequence;
+        assert!(last == Sequence(12) || (last == Sequence(0) && !is_done), "{operations}: {last}");
+        let state = &states[usize::try_from(last.0).unwrap()];
+        check(&options, Path::new("/backups"), RestorePoint::Sequence(last), last, state);
+        assert_eq!(served_round(&store, &options, DAY).unwrap(), None);
+        check(&options, Path::new("/backups"), RestorePoint::Sequence(Sequence(7)), Sequence(7), &states[7]);
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn f37_a_stalled_backup_gives_way_to_writes_and_reports_its_gap() {
+    let (disk, clock) = (SimDisk::new(1), SimClock::new(1_700_000_000 * SECOND_NS));
+    let store = simulated(&disk, &clock, 1).open("/store").unwrap();
+    let (options, backups) = (simulated(&SimDisk::new(2), &clock, 2), Path::new("/backups"));
+    disk.set_capacity(Some(400 << 10));
+    served_round(&store, &options, DAY).unwrap();
+    for number in 0..600_u32 {
+        store.put("key", number.to_le_bytes().repeat(300)).unwrap();
+        if number % 20 == 0 {
+            store.compact().unwrap();
+        }
+    }
+    clock.advance(SECOND_NS);
+    let interrupted = served_round(&store, &options, DAY).unwrap().unwrap();
+    assert_eq!((interrupted.number, interrupted.sequence), (1, Sequence(0)));
+    check_refused(&options, backups, RestorePoint::Sequence(Sequence(300)));
+    check(&options, backups, RestorePoint::Sequence(Sequence(600)), Sequence(600), &state_of(&store));
+
+    let backups = options.open_backups(backups).unwrap();
+    assert_eq!(backups.keep_younger_than(Duration::from_secs(2)).unwrap(), 0);
+    clock.advance(10 * SECOND_NS);
+    assert_eq!(backups.keep_younger_than(Duration::from_secs(2)).unwrap(), 1);
+    assert_eq!(Vec::from_iter(backups.list().unwrap().iter().map(|backup| backup.number)), [2]);
+}
+
+/// A restore without a point takes the highest number, so an older continuous backup must not go on.
+#[test]
+fn f37_the_newest_state_is_restored_beside_single_backups_and_is_marked() {
+    let (disk, clock) = (SimDisk::new(1), SimClock::new(1_700_000_000 * SECOND_NS));
+    let options = simulated(&disk, &clock, 1);
+    let store = options.open("/store").unwrap();
+    served_round(&store, &options, DAY).unwrap();
+    store.put("key", "1").unwrap();
+    store.backup("/backups", &mut |_| ()).unwrap();
+    store.put("key", "2").unwrap();
+    assert_eq!(served_round(&store, &options, DAY).unwrap(), None);
+    options.open_backups("/backups").unwrap().restore(None, "/new", &mut |_| ()).unwrap();
+    let restored = options.open("/new").unwrap();
+    assert!(state_of(&restored) == state_of(&store));
+    assert_eq!((store.restored_at(), restored.restored_at()), (None, Some(store.now())));
+
+    restored.backup("/snapshot", &mut |_| ()).unwrap();
+    clock.advance(SECOND_NS);
+    options.open_backups("/snapshot").unwrap().restore_replica(Path::new("/replica")).unwrap();
+    assert_eq!(options.open("/replica").unwrap().restored_at(), restored.restored_at());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn f37_a_directory_keeps_its_log_for_a_backup_through_compactions_and_restarts() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, backups) = (dir.path().join("store"), dir.path().join("backups"));
+    let options = forgetful().durability(pentad_engine::Durability::Os);
+    let (mut store, mut random) = (options.open(&path).unwrap(), Rng::new(5));
+    let mut source = pentad_engine::replica::BackupSource::open(&path, &backups, &options).unwrap();
+    let mut follow = || {
+        let lent = source.lend().unwrap();
+        assert_eq!(round(&lent, &backups, &options, DAY).unwrap(), None);
+        source.release_before(lent.position()).unwrap();
+    };
+    follow();
+    let mut states = Vec::new();
+    for number in 1..=60 {
+        commit(&store, &mut random);
+        if number % 7 == 0 {
+            states.push((store.sequence(), state_of(&store)));
+            store.compact().unwrap();
+        }
+        if number % 20 == 0 {
+            store.close().unwrap();
+            follow();
+            store = options.open(&path).unwrap();
+        } else if number % 9 == 0 {
+            follow();
+        }
+    }
+    follow();
+    store.compact().unwrap();
+    assert!(store.stats().dead_bytes < 4096, "the copied log is free: {:?}", store.stats());
+    for (sequence, state) in &states {
+        check(&options, &backups, RestorePoint::Sequence(*sequence), *sequence, state);
+    }
+}

@@ -1,0 +1,31 @@
+//! `ChunkCache`: the chunks that an archive has read or written last.
+//!
+//! A continuous backup reads the same few chunks in every round. Chunks never change, so no entry gets stale.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+const BYTES_MAX: usize = 32 << 20;
+const CHUNKS_MAX: usize = 128;
+
+/// Chunks by name, the most recently used one first.
+#[derive(Debug, Default)]
+pub(super) struct ChunkCache(VecDeque<(String, Bytes)>);
+
+impl ChunkCache {
+    pub(super) fn get(&mut self, name: &str) -> Option<Bytes> {
+        let position = self.0.iter().position(|(cached, _)| cached == name)?;
+        let entry = self.0.remove(position)?;
+        let bytes = entry.1.clone();
+        self.0.push_front(entry);
+        Some(bytes)
+    }
+
+    pub(super) fn insert(&mut self, name: &str, bytes: Bytes) {
+        self.0.push_front((name.to_owned(), bytes));
+        while self.0.len() > CHUNKS_MAX || self.0.iter().map(|(_, it)| it.len()).sum::<usize>() > BYTES_MAX {
+            self.0.pop_back();
+        }
+    }
+}
