@@ -112,6 +112,14 @@ impl Writer {
         }
     }
 
+    /// Leaves the namespaces, and returns the contents from before.
+    fn delete_all_keys(&mut self) -> Model {
+        let (mut batch, before) = (Batch::new(), std::mem::take(&mut self.model));
+        batch.delete_prefix("").in_namespace(&self.keyspace(NAMESPACES[1])).delete_prefix("");
+        self.commit(&self.store.clone(), batch);
+        before
+    }
+
     fn delete_everything(&mut self) {
         let mut batch = Batch::new();
         batch.delete_prefix("").drop_namespace(NAMESPACES[1]);
@@ -127,7 +135,8 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
     };
     let shell = shell(&server, SECRET_KEY);
     let [follow] = recipe("Before the worst day");
-    let [log, backups, restore_at, copy] = recipe("A wrong delete");
+    let [log, copy_at, backups, restore_at, copy] = recipe("A wrong delete");
+    let [delete, compact] = recipe("A full disk");
     let [restore, follow_again] = recipe("A lost machine");
     let path = shell.both.sandbox.path(STORE);
     let options = Options::new().shared(true).segment_bytes(32 << 10).range_tombstone_keys(2);
@@ -153,6 +162,19 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
     follower.wait_for(writer.sequence());
     assert!(follower.errors().contains("gap: backup 1 ends"), "{}", follower.errors());
     writer.write_and_compact();
+
+    writer.write();
+    let good = writer.sequence();
+    let model = writer.delete_all_keys();
+    shell.done(&copy_at.replace("1041", &good.to_string()));
+    assert!(contents(&shell, STORE) == model);
+    writer.model = model;
+
+    // The tests of F36 fill the disk. Here its recipe must leave no gap in the backup.
+    writer.store.put("logs/1", "a line").unwrap();
+    shell.done(&delete);
+    shell.done(&compact);
+    writer.write();
 
     let (time, before) = writer.states[&writer.sequence()].clone();
     writer.delete_everything();
