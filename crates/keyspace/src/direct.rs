@@ -18,6 +18,9 @@ use crate::view::{Row, View};
 pub trait DirectView: Sync {
     fn value(&self, key: &[u8]) -> Result<Option<Bytes>>;
 
+    /// `None` if the key is absent, or never expires.
+    fn deadline(&self, key: &[u8]) -> Result<Option<u64>>;
+
     /// The rows with their values, and without deadlines.
     fn range(&self, span: &Span) -> Box<dyn DirectRows>;
 

@@ -317,6 +317,21 @@ impl Transaction {
         Ok(self.part().infos[key].map(pending))
     }
 
+    /// For the front ends: [`Pending::expiry`] alone, which is cheaper in a directory. An absent key never expires.
+    #[doc(hidden)]
+    pub async fn expiry(&mut self, key: &[u8]) -> Result<Expiry> {
+        self.check_running()?;
+        let part = self.part_mut();
+        if part.draft().writes.get(key).is_none()
+            && let Some(view) = part.view.direct()
+        {
+            let deadline = view.deadline(key);
+            part.draft().reads.add_key(key);
+            return self.checked(deadline).map(Expiry::from);
+        }
+        Ok(self.info(key).await?.map_or(Expiry::Never, |entry| entry.expiry))
+    }
+
     /// Like [`Transaction::info`] for each key, with overlapping reads. Later calls of `info` read nothing for them.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ use crate::error::{Failure, FailureKind, Result, failure_of, no_cluster, no_name
 use crate::host::blocking;
 use crate::peers::VERSIONS;
 use crate::telemetry::Exposition;
+use crate::writes::Writer;
 
 /// The maximum duration of a call that names no timeout.
 pub const CALL_MAX: Duration = Duration::from_secs(10);
@@ -85,6 +86,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Executes a write, a prune or the request for a turn.
     async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind>;
+
+    /// The writer, if the store is in this process for as long as the server runs. Callers in this process then
+    /// commit to it without a message.
+    fn local_writer(&self) -> Option<&Arc<Writer>> {
+        None
+    }
 
     /// The last commit that this server has, also after it has stopped.
     fn sequence(&self) -> u64;

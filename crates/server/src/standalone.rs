@@ -18,7 +18,9 @@ use crate::writes::Writer;
 pub(crate) struct Standalone {
     host: Arc<Host>,
     me: wire::NodeIdentity,
-    writer: Writer,
+    writer: Arc<Writer>,
+    /// Whether this process has the files of the store.
+    is_local: bool,
 }
 
 impl Standalone {
@@ -29,7 +31,8 @@ impl Standalone {
             None => key_hash(keyspace.place().as_bytes()).to_be_bytes().repeat(2),
         };
         let me = wire::NodeIdentity { cluster_id: id.into(), node_id: 1, address, ..Default::default() };
-        Self { host, me, writer: Writer::new(keyspace) }
+        let is_local = keyspace.files().is_some();
+        Self { host, me, writer: Arc::new(Writer::new(keyspace)), is_local }
     }
 
     /// Discards abandoned uploads, warns of overridden options, and ends the server when its store has failed.
@@ -80,6 +83,10 @@ impl Backend for Standalone {
         self.writer.answer(kind, limit).await
     }
 
+    fn local_writer(&self) -> Option<&Arc<Writer>> {
+        self.is_local.then_some(&self.writer)
+    }
+
     fn sequence(&self) -> u64 {
         self.writer.keyspace.sequence_seen()
     }
@@ -106,7 +113,7 @@ impl Backend for Standalone {
     }
 
     fn is_current(&self) -> bool {
-        self.writer.keyspace.files().is_some()
+        self.is_local
     }
 
     fn check_live(&self) -> Result<()> {

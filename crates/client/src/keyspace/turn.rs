@@ -41,6 +41,17 @@ impl OwnTurns {
         claim: &Claim,
         deadline: Duration,
     ) -> Result<Option<(Turn, bool)>> {
+        self.claim_with(runtime, claim, deadline, Box::pin(ask(caller, runtime, claim))).await
+    }
+
+    /// The same with any way to `ask` for the turn. It is polled when the transaction is the first on its keys.
+    pub async fn claim_with(
+        &self,
+        runtime: &Handle,
+        claim: &Claim,
+        deadline: Duration,
+        ask: impl Future<Output = Result<Option<(Turn, bool)>>>,
+    ) -> Result<Option<(Turn, bool)>> {
         let time_out = |began: Instant| async move {
             wait_until(runtime, began + deadline).await;
             Err(no_turn_within(deadline))
@@ -55,7 +66,7 @@ impl OwnTurns {
             if let Some(first) = &first {
                 first.ready().await;
             }
-            let answer = race(Box::pin(ask(caller, runtime, claim)), time_out(Instant::now())).await;
+            let answer = race(ask, time_out(Instant::now())).await;
             if answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable) {
                 self.unserved.notify_waiters();
             }

@@ -21,7 +21,7 @@ use crate::index::{
     Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, VersionKind, View, Visibility,
 };
 use crate::log::payload::MappedValue;
-use crate::numbers::Sequence;
+use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
@@ -157,6 +157,27 @@ impl<'a> PointReader<'a> {
 
     pub(crate) fn info(self, target: Target<'_>) -> Result<Option<EntryInfo>> {
         self.general_path(target, |hit| self.state.info_of(hit))
+    }
+
+    /// The deadline of a live key. Unlike [`Self::info`], this searches no frame.
+    pub(crate) fn deadline(self, key: &[u8]) -> Result<Option<Timestamp>> {
+        let (index, target) = (&self.state.index, Target::Key(key));
+        {
+            let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
+            // A plain entry has no deadline.
+            if let Newest::Plain(_, entry) = self.newest_plain(target, target.hash(), &log, |_| ())
+                && self.key_exists(&entry, &range_deletes).is_some()
+            {
+                return self.state.lifecycle.check_open().map(|()| None);
+            }
+        }
+        let deadline_of = |hit: &Hit| {
+            if !hit.version.is_readable() {
+                self.state.payload_of(hit)?;
+            }
+            Ok(hit.version.deadline())
+        };
+        Ok(self.general_path(target, deadline_of)?.flatten())
     }
 
     pub(crate) fn value_reader(self, key: &[u8]) -> Result<Option<ValueReader>> {

@@ -183,6 +183,12 @@ impl Snapshot {
         PointReader::at(&self.pinned).info(Target::Key(key.as_ref()))
     }
 
+    /// For `pentad-local-backend`: [`EntryInfo::deadline`] alone, which is much cheaper.
+    #[doc(hidden)]
+    pub fn deadline(&self, key: &[u8]) -> Result<Option<Timestamp>> {
+        PointReader::at(&self.pinned).deadline(key)
+    }
+
     /// The metadata of the entry that [`Snapshot::get_hashed`] reads.
     ///
     /// # Errors

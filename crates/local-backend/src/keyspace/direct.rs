@@ -16,6 +16,11 @@ impl DirectView for DirectoryView {
         Ok(self.0.get(key).map_err(keyspace_error)?.map(Bytes::from))
     }
 
+    fn deadline(&self, key: &[u8]) -> Result<Option<u64>> {
+        let deadline = self.0.deadline(key).map_err(keyspace_error)?;
+        Ok(deadline.map(|deadline| self.0.to_wall_time(deadline).0))
+    }
+
     fn range(&self, span: &Span) -> Box<dyn DirectRows> {
         Box::new(EngineRows(self.0.rows_of_transaction(span)))
     }

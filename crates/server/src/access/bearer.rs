@@ -11,7 +11,8 @@ use pentad_client::ErrorCode;
 use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, certificate_id, date};
 use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
 use pentad_client::{Failure, FailureKind};
-use pentad_keyspace::KeyRange;
+use pentad_keyspace::direct::Drafts;
+use pentad_keyspace::{Batch, KeyRange, Step};
 use tonic::{Code, Status};
 
 use super::rate::{Rate, Rates};
@@ -171,6 +172,20 @@ impl Access {
         }
     }
 
+    /// Refuses a batch of the main keyspace that the token does not permit.
+    pub(crate) fn check_batch(&self, batch: &Batch) -> Result<(), Failure> {
+        self.authorize(|record| scope::allows_batch(record, batch, self.prepares_writes()))
+    }
+
+    /// The same for the drafts of a transaction in these namespaces.
+    pub(crate) fn check_drafts(&self, namespaces: &[&str], drafts: &Drafts<'_>) -> Result<(), Failure> {
+        self.authorize(|record| scope::allows_drafts(record, namespaces, drafts, self.prepares_writes()))
+    }
+
+    fn prepares_writes(&self) -> bool {
+        matches!(self, Self::Limited(bearer) if bearer.prepares_writes)
+    }
+
     /// The same rights, and access to the metadata of the keys that the token may write.
     pub(crate) fn preparing_writes(&self) -> Self {
         match self {
@@ -211,6 +226,21 @@ impl Access {
             && self.restriction()?.is_some_and(|prefix| !prefix.is_empty())
         {
             write.delete_by_key_alone();
+        }
+        Ok(())
+    }
+
+    /// The same for a batch.
+    pub(crate) fn narrow_batch(&self, batch: &mut Batch) -> Result<(), Failure> {
+        if matches!(self, Self::Limited(_))
+            && batch.steps.iter().any(|step| matches!(step, Step::DeleteWithHashed { .. }))
+            && self.restriction()?.is_some_and(|prefix| !prefix.is_empty())
+        {
+            for step in &mut batch.steps {
+                if let Step::DeleteWithHashed { key } = step {
+                    *step = Step::Delete { key: std::mem::take(key) };
+                }
+            }
         }
         Ok(())
     }

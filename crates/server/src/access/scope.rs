@@ -4,6 +4,8 @@
 //! key, and every namespace that the call names. The matches are exhaustive, so a new kind of call or
 //! operation does not compile until it is checked here.
 
+mod batch;
+
 use std::borrow::Cow;
 
 use pentad_client::security::{Scope, TokenRecord};
@@ -14,6 +16,7 @@ use pentad_client::wire::complete::{
 use pentad_keyspace::escape_key;
 use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
 
+pub(super) use self::batch::{allows_batch, allows_drafts};
 use super::bearer::is_closed;
 use crate::writes::decode_part;
 
@@ -46,10 +49,14 @@ pub(super) fn allows(record: &TokenRecord, call: &call::Kind) -> Verdict {
 
 /// The same for a call that prepares a write. The scope write then suffices for the metadata of a key.
 pub(super) fn allows_for_write(record: &TokenRecord, call: &call::Kind) -> Verdict {
-    allows_with(record, call, if record.has(Scope::Read) { Scope::Read } else { Scope::Write })
+    allows_with(record, call, metadata_scope(record, true))
 }
 
-/// `metadata` is the scope for reading whether a key exists, and its version.
+/// The scope for reading whether a key exists, and its version.
+fn metadata_scope(record: &TokenRecord, prepares_writes: bool) -> Scope {
+    if prepares_writes && !record.has(Scope::Read) { Scope::Write } else { Scope::Read }
+}
+
 fn allows_with(record: &TokenRecord, call: &call::Kind, metadata: Scope) -> Verdict {
     if record.has(Scope::Admin) {
         return Ok(());

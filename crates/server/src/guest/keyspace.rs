@@ -12,6 +12,7 @@ use pentad_client::security::Scope;
 use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
 use pentad_keyspace::budget::yielding;
+use pentad_keyspace::direct::DirectKeyspace;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup,
@@ -27,8 +28,8 @@ use crate::backend::CALL_MAX;
 
 #[derive(Clone, Debug)]
 pub(crate) struct GuestKeyspace {
-    guest: Arc<Guest>,
-    name: String,
+    pub(super) guest: Arc<Guest>,
+    pub(super) name: String,
     /// Keeps the server of an embedding program running.
     _server: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -125,16 +126,26 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
-        write::commit(&*self.guest, self, batch).await
+        match self.guest.service.backend.local_writer() {
+            Some(writer) => self.guest.commit_locally(writer, &self.name, batch).await,
+            // A log or another server needs the batch as a message.
+            None => write::commit(&*self.guest, self, batch).await,
+        }
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
         let service = &self.guest.service;
-        service.own_turns.claim(&*self.guest, &service.host.runtime, claim, CALL_MAX).await
+        match service.backend.local_writer() {
+            Some(writer) => self.guest.claim_locally(writer, claim).await,
+            None => service.own_turns.claim(&*self.guest, &service.host.runtime, claim, CALL_MAX).await,
+        }
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {
-        write::upload(Guest::clone(&self.guest), self)
+        match self.guest.service.backend.local_writer() {
+            Some(writer) => self.guest.upload_locally(writer),
+            None => write::upload(Guest::clone(&self.guest), self),
+        }
     }
 
     /// Every commit of a server is durable when it returns.
@@ -213,6 +224,10 @@ impl Keyspace for GuestKeyspace {
     fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
         self.guest.access.check_scope(Some(Scope::Admin))?;
         Ok(Arc::clone(&self.guest.service.backend).take_backup(to)?)
+    }
+
+    fn direct(&self) -> Option<&dyn DirectKeyspace> {
+        self.guest.service.backend.local_writer().map(|_| self as _)
     }
 
     fn close(&self) -> Result<()> {

@@ -6,16 +6,19 @@
 //! | `calls` | checks and executes the calls of the wire protocol |
 //! | `rights` | checks the other reads in the same way |
 //! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
+//! | `local`, `direct` | batches, turns and transactions that go straight to a store in this process |
 //! | `many` | reads many values within the memory budget |
 //! | `held_views`, `cursor` | the views that the server holds for a remote client, and the reads on them |
 //! | `held_turns` | ends the turns of a remote client with its stream |
 
 mod calls;
 mod cursor;
+mod direct;
 mod handle;
 mod held_turns;
 mod held_views;
 mod keyspace;
+mod local;
 mod many;
 mod rights;
 #[cfg(test)]

@@ -60,11 +60,17 @@ impl Guest {
 
     /// The same for the metadata of an entry.
     pub(super) fn admit_info<'k>(&self, name: &str, lookup: Lookup<'k>) -> Result<Lookup<'k>, Failure> {
-        self.admit(name, || match key_of(lookup) {
+        self.check_info(name, lookup)?;
+        self.access.count()?;
+        Ok(self.narrow(&[lookup])?[0])
+    }
+
+    /// Refuses a read of metadata unless the token permits it, and does not count it.
+    pub(super) fn check_info(&self, name: &str, lookup: Lookup<'_>) -> Result<(), Failure> {
+        self.check(name, || match key_of(lookup) {
             Some(key) => Read::Describe(wire::DescribeRequest { key, ..Default::default() }),
             None => Read::Range(wire::RangeRequest::default()),
-        })?;
-        Ok(self.narrow(&[lookup])?[0])
+        })
     }
 
     /// An entry without a key lies outside of every prefix, so a token with a prefix finds only keys.

@@ -1,5 +1,7 @@
 //! Tests of the rights of a token, in the keyspace of a gateway client and in the views of a client.
 
+mod local;
+
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 

@@ -2,6 +2,7 @@
 //!
 //! Invariants: each read is checked against the token as it is now. Values are read in place.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::budget::yielding;
+use pentad_keyspace::direct::DirectView;
 use pentad_keyspace::{
     Aged, At, Consistency, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values, View,
     async_trait, wait,
@@ -26,9 +28,9 @@ pub(super) const ROWS_PER_CHECK: u64 = 256;
 
 #[derive(Clone, Debug)]
 pub(super) struct GuestView {
-    guest: Arc<Guest>,
-    name: String,
-    view: Arc<dyn View>,
+    pub(super) guest: Arc<Guest>,
+    pub(super) name: String,
+    pub(super) view: Arc<dyn View>,
     generation: Generation,
     /// Clients name the view by this time, so it must not follow a wall clock that jumps.
     time: u64,
@@ -206,6 +208,16 @@ impl View for GuestView {
 
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
         self.listing(&KeyRange::ALL, |view| view.newest_first(values, limit))
+    }
+
+    /// A replica has no direct path, because a snapshot may replace its store.
+    fn direct(&self) -> Option<&dyn DirectView> {
+        self.guest.service.backend.local_writer()?;
+        self.view.direct().map(|_| self as _)
+    }
+
+    fn implementation(&self) -> Option<&dyn Any> {
+        Some(self)
     }
 
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {

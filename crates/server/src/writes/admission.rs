@@ -6,6 +6,7 @@
 //! Invariant: one client takes at most a sixteenth of the slots, so the writes of others pass its backlog.
 
 use pentad_client::wire::complete::{RequestId, Write};
+use pentad_keyspace::{Batch, Content, Step};
 use prost::Message as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -47,7 +48,31 @@ impl Admission {
         patience: impl Future<Output = ()>,
     ) -> Result<Admitted<'_>> {
         let client = request.and_then(|request| request.client.first()).copied().unwrap_or(0);
-        let (client, count) = (&self.clients[usize::from(client)], slots_of(write));
+        self.acquire(client, slots_for(write.operations.len(), write.encoded_len()), patience).await
+    }
+
+    /// The same for a batch of this process.
+    pub(super) async fn admit_batch(
+        &self,
+        batch: &Batch,
+        patience: impl Future<Output = ()>,
+    ) -> Result<Admitted<'_>> {
+        let bytes = batch.steps.iter().map(|step| match step {
+            Step::Put { key, value: Content::Bytes(value), .. } => key.len() + value.len(),
+            Step::PutHashed { value: Content::Bytes(value), .. } => value.len(),
+            _ => 0,
+        });
+        let count = slots_for(batch.len(), bytes.sum());
+        self.acquire(0, count, patience).await
+    }
+
+    async fn acquire(
+        &self,
+        client: u8,
+        count: u32,
+        patience: impl Future<Output = ()>,
+    ) -> Result<Admitted<'_>> {
+        let client = &self.clients[usize::from(client)];
         if let Ok(own) = client.try_acquire_many(count)
             && let Ok(shared) = self.server.try_acquire_many(count)
         {
@@ -67,8 +92,8 @@ impl Admission {
     }
 }
 
-fn slots_of(write: &Write) -> u32 {
-    let slots = 1 + write.operations.len() / OPERATIONS_PER_SLOT + write.encoded_len() / BYTES_PER_SLOT;
+fn slots_for(operations: usize, bytes: usize) -> u32 {
+    let slots = 1 + operations / OPERATIONS_PER_SLOT + bytes / BYTES_PER_SLOT;
     // The clients of other protocols count as one, so no write may take all of its slots.
     u32::try_from(slots).unwrap_or(u32::MAX).min(CLIENT_SLOTS / 4)
 }

@@ -3,7 +3,7 @@
 use pentad_client::wire::complete::{WriteRequest, call, operation::Kind, stage::Step};
 
 /// Checking and converting this many operations and conditions takes about a millisecond.
-const SHORT_ITEMS_MAX: usize = 4_096;
+pub(super) const SHORT_ITEMS_MAX: usize = 4_096;
 
 /// Whether a call is a write with many operations, or a part of one.
 pub fn is_long(kind: &call::Kind) -> bool {

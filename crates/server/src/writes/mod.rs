@@ -1,4 +1,4 @@
-//! The writes of the wire protocol.
+//! The writes of clients.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -26,4 +26,4 @@ pub use long::is_long;
 pub use request_ids::{OpenRequest, RequestIds};
 pub use timers::Timers;
 pub use turns::{Protection, Turns};
-pub(crate) use writer::Writer;
+pub use writer::Writer;

@@ -8,27 +8,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, call, operation::Kind, reply};
-use pentad_keyspace::{Durability, Error, ErrorKind, Keyspace, Outcome, Result};
+use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admission::Admission;
 use super::batch::Plan;
 use super::check::check_write;
+use super::long::SHORT_ITEMS_MAX;
 use super::timers::TokioTimers;
 use super::turns::{Protection, Turns};
 use super::uploads::Uploads;
+use crate::accounts::off_workers;
+use crate::backend::CALL_MAX;
 use crate::error::{Failure, failure_of, timed_out};
 use crate::host::blocking;
 use crate::reads::check_answer;
 
 /// A keyspace, and the state of its clients between two writes.
-pub(crate) struct Writer {
+pub struct Writer {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     uploads: Arc<Uploads>,
     turns: Turns<TokioTimers>,
     admission: Admission,
     /// The newest commit whose tail a client has asked for, and that tail.
     tail: Mutex<Option<(u64, u64)>>,
+}
+
+impl std::fmt::Debug for Writer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Writer").field("keyspace", &self.keyspace).finish_non_exhaustive()
+    }
 }
 
 impl Writer {
@@ -128,6 +137,23 @@ impl Writer {
         let previous = previous.into_iter().map(|value| wire::Previous { value }).collect();
         let (last_sequence, tail) = if wants_tail { self.tail_after(sequence, tail) } else { (0, 0) };
         Ok(wire::WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, last_sequence })
+    }
+
+    /// Commits a batch of this process, which nobody repeats. Returns the last commit too, if the batch asks for the tail.
+    pub(crate) async fn commit_batch(&self, mut batch: Batch) -> Result<(Outcome, u64)> {
+        let patience = async { sleep(CALL_MAX / 2).await };
+        let _admitted = match batch.turn {
+            None => Some(self.admission.admit_batch(&batch, patience).await?),
+            Some(_) => None,
+        };
+        batch.request = None;
+        batch.durability = Durability::Durable;
+        let wants_tail = batch.tail;
+        let is_long = batch.steps.len() > SHORT_ITEMS_MAX;
+        let outcome = off_workers(|| is_long, self.keyspace.commit(batch)).await?;
+        let (last_sequence, tail) =
+            if wants_tail { self.tail_after(outcome.sequence, outcome.tail) } else { (0, 0) };
+        Ok((Outcome { tail, ..outcome }, last_sequence))
     }
 
     /// The last commit and its tail. A write that changes nothing must not move the tail, although its receipt

@@ -1,0 +1,125 @@
+//! The direct path of a guest's transactions: a store in this process takes their drafts as they are.
+//!
+//! Invariant: no read and no commit reaches the direct path of the store without a check of the token.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use pentad_keyspace::direct::{DirectKeyspace, DirectRows, DirectView, Drafts};
+use pentad_keyspace::draft::{End, Memory};
+use pentad_keyspace::turns::Span;
+use pentad_keyspace::{
+    Consistency, Durability, Error, KeyRange, Keyspace, Lookup, Outcome, Result, Row, View, wait,
+};
+
+use super::keyspace::GuestKeyspace;
+use super::view::{GuestView, ROWS_PER_CHECK};
+use crate::access::Access;
+use crate::error::{failure_of, no_namespace};
+
+impl GuestView {
+    fn of(view: &dyn View) -> Option<&Self> {
+        view.implementation()?.downcast_ref()
+    }
+
+    fn unchecked_path(&self) -> &dyn DirectView {
+        self.view.direct().expect("only then does the guest's view offer the path")
+    }
+}
+
+impl DirectView for GuestView {
+    fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.guest.admit_value(&self.name, Lookup::Key(key))?;
+        self.unchecked_path().value(key)
+    }
+
+    /// The deadline accompanies the read of its value, so it does not count against the rate.
+    fn deadline(&self, key: &[u8]) -> Result<Option<u64>> {
+        self.guest.check_info(&self.name, Lookup::Key(key))?;
+        self.unchecked_path().deadline(key)
+    }
+
+    fn range(&self, span: &Span) -> Box<dyn DirectRows> {
+        let admitted = match span.is_empty() {
+            true => self.guest.admit_namespace(&self.name),
+            false => self.guest.admit_range(&self.name, &KeyRange::of(span.clone())),
+        };
+        let rows = admitted.map(|()| self.unchecked_path().range(span)).map_err(Error::from);
+        Box::new(CheckedRows { rows, access: self.guest.access.clone(), count: 0 })
+    }
+
+    fn memory(&self) -> Memory {
+        self.unchecked_path().memory()
+    }
+}
+
+/// Rows that fail when their token becomes invalid.
+struct CheckedRows {
+    rows: Result<Box<dyn DirectRows>>,
+    access: Access,
+    count: u64,
+}
+
+impl DirectRows for CheckedRows {
+    fn next_from(&mut self, end: End) -> Option<Result<Row>> {
+        self.count += 1;
+        if self.count.is_multiple_of(ROWS_PER_CHECK)
+            && let Err(failure) = self.access.check_scope(None)
+        {
+            self.rows = Err(failure.into());
+        }
+        match &mut self.rows {
+            Ok(rows) => rows.next_from(end),
+            Err(error) => Some(Err(error.clone())),
+        }
+    }
+
+    fn seek_past(&mut self, gap: &Span, end: End) {
+        if let Ok(rows) = &mut self.rows {
+            rows.seek_past(gap, end);
+        }
+    }
+}
+
+impl GuestKeyspace {
+    /// The store's own handle of this namespace.
+    fn local_keyspace(&self) -> Option<Arc<dyn Keyspace>> {
+        let main = &self.guest.service.backend.local_writer()?.keyspace;
+        if self.name.is_empty() {
+            return Some(Arc::clone(main));
+        }
+        // A local store answers at once. After an error the transaction commits a batch, which reports the cause.
+        wait(main.find_namespace(&self.name, Consistency::Eventual)).ok()?
+    }
+}
+
+impl DirectKeyspace for GuestKeyspace {
+    fn can_validate(&self, name: &str, view: &dyn View) -> bool {
+        let (Some(view), Some(keyspace)) = (GuestView::of(view), self.local_keyspace()) else { return false };
+        keyspace.direct().is_some_and(|store| store.can_validate(name, &*view.view))
+    }
+
+    fn submit_drafts(&self, mut drafts: Drafts<'_>) -> Result<BoxFuture<'static, Result<Outcome>>> {
+        let mut names = Vec::with_capacity(drafts.namespaces.len());
+        for draft in &mut drafts.namespaces {
+            let view = GuestView::of(draft.view).expect("the keyspace can validate the view");
+            names.push(view.name.as_str());
+            draft.view = &*view.view;
+        }
+        self.guest.access.check_drafts(&names, &drafts)?;
+        self.guest.admit_write()?;
+        drafts.durability = Durability::Durable;
+        let keyspace = self.local_keyspace();
+        let store = keyspace.as_ref().and_then(|keyspace| keyspace.direct());
+        let commit =
+            store.ok_or_else(|| no_namespace(&self.name))?.submit_drafts(drafts).map_err(failure_of)?;
+        let guest = Arc::clone(&self.guest);
+        Ok(async move { guest.run_write(commit).await }.boxed())
+    }
+
+    fn commit_drafts(&self, drafts: Drafts<'_>) -> Result<Outcome> {
+        wait(self.submit_drafts(drafts)?)
+    }
+}

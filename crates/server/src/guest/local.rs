@@ -1,0 +1,88 @@
+//! The writes and turns of a guest whose store is in this process. They go to the store without a message.
+//!
+//! Invariants: they pass the checks of the same calls over the wire, and have the same time limit and errors. A commit
+//! is durable. Their turns are those of the store, so they skip the server's queue for remote clients.
+
+use std::sync::Arc;
+
+use pentad_client::security::Scope;
+use pentad_client::wire::complete::call;
+use pentad_keyspace::turns::{Claim, KeySet, turn_of_thread};
+use pentad_keyspace::{Batch, Error, KeyRange, Outcome, Result, Step, Turn, Upload};
+
+use super::handle::Guest;
+use crate::backend::{CALL_MAX, offset_of_commits};
+use crate::error::{Failure, failure_of, stopped, timed_out};
+use crate::writes::Writer;
+
+impl Guest {
+    /// Commits a batch whose first steps belong to the namespace `name`.
+    pub(super) async fn commit_locally(
+        &self,
+        writer: &Arc<Writer>,
+        name: &str,
+        mut batch: Batch,
+    ) -> Result<Outcome> {
+        if !name.is_empty() {
+            batch.steps.insert(0, Step::InNamespace(name.to_owned()));
+        }
+        self.access.narrow_batch(&mut batch)?;
+        self.access.check_batch(&batch)?;
+        self.admit_write()?;
+        // The server's threads do not know the transaction of this one.
+        batch.turn = batch.turn.or_else(turn_of_thread);
+        let is_ensured = std::mem::take(&mut batch.is_ensured);
+        let writer = Arc::clone(writer);
+        let (mut outcome, last_sequence) =
+            self.run_write(async move { writer.commit_batch(batch).await }).await?;
+        if outcome.tail > 0 && !self.access.covers_all_keys() {
+            outcome.tail = offset_of_commits(last_sequence);
+        }
+        outcome.ensured(is_ensured)
+    }
+
+    /// Counts a call that the token permits, and refuses it during a shutdown.
+    pub(super) fn admit_write(&self) -> Result<(), Failure> {
+        self.access.count()?;
+        if self.service.host.is_closing() { Err(stopped()) } else { Ok(()) }
+    }
+
+    /// Waits for a commit on the threads of the server, and counts it in the metrics.
+    pub(super) async fn run_write<T: Send + 'static>(
+        &self,
+        commit: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        let limited = async { tokio::time::timeout(CALL_MAX, commit).await };
+        let result = async {
+            let failure = match self.service.host.run(limited).await {
+                Some(Ok(Ok(outcome))) => return Ok(outcome),
+                Some(Ok(Err(error))) => failure_of(error),
+                Some(Err(_)) => timed_out(true),
+                None => Failure { outcome_unknown: true, ..stopped() },
+            };
+            Err(Error::from(failure))
+        };
+        self.measured(call::Kind::Write(Default::default()), result).await
+    }
+
+    /// Takes a turn in the store, for no longer than a remote client can.
+    pub(super) async fn claim_locally(&self, writer: &Writer, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        let mut keys = KeySet::default();
+        for (name, spans) in claim.namespaces() {
+            self.may_write(name, spans.iter().cloned().map(KeyRange::of))?;
+            spans.iter().for_each(|span| keys.add(name, span.clone()));
+        }
+        self.admit_write()?;
+        let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock());
+        // If the store has failed, the commit reports it.
+        let granted = async { Ok(writer.keyspace.claim(&served).await.ok().flatten()) };
+        let granted = self.measured(call::Kind::Turn(Default::default()), granted);
+        self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, granted).await
+    }
+
+    pub(super) fn upload_locally(&self, writer: &Writer) -> Result<Box<dyn Upload>> {
+        self.access.check_scope(Some(Scope::Write))?;
+        self.admit_write()?;
+        writer.keyspace.upload()
+    }
+}

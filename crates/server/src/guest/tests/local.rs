@@ -1,0 +1,211 @@
+//! Tests of the batches, drafts and turns that go straight to a store in this process.
+
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use pentad_client::keyspace::write;
+use pentad_client::security::TOKENS;
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::SimDisk;
+use pentad_engine::{Options, Store};
+use pentad_keyspace::turns::{Claim, KeySet};
+use pentad_keyspace::{Durability, Expect, Expiry, Keyspace, Transaction};
+
+use super::*;
+use crate::backend::CALL_MAX;
+
+type Fill = fn(&mut Batch) -> &mut Batch;
+
+/// Every step and every option, inside and outside of the prefix `shop/`.
+const BATCHES: &[Fill] = &[
+    |batch| batch.put("shop/b", "1"),
+    |batch| batch.put("shop/b", "1").put("b", "1"),
+    |batch| batch.put("shop/b", "1").with_previous(),
+    |batch| batch.when("shop/a", Expect::Present).put("shop/b", "2"),
+    |batch| batch.when("secret", Expect::Unmodified(1)),
+    |batch| batch.ensure("shop/a", Expect::Absent),
+    |batch| batch.when("shop/a", Expect::Value("1".into())),
+    |batch| batch.when_range(KeyRange::prefix("shop/"), 0, 0),
+    |batch| batch.when_range(KeyRange::prefix("s"), 0, 0),
+    |batch| batch.increment("shop/n", 1),
+    |batch| batch.increment("n", 1),
+    |batch| batch.set_expiry("shop/a", Expiry::Never),
+    |batch| batch.set_expiry("secret", Expiry::Never),
+    |batch| batch.rename("shop/a", "shop/c").rename("shop/c", "shop/a"),
+    |batch| batch.rename("shop/a", "c"),
+    |batch| batch.rename("secret", "shop/c"),
+    |batch| batch.delete("shop/b"),
+    |batch| batch.delete("b"),
+    |batch| batch.delete_with_hashed("shop/h"),
+    |batch| batch.put_hashed(7, vec![1]),
+    |batch| batch.delete_hashed(7),
+    |batch| batch.delete_prefix("shop/n"),
+    |batch| batch.delete_prefix("n"),
+    |batch| batch.in_namespace("orders").put("shop/b", "1"),
+    |batch| batch.in_namespace("absent").put("shop/b", "1"),
+    |batch| batch.in_namespace(TOKENS).put("shop/b", "1"),
+    |batch| batch.in_namespace("").put("shop/b", "1"),
+    |batch| batch.drop_namespace("absent"),
+    |batch| batch.put(vec![b'k'; 1 << 16], "1"),
+    |batch| {
+        batch.keys_max = Some(1);
+        batch.put("shop/new", "1")
+    },
+];
+
+fn guest_with(owner: &Guest, grant: Grant) -> (Guest, Arc<Tokens>) {
+    let token = Token::draw().unwrap();
+    let tokens = Arc::new(Tokens(Mutex::new(Some(token.record(grant)))));
+    (owner.with_access(Access::Limited(Bearer::new(&token, Arc::clone(&tokens) as _))), tokens)
+}
+
+fn grant(scopes: &[Scope], namespace: Option<&str>, prefix: &'static str) -> Grant {
+    let namespace = namespace.map(str::to_owned);
+    Grant { scopes: scopes.to_vec(), namespace, prefix: prefix.into(), ..Grant::default() }
+}
+
+#[tokio::test]
+async fn f24_a_batch_has_the_rights_and_the_outcome_of_its_message() {
+    let both = [Scope::Read, Scope::Write];
+    let grants = [
+        grant(&[Scope::Read], None, ""),
+        grant(&[Scope::Write], None, "shop/"),
+        grant(&both, None, "shop/"),
+        grant(&both, Some("orders"), ""),
+        grant(&both, Some(""), ""),
+        grant(&[Scope::Admin], None, ""),
+    ];
+    let ((_dir, local), (_other_dir, remote)) = (start().await, start().await);
+    for owner in [&local, &remote] {
+        owner.keyspace().namespace("orders", true).await.unwrap();
+    }
+    for (number, grant) in grants.iter().enumerate() {
+        for (name, prepares_writes) in [("", false), ("", true), ("orders", false)] {
+            let [local, remote] = [&local, &remote].map(|owner| {
+                let guest = guest_with(owner, grant.clone()).0;
+                if prepares_writes { guest.preparing_writes() } else { guest }
+            });
+            for (at, fill) in BATCHES.iter().enumerate() {
+                let mut batch = Batch::new();
+                fill(&mut batch);
+                let sent = write::commit(&remote, &*remote.keyspace_of(name), batch.clone()).await;
+                let passed = local.keyspace_of(name).commit(batch).await;
+                let [sent, passed] = [sent, passed].map(|result| result.map_err(|error| error.kind()));
+                assert_eq!(passed, sent, "grant {number}, namespace {name:?}, batch {at}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn f24_the_direct_path_of_a_transaction_is_checked_against_the_token() {
+    let (_dir, owner) = start().await;
+    let (guest, tokens) = guest_with(&owner, grant(&[Scope::Read, Scope::Write], None, "shop/"));
+    let begin = async |guest: &Guest| {
+        let transaction = Transaction::begin(guest.keyspace()).await.unwrap();
+        let direct = transaction.keyspace().direct().unwrap();
+        assert!(direct.can_validate("", &**transaction.view()));
+        transaction
+    };
+    let put = async |guest: &Guest, key: &str| {
+        begin(guest).await.put(key, "7".into(), Expiry::Never).commit().await
+    };
+    assert_denied(begin(&guest).await.get("secret").await);
+    assert_denied(begin(&guest).await.expiry(b"secret").await);
+    assert_denied(begin(&guest).await.first(Scan::new(KeyRange::prefix("s"))).await);
+    assert_denied(begin(&guest).await.delete_range(KeyRange::prefix("s")).commit().await);
+    assert_denied(put(&guest, "secret").await);
+    assert_denied(put(&shop(&owner, Scope::Read, 0).0, "shop/a").await);
+    assert_denied(Transaction::begin_exclusive(guest.keyspace(), &[]).await);
+
+    let mut transaction = begin(&guest).await;
+    assert_eq!(transaction.pop(Scan::new(KeyRange::prefix("shop/"))).await.unwrap().unwrap().key, "shop/a");
+    assert_eq!(transaction.commit().await.unwrap().deleted, 1);
+
+    let mut batch = Batch::new();
+    (0..1_000).for_each(|number| _ = batch.put(format!("shop/{number}"), "1"));
+    guest.keyspace().commit(batch).await.unwrap();
+    let mut writing = begin(&guest).await;
+    let rows = begin(&guest).await.scan(Scan::new(KeyRange::prefix("shop/")));
+    tokens.0.lock().unwrap().take();
+    assert_denied(rows.try_collect::<Vec<_>>().await);
+    assert_denied(writing.delete("shop/1").commit().await);
+}
+
+#[tokio::test]
+async fn f01_batches_and_drafts_are_durable_whatever_their_options_say() {
+    let open = |disk: &SimDisk| {
+        let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::real() };
+        Options::new()
+            .durability(pentad_engine::Durability::Os)
+            .environment(environment)
+            .open("/store")
+            .unwrap()
+    };
+    let disk = SimDisk::new(1);
+    let store = open(&disk);
+    let keyspace = owner_of(&store).keyspace();
+    let survives = |key| open(&disk.crash_exact(512, &mut |_| false)).get(key).unwrap().is_some();
+
+    let mut batch = Batch::new();
+    batch.put("batch", "1").durability = Durability::Deferred;
+    keyspace.commit(batch).await.unwrap();
+    assert!(survives("batch"));
+
+    let mut transaction = Transaction::begin(keyspace).await.unwrap();
+    transaction.put("draft", "1".into(), Expiry::Never).durability(Durability::Deferred);
+    transaction.commit().await.unwrap();
+    assert!(survives("draft"));
+}
+
+#[tokio::test]
+async fn f32_rival_transactions_take_the_turns_of_the_store() {
+    let (_dir, owner) = start().await;
+    let keyspace = owner.keyspace().namespace("orders", true).await.unwrap().unwrap();
+    let add = async |_| {
+        let mut transaction = Transaction::begin(Arc::clone(&keyspace)).await.unwrap();
+        loop {
+            let marks = transaction.get("marks").await.unwrap().unwrap_or_default();
+            transaction.put("marks", [&marks, &b"x"[..]].concat().into(), Expiry::Never);
+            match transaction.commit().await {
+                Ok(_) => return,
+                Err(error) => assert_eq!(error.kind(), ErrorKind::Conflict),
+            }
+            transaction = transaction.again().await.unwrap();
+            assert!(transaction.turn_id().is_some());
+        }
+    };
+    join_all((0..32).map(add)).await;
+    assert_eq!(keyspace.get(Lookup::Key(b"marks"), Default::default()).await.unwrap().unwrap().len(), 32);
+}
+
+#[tokio::test(start_paused = true)]
+async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let owner = owner_of(&store);
+    let keyspace = owner.keyspace();
+    let program = pentad_local_backend::Directory::new(store);
+    let lock = pentad_keyspace::wait(program.claim(&Claim::exclusive([""]))).unwrap().unwrap();
+
+    let mut batch = Batch::new();
+    batch.put("a", "1");
+    let began = tokio::time::Instant::now();
+    let error = keyspace.commit(batch.clone()).await.unwrap_err();
+    assert_eq!((error.kind(), error.is_outcome_unknown()), (ErrorKind::Unavailable, true));
+    assert!(began.elapsed() >= CALL_MAX);
+
+    let mut keys = KeySet::default();
+    keys.add_key("", b"a");
+    let error = keyspace.claim(&Claim::new(keys, Duration::ZERO, false)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    drop(lock);
+
+    let mut transaction = Transaction::begin(Arc::clone(&keyspace)).await.unwrap();
+    owner.service.host.begin_closing();
+    for refused in [keyspace.commit(batch).now_or_never(), transaction.delete("a").commit().now_or_never()] {
+        let error = refused.unwrap().unwrap_err();
+        assert_eq!((error.kind(), error.is_outcome_unknown()), (ErrorKind::Unavailable, false));
+    }
+}
