@@ -8,6 +8,8 @@
 //! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome. A job that is
 //! large, runs a slow script or lacks memory for its replies leaves its batch before the commit, so nobody waits for it.
 
+mod gets;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,6 +126,17 @@ impl Job {
     fn defer(&mut self, deferral: Deferral) {
         self.replies.clear();
         self.deferral = Some(deferral);
+    }
+
+    /// Reserves the memory of the replies. Defers the job and returns false if the budget has no room.
+    fn reserve_replies(&mut self) -> bool {
+        let bytes = self.earlier_bytes + self.replies.iter().map(Reply::bytes).sum::<usize>();
+        let unpaid_bytes = bytes.saturating_sub(self.prepaid_bytes);
+        let fits = self.memory.as_mut().is_none_or(|memory| memory.try_resize(unpaid_bytes));
+        if !fits {
+            self.defer(Deferral::Memory(bytes));
+        }
+        fits
     }
 
     fn commands(&self) -> impl Iterator<Item = &Invocation> {
@@ -337,6 +350,16 @@ fn may_concern_one(error: &Error) -> bool {
 }
 
 async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
+    if let [job] = jobs
+        && job.deferral.is_none()
+        && gets::takes(context, job)
+    {
+        match gets::answer(context, job).await {
+            // A transaction fails each command alone, and reads a database without a namespace as empty.
+            Err(error) if may_concern_one(&error) => {}
+            answered => return answered,
+        }
+    }
     let is_read_only = jobs.iter().all(Job::is_read_only);
     let consistency = if is_read_only {
         Consistency::Linearizable
@@ -387,13 +410,7 @@ async fn run(attempt: &mut Attempt, job: &mut Job) -> Result<bool> {
             return Ok(false);
         }
     }
-    let bytes = job.earlier_bytes + job.replies.iter().map(Reply::bytes).sum::<usize>();
-    let unpaid_bytes = bytes.saturating_sub(job.prepaid_bytes);
-    let fits = job.memory.as_mut().is_none_or(|memory| memory.try_resize(unpaid_bytes));
-    if !fits {
-        job.defer(Deferral::Memory(bytes));
-    }
-    Ok(fits)
+    Ok(job.reserve_replies())
 }
 
 async fn run_step(attempt: &mut Attempt, step: &mut Step, replies: &mut Vec<Reply>) -> Result<bool> {

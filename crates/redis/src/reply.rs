@@ -3,8 +3,6 @@
 //! Invariant: text that came from a client stays text; it cannot end a line of the protocol.
 
 use std::borrow::Cow;
-use std::fmt::Display;
-use std::io::Write as _;
 
 use bytes::{BufMut as _, Bytes};
 
@@ -140,7 +138,10 @@ impl<'r> Encoder<'r> {
         match reply {
             Reply::Simple(text) => line(out, b'+', text),
             Reply::Error(text) => line(out, b'-', text),
-            Reply::Integer(integer) => number(out, b':', integer),
+            Reply::Integer(integer) => {
+                out.put_slice(if *integer < 0 { b":-" } else { b":" });
+                digits(out, integer.unsigned_abs());
+            }
             Reply::Number(mark, text) if is_new => line(out, *mark, text),
             Reply::Null | Reply::NullArray if is_new => out.put_slice(b"_\r\n"),
             Reply::Null => out.put_slice(b"$-1\r\n"),
@@ -171,9 +172,23 @@ fn line(out: &mut Vec<u8>, mark: u8, text: &str) {
     out.put_slice(b"\r\n");
 }
 
-fn number(out: &mut Vec<u8>, mark: u8, number: impl Display) {
+fn number(out: &mut Vec<u8>, mark: u8, number: usize) {
     out.put_u8(mark);
-    write!(out, "{number}\r\n").expect("the buffer grows");
+    digits(out, number as u64);
+}
+
+/// Ends a line with a decimal number. Nearly every reply has one, and `write!` takes several times as long.
+fn digits(out: &mut Vec<u8>, mut number: u64) {
+    let start = out.len();
+    loop {
+        out.push(b'0' + (number % 10) as u8);
+        number /= 10;
+        if number == 0 {
+            break;
+        }
+    }
+    out[start..].reverse();
+    out.put_slice(b"\r\n");
 }
 
 fn string<'r>(out: &mut Vec<u8>, mark: u8, format: &[u8], text: &'r [u8]) -> Rest<'r> {
@@ -196,7 +211,7 @@ mod tests {
         let reply = Reply::Array(vec![
             Reply::OK,
             Reply::error("bad\r\n+OK"),
-            Reply::Integer(-7),
+            Reply::Integer(i64::MIN),
             Reply::text("a\r\nb"),
             Reply::Null,
             Reply::NullArray,
@@ -210,7 +225,7 @@ mod tests {
             }
             String::from_utf8([all, piece].concat()).unwrap()
         };
-        let same = "+OK\r\n-ERR bad  +OK\r\n:-7\r\n$4\r\na\r\nb\r\n";
+        let same = "+OK\r\n-ERR bad  +OK\r\n:-9223372036854775808\r\n$4\r\na\r\nb\r\n";
         assert_eq!(written(Version::Resp2), format!("*7\r\n{same}$-1\r\n*-1\r\n*2\r\n$1\r\nk\r\n*0\r\n"));
         assert_eq!(written(Version::Resp3), format!("*7\r\n{same}_\r\n_\r\n%1\r\n$1\r\nk\r\n>0\r\n"));
     }

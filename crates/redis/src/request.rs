@@ -62,12 +62,13 @@ impl Requests {
     ) -> Result<Option<Request>, String> {
         loop {
             if self.missing == 0 {
-                let Some(line) = self.line(buffer)? else { return Ok(None) };
+                let Some((line, end)) = self.line(buffer)? else { return Ok(None) };
                 let Some(count) = line.strip_prefix(b"*") else {
-                    if is_http(&line) {
+                    if is_http(line) {
                         return Err(HTTP_REFUSAL.to_owned());
                     }
-                    let arguments = words(&line)?;
+                    let arguments = words(line)?;
+                    buffer.advance(end);
                     if arguments.is_empty() {
                         continue;
                     }
@@ -80,6 +81,7 @@ impl Requests {
                 if count > ARGUMENTS_MAX {
                     return Err("Protocol error: invalid multibulk length".to_owned());
                 }
+                buffer.advance(end);
                 self.missing = count;
                 self.bytes = 0;
                 continue;
@@ -87,7 +89,7 @@ impl Requests {
             let length = match self.length {
                 Some(length) => length,
                 None => {
-                    let Some(line) = self.line(buffer)? else { return Ok(None) };
+                    let Some((line, end)) = self.line(buffer)? else { return Ok(None) };
                     let Some(length) = line.strip_prefix(b"$") else {
                         let found = line.first().map_or('\r', |byte| char::from(*byte));
                         return Err(format!(
@@ -103,6 +105,7 @@ impl Requests {
                     if self.bytes > BYTES_MAX {
                         return Err("Protocol error: invalid bulk length".to_owned());
                     }
+                    buffer.advance(end);
                     *self.length.insert(length)
                 }
             };
@@ -122,7 +125,8 @@ impl Requests {
         }
     }
 
-    fn line(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
+    /// The first line of `buffer` without its line break, and the position after that break.
+    fn line<'b>(&mut self, buffer: &'b [u8]) -> Result<Option<(&'b [u8], usize)>, String> {
         let found = buffer[self.searched..].iter().position(|byte| *byte == b'\n');
         let Some(found) = found else {
             self.searched = buffer.len();
@@ -131,13 +135,8 @@ impl Requests {
             }
             return Ok(None);
         };
-        let mut line = buffer.split_to(self.searched + found + 1);
-        self.searched = 0;
-        line.truncate(line.len() - 1);
-        if line.ends_with(b"\r") {
-            line.truncate(line.len() - 1);
-        }
-        Ok(Some(line.freeze()))
+        let line = &buffer[..std::mem::take(&mut self.searched) + found];
+        Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), line.len() + 1)))
     }
 }
 

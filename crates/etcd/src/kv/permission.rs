@@ -22,6 +22,11 @@ pub(crate) fn check_read(caller: &Guest, range: &KeyRange) -> Result<(), Status>
     caller.may_read("", [range.clone()]).and_then(|()| caller.may_call()).map_err(errors::of)
 }
 
+/// Refuses a write that reads nothing, unless the token permits it.
+pub(crate) fn check_write(caller: &Guest, range: KeyRange) -> Result<(), Status> {
+    caller.may_write("", [range]).and_then(|()| caller.may_call()).map_err(errors::of)
+}
+
 fn check_keys(caller: &Guest, request: &TxnRequest) -> Result<(), Status> {
     for compare in &request.compare {
         caller.may_read("", [range_of(&compare.key, &compare.range_end)?]).map_err(errors::of)?;

@@ -1,6 +1,6 @@
 //! The KV service: ranges, puts, deletes, transactions and compaction.
 
-use pentad_keyspace::{At, Consistency, wait};
+use pentad_keyspace::{At, Batch, Consistency, Expiry, KeyRange, Step, wait};
 use pentad_server::Guest;
 use pentad_server::accounts::Reservation;
 use tonic::{Request, Response, Status};
@@ -27,6 +27,9 @@ impl Kv for Session {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        if is_plain(request.get_ref()) {
+            return self.put_plain(request).await;
+        }
         match self.one(request, Op::RequestPut).await? {
             (Answer::ResponsePut(response), memory) => Ok(memory.cover(Response::new(response))),
             _ => Err(unexpected_response()),
@@ -91,6 +94,18 @@ impl Session {
         Ok(response)
     }
 
+    /// Commits a put that reads nothing, without a view or a transaction.
+    async fn put_plain(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        let caller = self.caller(&request).await?;
+        let PutRequest { key, value, .. } = request.into_inner();
+        permission::check_write(&caller, KeyRange::only(key.clone()))?;
+        let mut batch = Batch::new();
+        batch.push(Step::Put { key, value: value.into(), expiry: Expiry::Never });
+        let outcome = self.member.keys.commit(batch).await.map_err(errors::of)?;
+        let sequence = outcome.sequence.ok_or_else(unexpected_response)?;
+        Ok(Response::new(PutResponse { header: header(&caller, revision(sequence)), prev_kv: None }))
+    }
+
     /// Executes one operation as a transaction.
     async fn one<T>(
         &self,
@@ -104,6 +119,12 @@ impl Session {
         let answer = response.responses.pop().and_then(|ResponseOp { response }| response);
         Ok((answer.ok_or_else(unexpected_response)?, memory))
     }
+}
+
+/// Whether a put is valid, and neither its commit nor its answer depends on the store.
+fn is_plain(put: &PutRequest) -> bool {
+    let PutRequest { key, value: _, lease, prev_kv, ignore_value, ignore_lease } = put;
+    !key.is_empty() && *lease == 0 && !(*prev_kv || *ignore_value || *ignore_lease)
 }
 
 fn unexpected_response() -> Status {

@@ -1,5 +1,5 @@
-//! Transactions: comparisons, and a branch of operations for each outcome. A single put or delete is a
-//! transaction too.
+//! Transactions: comparisons, and a branch of operations for each outcome. A single delete is a
+//! transaction too, and so is a put with options.
 //!
 //! Invariants: the commit depends on the keys and ranges of the comparisons, and on the keys whose value or lease a
 //! put keeps. It does not depend on rows that the answer only reports. If other commits came between the view and

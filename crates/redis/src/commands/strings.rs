@@ -221,8 +221,8 @@ pub(super) async fn write_back(
     value: Bytes,
     event: &'static str,
 ) -> Result<(), Refusal> {
-    let deadline = keys.info(key).await?.map_or(Expiry::Never, |entry| entry.expiry);
-    keys.put(key, value, deadline, event);
+    let expiry = keys.expiry(key).await?;
+    keys.put(key, value, expiry, event);
     Ok(())
 }
 

@@ -161,7 +161,10 @@ impl Attempt {
             transaction.join(other.transaction)?;
         }
         let running = shared.journal.begin();
-        match transaction.commit_with(more).await {
+        // Without further steps, a directory takes the drafts as they are.
+        let committed =
+            if more.is_empty() { transaction.commit().await } else { transaction.commit_with(more).await };
+        match committed {
             Ok(outcome) => {
                 if let Some(sequence) = outcome.sequence {
                     events.iter().for_each(|(namespace, events)| running.record(sequence, namespace, events));

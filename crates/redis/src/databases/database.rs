@@ -91,6 +91,11 @@ impl Database {
         self.transaction.info(key).await
     }
 
+    /// The expiry of a key, for a command that has read its value.
+    pub(crate) async fn expiry(&mut self, key: &[u8]) -> Result<Expiry> {
+        self.transaction.expiry(key).await
+    }
+
     /// Looks several keys up together, because each can take a request to a bucket.
     pub(crate) async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
         if keys.len() > 1 { self.transaction.prefetch_info(keys).await } else { Ok(()) }

@@ -6,7 +6,7 @@ use pentad_testkit::{Process, Random, eventually, free_port, skip};
 
 use crate::random_commands::packet;
 use crate::scripts::eval;
-use crate::support::{Client, Served, shut_down};
+use crate::support::{Client, Served, ServedDirectory, shut_down};
 
 /// A Redis server on a free port, without persistence.
 struct Redis {
@@ -48,8 +48,9 @@ struct Pair {
 }
 
 impl Pair {
-    async fn connect(redis: &Redis, served: &Served, version: usize) -> Self {
-        let mut pair = Self { theirs: Client::connect(&redis.address).await, ours: served.client().await };
+    async fn connect(redis: &Redis, address: &str, version: usize) -> Self {
+        let mut pair =
+            Self { theirs: Client::connect(&redis.address).await, ours: Client::connect(address).await };
         for client in [&mut pair.theirs, &mut pair.ours] {
             client.ask(&format!("HELLO {version}")).await;
         }
@@ -67,11 +68,11 @@ impl Pair {
 }
 
 /// Three connections send random packets, and three others receive the notifications of one database each.
-async fn compare_at_random(redis: &Redis, nodes: &[Served], seed: u64) {
+async fn compare_at_random(redis: &Redis, addresses: &[&str], seed: u64) {
     let (mut random, mut writers, mut listeners) = (Random::new(seed), Vec::new(), Vec::new());
-    for (number, served) in nodes.iter().cycle().take(3).enumerate() {
-        writers.push(Pair::connect(redis, served, 2 + number % 2).await);
-        let listener = listeners.push_mut(Pair::connect(redis, served, 3 - number % 2).await);
+    for (number, address) in addresses.iter().cycle().take(3).enumerate() {
+        writers.push(Pair::connect(redis, address, 2 + number % 2).await);
+        let listener = listeners.push_mut(Pair::connect(redis, address, 3 - number % 2).await);
         listener.compare(&format!("PSUBSCRIBE __key*@{number}__:*")).await;
     }
     for _ in 0..500 {
@@ -103,9 +104,9 @@ async fn replies_are_those_of_redis() {
         return skip("replies_are_those_of_redis", "redis-server is not installed");
     };
     let served = Served::start().await;
-    compare_at_random(&redis, std::slice::from_ref(&served), 7).await;
+    compare_at_random(&redis, &[&served.address], 7).await;
     let nodes = vec![served.restart().await];
-    compare_at_random(&redis, &nodes, 8).await;
+    compare_at_random(&redis, &[&nodes[0].address], 8).await;
     shut_down(nodes).await;
 }
 
@@ -115,8 +116,18 @@ async fn three_nodes_reply_like_one_redis() {
         return skip("three_nodes_reply_like_one_redis", "redis-server is not installed");
     };
     let nodes = Served::three().await;
-    compare_at_random(&redis, &nodes, 9).await;
+    compare_at_random(&redis, &Vec::from_iter(nodes.iter().map(|served| &*served.address)), 9).await;
     shut_down(nodes).await;
+}
+
+#[tokio::test]
+async fn a_served_directory_replies_like_redis() {
+    let Some(redis) = Redis::start().await else {
+        return skip("a_served_directory_replies_like_redis", "redis-server is not installed");
+    };
+    let served = ServedDirectory::start().await;
+    compare_at_random(&redis, &[&served.address], 10).await;
+    served.server.shutdown().await;
 }
 
 #[tokio::test]
@@ -126,7 +137,7 @@ async fn rare_commands_and_errors_are_those_of_redis() {
     };
     let served = Served::start().await;
     for version in [2, 3] {
-        let mut pair = Pair::connect(&redis, &served, version).await;
+        let mut pair = Pair::connect(&redis, &served.address, version).await;
         for commands in include_str!("rare_commands.txt").lines() {
             pair.compare(commands).await;
         }
@@ -142,7 +153,7 @@ async fn f31_scripts_convert_values_as_in_redis() {
     };
     let served = Served::start().await;
     for version in [2, 3] {
-        let Pair { mut theirs, mut ours } = Pair::connect(&redis, &served, version).await;
+        let Pair { mut theirs, mut ours } = Pair::connect(&redis, &served.address, version).await;
         for script in include_str!("scripts.txt").lines() {
             let ask = async |client: &mut Client| {
                 let reply = eval(client, script).await;

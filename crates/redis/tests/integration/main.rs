@@ -4,6 +4,7 @@ mod beside_redis;
 mod channels;
 mod commands;
 mod databases;
+mod directory;
 mod neighbours;
 mod random_commands;
 mod scripts;

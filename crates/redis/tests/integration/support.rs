@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use futures_util::future::join_all;
 use pentad_cluster_backend::NodeBuilder;
 use pentad_redis::Redis;
+use pentad_server::Server;
 use pentad_testkit::PATIENCE;
 use pentad_testkit_nodes::Member;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -54,6 +55,28 @@ impl Served {
 
 pub(crate) async fn shut_down(nodes: Vec<Served>) {
     join_all(nodes.iter().map(|served| served.node.shutdown())).await;
+}
+
+/// A plain store, whose server commits without a Raft log.
+pub(crate) struct ServedDirectory {
+    pub(crate) server: Server,
+    pub(crate) store: pentad_any::Database,
+    pub(crate) address: String,
+    _directory: tempfile::TempDir,
+}
+
+impl ServedDirectory {
+    pub(crate) async fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let store = pentad_any::open(directory.path()).unwrap();
+        let server = Server::builder().start(store.keyspace().clone()).unwrap();
+        let address = server.serve_protocol("127.0.0.1:0", Redis::default()).await.unwrap().to_string();
+        Self { server, store, address, _directory: directory }
+    }
+
+    pub(crate) async fn client(&self) -> Client {
+        Client::connect(&self.address).await
+    }
 }
 
 /// A connection.
