@@ -31,10 +31,12 @@ pub(crate) fn bundled_bytes(command: &wire::Command) -> Option<usize> {
     fits.then(|| command.encoded_len()).filter(|bytes| *bytes <= WRITE_BYTES_MAX)
 }
 
-/// The bundle of these commands, at the time of the latest.
-pub(crate) fn bundle(mut commands: Vec<wire::Command>) -> wire::Command {
+/// The bundle of these commands, at the time of the latest. It leaves them as [`unbundle`] returns them.
+pub(crate) fn bundle(commands: &mut Vec<wire::Command>) -> wire::Command {
     let time_ns = commands.iter_mut().map(|command| std::mem::take(&mut command.time_ns)).max().unwrap_or(0);
-    let kind = Kind::Commands(wire::Commands { commands }.encode_to_vec().into());
+    let message = wire::Commands { commands: std::mem::take(commands) };
+    let kind = Kind::Commands(message.encode_to_vec().into());
+    *commands = message.commands;
     wire::Command { time_ns, kind: Some(kind), ..wire::Command::default() }
 }
 

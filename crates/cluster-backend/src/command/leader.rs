@@ -48,6 +48,9 @@ const MANY: u64 = BATCH_OPERATIONS_MAX as u64 / 2;
 /// Whether `write` may delete too many keys for an ordinary command. A range that cannot be estimated does
 /// not count: either it is invalid and the write will be refused, or it is empty.
 pub(crate) fn may_delete_many(store: &Store, write: &Write) -> bool {
+    if !write.kinds().any(|kind| matches!(kind, Kind::DeleteRange(_))) {
+        return false;
+    }
     let mut keyspace = Some(store.own_keyspace());
     let mut keys = 0;
     for operation in &write.operations {

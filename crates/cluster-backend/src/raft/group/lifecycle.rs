@@ -148,8 +148,10 @@ impl Group {
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let sleep = Sleep::new(Reading::now());
             let writer = raft.clone();
-            let write = move |command: wire::Command| {
+            let own_bundles = Arc::clone(view.own_bundles());
+            let write = move |commands: Vec<wire::Command>| {
                 let raft = writer.clone();
+                let command = own_bundles.join(commands);
                 async move { Ok(raft.client_write(command.into()).await?.data) }.boxed()
             };
             let (bundling, metrics) = (Arc::<Bundling>::default(), raft.metrics());

@@ -17,7 +17,7 @@ use openraft::AsyncRuntime as _;
 use pentad_client::wire::complete::{Command, command_result};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::command::{bundle, bundled_bytes};
+use crate::command::bundled_bytes;
 use crate::env;
 use crate::planted::{Bug, planted};
 use crate::raft::types::CommandResults;
@@ -43,9 +43,9 @@ type Caller<E> = oneshot::Sender<Answer<E>>;
 pub(super) struct Proposals<E>(mpsc::UnboundedSender<(Command, Caller<E>)>);
 
 impl<E: Clone + Send + 'static> Proposals<E> {
-    /// Starts the task, which calls `write` for each entry.
+    /// Starts the task, which calls `write` with the commands of each entry.
     pub(in crate::raft) fn start<F: Future<Output = Result<CommandResults, E>> + Send>(
-        write: impl Fn(Command) -> F + Send + Sync + 'static,
+        write: impl Fn(Vec<Command>) -> F + Send + Sync + 'static,
         may_bundle: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         let (sender, mut receiver) = mpsc::unbounded_channel();
@@ -77,7 +77,7 @@ impl<E: Clone + Send + 'static> Proposals<E> {
                 let undecided = if batches.is_empty() { 0 } else { last_batch };
                 (callers, last_batch) = ((waiting.len() + undecided).max(callers * 7 / 8), waiting.len());
                 let entries = entries(waiting.drain(..), &may_bundle).into_iter();
-                batches.push(join_all(entries.map(|(command, callers)| answer(write(command), callers))));
+                batches.push(join_all(entries.map(|(commands, callers)| answer(write(commands), callers))));
             }
         };
         // The task runs beside the tasks of openraft.
@@ -97,7 +97,7 @@ impl<E: Clone + Send + 'static> Proposals<E> {
 fn entries<E>(
     proposals: impl Iterator<Item = (Command, Caller<E>)>,
     may_bundle: impl Fn() -> bool,
-) -> Vec<(Command, Vec<Caller<E>>)> {
+) -> Vec<(Vec<Command>, Vec<Caller<E>>)> {
     let (mut entries, mut space, may_bundle) = (Vec::<(Vec<_>, Vec<_>)>::new(), 0, LazyCell::new(may_bundle));
     for (command, caller) in proposals.filter(|(_, caller)| !caller.is_closed()) {
         let bytes = bundled_bytes(&command).unwrap_or(usize::MAX);
@@ -112,8 +112,7 @@ fn entries<E>(
         }
         space = space.saturating_sub(bytes);
     }
-    let join = |commands| <[Command; 1]>::try_from(commands).map_or_else(bundle, |[only]| only);
-    entries.into_iter().map(|(commands, callers)| (join(commands), callers)).collect()
+    entries
 }
 
 /// Sends the results of an entry to its callers, unless all of them have given up.

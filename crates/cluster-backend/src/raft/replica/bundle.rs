@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, command::Kind, command_result};
 use pentad_engine::{Batch, Outcome, Timestamp};
 use prost::Message as _;
@@ -19,7 +18,7 @@ use super::machine::{Machine, Tail, fatal, request_of, written};
 use super::namespaces;
 use super::requests::{RequestStatus, Row};
 use super::write::is_of_the_command;
-use crate::command::{StagedValues, batch_of, unbundle};
+use crate::command::{StagedValues, batch_of};
 use crate::error::Error;
 use crate::planted::{Bug, planted};
 use crate::raft::types::{CommandResults, LogId};
@@ -55,9 +54,13 @@ struct Plan<'c> {
 }
 
 impl Machine {
-    pub(super) fn bundle(&mut self, id: LogId, time_ns: u64, bundle: &Bytes) -> io::Result<CommandResults> {
-        let commands = unbundle(bundle)?;
-        let Plan { answers, mut new, clients } = self.plan(&commands)?;
+    pub(super) fn bundle(
+        &mut self,
+        id: LogId,
+        time_ns: u64,
+        commands: &[wire::Command],
+    ) -> io::Result<CommandResults> {
+        let Plan { answers, mut new, clients } = self.plan(commands)?;
         let mut results = self.stored_results(id, new.len())?;
         let mut batches = Vec::with_capacity(new.len() + 1);
         for request in &mut new[results.len()..] {
