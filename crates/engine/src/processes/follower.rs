@@ -21,10 +21,12 @@ use crate::log::catalog_file;
 use crate::log::head::{Flag, Flags, Head, LEASE, Word};
 use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
+use crate::numbers::Sequence;
 use crate::open::follow::PinnedStore;
 use crate::open::open_store::OpenStore;
 use crate::open::replayer::Replayer;
 use crate::options::Options;
+use crate::read::snapshot::Snapshot;
 use crate::state::store_state::{Followed, Generations, StoreState};
 
 /// The generations of a store.
@@ -51,6 +53,8 @@ pub(crate) struct Generation {
     /// The epoch of the last writer whose commits this generation has.
     // Relaxed: a writer never changes it, and a reader holds the lock of `replayer`.
     epoch: AtomicU64,
+    /// In a writer, the last commit before its own.
+    led_since: Option<Sequence>,
     /// `None` in a writer, and once the generation has stopped following.
     replayer: Mutex<Option<Replayer>>,
 }
@@ -71,6 +75,7 @@ impl Generation {
         let head = store.committer.writer().as_ref().and_then(|writer| writer.head.clone());
         let head = head.expect("the open of a shared store fails without a head");
         Self {
+            led_since: Some(store.state.published.sequence()),
             store,
             epoch: head.load(Word::Epoch).into(),
             source: Source::Own(head),
@@ -85,11 +90,17 @@ impl Generation {
             Some(head) => Source::Head(head, pinned.version.into()),
             None => Source::Lease(0.into()),
         };
-        Ok(Self { store: pinned.store, source, epoch, replayer })
+        Ok(Self { store: pinned.store, source, epoch, led_since: None, replayer })
     }
 
     pub(super) fn is_writer(&self) -> bool {
         matches!(self.source, Source::Own(_))
+    }
+
+    /// Whether `snapshot` belongs to this generation, which has itself made every later commit.
+    pub(super) fn can_validate(&self, snapshot: &Snapshot) -> bool {
+        Arc::ptr_eq(&self.store.state, &snapshot.pinned.state)
+            && self.led_since.is_some_and(|since| since <= snapshot.sequence())
     }
 
     /// `None` unless this generation leads the store.

@@ -24,6 +24,7 @@ use crate::open::follow::{PinnedStore, required_flags};
 use crate::open::load::find_and_hold;
 use crate::open::open_store::OpenStore;
 use crate::options::Options;
+use crate::read::snapshot::Snapshot;
 use crate::state::store_state::StoreState;
 use crate::write::batch::Batch;
 use crate::write::executor::Executor;
@@ -170,6 +171,15 @@ impl Handle {
         matches!(self, Self::Following(_, Some(_)))
     }
 
+    /// Whether this process commits, so that it can look for changes since `snapshot`. If another process takes over
+    /// meanwhile, [`Self::route`] reports a conflict.
+    pub(crate) fn can_validate(&self, snapshot: &Snapshot) -> bool {
+        match self {
+            Self::Following(follower, Some(_)) => follower.generation().can_validate(snapshot),
+            Self::Locked(_) | Self::Following(_, None) => true,
+        }
+    }
+
     pub(crate) fn is_read_only(&self) -> bool {
         !self.is_shared() && self.any().state.lifecycle.is_read_only()
     }
@@ -182,7 +192,14 @@ impl Handle {
         };
         let generation = follower.generation();
         let needs_server = |job: &Job| job.batch().is_some_and(Batch::has_spool);
-        Ok(match generation.permit()?.filter(|_| !jobs.iter().any(needs_server)) {
+        let permit = generation.permit()?.filter(|_| !jobs.iter().any(needs_server));
+        let mut validations = jobs.iter().filter_map(Job::batch).flat_map(|batch| &batch.reads);
+        if validations.any(|reads| permit.is_none() || !generation.can_validate(&reads.snapshot)) {
+            let text =
+                "another process became the writer during the transaction; nothing was written, run it again";
+            return Err(Error::new(ErrorKind::Conflict, text));
+        }
+        Ok(match permit {
             Some(permit) => Route::Local(Current::Following(Guard::from_inner(generation)), permit),
             None => Route::Forwarded(member),
         })

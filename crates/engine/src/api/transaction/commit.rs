@@ -130,7 +130,8 @@ impl Store {
         writes.last_writes();
         batch.contents.append_log(writes.into_log(), expiry_of);
         let is_exclusive = batch.admission.is_exclusive;
-        if self.handle.is_shared() {
+        // The lock of a shared store may run out, which only a fence notices.
+        if !self.handle.can_validate(snapshot) || (is_exclusive && self.handle.is_shared()) {
             add_conditions(batch, reads, snapshot, |_| is_exclusive)?;
         } else if !reads.is_empty() {
             batch.require_unchanged(Validation {
