@@ -40,6 +40,11 @@ pub trait DirectKeyspace: Sync {
     /// Whether `view` belongs to this open store, and to the namespace that has the name `name` now.
     fn can_validate(&self, name: &str, view: &dyn View) -> bool;
 
+    /// Whether the drafts may be [exclusive](Drafts::is_exclusive). If a lock can run out unnoticed, they may not.
+    fn takes_exclusive_drafts(&self) -> bool {
+        true
+    }
+
     fn submit_drafts(&self, drafts: Drafts<'_>) -> Result<BoxFuture<'static, Result<Outcome>>>;
 
     /// Commits on the calling thread, which blocks.

@@ -13,14 +13,13 @@ use http::{Request, Response};
 use pentad_client::security::TOKENS;
 use pentad_client::wire::complete::{self as wire, Role, call, reply};
 use pentad_keyspace::files::{BackupFiles, Files};
-use pentad_keyspace::{At, Backup, Consistency, Info, Keyspace, Lookup, async_trait, wait};
+use pentad_keyspace::{At, Backup, Batch, Consistency, Info, Keyspace, Lookup, Outcome, async_trait, wait};
 use tonic::body::Body;
 
 use crate::error::{Failure, FailureKind, Result, failure_of, no_cluster, no_namespace, timed_out};
 use crate::host::blocking;
 use crate::peers::VERSIONS;
 use crate::telemetry::Exposition;
-use crate::writes::Writer;
 
 /// The maximum duration of a call that names no timeout.
 pub const CALL_MAX: Duration = Duration::from_secs(10);
@@ -74,6 +73,16 @@ pub struct Read<'r> {
     pub limit: Option<Duration>,
 }
 
+/// The writer of a store in this process.
+#[async_trait]
+pub trait LocalWriter: Send + Sync + 'static {
+    /// The main keyspace.
+    fn keyspace(&self) -> &Arc<dyn Keyspace>;
+
+    /// Commits a batch durably; nobody repeats it. Returns the last commit too, if the batch asks for the tail.
+    async fn commit_batch(&self, batch: Batch) -> pentad_keyspace::Result<(Outcome, u64)>;
+}
+
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
     fn identity(&self) -> wire::NodeIdentity;
@@ -89,7 +98,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The writer, if the store is in this process for as long as the server runs. Callers in this process then
     /// commit to it without a message.
-    fn local_writer(&self) -> Option<&Arc<Writer>> {
+    fn local_writer(&self) -> Option<&Arc<dyn LocalWriter>> {
         None
     }
 

@@ -9,7 +9,7 @@ use pentad_client::wire::complete::{self as wire, Role, call, reply};
 use pentad_keyspace::files::Files;
 use pentad_keyspace::{Error, ErrorKind, Keyspace, async_trait, key_hash};
 
-use crate::backend::{Backend, Members, Read, Source, plain_members, plain_status, within};
+use crate::backend::{Backend, LocalWriter, Members, Read, Source, plain_members, plain_status, within};
 use crate::error::{Failure, FailureKind, Result, stopped};
 use crate::host::Host;
 use crate::telemetry::Exposition;
@@ -19,8 +19,8 @@ pub(crate) struct Standalone {
     host: Arc<Host>,
     me: wire::NodeIdentity,
     writer: Arc<Writer>,
-    /// Whether this process has the files of the store.
-    is_local: bool,
+    /// The same writer, if this process has the files of the store.
+    local_writer: Option<Arc<dyn LocalWriter>>,
 }
 
 impl Standalone {
@@ -31,8 +31,9 @@ impl Standalone {
             None => key_hash(keyspace.place().as_bytes()).to_be_bytes().repeat(2),
         };
         let me = wire::NodeIdentity { cluster_id: id.into(), node_id: 1, address, ..Default::default() };
-        let is_local = keyspace.files().is_some();
-        Self { host, me, writer: Arc::new(Writer::new(keyspace)), is_local }
+        let writer = Arc::new(Writer::new(keyspace));
+        let local_writer = writer.keyspace.files().map(|_| Arc::clone(&writer) as _);
+        Self { host, me, writer, local_writer }
     }
 
     /// Discards abandoned uploads, warns of overridden options, and ends the server when its store has failed.
@@ -83,8 +84,8 @@ impl Backend for Standalone {
         self.writer.answer(kind, limit).await
     }
 
-    fn local_writer(&self) -> Option<&Arc<Writer>> {
-        self.is_local.then_some(&self.writer)
+    fn local_writer(&self) -> Option<&Arc<dyn LocalWriter>> {
+        self.local_writer.as_ref()
     }
 
     fn sequence(&self) -> u64 {
@@ -113,7 +114,7 @@ impl Backend for Standalone {
     }
 
     fn is_current(&self) -> bool {
-        self.is_local
+        self.local_writer.is_some()
     }
 
     fn check_live(&self) -> Result<()> {

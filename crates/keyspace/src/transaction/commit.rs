@@ -136,7 +136,11 @@ impl Transaction {
     fn take_drafts(&mut self, turn: Option<&(Turn, bool)>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
         let keyspace = self.keyspace.direct()?;
         let is_exclusive = turn.is_some() && self.exclusive_claim().is_some();
-        let needs_batch = if is_exclusive { self.has_renewals } else { is_lock(turn) };
+        let needs_batch = if is_exclusive {
+            self.has_renewals || !keyspace.takes_exclusive_drafts()
+        } else {
+            is_lock(turn)
+        };
         if needs_batch || !self.parts.iter().all(|part| keyspace.can_validate(&part.name, &*part.view)) {
             return None;
         }

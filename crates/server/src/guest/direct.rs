@@ -86,7 +86,7 @@ impl DirectRows for CheckedRows {
 impl GuestKeyspace {
     /// The store's own handle of this namespace.
     fn local_keyspace(&self) -> Option<Arc<dyn Keyspace>> {
-        let main = &self.guest.service.backend.local_writer()?.keyspace;
+        let main = self.guest.service.backend.local_writer()?.keyspace();
         if self.name.is_empty() {
             return Some(Arc::clone(main));
         }
@@ -99,6 +99,11 @@ impl DirectKeyspace for GuestKeyspace {
     fn can_validate(&self, name: &str, view: &dyn View) -> bool {
         let (Some(view), Some(keyspace)) = (GuestView::of(view), self.local_keyspace()) else { return false };
         keyspace.direct().is_some_and(|store| store.can_validate(name, &*view.view))
+    }
+
+    /// A server limits the length of a lock, so its commit needs a fence.
+    fn takes_exclusive_drafts(&self) -> bool {
+        false
     }
 
     fn submit_drafts(&self, mut drafts: Drafts<'_>) -> Result<BoxFuture<'static, Result<Outcome>>> {

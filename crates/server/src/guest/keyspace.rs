@@ -136,14 +136,14 @@ impl Keyspace for GuestKeyspace {
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
         let service = &self.guest.service;
         match service.backend.local_writer() {
-            Some(writer) => self.guest.claim_locally(writer, claim).await,
+            Some(writer) => self.guest.claim_locally(&**writer, claim).await,
             None => service.own_turns.claim(&*self.guest, &service.host.runtime, claim, CALL_MAX).await,
         }
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {
         match self.guest.service.backend.local_writer() {
-            Some(writer) => self.guest.upload_locally(writer),
+            Some(writer) => self.guest.upload_locally(&**writer),
             None => write::upload(Guest::clone(&self.guest), self),
         }
     }

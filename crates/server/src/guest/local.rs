@@ -8,18 +8,17 @@ use std::sync::Arc;
 use pentad_client::security::Scope;
 use pentad_client::wire::complete::call;
 use pentad_keyspace::turns::{Claim, KeySet, turn_of_thread};
-use pentad_keyspace::{Batch, Error, KeyRange, Outcome, Result, Step, Turn, Upload};
+use pentad_keyspace::{Batch, Error, ErrorKind, KeyRange, Outcome, Result, Step, Turn, Upload};
 
 use super::handle::Guest;
-use crate::backend::{CALL_MAX, offset_of_commits};
+use crate::backend::{CALL_MAX, LocalWriter, offset_of_commits};
 use crate::error::{Failure, failure_of, stopped, timed_out};
-use crate::writes::Writer;
 
 impl Guest {
     /// Commits a batch whose first steps belong to the namespace `name`.
     pub(super) async fn commit_locally(
         &self,
-        writer: &Arc<Writer>,
+        writer: &Arc<dyn LocalWriter>,
         name: &str,
         mut batch: Batch,
     ) -> Result<Outcome> {
@@ -55,18 +54,24 @@ impl Guest {
         let limited = async { tokio::time::timeout(CALL_MAX, commit).await };
         let result = async {
             let failure = match self.service.host.run(limited).await {
-                Some(Ok(Ok(outcome))) => return Ok(outcome),
+                Some(Ok(Ok(outcome))) => return Ok(Ok(outcome)),
+                // The wire protocol has no such failure, and the transaction must know it to run again.
+                Some(Ok(Err(error))) if error.kind() == ErrorKind::Conflict => return Ok(Err(error)),
                 Some(Ok(Err(error))) => failure_of(error),
                 Some(Err(_)) => timed_out(true),
                 None => Failure { outcome_unknown: true, ..stopped() },
             };
             Err(Error::from(failure))
         };
-        self.measured(call::Kind::Write(Default::default()), result).await
+        self.measured(call::Kind::Write(Default::default()), result).await?
     }
 
     /// Takes a turn in the store, for no longer than a remote client can.
-    pub(super) async fn claim_locally(&self, writer: &Writer, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+    pub(super) async fn claim_locally(
+        &self,
+        writer: &dyn LocalWriter,
+        claim: &Claim,
+    ) -> Result<Option<(Turn, bool)>> {
         let mut keys = KeySet::default();
         for (name, spans) in claim.namespaces() {
             self.may_write(name, spans.iter().cloned().map(KeyRange::of))?;
@@ -75,14 +80,14 @@ impl Guest {
         self.admit_write()?;
         let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock());
         // If the store has failed, the commit reports it.
-        let granted = async { Ok(writer.keyspace.claim(&served).await.ok().flatten()) };
+        let granted = async { Ok(writer.keyspace().claim(&served).await.ok().flatten()) };
         let granted = self.measured(call::Kind::Turn(Default::default()), granted);
         self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, granted).await
     }
 
-    pub(super) fn upload_locally(&self, writer: &Writer) -> Result<Box<dyn Upload>> {
+    pub(super) fn upload_locally(&self, writer: &dyn LocalWriter) -> Result<Box<dyn Upload>> {
         self.access.check_scope(Some(Scope::Write))?;
         self.admit_write()?;
-        writer.keyspace.upload()
+        writer.keyspace().upload()
     }
 }

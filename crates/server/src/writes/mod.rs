@@ -26,4 +26,4 @@ pub use long::is_long;
 pub use request_ids::{OpenRequest, RequestIds};
 pub use timers::Timers;
 pub use turns::{Protection, Turns};
-pub use writer::Writer;
+pub(crate) use writer::Writer;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, call, operation::Kind, reply};
-use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result};
+use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result, async_trait};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admission::Admission;
@@ -19,25 +19,19 @@ use super::timers::TokioTimers;
 use super::turns::{Protection, Turns};
 use super::uploads::Uploads;
 use crate::accounts::off_workers;
-use crate::backend::CALL_MAX;
+use crate::backend::{CALL_MAX, LocalWriter};
 use crate::error::{Failure, failure_of, timed_out};
 use crate::host::blocking;
 use crate::reads::check_answer;
 
 /// A keyspace, and the state of its clients between two writes.
-pub struct Writer {
+pub(crate) struct Writer {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     uploads: Arc<Uploads>,
     turns: Turns<TokioTimers>,
     admission: Admission,
     /// The newest commit whose tail a client has asked for, and that tail.
     tail: Mutex<Option<(u64, u64)>>,
-}
-
-impl std::fmt::Debug for Writer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Writer").field("keyspace", &self.keyspace).finish_non_exhaustive()
-    }
 }
 
 impl Writer {
@@ -139,8 +133,24 @@ impl Writer {
         Ok(wire::WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, last_sequence })
     }
 
-    /// Commits a batch of this process, which nobody repeats. Returns the last commit too, if the batch asks for the tail.
-    pub(crate) async fn commit_batch(&self, mut batch: Batch) -> Result<(Outcome, u64)> {
+    /// The last commit and its tail. A write that changes nothing must not move the tail, although its receipt
+    /// goes into the log.
+    fn tail_after(&self, commit: Option<u64>, tail: u64) -> (u64, u64) {
+        let reached = (commit.unwrap_or_else(|| self.keyspace.sequence_seen()), tail);
+        let mut newest = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let answer = newest.filter(|newest| commit.is_none() && newest.0 >= reached.0).unwrap_or(reached);
+        *newest = Some(answer).max(*newest);
+        answer
+    }
+}
+
+#[async_trait]
+impl LocalWriter for Writer {
+    fn keyspace(&self) -> &Arc<dyn Keyspace> {
+        &self.keyspace
+    }
+
+    async fn commit_batch(&self, mut batch: Batch) -> Result<(Outcome, u64)> {
         let patience = async { sleep(CALL_MAX / 2).await };
         let _admitted = match batch.turn {
             None => Some(self.admission.admit_batch(&batch, patience).await?),
@@ -154,16 +164,6 @@ impl Writer {
         let (last_sequence, tail) =
             if wants_tail { self.tail_after(outcome.sequence, outcome.tail) } else { (0, 0) };
         Ok((Outcome { tail, ..outcome }, last_sequence))
-    }
-
-    /// The last commit and its tail. A write that changes nothing must not move the tail, although its receipt
-    /// goes into the log.
-    fn tail_after(&self, commit: Option<u64>, tail: u64) -> (u64, u64) {
-        let reached = (commit.unwrap_or_else(|| self.keyspace.sequence_seen()), tail);
-        let mut newest = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
-        let answer = newest.filter(|newest| commit.is_none() && newest.0 >= reached.0).unwrap_or(reached);
-        *newest = Some(answer).max(*newest);
-        answer
     }
 }
 

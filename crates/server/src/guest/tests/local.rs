@@ -1,16 +1,20 @@
 //! Tests of the batches, drafts and turns that go straight to a store in this process.
 
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use pentad_client::keyspace::write;
 use pentad_client::security::TOKENS;
 use pentad_engine::env::Environment;
-use pentad_engine::env::sim::SimDisk;
+use pentad_engine::env::sim::{SimClock, SimDisk};
 use pentad_engine::{Options, Store};
-use pentad_keyspace::turns::{Claim, KeySet};
+use pentad_keyspace::draft::{Draft, End, Source, Value, Write};
+use pentad_keyspace::turns::{Claim, KeySet, Span};
 use pentad_keyspace::{Durability, Expect, Expiry, Keyspace, Transaction};
+use pentad_local_backend::Directory;
 
 use super::*;
 use crate::backend::CALL_MAX;
@@ -186,7 +190,7 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
     let store = Store::open(dir.path()).unwrap();
     let owner = owner_of(&store);
     let keyspace = owner.keyspace();
-    let program = pentad_local_backend::Directory::new(store);
+    let program = Directory::new(store);
     let lock = pentad_keyspace::wait(program.claim(&Claim::exclusive([""]))).unwrap().unwrap();
 
     let mut batch = Batch::new();
@@ -208,4 +212,73 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
         let error = refused.unwrap().unwrap_err();
         assert_eq!((error.kind(), error.is_outcome_unknown()), (ErrorKind::Unavailable, false));
     }
+}
+
+/// Two holders of a lock could otherwise take the same row, because the delete of an expired key writes nothing.
+#[tokio::test]
+async fn f32_an_exclusive_transaction_that_has_lost_its_lock_takes_no_expired_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = SimClock::new(1 << 60);
+    let environment = Environment { clock: Arc::new(clock.clone()), ..Environment::real() };
+    let store = Options::new().environment(environment).open(dir.path()).unwrap();
+    let keyspace = owner_of(&store).keyspace();
+    let mut batch = Batch::new();
+    batch.put_expiring("job", "1", Duration::from_secs(60));
+    keyspace.commit(batch).await.unwrap();
+
+    let mut transaction = Transaction::begin_exclusive(Arc::clone(&keyspace), &[]).await.unwrap();
+    assert!(transaction.get("job").await.unwrap().is_some());
+    transaction.delete("job").put("taken", "1".into(), Expiry::Never);
+    // A commit of the lock's holder ends the lock, as its time limit would.
+    let mut batch = Batch::new();
+    batch.put("other", "1").turn = transaction.turn_id();
+    keyspace.commit(batch).await.unwrap();
+    clock.advance(61_000_000_000);
+    assert_eq!(transaction.commit().await.unwrap_err().kind(), ErrorKind::Conflict);
+}
+
+struct NoRows;
+
+impl Source for NoRows {
+    type Row = Bytes;
+    type Error = Error;
+
+    fn key(row: &Bytes) -> &Bytes {
+        row
+    }
+
+    fn own_row(key: Bytes, _: Option<Bytes>) -> Result<Bytes> {
+        Ok(key)
+    }
+
+    fn poll_row(&mut self, _: End, _: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        Poll::Ready(None)
+    }
+
+    fn seek_past(&mut self, _: &Span, _: End) {}
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn f29_only_the_leader_of_a_shared_store_validates_reads_against_its_view() {
+    let dir = tempfile::tempdir().unwrap();
+    let [leader, member] = [(); 2].map(|()| Options::new().shared(true).open(dir.path()).unwrap());
+    for (store, rival, key) in [(&leader, &member, "a"), (&member, &leader, "b")] {
+        let mut transaction = Transaction::begin(owner_of(store).keyspace()).await.unwrap();
+        assert_eq!(transaction.get(key).await.unwrap(), None);
+        rival.put(key, "1").unwrap();
+        let error = transaction.put(key, "2".into(), Expiry::Never).commit().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Conflict);
+    }
+
+    // The member stands for a leader that was deposed between its draft and its commit.
+    let snapshot = leader.snapshot().unwrap();
+    let mut draft = Draft::<Bytes, Expiry, NoRows>::new(pentad_engine::Transaction::MEMORY);
+    draft.reads.add_key(b"c");
+    draft.write(b"c", Write::Put(Value::Borrowed(b"1"), Expiry::Never));
+    let mut batch = leader.batch_of_transaction(None, None);
+    let writes = draft.take_writes();
+    leader.add_draft(&mut batch, &snapshot, &draft.reads, writes, |_| pentad_engine::Expiry::Never).unwrap();
+    assert_eq!(member.commit(batch).unwrap_err().kind(), pentad_engine::ErrorKind::Conflict);
+    assert!(leader.get("c").unwrap().is_none());
 }
