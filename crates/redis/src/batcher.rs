@@ -360,6 +360,11 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
             answered => return answered,
         }
     }
+    // Boxed, because each caller up to the connection would copy this large future for every request.
+    Box::pin(transact(context, jobs)).await
+}
+
+async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     let is_read_only = jobs.iter().all(Job::is_read_only);
     let consistency = if is_read_only {
         Consistency::Linearizable
