@@ -103,7 +103,8 @@ impl Session {
         batch.push(Step::Put { key, value: value.into(), expiry: Expiry::Never });
         let outcome = self.member.keys.commit(batch).await.map_err(errors::of)?;
         let sequence = outcome.sequence.ok_or_else(unexpected_response)?;
-        Ok(Response::new(PutResponse { header: header(&caller, revision(sequence)), prev_kv: None }))
+        let revision = Revisions::of_node(&caller).revision(sequence);
+        Ok(Response::new(PutResponse { header: header(&caller, revision), prev_kv: None }))
     }
 
     /// Executes one operation as a transaction.
