@@ -13,7 +13,10 @@ use http::{Request, Response};
 use pentad_client::security::TOKENS;
 use pentad_client::wire::complete::{self as wire, Role, call, reply};
 use pentad_keyspace::files::{BackupFiles, Files};
-use pentad_keyspace::{At, Backup, Batch, Consistency, Info, Keyspace, Lookup, Outcome, async_trait, wait};
+use pentad_keyspace::turns::Claim;
+use pentad_keyspace::{
+    At, Backup, Batch, Consistency, Info, Keyspace, Lookup, Outcome, Turn, async_trait, wait,
+};
 use tonic::body::Body;
 
 use crate::error::{Failure, FailureKind, Result, failure_of, no_cluster, no_namespace, timed_out};
@@ -78,6 +81,9 @@ pub struct Read<'r> {
 pub trait LocalWriter: Send + Sync + 'static {
     /// The main keyspace.
     fn keyspace(&self) -> &Arc<dyn Keyspace>;
+
+    /// Takes a turn as [`Keyspace::claim`] does. Its id is that of the store.
+    async fn claim(self: Arc<Self>, claim: &Claim) -> Option<(Turn, bool)>;
 
     /// Commits a batch durably; nobody repeats it. Returns the last commit too, if the batch asks for the tail.
     async fn commit_batch(&self, batch: Batch) -> pentad_keyspace::Result<(Outcome, u64)>;

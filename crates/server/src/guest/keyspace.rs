@@ -136,7 +136,7 @@ impl Keyspace for GuestKeyspace {
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
         let service = &self.guest.service;
         match service.backend.local_writer() {
-            Some(writer) => self.guest.claim_locally(&**writer, claim).await,
+            Some(writer) => self.guest.claim_locally(writer, claim).await,
             None => service.own_turns.claim(&*self.guest, &service.host.runtime, claim, CALL_MAX).await,
         }
     }

@@ -1,7 +1,7 @@
 //! The writes and turns of a guest whose store is in this process. They go to the store without a message.
 //!
 //! Invariants: they pass the checks of the same calls over the wire, and have the same time limit and errors. A commit
-//! is durable. Their turns are those of the store, so they skip the server's queue for remote clients.
+//! is durable. Their turns are those of the store.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ impl Guest {
     /// Takes a turn in the store, for no longer than a remote client can.
     pub(super) async fn claim_locally(
         &self,
-        writer: &dyn LocalWriter,
+        writer: &Arc<dyn LocalWriter>,
         claim: &Claim,
     ) -> Result<Option<(Turn, bool)>> {
         let mut keys = KeySet::default();
@@ -79,8 +79,7 @@ impl Guest {
         }
         self.admit_write()?;
         let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock());
-        // If the store has failed, the commit reports it.
-        let granted = async { Ok(writer.keyspace().claim(&served).await.ok().flatten()) };
+        let granted = async { Ok(Arc::clone(writer).claim(&served).await) };
         let granted = self.measured(call::Kind::Turn(Default::default()), granted);
         self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, granted).await
     }

@@ -131,6 +131,31 @@ impl<T: Timers> Turns<T> {
         Ok(*turn.response.get_or_init(grant).await)
     }
 
+    /// Takes a turn for a caller in this process, and returns its id in the store. `on_queued` gets the name that
+    /// [`Self::release`] needs, before the wait.
+    pub(super) async fn take(
+        &self,
+        claim: &Claim,
+        on_queued: impl FnOnce(u64),
+        protection: impl Future<Output = Protection>,
+    ) -> Option<(u64, bool)> {
+        let turn = self.find_or_add(None, claim, 0)?;
+        on_queued(turn.name);
+        turn.ticket.ready().await;
+        let protection = protection.await;
+        let id = protection.store_turn.as_ref()?.id;
+        Some((id, self.grant(&turn, protection).is_lock))
+    }
+
+    pub(super) fn release(&self, name: u64) {
+        self.open().release(name);
+    }
+
+    /// Queues a write of this process that has no turn.
+    pub(super) fn enter_keys(&self, keys: impl FnOnce() -> KeySet) -> Ticket {
+        self.queue.write(None, false, keys)
+    }
+
     /// `None` if the queue is full, or the epoch is over.
     fn find_or_add(&self, name: Option<u64>, claim: &Claim, epoch: u64) -> Option<Arc<OpenTurn>> {
         let mut open = self.open();

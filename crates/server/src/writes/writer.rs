@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_client::wire::complete::{self as wire, call, operation::Kind, reply};
-use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result, async_trait};
+use pentad_keyspace::turns::Claim;
+use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result, Turn, async_trait};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admission::Admission;
@@ -79,16 +80,17 @@ impl Writer {
                 reply::Kind::PruneBatches(wire::PruneBatchesResult { dropped })
             }
             call::Kind::Turn(request) => {
-                let protect = |claim| async move {
-                    // If the store has failed, the commit reports it.
-                    let granted = self.keyspace.claim(&claim).await.ok().flatten();
-                    let (store_turn, is_lock) = granted.unzip();
-                    Protection { store_turn, is_lock: is_lock == Some(true) }
-                };
+                let protect = |claim| async move { self.protect(&claim).await };
                 reply::Kind::Turn(Box::pin(self.turns.answer(request, 0, deadline, protect)).await?)
             }
             _ => return Err(Error::new(ErrorKind::Unsupported, "only writes are forwarded to the writer")),
         })
+    }
+
+    /// Takes a turn in the store. If the store has failed, the commit reports it.
+    async fn protect(&self, claim: &Claim) -> Protection {
+        let (store_turn, is_lock) = self.keyspace.claim(claim).await.ok().flatten().unzip();
+        Protection { store_turn, is_lock: is_lock == Some(true) }
     }
 
     async fn commit(&self, request: wire::WriteRequest, deadline: Instant) -> Result<wire::WriteResult> {
@@ -150,8 +152,25 @@ impl LocalWriter for Writer {
         &self.keyspace
     }
 
+    async fn claim(self: Arc<Self>, claim: &Claim) -> Option<(Turn, bool)> {
+        if !claim.is_lock() {
+            let Protection { store_turn, is_lock } = self.protect(claim).await;
+            return Some((store_turn?, is_lock));
+        }
+        // A lock can last for seconds. Writes wait for it in the server's queue, where they hold no slot.
+        let mut guard = None;
+        let keep = |name| guard = Some(LocalLock { writer: Arc::clone(&self), name });
+        let (id, is_lock) = self.turns.take(claim, keep, self.protect(claim)).await?;
+        Some((Turn { id, guard: Box::new(guard) }, is_lock))
+    }
+
     async fn commit_batch(&self, mut batch: Batch) -> Result<(Outcome, u64)> {
-        let patience = async { sleep(CALL_MAX / 2).await };
+        let deadline = Instant::now() + CALL_MAX;
+        let ticket = batch.turn.is_none().then(|| self.turns.enter_keys(|| batch.written_keys("")));
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_ready()) {
+            Box::pin(self.turns.wait(ticket, false, deadline)).await?;
+        }
+        let patience = async { sleep((deadline - Instant::now()) / 2).await };
         let _admitted = match batch.turn {
             None => Some(self.admission.admit_batch(&batch, patience).await?),
             Some(_) => None,
@@ -164,6 +183,18 @@ impl LocalWriter for Writer {
         let (last_sequence, tail) =
             if wants_tail { self.tail_after(outcome.sequence, outcome.tail) } else { (0, 0) };
         Ok((Outcome { tail, ..outcome }, last_sequence))
+    }
+}
+
+/// Ends the lock of a caller in this process when it is dropped.
+struct LocalLock {
+    writer: Arc<Writer>,
+    name: u64,
+}
+
+impl Drop for LocalLock {
+    fn drop(&mut self) {
+        self.writer.turns.release(self.name);
     }
 }
 

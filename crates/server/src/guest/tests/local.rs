@@ -214,6 +214,30 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
     }
 }
 
+/// Writes once waited for a lock with their slots of admission, so writes of other keys were refused.
+#[tokio::test]
+async fn f35_writes_that_wait_for_a_lock_hold_up_no_other_keys() {
+    let (_dir, owner) = start().await;
+    let keyspace = owner.keyspace();
+    let put = |key: &'static str| {
+        let mut batch = Batch::new();
+        batch.put(key, "1");
+        keyspace.commit(batch)
+    };
+    let mut keys = KeySet::default();
+    keys.add_key("", b"locked");
+    let claim = Claim::new(keys, Claim::SERVED_LENGTH_MAX, true);
+    let (lock, is_lock) = keyspace.claim(&claim).await.unwrap().unwrap();
+    assert!(is_lock);
+
+    let mut waiting = std::pin::pin!(join_all((0..300).map(|_| put("locked"))));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    put("other").await.unwrap();
+    assert_eq!(keyspace.get(Lookup::Key(b"locked"), Default::default()).await.unwrap(), None);
+    drop(lock);
+    assert!(waiting.await.iter().all(Result::is_ok));
+}
+
 /// Two holders of a lock could otherwise take the same row, because the delete of an expired key writes nothing.
 #[tokio::test]
 async fn f32_an_exclusive_transaction_that_has_lost_its_lock_takes_no_expired_row() {
