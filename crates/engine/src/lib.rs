@@ -81,6 +81,7 @@ pub use format::limits::{
 #[doc(hidden)]
 pub use log::closed_store::ClosedStore;
 pub use log::recovery::policy::Skipped;
+pub use log::reserve::DiskSpace;
 pub use maintenance::compaction::CompactReport;
 pub use numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 pub use options::{Durability, Options, Retention, SizeBound, VerifyReads};

@@ -367,7 +367,7 @@ impl Options {
 
     /// The number of keys from which a range is deleted with one range tombstone instead of one tombstone per
     /// key. The result is the same. One range tombstone takes less memory and log for many keys; single
-    /// tombstones need no cleanup in the background. Default 65,536.
+    /// tombstones need no cleanup in the background. Default 65,536, and at most 512 on a nearly full disk.
     pub fn range_tombstone_keys(mut self, keys: usize) -> Self {
         self.range_tombstone_keys = keys.clamp(1, BATCH_OPERATIONS_MAX);
         self

@@ -20,12 +20,12 @@ use crate::progress::{Answer, Progress};
 impl Store {
     /// Rewrites the live entries of old segments in key order, and removes those segments. Segments with
     /// retained commits stay until [`Store::prune`] drops the commits. Reads and writes continue meanwhile.
-    /// Compaction needs free space for a copy of the live data. If the disk has less, it begins with the
-    /// segments that are nearly all garbage.
+    /// Compaction needs free space for a copy of the live data. If the disk has less, it works in steps of
+    /// about one segment, and rewrites only as much as frees space.
     ///
     /// # Errors
     ///
-    /// When the disk is full or fails; the store is then as it was.
+    /// When the disk fails, or has no space for the next step. The finished steps stay, and no entry changes.
     pub fn compact(&self) -> Result<CompactReport> {
         self.compact_with(&mut |_| ())
     }

@@ -7,6 +7,7 @@ use super::store::Store;
 use crate::check::scrub::ScrubStats;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{identity, names};
+use crate::log::reserve::DiskSpace;
 use crate::numbers::{LogOffset, Sequence};
 use crate::progress::Progress;
 
@@ -31,8 +32,7 @@ pub struct Stats {
     pub tail: LogOffset,
     /// Bytes on disk: everything written to the store's files that still exists, and the reserve.
     pub disk_bytes: u64,
-    /// The part of `disk_bytes` that is the reserve: blocks kept free so that a full disk can be emptied. At
-    /// most 1 MiB.
+    /// The part of `disk_bytes` that is the reserve: blocks kept free so that a full disk can be emptied.
     pub reserve_bytes: u64,
     /// The part of `disk_bytes` that is the checkpoint for the next open; 0 if there is none.
     pub checkpoint_bytes: u64,
@@ -196,6 +196,12 @@ impl Store {
             namespaces_fault: state.namespaces.fault().map(|fault| fault.to_string()),
             poisoned: state.lifecycle.poisoned.get().is_some(),
         }
+    }
+
+    /// Measures the free space on the disk, and tells whether the store refuses puts for lack of it. Deletes,
+    /// [`Store::prune`] and [`Store::compact`] then still work, and free space.
+    pub fn disk_space(&self) -> DiskSpace {
+        self.state().log.reserve.disk_space()
     }
 
     /// Bytes on disk: everything written to the store's files, dead entries included, and the reserve. The

@@ -66,6 +66,16 @@ impl Store {
         self.writable()?.command(&Command::SealSegment).map(drop)
     }
 
+    /// For a node on a full disk: keeps a part of the reserve free until the result is dropped, so that a snapshot
+    /// fits. Puts are refused meanwhile.
+    #[doc(hidden)]
+    pub fn lend_reserve(&self) -> Result<Box<dyn Send>> {
+        self.handle.with_files(|store| {
+            store.state.lifecycle.check_writable()?;
+            Ok(Box::new(store.state.log.reserve.lend()?) as Box<dyn Send>)
+        })
+    }
+
     /// [`Store::backup`], but calls `note` at the moment of the backup, between two commits. The system
     /// entries that `note` reads are therefore those in the backup. Commits wait for `note`, so it must be
     /// short and must not write to the store. It is not called if the backup fails earlier. The commits of

@@ -74,7 +74,12 @@ impl Catalog {
 
     /// Length of the encoded catalog in bytes.
     pub(crate) fn encoded_length(&self) -> u64 {
-        length_u64(HEAD + RECORD * self.segments.len() + FOOTER)
+        Self::length_with(self.segments.len())
+    }
+
+    /// The length of a catalog that lists this many segments.
+    pub(crate) fn length_with(segments: usize) -> u64 {
+        length_u64(HEAD + RECORD * segments + FOOTER)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::catalog_file::{CatalogFile, write_file};
-use super::writer::WriteFailure;
+use super::writer::{LogContext, WriteFailure, WritePurpose};
 use crate::env::lock::Mutex;
 use crate::env::{Disk, uninterrupted};
 use crate::error::Error;
@@ -104,6 +104,22 @@ impl FeatureFlags {
     /// Whether a feature is enabled.
     pub(crate) fn is_enabled(&self, feature: Feature) -> bool {
         self.flag(feature).load(Ordering::Acquire)
+    }
+
+    /// [`Self::enable`] for a write with this purpose. The first delete of its kind may meet a full disk, and
+    /// then uses the reserve.
+    pub(crate) fn enable_for(
+        &self,
+        feature: Feature,
+        purpose: WritePurpose,
+        context: &LogContext,
+    ) -> Result<(), WriteFailure> {
+        let enable = || self.enable(feature, &*context.environment.disk, &context.dir, &context.catalog);
+        if purpose == WritePurpose::Ordinary || self.is_enabled(feature) {
+            enable()
+        } else {
+            context.reserve.run_with_reserve(|_| enable())
+        }
     }
 
     /// Enables a feature, unless it is enabled already. The caller must be allowed to write to the log. If

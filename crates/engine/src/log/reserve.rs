@@ -1,46 +1,52 @@
 //! Disk blocks that are kept for work that frees space. Without them, a full disk could not be emptied.
 //!
-//! The contents of the reserve file do not matter, and it may be missing or short.
+//! The contents of the reserve file do not matter, and it may be missing or short. [`budget`] computes its size.
 //!
-//! Invariant: the reserve is used only by work that failed on a full disk and that frees space, or opens or
-//! closes the store. The store reserves the remaining blocks again before any other work continues. The
-//! callers of [`Reserve::run_with_reserve`] decide which work this is. Deletes cannot use the last quarter:
-//! they take space before compaction frees any, and compaction must find some left. Streams are written
-//! without the lock of this module, so a growing stream can take blocks at that moment.
+//! Invariants:
+//! - A write that adds data gets new blocks only while the reserve is whole. So it never gets blocks that the
+//!   reserve has released, or that a compaction has freed before the reserve took them back.
+//! - Deletes take space before compaction frees any, so they leave enough for compaction.
+//! - Compaction leaves enough for an open after a crash.
 //!
-//! A small store has a small reserve. When the disk has little free space, the reserve grows to four times
-//! the longest segment, so that compaction can move the segments one by one. On a small disk the segments are
-//! short, so the reserve stays affordable.
+//! Another program can take blocks between their release and their use. So the reserve releases few blocks at
+//! first, and takes the rest back at once.
+
+mod budget;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
-use super::create::Lengths;
+use self::budget::Usage;
+pub(crate) use self::budget::{SEGMENTS_LEFT, SpaceBudget};
 use super::segment_table::SegmentTable;
-use super::writer::PAGE_BYTES;
-use super::writer::WriteFailure;
+use super::writer::{PAGE_BYTES, WriteFailure, WritePurpose};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, ErrorKind, is_full};
-use crate::format::names;
+use crate::format::identity::LogKind;
+use crate::format::segment_header::SegmentKind;
+use crate::format::{align_up, names};
 
-/// The reserve is given out in this many parts, so that the first user does not take everything.
-const PARTS: u64 = 4;
-/// The size of a part while the disk has much free space: 1/32 of the store, within these limits.
-const PART_BYTES_MIN: u64 = 16 << 10;
-const PART_BYTES_MAX: u64 = 256 << 10;
-/// The greatest size of a part when the disk has little free space.
-const SCARCE_PART_BYTES_MAX: u64 = 16 << 20;
-/// The disk has little free space when fewer than this many of the longest segments fit on it.
-pub(crate) const SEGMENTS_LEFT: u64 = 16;
-/// The longest segment that is created from the reserve.
-const RESERVED_SEGMENT_BYTES_MAX: u64 = 1 << 20;
-/// A segment takes at most this fraction of the store and the free space together, but may always have the
-/// least length.
-const SEGMENTS_PER_DISK_MIN: u64 = 32;
-const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+/// The first release for some work. Each further one is four times as large.
+const RELEASE_BYTES_MIN: u64 = 2 << 20;
+/// A segment has at least this greatest length where files cannot grow under their maps.
 const WHOLE_SEGMENT_BYTES_MIN: u64 = 4 << 20;
+/// See [`Reserve::range_tombstone_keys`].
+const RANGE_TOMBSTONE_KEYS: usize = 512;
+
+/// The space on the disk of a store; see [`Store::disk_space`](crate::Store::disk_space).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskSpace {
+    /// The free bytes on the disk, including the store's reserve; `None` if the file system does not report them.
+    pub free_bytes: Option<u64>,
+    /// The part of the free bytes that the store keeps for deletes and compaction. It refuses puts below that.
+    pub kept_bytes: u64,
+    /// Whether the store refuses puts for lack of space. Short ones may still fit into a file that has its blocks.
+    pub is_full: bool,
+}
 
 /// The reserve of an open store.
 #[derive(Debug)]
@@ -48,37 +54,37 @@ pub(crate) struct Reserve {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     path: PathBuf,
+    kind: LogKind,
     /// The usual length of a segment.
     segment_bytes: u64,
     segments: Arc<SegmentTable>,
     held: Mutex<Allocation>,
+    /// Whether the disk was nearly full at the last measurement. Relaxed: it only chooses the form of a delete.
+    is_nearly_full: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Allocation {
     /// The length of the reserve file.
     bytes: u64,
-    /// A quarter of the greatest length that it has had.
-    part: u64,
+    /// The greatest length that it has had in this process.
+    peak_bytes: u64,
     /// Whether this process has allocated its blocks. In a copied store the file may be sparse.
     is_allocated: bool,
+    /// After a refused put: the available bytes with which it would have fitted. A quota shows only here.
+    refused_below: u64,
+    /// The number of open loans, during which the reserve does not grow.
+    loans: u32,
 }
 
-/// How much of the disk some work may use.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SpaceBudget {
-    /// The length of a new segment, unless its contents need more.
-    pub(crate) segment_bytes: u64,
-    /// The segment comes from the reserve, so ordinary commits must not fill it.
-    pub(crate) reserved: bool,
-}
+/// Keeps a part of the reserve free for the caller of [`Reserve::lend`].
+#[derive(Debug)]
+pub(crate) struct Loan(Arc<Reserve>);
 
-impl SpaceBudget {
-    /// The lengths of a segment with space for `bytes` after its header.
-    pub(crate) fn lengths(self, bytes: u64) -> Lengths {
-        // The reserve is held again at once, so all blocks must be allocated now.
-        let lengths = if self.reserved { Lengths::whole } else { Lengths::growing };
-        lengths(bytes, self.segment_bytes)
+impl Drop for Loan {
+    fn drop(&mut self) {
+        let mut held = self.0.held();
+        held.loans = held.loans.saturating_sub(1);
     }
 }
 
@@ -87,20 +93,27 @@ impl Reserve {
     pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         dir: &Path,
+        kind: LogKind,
         segment_bytes: u64,
         segments: &Arc<SegmentTable>,
     ) -> Self {
         let path = dir.join(names::RESERVE);
         // If the file cannot be opened, there is no reserve. The next write will report a failing disk.
-        let bytes = disk.open(&path, Access::Read).and_then(|file| file.length()).unwrap_or(0);
-        let held = Mutex::new(Allocation { bytes, part: bytes / PARTS, is_allocated: false });
+        let bytes = length_of(&**disk, &path).unwrap_or(0);
+        let held = Mutex::new(Allocation {
+            bytes,
+            peak_bytes: bytes,
+            is_allocated: false,
+            refused_below: 0,
+            loans: 0,
+        });
         let (disk, dir, segments) = (Arc::clone(disk), dir.to_owned(), Arc::clone(segments));
-        Self { disk, dir, path, segment_bytes, segments, held }
+        Self { disk, dir, path, kind, segment_bytes, segments, held, is_nearly_full: AtomicBool::new(false) }
     }
 
     /// Reads the size again, which another process may have changed.
     pub(crate) fn reload(&self) {
-        let found = Self::open(&self.disk, &self.dir, self.segment_bytes, &self.segments);
+        let found = Self::open(&self.disk, &self.dir, self.kind, self.segment_bytes, &self.segments);
         std::mem::swap(&mut *self.held(), &mut *found.held());
     }
 
@@ -109,58 +122,60 @@ impl Reserve {
         self.held().bytes
     }
 
-    /// How much ordinary work may use.
-    pub(crate) fn ordinary(&self) -> SpaceBudget {
-        let segment_bytes = match self.free_bytes() {
-            None => self.segment_bytes,
-            Some(free) => {
-                let could_have = free.saturating_add(self.sizes().0);
-                let longest = whole_pages(could_have / SEGMENTS_PER_DISK_MIN).max(SEGMENT_BYTES_MIN);
-                longest.min(self.segment_bytes)
-            }
-        };
-        if !self.disk.truncates_mapped_files() {
-            // Such a file has its greatest length from the start, so the segments grow with the store.
-            let longest = whole_pages(self.sizes().0).max(WHOLE_SEGMENT_BYTES_MIN);
-            return SpaceBudget { segment_bytes: segment_bytes.min(longest), reserved: false };
-        }
-        SpaceBudget { segment_bytes, reserved: false }
-    }
-
-    /// How much work may use from a reserve of `bytes`.
-    fn reserved(&self, bytes: u64) -> SpaceBudget {
-        let segment_bytes = whole_pages(bytes / PARTS).max(PAGE_BYTES);
-        let segment_bytes = segment_bytes.min(self.segment_bytes).min(RESERVED_SEGMENT_BYTES_MAX);
-        SpaceBudget { segment_bytes, reserved: true }
-    }
-
     /// The free space on the disk; `None` if unknown, which counts as enough.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes(&self.dir).ok().flatten()
     }
 
-    /// The total size of all segments, and the size of the longest one that compaction may have to move.
-    fn sizes(&self) -> (u64, u64) {
-        let table = self.segments.held();
-        let moved = table.all().filter(|segment| segment.kind.has_frames());
-        let longest = moved.map(|segment| segment.disk_bytes()).max().unwrap_or(0);
-        (table.all().map(|segment| segment.end()).sum(), longest)
+    /// Measures the disk. Another process may be the writer, so this reads the length of the file.
+    pub(crate) fn disk_space(&self) -> DiskSpace {
+        let held = self.held();
+        let usage = self.usage(length_of(&*self.disk, &self.path).unwrap_or(held.bytes));
+        let kept_bytes = usage.scarce_reserve_bytes();
+        let needed = held.refused_below.max(kept_bytes + usage.catalog_change_bytes());
+        let free_bytes = usage.free_bytes.map(|_| usage.available_bytes());
+        DiskSpace { free_bytes, kept_bytes, is_full: usage.available_bytes() < needed }
     }
 
-    /// The desired size of a part while `held` bytes are held, and whether the disk has little free space.
-    fn wanted_part(&self, held: u64) -> (u64, bool) {
-        let (total, longest) = self.sizes();
-        // Powers of two, because each change costs a sync.
-        let share = (total / 32).checked_ilog2().map_or(0, |log| 1 << log);
-        let part = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX).min(self.segment_bytes);
-        match self.free_bytes().map(|free| free.saturating_add(held)) {
-            Some(budget) if budget < SEGMENTS_LEFT * longest => {
-                // At most half of the free space.
-                let enough = longest.min(SCARCE_PART_BYTES_MAX).min(budget / PARTS / 2);
-                (part.max(whole_pages(enough)), true)
-            }
-            _ => (part, false),
+    /// How much ordinary work may use.
+    pub(crate) fn ordinary(&self) -> SpaceBudget {
+        let usage = self.usage(0);
+        let mut segment_bytes = usage.new_segment_bytes();
+        if !self.disk.truncates_mapped_files() {
+            // Such a file has its greatest length from the start, so the segments grow with the store.
+            segment_bytes = segment_bytes.min(whole_pages(usage.store_bytes).max(WHOLE_SEGMENT_BYTES_MIN));
         }
+        SpaceBudget { segment_bytes, reserved: false }
+    }
+
+    /// The number of keys from which a range is deleted with one range tombstone. A tombstone for each key takes far
+    /// more space, so a nearly full disk lowers the `usual` number.
+    pub(crate) fn range_tombstone_keys(&self, usual: usize) -> usize {
+        if self.is_nearly_full.load(Ordering::Relaxed) { usual.min(RANGE_TOMBSTONE_KEYS) } else { usual }
+    }
+
+    /// How much a compaction can write.
+    pub(crate) fn compaction_budget_bytes(&self) -> u64 {
+        let usage = self.usage(self.bytes());
+        usage.available_bytes().saturating_sub(usage.kept_from_compaction())
+    }
+
+    fn usage(&self, reserve_bytes: u64) -> Usage {
+        let free_bytes = self.free_bytes();
+        let mut usage =
+            Usage { free_bytes, reserve_bytes, segment_bytes: self.segment_bytes, ..Usage::default() };
+        usage.is_compacted = self.kind == LogKind::Commits;
+        for segment in self.segments.held().all() {
+            usage.segments += 1;
+            usage.store_bytes += segment.end();
+            if segment.kind.has_frames() {
+                usage.longest_bytes = usage.longest_bytes.max(segment.disk_bytes());
+            }
+            if segment.kind == SegmentKind::Log {
+                usage.log_bytes += segment.disk_bytes();
+            }
+        }
+        usage
     }
 
     /// Takes as much of the reserve as the disk has space for. Errors are ignored: a store works without a
@@ -169,50 +184,146 @@ impl Reserve {
         self.take(&mut self.held());
     }
 
-    /// How much work that frees space can write, with some space left for concurrent deletes.
-    pub(crate) fn maintenance_budget_bytes(&self) -> u64 {
-        let reserved = self.held().bytes / PARTS * (PARTS - 1);
-        self.free_bytes().map_or(u64::MAX / 2, |free| free.saturating_add(reserved))
+    /// Admits `bytes` of new data, after which their segment has `segment_bytes`.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::DiskFull`] unless the reserve is whole, and the disk has space for it and for the data.
+    pub(crate) fn admit(&self, bytes: u64, segment_bytes: u64) -> Result<(), Error> {
+        let mut held = self.held();
+        let (mut usage, is_short) = self.take(&mut held);
+        usage.longest_bytes = usage.longest_bytes.max(segment_bytes);
+        let kept_bytes = usage.scarce_reserve_bytes();
+        if !is_short && usage.available_bytes() >= kept_bytes + bytes {
+            held.refused_below = 0;
+            return Ok(());
+        }
+        let text = format!(
+            "the store keeps {} KiB for deletes and compaction, and refuses puts until entries are deleted and \
+             compacted, or other files are removed",
+            kept_bytes >> 10
+        );
+        Err(self.no_space(&text))
     }
 
-    /// Runs `work` that frees space, or opens or closes the store. If the disk is full, releases the reserve
-    /// and runs it again. Work that fails must leave nothing behind.
+    /// Whether the active segment may grow by `bytes` to `segment_bytes`. If not, [`Self::run`] decides about a new
+    /// segment.
+    pub(crate) fn may_grow(&self, purpose: WritePurpose, bytes: u64, segment_bytes: u64) -> bool {
+        if purpose == WritePurpose::Ordinary {
+            return self.admit(bytes, segment_bytes).is_ok();
+        }
+        // Puts could fill the new blocks too.
+        self.usage(self.bytes()).has_space_for(bytes)
+    }
+
+    /// Runs `work`, which writes `bytes` into a new segment, with as much of the reserve as its purpose allows.
+    /// Work that fails must leave nothing behind.
+    pub(crate) fn run<T>(
+        &self,
+        purpose: WritePurpose,
+        bytes: u64,
+        mut work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
+    ) -> Result<T, WriteFailure> {
+        match purpose {
+            WritePurpose::Ordinary => {
+                let admitted = self.admit(bytes, bytes).map_err(WriteFailure::Refused);
+                let result = admitted.and_then(|()| work(self.ordinary()));
+                if is_refused_as_full(&result) {
+                    self.note_refusal(bytes);
+                }
+                result
+            }
+            WritePurpose::Delete => self.run_leaving(bytes, Usage::kept_from_deletes, work),
+            WritePurpose::Maintenance => self.run_with_reserve(work),
+        }
+    }
+
+    /// Runs short `work` that frees space, or opens or closes the store. It may use the whole reserve.
     pub(crate) fn run_with_reserve<T>(
         &self,
         work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
     ) -> Result<T, WriteFailure> {
-        self.run_with_reserve_above(0, work)
+        self.run_leaving(0, |_, _| 0, work)
     }
 
-    /// The same for deletes, which cannot use the last part of the reserve.
-    pub(crate) fn run_delete_with_reserve<T>(
+    /// The same for the output of a compaction.
+    pub(crate) fn run_compaction<T>(
         &self,
         work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
     ) -> Result<T, WriteFailure> {
-        let kept = self.held().part;
-        self.run_with_reserve_above(kept, work)
+        self.run_leaving(0, |usage, _| usage.kept_from_compaction(), work)
     }
 
-    fn run_with_reserve_above<T>(
+    /// `kept` computes the bytes that must stay available, from the usage and the peak of the reserve.
+    fn run_leaving<T>(
         &self,
-        kept: u64,
+        bytes: u64,
+        kept: fn(&Usage, u64) -> u64,
         mut work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
     ) -> Result<T, WriteFailure> {
-        let refused = match work(self.ordinary()) {
-            Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => error,
-            result => return result,
-        };
+        if self.usage(self.bytes()).has_space_for(bytes) {
+            let result = work(self.ordinary());
+            if !is_refused_as_full(&result) {
+                return result;
+            }
+        }
         // Locked until the work is done, so that nobody takes the reserve back before it is used.
         let mut held = self.held();
-        if held.bytes <= kept {
-            return Err(WriteFailure::Refused(refused));
+        let usage = self.usage(held.bytes);
+        let kept_bytes = kept(&usage, held.peak_bytes);
+        if bytes > 0 && usage.available_bytes() < kept_bytes + bytes {
+            let text = format!(
+                "the delete needs {} KiB for its keys, and {} KiB are left for deletes; prune and compact the \
+                 store first, or delete fewer keys at once",
+                bytes.div_ceil(1024),
+                usage.available_bytes().saturating_sub(kept_bytes) >> 10
+            );
+            return Err(WriteFailure::Refused(self.no_space(&text)));
         }
-        let budget = self.reserved(held.bytes);
-        self.shrink_to(&mut held, kept)
-            .map_err(|e| WriteFailure::Refused(Error::io("release the reserve", &self.path, &e)))?;
-        let result = work(budget);
+        let budget = usage.reserved_segment(held.peak_bytes);
+        let mut release_bytes = RELEASE_BYTES_MIN.max(align_up(bytes, PAGE_BYTES));
+        let result = loop {
+            let rest = held.bytes.saturating_sub(release_bytes).max(kept_bytes);
+            if rest < held.bytes
+                && let Err(e) = self.shrink_to(&mut held, rest)
+            {
+                break Err(WriteFailure::Refused(Error::io("release the reserve", &self.path, &e)));
+            }
+            let result = work(budget);
+            if !is_refused_as_full(&result) || held.bytes <= kept_bytes {
+                break result;
+            }
+            release_bytes = release_bytes.saturating_mul(4);
+        };
         self.take(&mut held);
         result
+    }
+
+    /// Releases some blocks for work outside the store that frees space. The next use of the reserve after the loan
+    /// takes them back.
+    pub(crate) fn lend(self: &Arc<Self>) -> Result<Loan, Error> {
+        let mut held = self.held();
+        if held.bytes > 0 {
+            let rest = held.bytes.saturating_sub(RELEASE_BYTES_MIN);
+            self.shrink_to(&mut held, rest).map_err(|e| Error::io("release the reserve", &self.path, &e))?;
+        }
+        held.loans += 1;
+        Ok(Loan(Arc::clone(self)))
+    }
+
+    /// The error for a write that must not use the remaining space.
+    pub(crate) fn no_space(&self, why: &str) -> Error {
+        let text = format!("cannot write to {}: No space left on device; {why}", self.dir.display());
+        Error::new(ErrorKind::DiskFull, text)
+    }
+
+    /// Remembers a refused put for [`Self::disk_space`]. One that exceeds a segment says little about others.
+    fn note_refusal(&self, bytes: u64) {
+        let mut held = self.held();
+        let usage = self.usage(held.bytes);
+        if bytes <= usage.new_segment_bytes() {
+            held.refused_below = usage.available_bytes().saturating_add(bytes.max(PAGE_BYTES));
+        }
     }
 
     fn held(&self) -> MutexGuard<'_, Allocation> {
@@ -228,33 +339,39 @@ impl Reserve {
         file.sync_whole()
     }
 
-    /// Takes the whole reserve. If there is too little space, tries a part of a segment less, and so on.
-    fn take(&self, held: &mut Allocation) {
-        let (part, is_scarce) = self.wanted_part(held.bytes);
-        let whole = part * PARTS;
-        if held.is_allocated && held.bytes >= whole {
-            // Shrinks only a reserve that is far too long, so that it does not oscillate. A failure is
-            // retried later.
-            if !is_scarce && held.bytes / PARTS > whole && self.shrink_to(held, whole).is_ok() {
-                held.part = part;
-            }
-            return;
+    /// Gives the reserve its wanted size, or as much of it as possible. Returns the usage before, and whether the
+    /// disk is too full for the whole reserve.
+    fn take(&self, held: &mut Allocation) -> (Usage, bool) {
+        let usage = self.usage(held.bytes);
+        self.is_nearly_full.store(!usage.has_space_for(usage.scarce_reserve_bytes()), Ordering::Relaxed);
+        let whole = usage.wanted_reserve_bytes();
+        if held.loans > 0 {
+            return (usage, held.bytes < whole);
         }
-        let step = whole_pages(part / PARTS).max(PAGE_BYTES);
-        let mut wanted = whole.max(held.bytes);
+        if held.is_allocated && held.bytes >= whole {
+            // A failure is retried later.
+            if usage.is_reserve_too_long() && self.shrink_to(held, whole).is_ok() {
+                held.peak_bytes = whole;
+            }
+            return (usage, false);
+        }
+        // If puts are refused anyway, other programs keep half of the space that the reserve never had.
+        let available = whole_pages(usage.available_bytes());
+        let most = if available >= whole { whole } else { held.peak_bytes.max(half(available)) };
+        let mut wanted = whole.min(most).min(available).max(held.bytes);
+        let step = whole_pages(whole / 16).max(PAGE_BYTES);
         while wanted > 0 && (wanted > held.bytes || !held.is_allocated) {
             match self.extend(wanted, held) {
                 Ok(()) => {
-                    *held =
-                        Allocation { bytes: wanted, part: held.part.max(wanted / PARTS), is_allocated: true };
-                    return;
+                    held.bytes = wanted;
+                    held.peak_bytes = held.peak_bytes.max(wanted);
+                    held.is_allocated = true;
                 }
-                Err(e) if is_full(&e) => {
-                    wanted = if wanted > step { wanted - step } else { half(wanted) };
-                }
-                Err(_) => return,
+                Err(e) if is_full(&e) => wanted = if wanted > step { wanted - step } else { half(wanted) },
+                Err(_) => return (usage, false),
             }
         }
+        (usage, !held.is_allocated || held.bytes < whole)
     }
 
     /// Extends the file to `wanted` bytes. Leaves it unchanged if that fails.
@@ -277,6 +394,14 @@ impl Reserve {
         }
         Ok(())
     }
+}
+
+fn length_of(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
+    disk.open(path, Access::Read)?.length()
+}
+
+fn is_refused_as_full<T>(result: &Result<T, WriteFailure>) -> bool {
+    matches!(result, Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull)
 }
 
 /// Half of a length, in whole pages; 0 for a single page.

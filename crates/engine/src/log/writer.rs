@@ -183,9 +183,8 @@ impl LogWriter {
         if end > OFFSET_END.min(*longest) {
             return Ok(false);
         }
-        if purpose == WritePurpose::Ordinary {
-            // The reserve is restored before more of the disk is used.
-            self.context.reserve.replenish();
+        if !self.context.reserve.may_grow(purpose, bytes, end) {
+            return Ok(false);
         }
         match grow(&**file, *capacity, end, *longest) {
             Ok(length) => *capacity = length,
@@ -292,19 +291,7 @@ impl LogWriter {
     /// Seals the active segment and continues in a new one with space for `bytes`.
     pub(crate) fn roll(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
         let reserve = Arc::clone(&self.context.reserve);
-        match purpose {
-            WritePurpose::Maintenance => {
-                reserve.run_with_reserve(|budget| self.roll_with_budget(budget, bytes))
-            }
-            WritePurpose::Delete => {
-                reserve.run_delete_with_reserve(|budget| self.roll_with_budget(budget, bytes))
-            }
-            WritePurpose::Ordinary => {
-                // The reserve is restored before more of the disk is used.
-                reserve.replenish();
-                self.roll_with_budget(reserve.ordinary(), bytes)
-            }
-        }
+        reserve.run(purpose, bytes, |budget| self.roll_with_budget(budget, bytes))
     }
 
     fn roll_with_budget(&mut self, budget: SpaceBudget, bytes: u64) -> Result<(), WriteFailure> {

@@ -356,12 +356,19 @@ impl Maintenance {
     ) -> Result<(PathBuf, u64)> {
         let state = &self.state;
         let disk = &state.environment.disk;
+        // A checkpoint only shortens the next open, so it must not take the last space from puts or from the reserve.
+        let leaves_space = || match state.log.reserve.disk_space().is_full {
+            true => Err(state.log.reserve.no_space("a checkpoint would leave no space for puts")),
+            false => Ok(()),
+        };
+        leaves_space()?;
         let mut writer = CheckpointWriter::new(disk, &state.dir)?;
         let written = self
             .write_sections(frozen, stops_at_close, &mut writer)
             .and_then(|()| self.verify_sources(&frozen.image))
             .and_then(|()| durable())
             .and_then(|()| writer.finish(with_written_slots(&frozen.head, &writer.table)))
+            .and_then(|bytes| leaves_space().map(|()| bytes))
             .inspect_err(|_| discard_unfinished(&**disk, &state.dir))?;
         let path = writer.name(&frozen.head)?;
         if self.has_pending()

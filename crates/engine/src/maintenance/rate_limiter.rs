@@ -71,9 +71,11 @@ impl<'a> RateLimiter<'a> {
     ///
     /// When the store is being closed, or the progress callback stops the work.
     pub(super) fn step(&self, bytes: u64) -> Result<()> {
-        if !self.is_due(bytes) {
-            return Ok(());
-        }
+        if self.is_due(bytes) { self.check_cancelled() } else { Ok(()) }
+    }
+
+    /// Reports the progress and pauses if that is due. Fails if the work must stop.
+    pub(super) fn check_cancelled(&self) -> Result<()> {
         if let Some(progress) = &self.progress
             && (progress.borrow_mut())(self.state.counters.compaction_progress()).is_break()
         {

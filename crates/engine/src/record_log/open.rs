@@ -172,7 +172,13 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
         catalog: Arc::new(catalog),
         segments: Arc::clone(&segments),
         next_segment: Arc::new(AtomicU64::new(0)),
-        reserve: Arc::new(Reserve::open(&environment.disk, &dir, segment_bytes, &segments)),
+        reserve: Arc::new(Reserve::open(
+            &environment.disk,
+            &dir,
+            identity.log_kind(),
+            segment_bytes,
+            &segments,
+        )),
     };
     let writer = resume(context, recovered, &mut replayed)?;
     if let Some(error) = poisoned.get() {

@@ -195,7 +195,13 @@ impl RecordWriter {
         bytes: u64,
     ) -> Result<Vec<WriteEvent>, WriteFailure> {
         let grows = planned.iter().any(|pending| matches!(pending, PendingFrame::Records { .. }));
-        self.reserve(bytes, if grows { WritePurpose::Ordinary } else { WritePurpose::Maintenance })?;
+        let purpose = match (grows, &self.stop_waiting) {
+            (false, _) => WritePurpose::Maintenance,
+            // The owner of a waiting log refuses puts early. Its remaining records are deletes, which free the disk.
+            (true, Some(_)) => WritePurpose::Delete,
+            (true, None) => WritePurpose::Ordinary,
+        };
+        self.reserve(bytes, purpose)?;
         let segment = Arc::clone(&self.writer.active.segment);
         let time = Timestamp(self.clock.wall_ns());
         let keys: Vec<Vec<[u8; 8]>> = planned.iter().map(number_keys).collect();

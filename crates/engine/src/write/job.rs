@@ -1,6 +1,6 @@
 //! The jobs of the commit queue, and the limits that a batch must meet before it is queued.
 
-use super::batch::{Batch, Contents, Outcome};
+use super::batch::{Batch, Contents, Outcome, SystemValue};
 use super::receipt::REQUEST_ID_BYTES_MAX;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::limits::BATCH_BYTES_MAX;
@@ -30,9 +30,7 @@ impl Job {
     /// The purpose of the job, which decides how much of the disk reserve it may use.
     pub(crate) fn purpose(&self) -> WritePurpose {
         match self {
-            Self::Commit(batch) if matches!(batch.contents.summary.deletes, deletes @ 1.. if deletes == batch.len()) => {
-                WritePurpose::Delete
-            }
+            Self::Commit(batch) if only_deletes(batch) => WritePurpose::Delete,
             Self::Commit(_) => WritePurpose::Ordinary,
             Self::Sync | Self::Prune(_) => WritePurpose::Maintenance,
         }
@@ -49,6 +47,13 @@ impl Job {
             Self::Sync | Self::Prune(_) => 64,
         }
     }
+}
+
+/// Whether a batch deletes keys or system entries, and puts no key.
+fn only_deletes(batch: &Batch) -> bool {
+    let Contents { summary, system, .. } = &batch.contents;
+    let deletes_system = || system.iter().any(|operation| matches!(operation.value, SystemValue::Delete));
+    summary.deletes == batch.len() && (summary.deletes > 0 || deletes_system())
 }
 
 /// Refuses a batch that exceeds the limits, before it is queued.

@@ -244,12 +244,7 @@ impl Committer {
             let state = &*self.state;
             writer.check_group_fits(bytes, entries as u64)?;
             for feature in self.missing_features(group) {
-                state.log.feature_flags.enable(
-                    feature,
-                    &*state.environment.disk,
-                    &state.dir,
-                    &state.log.catalog,
-                )?;
+                state.log.feature_flags.enable_for(feature, purpose, &writer.context)?;
             }
             self.enable_key_revisions(steps)?;
             let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
@@ -291,7 +286,7 @@ impl Committer {
     /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
     /// of the index.
     fn may_delete_large_range(&self, batch: &Batch, before: &[&Job]) -> bool {
-        let enough = self.state.options.range_tombstone_keys;
+        let enough = self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys);
         let entries = |job: &&Job| match job {
             Job::Commit(batch) => batch.contents.entries(),
             Job::Sync | Job::Prune(_) => 0,

@@ -21,6 +21,7 @@ use crate::log::aligned_writer::AlignedWriter;
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{discard, new_nonce};
 use crate::log::leadership::Permit;
+use crate::log::reserve::Reserve;
 use crate::log::writer::LogContext;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, planted};
@@ -40,6 +41,8 @@ pub struct StreamWriter {
     dir: PathBuf,
     /// `None` for a spool.
     catalog: Option<Arc<CatalogFile>>,
+    /// `None` for a spool.
+    reserve: Option<Arc<Reserve>>,
     /// The piece that is not written yet.
     chunk: Vec<u8>,
     written: u64,
@@ -79,6 +82,7 @@ impl Drop for Unlisted {
 
 impl StreamWriter {
     pub(crate) fn create(context: &LogContext) -> Result<Self> {
+        context.reserve.admit(0, 0)?;
         let id = context.take_segment_id();
         let path = context.dir.join(names::segment(id, SegmentKind::Stream));
         let disk = &context.environment.disk;
@@ -96,7 +100,7 @@ impl StreamWriter {
             .file
             .write_all_at(&header.encode(), 0)
             .map_err(|e| Error::io("write to", &writer.guard.path, &e))?;
-        Ok(writer)
+        Ok(Self { reserve: Some(Arc::clone(&context.reserve)), ..writer })
     }
 
     /// A *spool*: an unnamed file for a process without the lock. The leader copies it at the commit.
@@ -128,6 +132,7 @@ impl StreamWriter {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
             catalog,
+            reserve: None,
             chunk: Vec::with_capacity(CHUNK_SIZE),
             written: 0,
             steps: AlignedWriter::new(segment_header::LENGTH),
@@ -175,6 +180,10 @@ impl StreamWriter {
         let mut rest = vec![0; usize::try_from(table_at - end).expect("padding is short")];
         rest.extend_from_slice(&self.table);
         self.file.write_all_at(&rest, end).map_err(io(&self.guard.path))?;
+        if let Some(reserve) = &self.reserve {
+            // The stream may have taken blocks that the reserve needs.
+            reserve.admit(0, 0)?;
+        }
         if self.catalog.is_some() && !planted(Bug::StreamNotSynced) {
             self.file.sync_whole().map_err(|e| Error::io("sync", &self.guard.path, &e))?;
         }

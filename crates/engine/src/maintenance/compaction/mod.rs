@@ -9,6 +9,8 @@
 //! 3. [`copy`] verifies and copies each entry, and [`output`] writes the copies into new segments.
 //! 4. [`swap`] replaces the inputs by the output, in the catalog and in the index.
 //!
+//! If the disk has no space for a copy of all inputs, [`stepwise`] repeats these steps for a few segments at a time.
+//!
 //! A sort is a compaction that restores key order instead of freeing space. [`locality`] finds the segments
 //! that make range scans slow. [`sort`] rewrites them with an external merge sort, which reads each
 //! [`sorted_run`].
@@ -27,6 +29,7 @@ mod scan;
 mod sort;
 mod sorted_run;
 mod source;
+mod stepwise;
 mod streams;
 mod swap;
 mod verify;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::copy::EntryCopy;
 use crate::compression::Compression;
 use crate::env::SpillVec;
-use crate::error::{Error, ErrorKind, Result, is_full};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::catalog::{Sealed, SegmentRecord};
 use crate::format::entry::{EntryHead, Place, Subject};
@@ -17,10 +17,9 @@ use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{UNIT, checksum, frame, names, segment_header};
 use crate::log::checkpoint::page_sums::PageSums;
-use crate::log::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
+use crate::log::create::{Lengths, NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::feature_flags::Feature;
 use crate::log::frame_writer::{Buffers, FrameEntry, FrameWriter};
-use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogContext, WriteFailure};
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -91,6 +90,8 @@ pub(super) struct Output<'a> {
     /// Whether the output may use the disk reserve. It must fit as a whole, or the reserve would be spent in
     /// vain.
     may_use_reserve: bool,
+    /// The greatest length of a segment, unless a frame needs more.
+    segment_bytes: u64,
     /// Whether entries are packed.
     packs: bool,
     compression: Compression,
@@ -147,14 +148,20 @@ impl<'a> Output<'a> {
                     || enable_feature(committer, Feature::PackedEntries)?));
         let compresses = state.options.compression != Compression::None
             && enable_feature(committer, Feature::CompressedValues)?;
+        let mut segment_bytes = context.reserve.ordinary().segment_bytes;
+        if segment_bytes < state.options.segment_bytes && bytes <= 2 * segment_bytes {
+            // On a small disk, the copy of one segment must not end in a second file: each file wastes a part of a page.
+            segment_bytes = segment_bytes.max(bytes) + 2 * FRAME_BYTES;
+        }
         Ok(Self {
+            segment_bytes,
             committer,
             context,
             epoch: state.log.catalog.current().epoch,
             base,
             packs,
             compression: if compresses { state.options.compression } else { Compression::None },
-            may_use_reserve: bytes <= context.reserve.maintenance_budget_bytes(),
+            may_use_reserve: bytes <= context.reserve.compaction_budget_bytes(),
             segments: Vec::new(),
             moved: SpillVec::new(&state.scratch),
             reported_entries: 0,
@@ -320,23 +327,21 @@ impl<'a> Output<'a> {
         if end <= new.capacity || end > new.map.length() {
             return Ok(end <= new.capacity);
         }
-        match grow(&*new.file, new.capacity, end, new.map.length()) {
-            Ok(length) => new.capacity = length,
-            // The next segment can use the reserve.
-            Err(e) if is_full(&e) => return Ok(false),
-            Err(e) => {
-                let path = self.committer.state.dir.join(names::segment(new.record.id, new.record.kind));
-                return Err(Error::io("reserve space in", &path, &e));
-            }
-        }
+        let path = self.context.dir.join(names::segment(new.record.id, new.record.kind));
+        let longer = || {
+            let grown = grow(&*new.file, new.capacity, end, new.map.length());
+            grown.map_err(|e| WriteFailure::Refused(Error::io("reserve space in", &path, &e)))
+        };
+        new.capacity = allocate(self.context, self.may_use_reserve, longer)?;
         Ok(true)
     }
 
     fn begin(&self, bytes: u64) -> Result<OpenSegment> {
         let id = self.context.take_segment_id();
         let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
-        let make = |budget: SpaceBudget| {
-            let plan = SegmentPlan { kind, id, base, first_frame, lengths: budget.lengths(bytes) };
+        let lengths = Lengths::growing(bytes, self.segment_bytes);
+        let plan = SegmentPlan { kind, id, base, first_frame, lengths };
+        let make = || {
             create_segment(
                 &self.committer.state.environment,
                 &self.committer.state.dir,
@@ -345,10 +350,7 @@ impl<'a> Output<'a> {
             )
             .map_err(WriteFailure::Refused)
         };
-        let reserve = &self.context.reserve;
-        let made =
-            if self.may_use_reserve { reserve.run_with_reserve(make) } else { make(reserve.ordinary()) };
-        let new = made.map_err(WriteFailure::into_error)?;
+        let new = allocate(self.context, self.may_use_reserve, make)?;
         Ok(OpenSegment {
             new,
             end: segment_header::LENGTH,
@@ -386,6 +388,16 @@ impl<'a> Output<'a> {
         self.segments.push((record, Arc::new(segment)));
         Ok(())
     }
+}
+
+/// Runs `work`, which takes blocks for the output.
+fn allocate<T>(
+    context: &LogContext,
+    may_use_reserve: bool,
+    work: impl Fn() -> Result<T, WriteFailure>,
+) -> Result<T> {
+    let result = if may_use_reserve { context.reserve.run_compaction(|_| work()) } else { work() };
+    result.map_err(WriteFailure::into_error)
 }
 
 /// Enables a feature. Returns `false` if the disk is too full for that, so that the compaction can still free

@@ -9,17 +9,14 @@ use std::sync::Arc;
 
 use super::sort::SortState;
 use crate::error::Result;
-use crate::format::keyspace::Keyspace;
+use crate::format::segment_header;
 use crate::format::segment_header::SegmentKind;
-use crate::format::{UNIT, segment_header};
 use crate::log::segment::Segment;
 use crate::log::writer::{PAGE_BYTES, WritePurpose};
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 
-/// On a full disk, a copy pays if it frees this fraction of its input.
-const FULL_DISK_GAIN_DIVISOR: u64 = 64;
 /// A compaction merges short compacted segments once there are this many.
 const SHORT_SEGMENTS_MIN: usize = 4;
 
@@ -256,50 +253,15 @@ impl Maintenance {
         inputs.iter().any(|segment| segment.kind == SegmentKind::Log) || total > live + total / 8
     }
 
-    /// Chooses a single segment when the disk has no space for all live data. Prefers the compacted segment
-    /// that needs the least space; if none is worthwhile, takes the first log segment. Returns `None` if that
-    /// segment does not fit either, or would free no space.
-    pub(super) fn choose_single(&self, damaged: &BTreeSet<SegmentId>) -> Option<Arc<Segment>> {
-        let free_bytes = self.committer.context.as_ref()?.reserve.maintenance_budget_bytes();
-        let (logs, compacted): (Vec<_>, Vec<_>) =
-            self.inputs(damaged).into_iter().partition(|segment| segment.kind == SegmentKind::Log);
-        let is_worthwhile = |segment: &Arc<Segment>| {
-            let Candidate { bytes, dead, .. } = candidate(vec![Arc::clone(segment)]);
-            dead >= PAGE_BYTES.max(bytes / FULL_DISK_GAIN_DIVISOR) && bytes - dead <= free_bytes
-        };
-        let smallest = compacted.into_iter().filter(is_worthwhile).min_by_key(|segment| segment.live_bytes());
-        smallest.or_else(|| logs.first().filter(|_| self.frees_space(&logs, free_bytes)).cloned())
-    }
-
-    /// Whether copying these log segments in turn eventually frees space. Each copy must fit into the space
-    /// that the earlier copies left. Deleted entries may lie far after live ones.
-    fn frees_space(&self, logs: &[Arc<Segment>], mut free_bytes: u64) -> bool {
-        let state = &self.state;
-        let entries = state.len_at(Keyspace::OWN, state.time.now()).max(1);
-        let entry_bytes = (state.live_bytes() / entries).max(1);
-        let (mut before, mut after) = (0, 0);
-        for segment in logs {
-            let live = segment.live_bytes();
-            // A packed entry may need a word more for its rank.
-            let copy = live + live / entry_bytes * UNIT;
-            if copy > free_bytes {
-                return false;
-            }
-            free_bytes = free_bytes.saturating_add(segment.disk_bytes()) - copy;
-            (before, after) = (before + segment.disk_bytes(), after + copy);
-            if before >= after + PAGE_BYTES.max(before / FULL_DISK_GAIN_DIVISOR) {
-                return true;
-            }
-        }
-        false
-    }
-
     /// Seals the active segment if it has no retained commit, so that it can be compacted.
     pub(super) fn roll_if_compactable(&self) -> Result<()> {
         let retention_watermark = self.state.batches.oldest_or_next();
+        // Each roll causes a sync marker. So the retries of a failed compaction would use up the reserve, page by page.
+        let kept_bytes = if self.state.log.reserve.disk_space().is_full { PAGE_BYTES } else { 0 };
         self.committer.with_log_writer(|writer| {
             let compactable = writer.state.last_sequence < retention_watermark
-                && writer.active.tail > segment_header::LENGTH;
+                && writer.active.tail > segment_header::LENGTH
+                && (writer.active.tail > kept_bytes || !writer.active.segment.streams().is_empty());
             if compactable { writer.roll(0, WritePurpose::Maintenance) } else { Ok(()) }
         })
     }

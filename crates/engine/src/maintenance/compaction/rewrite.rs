@@ -1,8 +1,8 @@
 //! Runs a compaction from start to end.
 //!
 //! A full compaction takes every segment without a retained commit, and walks the index for the entries to
-//! keep. A partial compaction takes the segments that the picker chooses, and scans them. On a full disk,
-//! segments are compacted one by one, each into the space that the previous one freed.
+//! keep. A partial compaction takes the segments that the picker chooses, and scans them. If the disk has no
+//! space for the copy, both continue [in steps](super::stepwise).
 //!
 //! Invariants:
 //! - Compaction keeps every version that the index holds in the inputs, so no view in use loses data.
@@ -18,7 +18,7 @@ use super::picker::{Choice, GarbageLimit};
 use super::scan::Scan;
 use super::source::note_damage;
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::LogReader;
+use crate::index::{LogReader, View};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
@@ -48,7 +48,7 @@ pub struct CompactReport {
 }
 
 impl CompactReport {
-    fn add(&mut self, part: &Self) {
+    pub(super) fn add(&mut self, part: &Self) {
         self.segments_before += part.segments_before;
         self.segments_after += part.segments_after;
         self.bytes_before += part.bytes_before;
@@ -124,36 +124,10 @@ impl Maintenance {
     fn compact_whole(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
         self.roll_if_compactable()?;
         let mut damaged = BTreeSet::new();
-        let mut report = CompactReport::default();
-        loop {
-            let inputs = self.inputs(&damaged);
-            if !self.is_worthwhile(&inputs) {
-                break;
-            }
-            let found = damaged.len();
-            match self.compact_inputs(&inputs, &mut damaged, limiter) {
-                Ok(part) => {
-                    report.add(&part);
-                    break;
-                }
-                Err(_) if damaged.len() > found => {}
-                Err(error) if error.kind() == ErrorKind::DiskFull && self.has_pending() => {
-                    self.commit_without_checkpoint()?;
-                }
-                Err(error) if error.kind() == ErrorKind::DiskFull => {
-                    // All inputs may fit once each segment has freed its own garbage.
-                    let part = self.compact_one_by_one(&mut damaged, limiter)?;
-                    report.add(&part);
-                    match part.segments_before {
-                        0 if damaged.len() > found => {}
-                        0 if report.segments_before == 0 => return Err(error),
-                        0 => break,
-                        _ => {}
-                    }
-                }
-                Err(error) => return Err(error),
-            }
-        }
+        let report = match self.compact_at_once(&mut damaged, limiter)? {
+            Some(report) => report,
+            None => self.compact_in_steps(&mut damaged, limiter)?,
+        };
         Ok(CompactReport {
             damaged_segments: damaged.len() as u64,
             held_back_segments: self.count_held_back(&damaged),
@@ -161,25 +135,29 @@ impl Maintenance {
         })
     }
 
-    /// Compacts one segment at a time when the disk has no space for all live data. Each segment frees space
-    /// for the next.
-    fn compact_one_by_one(
+    /// Copies all inputs together. Returns `None` if the disk is too full for that.
+    fn compact_at_once(
         &self,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
-    ) -> Result<CompactReport> {
-        let mut report = CompactReport::default();
-        while let Some(segment) = self.choose_single(damaged) {
-            let found = damaged.len();
-            match self.compact_part(&[segment], damaged, limiter) {
-                Ok(part) => report.add(&part),
-                Err(_) if damaged.len() > found => {}
-                Err(error) if error.kind() == ErrorKind::DiskFull => break,
-                Err(error) => return Err(error),
+    ) -> Result<Option<CompactReport>> {
+        loop {
+            let inputs = self.inputs(damaged);
+            if !self.is_worthwhile(&inputs) {
+                // While puts are refused, less garbage is worth the work.
+                let is_full = self.state.log.reserve.disk_space().is_full;
+                return Ok((!is_full).then(CompactReport::default));
             }
-            self.commit_without_checkpoint()?;
+            if !self.has_space_for_copy(&inputs) {
+                return Ok(None);
+            }
+            let found = damaged.len();
+            match self.compact_inputs(&inputs, damaged, limiter) {
+                Err(_) if damaged.len() > found => {}
+                Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(None),
+                result => return result.map(Some),
+            }
         }
-        Ok(report)
     }
 
     fn compact_parts(
@@ -196,22 +174,34 @@ impl Maintenance {
             limiter.set_skips_pauses(self.garbage().is_urgent(limit));
             let inputs = match choice {
                 Choice::Nothing => break,
+                Choice::Part(inputs) => inputs,
                 Choice::Whole => {
                     report.add(&self.compact_whole(limiter)?);
                     break;
                 }
                 // A new retained commit keeps the active segment from being compacted.
-                Choice::Roll if has_rolled => break,
+                Choice::Roll if has_rolled && !self.state.log.reserve.disk_space().is_full => break,
+                // On a full disk a short active segment stays, and must not hold back the others.
+                Choice::Roll if has_rolled => {
+                    report.add(&self.compact_whole(limiter)?);
+                    break;
+                }
                 Choice::Roll => {
                     self.roll_if_compactable()?;
                     has_rolled = true;
                     continue;
                 }
-                Choice::Part(inputs) => inputs,
             };
             has_rolled = false;
             let found = damaged.len();
-            match self.compact_part(&inputs, &mut damaged, limiter) {
+            let result = if self.has_space_for_copy(&inputs) {
+                self.compact_part(&inputs, &mut damaged, limiter)
+            } else {
+                Err(self.state.log.reserve.no_space("the copy would fill the disk"))
+            };
+            // The maps of the inputs keep their blocks.
+            drop(inputs);
+            match result {
                 Ok(part) => {
                     report.add(&part);
                     if part.bytes_after >= part.bytes_before {
@@ -246,16 +236,21 @@ impl Maintenance {
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
-        let keeps_tombstones = self.has_other_compacted(inputs);
+        let tombstones = (self.has_other_compacted(inputs), self.state.index.oldest_snapshot());
+        self.compact_part_with(inputs, tombstones, damaged, limiter)
+    }
+
+    /// The same, with the arguments of [`Scan::read`] that decide which tombstones stay.
+    pub(super) fn compact_part_with(
+        &self,
+        inputs: &[Arc<Segment>],
+        tombstones: (bool, View),
+        damaged: &mut BTreeSet<SegmentId>,
+        limiter: &RateLimiter<'_>,
+    ) -> Result<CompactReport> {
         let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
         self.report_start(inputs);
-        let scan = Scan::read(
-            &self.state,
-            inputs,
-            (keeps_tombstones, self.state.index.oldest_snapshot()),
-            limiter,
-            failed,
-        )?;
+        let scan = Scan::read(&self.state, inputs, tombstones, limiter, failed)?;
         self.write(inputs, damaged, limiter, |output, damaged| {
             self.write_kept(&scan, output, damaged, limiter)
         })

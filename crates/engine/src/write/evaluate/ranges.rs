@@ -37,10 +37,11 @@ impl<'g> Evaluation<'g> {
         let owned = |bound: Bound<&[u8]>| bound.map(<[u8]>::to_vec);
         let span = KeySpan::new(space, self.keyspace.bounds((owned(lower), owned(upper))));
         // Smaller ranges are deleted key by key.
-        let enough = match self.state.options.range_tombstone_keys {
-            keys if self.is_alone && RangeKey::fits(&span) => keys,
-            _ => usize::MAX,
-        };
+        let enough =
+            match self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys) {
+                keys if self.is_alone && RangeKey::fits(&span) => keys,
+                _ => usize::MAX,
+            };
         let mut keys: Vec<Bytes> = Vec::new();
         let is_readable = self.each_between(&span, |_, entry| {
             keys.push(Bytes::copy_from_slice(entry.key));

@@ -24,8 +24,7 @@ impl Committer {
         let only_deletes = batches.iter().all(|batch| batch.contents.summary.deletes == batch.len());
         let purpose = if only_deletes { WritePurpose::Delete } else { WritePurpose::Ordinary };
         self.with_log_writer(|writer| {
-            let (disk, log) = (&*state.environment.disk, &state.log);
-            log.feature_flags.enable(Feature::Bundles, disk, &state.dir, &log.catalog)?;
+            state.log.feature_flags.enable_for(Feature::Bundles, purpose, &writer.context)?;
             let time = state.time.now();
             let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches.iter());
             let mut buffers = self.buffers();

@@ -280,11 +280,6 @@ fn f09_stores_of_any_size_come_out_of_a_full_disk() {
     let mut too_few = Vec::new();
     for (capacity, value) in [(512 << 10, 100), (2 << 20, 100), (2 << 20, 3000), (8 << 20, 1000)] {
         for (every, newest_first) in [(1, false), (2, false), (3, false), (1, true), (3, true)] {
-            if newest_first && value < 1000 {
-                // The remaining values would first have to be copied, which takes 32 more bytes for each: see
-                // docs/reference/guarantees.md.
-                continue;
-            }
             let case = format!("{capacity} bytes, values of {value}, {every}, {newest_first}");
             let mut world = World::new(1);
             world.segment_bytes = 64 << 20;
