@@ -10,12 +10,14 @@ use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
 use pentad_server::accounts::Account;
+use pentad_server::host::free_bytes;
 use tokio::task::spawn_blocking;
 
 use crate::server::locked;
 
 const CHUNK_BYTES: usize = 128 << 10;
-/// The files of all connections together. Clients that never read must not fill the disk.
+/// The files of all connections together. Clients that never read must not fill the disk, so the files also leave
+/// as much space free as they take.
 const FILES_BYTES_MAX: u64 = 4 << 30;
 
 /// The temporary files of a node. Beyond their limit, the connection with the longest file ends.
@@ -27,10 +29,11 @@ pub(crate) struct BacklogFiles {
 }
 
 impl BacklogFiles {
-    fn grow(&mut self, account: &Arc<Account>, bytes: u64) {
+    /// `free_bytes` is the free space for the files, if it is known.
+    fn grow(&mut self, account: &Arc<Account>, bytes: u64, free_bytes: Option<u64>) {
         self.files.entry(account.id()).or_insert_with(|| (0, Arc::clone(account))).0 += bytes;
         self.bytes += bytes;
-        if self.bytes > FILES_BYTES_MAX
+        if self.bytes > FILES_BYTES_MAX.min(free_bytes.unwrap_or(u64::MAX))
             && let Some((bytes, longest)) = self.files.values().max_by_key(|(bytes, _)| *bytes).cloned()
         {
             let from = longest.peer().map(tracing::field::display);
@@ -74,7 +77,11 @@ impl Backlog {
     /// Moves whole chunks from memory into the file.
     pub(crate) async fn spill(&mut self) -> io::Result<()> {
         while self.tail.len() >= CHUNK_BYTES {
-            locked(&self.files).grow(&self.account, CHUNK_BYTES as u64);
+            let free_bytes = spawn_blocking(|| free_bytes(&std::env::temp_dir())).await?;
+            locked(&self.files).grow(&self.account, CHUNK_BYTES as u64, free_bytes);
+            if self.account.is_closed() {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
             let (file, chunk, offset) = (self.file.take(), self.tail.split_to(CHUNK_BYTES), self.written);
             let write = move || {
                 let file = file.map_or_else(|| tempfile::tempfile().map(Arc::new), Ok)?;
@@ -125,10 +132,25 @@ mod tests {
     fn f35_the_longest_file_gives_way_when_all_reach_their_limit() {
         let (mut files, accounts) = (BacklogFiles::default(), connect());
         for (account, gigabytes) in accounts.iter().zip([1, 3, 1]) {
-            files.grow(account, gigabytes << 30);
+            files.grow(account, gigabytes << 30, None);
         }
         assert_eq!(accounts.map(|account| account.is_closed()), [false, true, false]);
         assert_eq!(files.bytes, 2 << 30);
+    }
+
+    /// The only limit was 4 GiB, so one client filled any smaller disk.
+    #[test]
+    fn f36_the_files_take_at_most_half_of_the_free_space() {
+        let (mut files, accounts) = (BacklogFiles::default(), connect::<2>());
+        let disk_bytes = 100 << 20;
+        files.grow(&accounts[0], 1 << 20, Some(disk_bytes));
+        let mut peak_bytes = 0;
+        while !accounts[1].is_closed() {
+            peak_bytes = files.bytes;
+            files.grow(&accounts[1], 1 << 20, Some(disk_bytes - files.bytes));
+        }
+        assert_eq!((peak_bytes, files.bytes), (50 << 20, 1 << 20));
+        assert!(!accounts[0].is_closed());
     }
 
     #[tokio::test]

@@ -112,6 +112,20 @@ pub(crate) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err(stopped().into()))
 }
 
+/// The free bytes on the disk of `path`; `None` if the system does not report them.
+pub fn free_bytes(path: &std::path::Path) -> Option<u64> {
+    cfg_select! {
+        unix => {
+            let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
+            Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+        }
+        _ => {
+            _ = path;
+            None
+        }
+    }
+}
+
 /// 16 random bytes.
 pub(crate) fn random_id() -> Result<Bytes> {
     let mut id = vec![0; 16];
