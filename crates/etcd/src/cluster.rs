@@ -9,7 +9,7 @@ use crate::errors;
 use crate::session::{Session, header_now, is_undecided};
 use crate::wire::alarm_request::AlarmAction;
 use crate::wire::{
-    AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
+    AlarmMember, AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
     AuthenticateResponse, DefragmentRequest, DefragmentResponse, Member, MemberListRequest,
     MemberListResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse, auth_server::Auth,
     cluster_server::Cluster, maintenance_server::Maintenance,
@@ -17,6 +17,8 @@ use crate::wire::{
 
 /// The etcd version that this server emulates. From this one on, Kubernetes relies on progress requests.
 pub(crate) const ETCD_VERSION: &str = "3.5.13";
+/// etcd's `AlarmType::NOSPACE`.
+const NO_SPACE: i32 = 1;
 
 #[tonic::async_trait]
 impl Cluster for Session {
@@ -59,7 +61,18 @@ impl Maintenance for Session {
         if request.get_ref().action() == AlarmAction::Activate {
             return Err(Status::unimplemented("a node of Pentad has no alarms to activate"));
         }
-        Ok(Response::new(AlarmResponse { header: header_now(&caller), alarms: Vec::new() }))
+        // An alarm ends by itself when its cause does, so a request to deactivate changes nothing.
+        let mut alarms = Vec::new();
+        if request.get_ref().action() == AlarmAction::Get {
+            let members = caller.members().await.map_err(errors::of)?.members;
+            let ids = members.iter().filter(|member| member.reachable).map(|member| member.id);
+            let asked = ids.map(|id| async move {
+                let is_full = self.member.is_full(id).await;
+                is_full.then_some(AlarmMember { member_id: id.into(), alarm: NO_SPACE })
+            });
+            alarms.extend(join_all(asked).await.into_iter().flatten());
+        }
+        Ok(Response::new(AlarmResponse { header: header_now(&caller), alarms }))
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {

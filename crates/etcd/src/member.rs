@@ -35,6 +35,9 @@ pub(crate) struct Answer {
     /// `None` unless the node is the lessor.
     #[prost(message, optional, tag = "2")]
     pub(crate) leases: Option<Remaining>,
+    /// Whether the node refuses puts for lack of space.
+    #[prost(bool, tag = "3")]
+    is_full: bool,
 }
 
 #[derive(Debug)]
@@ -63,7 +66,7 @@ impl Member {
     }
 
     pub(crate) fn id(&self) -> u32 {
-        self.trusted.complete_status().node.map_or(0, |node| node.node_id)
+        self.trusted.node_and_term().0.node_id
     }
 
     pub(crate) fn url(&self, address: &str) -> String {
@@ -94,6 +97,23 @@ impl Member {
         Ok(answer)
     }
 
+    /// Whether a member refuses puts for lack of space. False if it does not answer.
+    pub(crate) async fn is_full(&self, member: u32) -> bool {
+        if member == self.id() {
+            return self.trusted.is_full();
+        }
+        self.ask(member, None).await.is_ok_and(|answer| answer.is_some_and(|answer| answer.is_full))
+    }
+
+    /// Whether this node or its leader refuses puts for lack of space.
+    pub(crate) async fn lacks_space(&self) -> bool {
+        match self.trusted.complete_status().leader_id {
+            _ if self.trusted.is_full() => true,
+            Some(leader) => self.is_full(leader).await,
+            None => false,
+        }
+    }
+
     /// Keeps [`Self::has_leader`] current as long as the node runs.
     pub(crate) async fn monitor_leader(&self) {
         let mut failures = 0_u32;
@@ -113,7 +133,8 @@ impl Relay for Member {
                 Some(query) => self.lessor.answer(query).await,
                 None => None,
             };
-            Ok(Answer { client_url: self.url(self.gateway.address()), leases }.encode_to_vec().into())
+            let client_url = self.url(self.gateway.address());
+            Ok(Answer { client_url, leases, is_full: self.trusted.is_full() }.encode_to_vec().into())
         })
     }
 }

@@ -35,6 +35,9 @@ pub trait Files: Send + Sync {
     /// Fails if the store is read-only, closed or poisoned.
     fn check_writable(&self) -> Result<()>;
 
+    /// Measures the disk.
+    fn disk_space(&self) -> DiskSpace;
+
     /// Keeps other servers out until the result is dropped. Fails if the store has a server, or if another writer
     /// overrides its options.
     fn lock_for_server(&self) -> Result<Box<dyn Send>>;
@@ -70,6 +73,15 @@ pub trait BackupFiles: Send + Sync {
     fn read(&self, segment: &str, at: u64, buffer: &mut [u8]) -> Result<()>;
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    /// Includes the reserve of the store.
+    pub free_bytes: Option<u64>,
+    /// The store refuses puts while less is free.
+    pub kept_bytes: u64,
+    pub is_full: bool,
+}
+
 #[derive(Debug, Default)]
 pub struct Report {
     pub keys: u64,
@@ -77,6 +89,7 @@ pub struct Report {
     pub live_bytes: u64,
     pub dead_bytes: u64,
     pub index_bytes: u64,
+    pub compactions: u64,
     pub namespaces_fault: Option<String>,
     /// Sentences for operators.
     pub warnings: Vec<String>,

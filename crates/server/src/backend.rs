@@ -65,6 +65,16 @@ impl Source {
     }
 }
 
+/// The place of the data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    Cluster,
+    /// A directory, with its path.
+    Directory(String),
+    /// A bucket, with its URL.
+    Bucket(String),
+}
+
 /// The needs of a read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Read<'r> {
@@ -195,6 +205,15 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     fn metrics(&self, out: &mut Exposition);
+
+    fn place(&self) -> Place {
+        Place::Cluster
+    }
+
+    /// Whether this server refuses puts for lack of space.
+    fn is_full(&self) -> bool {
+        false
+    }
 
     /// The free bytes below which the server refuses puts.
     fn reserved_bytes(&self) -> Option<u64> {

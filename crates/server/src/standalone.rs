@@ -6,14 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_client::wire::complete::{self as wire, Role, call, reply};
-use pentad_keyspace::files::Files;
+use pentad_keyspace::files::{DiskSpace, Files};
 use pentad_keyspace::{Error, ErrorKind, Keyspace, async_trait, key_hash};
 
-use crate::backend::{Backend, LocalWriter, Members, Read, Source, plain_members, plain_status, within};
+use crate::backend::{
+    Backend, LocalWriter, Members, Place, Read, Source, plain_members, plain_status, within,
+};
 use crate::error::{Failure, FailureKind, Result, stopped};
 use crate::host::Host;
 use crate::telemetry::Exposition;
 use crate::writes::Writer;
+
+/// The server has no elections.
+const TERM: u64 = 1;
 
 pub(crate) struct Standalone {
     host: Arc<Host>,
@@ -36,15 +41,25 @@ impl Standalone {
         Self { host, me, writer, local_writer }
     }
 
-    /// Discards abandoned uploads, warns of overridden options, and ends the server when its store has failed.
+    /// Discards abandoned uploads, warns of overridden options and of a full disk, and ends the server when its
+    /// store has failed.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut last_warning = None;
+        let mut was_full = false;
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if let Err(failure) = self.check_live() {
                 return self.host.fail(failure);
             }
             self.writer.expire_uploads().await;
+            let why_full = self.disk_space().and_then(why_full);
+            let events = &self.host.telemetry.events;
+            match (&why_full, was_full) {
+                (Some(why), false) => events.warn(why),
+                (None, true) => events.info("the disk has free space again, and puts are accepted"),
+                _ => {}
+            }
+            was_full = why_full.is_some();
             // The leader of a shared store can change at any time.
             let warning =
                 self.writer.keyspace.files().and_then(|files| files.check_options().err()).map(String::from);
@@ -60,6 +75,25 @@ impl Standalone {
     fn refusal(&self) -> Option<Error> {
         self.writer.keyspace.files()?.check_writable().err()
     }
+
+    fn disk_space(&self) -> Option<DiskSpace> {
+        self.writer.keyspace.files().map(Files::disk_space)
+    }
+
+    fn puts_refused(&self, space: Option<DiskSpace>) -> Option<String> {
+        self.refusal().map(String::from).or_else(|| why_full(space?))
+    }
+}
+
+/// The cause and the remedy, if the disk is full.
+fn why_full(space: DiskSpace) -> Option<String> {
+    space.is_full.then(|| {
+        format!(
+            "the disk is full, except for {} KiB that are kept for deletes and compaction. Puts are refused; reads \
+             and deletes continue. Delete unneeded keys and run `pentad compact --prune`, or free space on the disk",
+            space.kept_bytes.min(space.free_bytes.unwrap_or(u64::MAX)) >> 10
+        )
+    })
 }
 
 #[async_trait]
@@ -94,13 +128,19 @@ impl Backend for Standalone {
 
     fn status(&self) -> wire::StatusResponse {
         let leader = wire::LeaderHint { id: 1, address: self.me.address.clone() };
+        let space = self.disk_space();
         wire::StatusResponse {
-            term: 1,
+            term: TERM,
             live_keys: self.writer.keyspace.files().map_or(0, Files::keys),
             replica: self.me.cluster_id.clone(),
-            puts_refused: self.refusal().map(String::from).unwrap_or_default(),
+            puts_refused: self.puts_refused(space).unwrap_or_default(),
+            disk_free_bytes: space.and_then(|space| space.free_bytes),
             ..plain_status(self, Role::Leader, Some(leader))
         }
+    }
+
+    fn node_and_term(&self) -> (wire::NodeIdentity, u64) {
+        (self.identity(), TERM)
     }
 
     async fn members(&self) -> Result<Members> {
@@ -127,8 +167,35 @@ impl Backend for Standalone {
     }
 
     fn metrics(&self, out: &mut Exposition) {
-        let accepts_writes = u8::from(self.refusal().is_none());
+        let space = self.disk_space();
+        let accepts_writes = u8::from(self.puts_refused(space).is_none());
         out.gauge("pentad_accepts_writes", "Whether the store accepts writes.", accepts_writes);
+        out.optional_gauge(
+            "pentad_disk_free_bytes",
+            "Free bytes on the disk of the store, including its reserve.",
+            space.and_then(|space| space.free_bytes),
+        );
+        out.optional_gauge(
+            "pentad_disk_kept_bytes",
+            "Reserved disk space. The store refuses puts while less space is free.",
+            space.map(|space| space.kept_bytes),
+        );
+    }
+
+    fn place(&self) -> Place {
+        let keyspace = &self.writer.keyspace;
+        match keyspace.files() {
+            Some(_) => Place::Directory(keyspace.place()),
+            None => Place::Bucket(keyspace.place()),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.disk_space().is_some_and(|space| space.is_full)
+    }
+
+    fn reserved_bytes(&self) -> Option<u64> {
+        Some(self.disk_space()?.kept_bytes)
     }
 
     async fn stop(&self, _: Duration) {

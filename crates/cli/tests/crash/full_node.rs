@@ -28,7 +28,7 @@ fn f09_a_node_without_a_free_block_purges_its_log() {
 }
 
 /// Takes the last blocks of the disk. Returns the file that has them.
-fn fill_up(sandbox: &Sandbox) -> PathBuf {
+pub(crate) fn fill_up(sandbox: &Sandbox) -> PathBuf {
     let filler = sandbox.path("filler");
     let mut file = File::options().create(true).append(true).open(&filler).unwrap();
     while file.write_all(&[7; 4096]).is_ok() {}

@@ -12,6 +12,7 @@ mod support;
 
 mod disk;
 mod full_node;
+mod full_server;
 mod health;
 mod kill;
 mod load;

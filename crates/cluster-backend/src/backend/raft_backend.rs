@@ -165,6 +165,10 @@ impl Backend for RaftBackend {
         self.health.metrics(out);
     }
 
+    fn is_full(&self) -> bool {
+        self.node.group().is_ok_and(|group| group.space().refuses_puts().is_some())
+    }
+
     fn reserved_bytes(&self) -> Option<u64> {
         Some(self.node.group().ok()?.space().kept_bytes())
     }

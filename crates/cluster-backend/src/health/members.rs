@@ -9,11 +9,14 @@ use crate::raft::{MemberState, State};
 
 /// A greater lag is a problem.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(10);
+const FULL_DISK: &str = "has a nearly full disk";
 
 impl Health {
     /// The condition of all members if this node leads, and otherwise of this node alone.
     pub(crate) fn member_health(&self, state: &State) -> Vec<wire::MemberHealth> {
         let me = self.node.me.now().node_id;
+        let is_low = self.node.group().is_ok_and(|group| group.space().is_low());
+        let full_disk = |id| (id == me && is_low).then(|| FULL_DISK.to_owned());
         let known = state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
         let health = known.map(|member| wire::MemberHealth {
             id: member.info.id,
@@ -21,7 +24,7 @@ impl Health {
             lag_ms: state
                 .is_leader()
                 .then(|| u64::try_from(member.replication.lag.as_millis()).unwrap_or(u64::MAX)),
-            problem: problem(member).unwrap_or_default(),
+            problem: full_disk(member.info.id).or_else(|| problem(member)).unwrap_or_default(),
             is_behind: member.info.id != me && is_behind(state, member, self.node.timing.silent_max()),
         });
         health.collect()
@@ -41,8 +44,12 @@ pub(crate) fn combine_health(
         let mut health = leader.and_then(report).unwrap_or(wire::MemberHealth { id, ..Default::default() });
         if let Some(own) = own {
             health.version.clone_from(&own.version);
+            // A member knows causes that the leader does not, such as its full disk.
+            let problem = report(own).unwrap_or_default().problem;
             if health.problem.is_empty() {
-                health.problem = report(own).unwrap_or_default().problem;
+                health.problem = problem;
+            } else if problem == FULL_DISK && health.problem != FULL_DISK {
+                health.problem = format!("{problem}, and {}", health.problem);
             }
         }
         health

@@ -174,12 +174,15 @@ impl SpaceManager {
             Err(error) if error.kind() == ErrorKind::DiskFull => {}
             taken => return taken,
         }
-        // The snapshot can link all sealed segments, so the ballast is enough for the rest of it.
+        // The snapshot can link all sealed segments, so little space is enough for the rest of it. A node that has
+        // started on a full disk has no ballast, so the store lends some of its reserve too.
         let store = group.view().store();
-        let sealed = env::spawn_blocking(move || store.seal_segment()).await;
-        sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
+        let sealed =
+            env::spawn_blocking(move || store.seal_segment().and_then(|()| store.lend_reserve())).await;
+        let loan = sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
         self.membership.node.directory.release_ballast();
         let taken = group.force_snapshot().await;
+        drop(loan);
         group.space().measure()?;
         self.reserve_ballast(group);
         taken

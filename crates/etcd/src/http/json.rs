@@ -156,9 +156,14 @@ impl ToJson {
         let message = DynamicMessage::decode(self.0.clone(), bytes)
             .map_err(|error| Status::internal(error.to_string()))?;
         let options = SerializeOptions::new().use_proto_field_name(true);
-        message
+        let mut value = message
             .serialize_with_options(serde_json::value::Serializer, &options)
-            .map_err(|error| Status::internal(error.to_string()))
+            .map_err(|error| Status::internal(error.to_string()))?;
+        // Our protocol file declares the type of an alarm as a number, and etcd prints its name.
+        for alarm in value.get_mut("alarms").and_then(Value::as_array_mut).into_iter().flatten() {
+            alarm["alarm"] = "NOSPACE".into();
+        }
+        Ok(value)
     }
 }
 

@@ -59,8 +59,11 @@ async fn answer(session: Session, request: Request<Incoming>) -> Response<Body> 
     {
         return grpc::with_long_range(grpc::call(session, request.map(Body::new)).await);
     }
-    let is_serializable =
-        request.uri().query().is_some_and(|query| query.split('&').any(|it| it == "serializable=true"));
+    let has_parameter =
+        |wanted| request.uri().query().is_some_and(|query| query.split('&').any(|it| it == wanted));
+    let is_serializable = has_parameter("serializable=true");
+    // Clients have to reach a full node to delete, so only `/health` counts the alarm, as in etcd.
+    let counts_alarm = request.uri().path() == "/health" && !has_parameter("exclude=NOSPACE");
     let consistency = match request.uri().path() {
         "/version" => {
             return json::response(
@@ -74,6 +77,10 @@ async fn answer(session: Session, request: Request<Incoming>) -> Response<Body> 
         _ => return Box::pin(json::call(session, request)).await,
     };
     // These need no token, so the answer has no details.
+    if counts_alarm && session.member.lacks_space().await {
+        let answer = json!({ "health": "false", "reason": "ALARM NOSPACE" });
+        return json::response(StatusCode::SERVICE_UNAVAILABLE, &answer);
+    }
     match tokio::time::timeout(HEALTH_CHECK_MAX, session.member.keys.view(At::Now(consistency))).await {
         Ok(Ok(_)) => json::response(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
         _ => json::response(

@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use pentad_engine::replica::LentBackup;
 use pentad_engine::{self as engine, Progress, VerifyReport};
-use pentad_keyspace::files::{BackupFiles, Compacted, Damage, Files, Observer, Report, Verified};
+use pentad_keyspace::files::{BackupFiles, Compacted, Damage, DiskSpace, Files, Observer, Report, Verified};
 use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Watch, WatchRequest, on_thread, wait};
 
 use super::Directory;
@@ -40,6 +40,11 @@ impl Files for Directory {
         self.store.check_health().map_err(keyspace_error)
     }
 
+    fn disk_space(&self) -> DiskSpace {
+        let engine::DiskSpace { free_bytes, kept_bytes, is_full, .. } = self.store.disk_space();
+        DiskSpace { free_bytes, kept_bytes, is_full }
+    }
+
     fn lock_for_server(&self) -> Result<Box<dyn Send>> {
         self.store.lock_for_server().map_err(keyspace_error)
     }
@@ -61,6 +66,7 @@ impl Files for Directory {
             live_bytes: stats.live_bytes,
             dead_bytes: stats.dead_bytes,
             index_bytes: stats.index_bytes,
+            compactions: stats.compactions,
             namespaces_fault: stats.namespaces_fault,
             warnings: checkpoint.chain(stats.upkeep_failures).chain(poisoned).chain(overridden).collect(),
         }

@@ -19,7 +19,7 @@ use tonic::body::Body;
 
 use super::store::BucketServer;
 use super::takeover::{self, Claim};
-use crate::backend::{Backend, Members, Read, Source, plain_members, plain_status, reply_to, within};
+use crate::backend::{Backend, Members, Place, Read, Source, plain_members, plain_status, reply_to, within};
 use crate::error::{Failure, FailureKind, Result, failure, failure_of, no_cluster, timed_out};
 use crate::grpc::unary;
 use crate::host::{Host, random_id};
@@ -64,7 +64,7 @@ pub(crate) fn start(
         incarnation: random_id()?,
         address,
     };
-    let server = Arc::new(BucketServer::new(host, me, bucket, role == BucketRole::Reader)?);
+    let server = Arc::new(BucketServer::new(host, me, bucket, reader.place(), role == BucketRole::Reader)?);
     server.serve(Writer::new(reader).into(), None);
     wait(server.reload(Consistency::Eventual))?;
     server.host.runtime.spawn(takeover::run(Arc::clone(&server), claim));
@@ -190,7 +190,12 @@ impl Backend for BucketServer {
     async fn members(&self) -> Result<Members> {
         let members = self.members.load().to_vec();
         let statuses = join_all(members.iter().map(|member| self.status_of(member))).await;
-        Ok(plain_members(self.me.cluster_id.clone(), members, statuses))
+        let (mut members, statuses) = plain_members(self.me.cluster_id.clone(), members, statuses);
+        let refusal = members.writability.as_mut().filter(|writability| !writability.is_writable);
+        if let Some((refusal, fault)) = refusal.zip(self.fault.load_full()) {
+            refusal.why_not = format!("{}; {fault}", refusal.why_not);
+        }
+        Ok((members, statuses))
     }
 
     fn has_history(&self) -> bool {
@@ -229,6 +234,10 @@ impl Backend for BucketServer {
         );
         out.gauge("pentad_bucket_sequence", "The newest commit that this server has seen.", self.sequence());
         out.gauge("pentad_bucket_keys", "Live keys of the main keyspace.", self.status.load().entries);
+    }
+
+    fn place(&self) -> Place {
+        Place::Bucket(self.url.clone())
     }
 
     async fn grpc(self: Arc<Self>, request: http::Request<Body>) -> http::Response<Body> {

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_client::security::TOKENS;
@@ -49,7 +49,10 @@ pub(crate) struct BucketServer {
     pub(crate) host: Arc<Host>,
     pub(crate) me: wire::NodeIdentity,
     pub(crate) bucket: Arc<dyn SharedBucket>,
+    pub(crate) url: String,
     pub(crate) is_read_only: bool,
+    /// The last failure of the bucket, until it has a writer again.
+    pub(crate) fault: ArcSwapOption<String>,
     open: watch::Sender<Option<Open>>,
     /// The running servers, as the writer has last listed them.
     pub(crate) members: ArcSwap<Vec<wire::Member>>,
@@ -68,6 +71,7 @@ impl BucketServer {
         host: Arc<Host>,
         me: wire::NodeIdentity,
         bucket: Arc<dyn SharedBucket>,
+        url: String,
         is_read_only: bool,
     ) -> Result<Self> {
         let (open, members, status, tokens, reloading, has_ended) = Default::default();
@@ -76,7 +80,9 @@ impl BucketServer {
             host,
             me,
             bucket,
+            url,
             is_read_only,
+            fault: ArcSwapOption::empty(),
             open,
             members,
             status,

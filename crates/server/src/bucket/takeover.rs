@@ -162,6 +162,7 @@ impl Candidate {
         loop {
             if let Err(error) = self.step().await {
                 self.server.host.telemetry.events.warn(error.to_string());
+                self.server.fault.store(Some(Arc::new(error.to_string())));
                 sleep(ANSWER_MAX).await;
             }
             sleep(HEARTBEAT).await;
@@ -186,6 +187,7 @@ impl Candidate {
             match self.heartbeat(&address).await {
                 Ok(members) => {
                     self.server.members.store(Arc::new(members));
+                    self.server.fault.store(None);
                     self.missed = 0;
                     return Ok(());
                 }
@@ -221,6 +223,7 @@ impl Candidate {
         self.roster.is_opening.store(false, Ordering::SeqCst);
         self.roster.forget_leader();
         self.server.host.telemetry.events.warn(format!("this server stops writing: {error}"));
+        self.server.fault.store(Some(Arc::new(error.to_string())));
         self.server.close().await
     }
 
@@ -265,6 +268,7 @@ impl Candidate {
         self.renew(&writer).await?;
         self.roster.is_opening.store(false, Ordering::SeqCst);
         self.server.host.telemetry.events.info("this server is the writer now");
+        self.server.fault.store(None);
         let renewals = async {
             loop {
                 sleep(LEASE / 3).await;

@@ -26,6 +26,10 @@ use crate::host::{blocking, spawn};
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// How long the replica may take to catch up before a compaction.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+/// A compaction on a full disk fails after this many attempts without progress. Each waits one delay longer for
+/// replaced files to disappear.
+const FUTILE_ATTEMPTS_MAX: u32 = 8;
+const RELEASE_DELAY: Duration = Duration::from_millis(400);
 
 type Responses = ReceiverStream<Result<MaintenanceResponse, Status>>;
 
@@ -94,6 +98,7 @@ impl Maintenance for MaintenanceService {
 }
 
 /// The work of one call.
+#[derive(Clone)]
 struct Job {
     service: Arc<Service>,
     turn: Arc<Mutex<()>>,
@@ -106,7 +111,7 @@ impl Job {
         if request.catch_up {
             service.backend.refresh(CATCH_UP_MAX).await?;
         }
-        let report = self.run(|source, observer| source.keyspace.compact_online(observer)).await?;
+        let report = self.compact_and_release().await?;
         let (before, after) = (report.bytes_before, report.bytes_after);
         service
             .host
@@ -115,6 +120,26 @@ impl Job {
             .info(format!("a requested compaction has replaced {before} bytes by {after}"));
         service.backend.after_compaction().await?;
         Ok(vec![Event::Compacted(compacted(report))])
+    }
+
+    /// On a full disk, each step of a compaction needs the space of the previous inputs. The snapshot of a node keeps
+    /// these, so this releases them and continues for as long as that helps.
+    async fn compact_and_release(&self) -> Result<Compacted> {
+        let backend = &self.service.backend;
+        let compactions = || Some(backend.current().ok()?.keyspace.files()?.report().compactions);
+        let mut futile_attempts = 0;
+        loop {
+            let before = compactions();
+            let result = self.clone().run(|source, observer| source.keyspace.compact_online(observer)).await;
+            futile_attempts = if compactions() == before { futile_attempts + 1 } else { 0 };
+            match result {
+                Err(failure)
+                    if failure.kind() == FailureKind::DiskFull && futile_attempts < FUTILE_ATTEMPTS_MAX => {}
+                result => return result,
+            }
+            backend.after_compaction().await?;
+            tokio::time::sleep(RELEASE_DELAY * futile_attempts).await;
+        }
     }
 
     async fn verify(self) -> Result<Vec<Event>> {

@@ -187,6 +187,12 @@ impl Guest {
         Ok(members.ok_or_else(crate::error::stopped)??.0)
     }
 
+    /// Whether this server refuses puts for lack of space.
+    #[doc(hidden)]
+    pub fn is_full(&self) -> bool {
+        self.service.backend.is_full()
+    }
+
     /// The figures of the store, whatever the token covers.
     #[doc(hidden)]
     pub fn report(&self) -> Result<Report, Failure> {

@@ -5,6 +5,7 @@ use pentad_client::wire::{Role, Writability};
 use super::amounts::{at_most, bytes, count, rate, time};
 use super::markup::Markup;
 use super::page_data::{Member, PageData};
+use crate::backend::Place;
 use crate::telemetry::Severity;
 
 const STYLE: &str = include_str!("page.css");
@@ -13,11 +14,15 @@ const SCRIPT: &str = include_str!("page.js");
 /// Renders the page. Style and script carry `nonce`.
 pub(super) fn render(data: &PageData, nonce: &str) -> String {
     let mut page = Markup::default();
-    let verdict = if data.writability.is_writable { "accepts writes" } else { "accepts no writes" };
     page.raw("<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");
     page.raw("<meta name=\"viewport\" content=\"width=device-width\">\n<meta name=\"color-scheme\" content=\"light dark\">\n");
     page.raw("<noscript><meta http-equiv=\"refresh\" content=\"5\"></noscript>\n<title>");
-    page.text(&name(data)).text(": ").text(verdict).raw("</title>\n<style nonce=\"").text(nonce).raw("\">");
+    page.text(&name(data))
+        .text(": ")
+        .text(verdict(data))
+        .raw("</title>\n<style nonce=\"")
+        .text(nonce)
+        .raw("\">");
     page.raw(STYLE)
         .raw("</style>\n</head>\n<body>\n<header>\n<h1>Pentad <span>")
         .text(&name(data))
@@ -38,19 +43,30 @@ pub(super) fn render(data: &PageData, nonce: &str) -> String {
 }
 
 fn name(data: &PageData) -> String {
-    match data.me.node_id {
-        0 => "a node without a cluster".to_owned(),
-        id => format!("node {id}"),
+    match (&data.place, data.me.node_id) {
+        (Place::Directory(name) | Place::Bucket(name), _) => name.clone(),
+        (Place::Cluster, 0) => "a node without a cluster".to_owned(),
+        (Place::Cluster, id) => format!("node {id}"),
     }
+}
+
+fn verdict(data: &PageData) -> &'static str {
+    if data.writability.is_writable { "accepts writes" } else { "accepts no writes" }
 }
 
 fn writes(page: &mut Markup, data: &PageData) {
     let Writability { is_writable, why_not, warning } = &data.writability;
     page.raw(match (is_writable, warning.is_empty()) {
-        (true, true) => "<p class=\"verdict well\"><strong>The cluster accepts writes.</strong>",
-        (true, false) => "<p class=\"verdict warned\"><strong>The cluster accepts writes.</strong> ",
-        (false, _) => "<p class=\"verdict ill\"><strong>The cluster accepts no writes.</strong> ",
+        (true, true) => "<p class=\"verdict well\"><strong>",
+        (true, false) => "<p class=\"verdict warned\"><strong>",
+        (false, _) => "<p class=\"verdict ill\"><strong>",
     });
+    match &data.place {
+        Place::Cluster => page.text("The cluster"),
+        Place::Directory(path) => page.text("The directory ").text(path),
+        Place::Bucket(url) => page.text("The bucket ").text(url),
+    };
+    page.text(" ").text(verdict(data)).raw(".</strong> ");
     page.text(&sentence(if *is_writable { warning } else { why_not })).raw("</p>\n");
 }
 

@@ -8,6 +8,7 @@ use pentad_client::wire::complete::Writability;
 use pentad_keyspace::files::Report;
 
 use crate::access::Service;
+use crate::backend::Place;
 use crate::telemetry::{CallRate, Event, Process};
 
 /// The state of the node and its cluster at one moment.
@@ -15,6 +16,7 @@ use crate::telemetry::{CallRate, Event, Process};
 pub(super) struct PageData {
     pub(super) now: SystemTime,
     pub(super) me: wire::NodeIdentity,
+    pub(super) place: Place,
     pub(super) writability: Writability,
     pub(super) members: Vec<Member>,
     /// Nodes whose replicas hold other data than the majority, as far as any member knows.
@@ -63,6 +65,7 @@ impl PageData {
             differing,
             now: SystemTime::now(),
             me: service.backend.identity(),
+            place: service.backend.place(),
             writability,
             last_log: members.iter().filter_map(last_log).max().unwrap_or(0),
             members,

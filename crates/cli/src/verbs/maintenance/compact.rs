@@ -109,7 +109,8 @@ fn summary(report: &CompactReport) -> String {
     if report.segments_before == 0 {
         // Without this text, zeros would look like a failure after a large delete.
         let text = "nothing to compact: a segment is kept while `log` lists one of its commits, which usually \
-             covers the newest 64 MiB; --prune discards those commits";
+             covers the newest 64 MiB; --prune discards those commits. If the disk has no space for a copy, segments \
+             without garbage stay too";
         return text.to_owned();
     }
     format!(

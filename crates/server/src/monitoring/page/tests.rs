@@ -23,6 +23,7 @@ fn data() -> PageData {
     PageData {
         now: SystemTime::UNIX_EPOCH,
         me: wire::NodeIdentity { node_id: 1, address: EVIL.into(), ..Default::default() },
+        place: Place::Cluster,
         writability: wire::Writability { is_writable: true, ..Default::default() },
         members: (1..=3).map(member).collect(),
         differing: Vec::new(),
@@ -47,6 +48,16 @@ fn f24_texts_of_others_are_no_markup() {
     assert!(!page.contains(EVIL) && page.contains("&lt;script&gt;alert(1)"), "{page}");
     assert_eq!(page.matches("<script").count(), 1, "its own");
     assert!(page.contains("<script nonce=\"abc\">") && page.contains("<style nonce=\"abc\">"));
+}
+
+/// The page of a directory spoke of a cluster.
+#[test]
+fn f36_the_page_names_the_place_that_it_serves() {
+    let page =
+        render(&PageData { place: Place::Directory("/data/<a>".into()), ..refusing("it is full") }, "");
+    assert!(page.contains("The directory /data/&lt;a&gt; accepts no writes.</strong> It is full."), "{page}");
+    let page = render(&PageData { place: Place::Bucket("s3://b/p".into()), ..data() }, "");
+    assert!(page.contains("<title>s3://b/p: accepts writes<") && !page.contains("The cluster"), "{page}");
 }
 
 #[test]
