@@ -148,6 +148,13 @@ impl Reserve {
         SpaceBudget { segment_bytes, reserved: false }
     }
 
+    /// The same for a new log segment, which must leave space for the catalog that lists it.
+    fn ordinary_beside_catalog(&self) -> SpaceBudget {
+        let (usage, ordinary) = (self.usage(0), self.ordinary());
+        let spare = usage.available_bytes().saturating_sub(usage.catalog_change_bytes());
+        SpaceBudget { segment_bytes: ordinary.segment_bytes.min(whole_pages(spare)), ..ordinary }
+    }
+
     /// The number of keys from which a range is deleted with one range tombstone. A tombstone for each key takes far
     /// more space, so a nearly full disk lowers the `usual` number.
     pub(crate) fn range_tombstone_keys(&self, usual: usize) -> usize {
@@ -227,7 +234,7 @@ impl Reserve {
         match purpose {
             WritePurpose::Ordinary => {
                 let admitted = self.admit(bytes, bytes).map_err(WriteFailure::Refused);
-                let result = admitted.and_then(|()| work(self.ordinary()));
+                let result = admitted.and_then(|()| work(self.ordinary_beside_catalog()));
                 if is_refused_as_full(&result) {
                     self.note_refusal(bytes);
                 }

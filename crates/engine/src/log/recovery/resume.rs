@@ -86,6 +86,10 @@ pub(crate) fn resume(
         .reserve
         .run_with_reserve(|_| context.catalog.update(new_epoch))
         .map_err(WriteFailure::into_error)?;
+    if context.reserve.disk_space().is_full {
+        // The output of an interrupted compaction has the blocks of the reserve, and the next steps need them.
+        remove_orphans(&context)?;
+    }
 
     if readers >= Readers::Following {
         settle_in_place(&*context.environment.disk, &context.identity, &mut recovered, replay)?;

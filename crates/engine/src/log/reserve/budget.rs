@@ -31,6 +31,8 @@ const PART_BYTES_MAX: u64 = 256 << 10;
 const SCARCE_PART_BYTES_MAX: u64 = 16 << 20;
 /// A snapshot links the sealed segments, and needs at most this much for the rest.
 const SNAPSHOT_BYTES: u64 = 256 << 10;
+/// A compaction allocates up to this much more for a frame than it then writes.
+const FRAME_SURPLUS_BYTES: u64 = 40 << 10;
 /// The copy of a log segment is longer by at most this fraction, because of its frame headers.
 const GROWTH_DIVISOR: u64 = 128;
 
@@ -98,7 +100,8 @@ impl Usage {
     /// The floor, if the longest segment has `longest_bytes`. Besides the copy, it covers the roll of the log before
     /// a compaction, and the catalog after it.
     fn floor_bytes(&self, longest_bytes: u64) -> u64 {
-        let copy_bytes = if self.is_compacted { longest_bytes + self.log_bytes / GROWTH_DIVISOR } else { 0 };
+        let growth_bytes = self.log_bytes / GROWTH_DIVISOR + longest_bytes.min(FRAME_SURPLUS_BYTES);
+        let copy_bytes = if self.is_compacted { longest_bytes + growth_bytes } else { 0 };
         align_up(copy_bytes, PAGE_BYTES) + self.catalog_change_bytes() + self.kept_from_compaction()
     }
 

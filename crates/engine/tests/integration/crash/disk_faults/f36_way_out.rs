@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::{Disk, Environment};
 use pentad_engine::{Batch, Durability, ErrorKind, Options, Result, Store};
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -108,10 +108,11 @@ impl Machine {
         assert!(self.store.disk_space().is_full);
     }
 
-    /// A share of the keys: the oldest, the newest, whole groups or scattered ones.
+    /// The keys for a share of the bytes: the oldest, the newest, whole groups or scattered ones.
     fn choose(&mut self, divisor: usize) -> Vec<u64> {
         let mut numbers = Vec::from_iter(self.model.keys().copied());
-        let count = numbers.len() / divisor;
+        let bytes_of = |number: &u64| self.model[number].0 + 40;
+        let share = numbers.iter().map(bytes_of).sum::<usize>() / divisor;
         match self.rng.below(4) {
             0 => {}
             1 => numbers.reverse(),
@@ -121,7 +122,12 @@ impl Machine {
             }
             _ => self.rng.shuffle(&mut numbers),
         }
-        numbers.truncate(count);
+        let mut bytes = 0;
+        numbers.retain(|number| {
+            let is_chosen = bytes <= share;
+            bytes += bytes_of(number);
+            is_chosen
+        });
         numbers
     }
 
@@ -221,7 +227,7 @@ impl Machine {
             }
             2 => {
                 for _ in 0..3 {
-                    let numbers = self.choose(self.model.len().max(1));
+                    let numbers = self.choose(usize::MAX);
                     self.delete_and_compact(&numbers);
                     self.fill();
                 }
@@ -284,7 +290,7 @@ impl Machine {
         }
     }
 
-    /// On a copy of the machine, deletes a third of the keys and fills the disk again.
+    /// On a copy of the machine, deletes a third of the data and fills the disk again.
     fn check_way_out(&mut self) {
         let mut copy = self.restarted_on(self.disk.kill());
         copy.check();
@@ -296,12 +302,10 @@ impl Machine {
         assert!(copy.model.len() > keys, "no put fits: {}", copy.describe());
         // Receipts count as live. Nearly all the rest must be in use again.
         let usable = copy.capacity - copy.store.disk_space().kept_bytes;
+        // Windows keeps the unused ends of mapped files.
+        let least = if copy.disk.truncates_mapped_files() { usable * 3 / 4 } else { usable / 3 };
         let stats = copy.store.stats();
-        assert!(
-            stats.live_bytes + stats.checkpoint_bytes > usable * 3 / 4,
-            "space is lost: {}",
-            copy.describe()
-        );
+        assert!(stats.live_bytes + stats.checkpoint_bytes > least, "space is lost: {}", copy.describe());
         copy.restarted_on(copy.disk.kill()).check();
     }
 }
