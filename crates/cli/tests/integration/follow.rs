@@ -140,7 +140,8 @@ fn f37_a_follower_reports_a_failing_target_catches_up_and_removes_old_backups() 
         fs::write(sandbox.path("backups"), "")
     });
     sandbox.done(&["put", "a", "2"]);
-    sandbox.done(&["compact", "--prune"]);
+    let compacted = sandbox.done(&["compact", "--prune"]);
+    assert!(compacted.text().contains("a continuous backup keeps the log"), "{}", compacted.all());
     until("the lag is reported", || follower.errors().contains("the backup ends with commit 1, and is "));
     until("the target is back", || {
         drop(fs::remove_file(sandbox.path("backups")));

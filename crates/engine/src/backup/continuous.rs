@@ -21,8 +21,10 @@ use crate::numbers::{FrameNumber, Timestamp};
 
 /// A backup gets a successor when it exceeds twice the store by this much. That bounds the work of a restore.
 const SLACK_BYTES: u64 = 1 << 30;
-/// A round copies about this much of the next base, so that the log does not wait for all of it.
-const BASE_BYTES_PER_ROUND: u64 = 64 << 20;
+/// The rounds of this time share the next base, so that the log does not wait for all of it.
+const BASE_PERIOD: Duration = Duration::from_secs(3_600);
+/// A round may always copy this much of the next base.
+const BASE_BYTES_PER_ROUND_MIN: u64 = 64 << 20;
 
 /// The work of one round.
 #[derive(Debug)]
@@ -52,7 +54,12 @@ impl Round {
     }
 
     /// The round that brings the continuous backup to the state `now`, which has the next free number.
-    pub(super) fn continuous(backups: &Backups, mut now: BackupRecord, span_max: Duration) -> Result<Self> {
+    pub(super) fn continuous(
+        backups: &Backups,
+        mut now: BackupRecord,
+        span_max: Duration,
+        interval: Duration,
+    ) -> Result<Self> {
         if now.catalog.time == Timestamp(0) {
             // No frame has recorded a time yet. The backup must not seem to reach back to 1970.
             now.catalog.time =
@@ -75,7 +82,8 @@ impl Round {
         let mut round = Self { previous: Some(previous), segments, ..Self::of_new(extended) };
         if is_base_due {
             // The budget grows with the delay, so that the rounds overtake the compactions.
-            round.prepare_base(backups, base, BASE_BYTES_PER_ROUND + excess_bytes)?;
+            let budget_bytes = share_of_round(base.bytes(), interval).saturating_add(excess_bytes);
+            round.prepare_base(backups, base, budget_bytes)?;
         }
         Ok(round)
     }
@@ -98,6 +106,12 @@ impl Round {
         self.records.push(base);
         Ok(())
     }
+}
+
+/// The bytes of a base that one round copies.
+fn share_of_round(base_bytes: u64, interval: Duration) -> u64 {
+    let share = u128::from(base_bytes).saturating_mul(interval.as_millis()) / BASE_PERIOD.as_millis();
+    u64::try_from(share).unwrap_or(u64::MAX).max(BASE_BYTES_PER_ROUND_MIN)
 }
 
 /// The newest continuous backup in the history of `now`, and whether it is the newest backup of that history.

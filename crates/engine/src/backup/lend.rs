@@ -1,12 +1,11 @@
 //! Lends the files of a backup to a sender, without a copy. `receive` is the other end.
 
-use std::collections::HashMap;
-use std::fmt::Debug;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::point::BackupPoint;
-use super::receive::decode_sent;
+use super::receive::{MissingPart, decode_sent};
 use super::repository::incarnation_of;
 use crate::api::store::Store;
 use crate::env::{Access, Environment};
@@ -15,18 +14,26 @@ use crate::format::backup::{BackupRecord, length_of};
 use crate::format::catalog::Catalog;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{frame, names};
+use crate::log::head::{Flag, Flags};
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 
 /// A backup whose files are still those of the store; see [`Store::lend_backup`].
 #[derive(Debug)]
 pub struct LentBackup {
     record: Vec<u8>,
-    /// The path and the length of each segment, by its name in a backup.
-    segments: HashMap<String, (PathBuf, u64)>,
+    /// By their names in a backup.
+    segments: HashMap<String, LentSegment>,
     environment: Environment,
     position: BackupPosition,
     /// Keeps another process from removing the files.
-    _pins: Option<Box<dyn Debug + Send + Sync>>,
+    pins: Option<Flags>,
+}
+
+#[derive(Debug)]
+struct LentSegment {
+    id: SegmentId,
+    path: PathBuf,
+    length: u64,
 }
 
 /// The end of a backup in the log of its store.
@@ -89,7 +96,11 @@ impl Store {
             let (state, environment) = (&store.state, store.state.environment.clone());
             let _compacting = state.exclude_compaction();
             let catalog = BackupPoint::capture(&store.committer, || ())?.catalog;
-            Ok(send(LentBackup::new(&state.dir, catalog, environment)))
+            let lent = LentBackup::new(&state.dir, catalog, environment);
+            if state.lifecycle.is_read_only() {
+                lent.sync_log()?;
+            }
+            Ok(send(lent))
         })
     }
 
@@ -99,25 +110,66 @@ impl Store {
     pub fn hold_log(&self, backup: &str, copied: u64) -> bool {
         self.state().hold_log(backup, SegmentId(copied))
     }
+
+    /// Whether the compactions of this process leave some log alone only because a continuous backup lacks it.
+    #[doc(hidden)]
+    pub fn waits_for_backup(&self) -> bool {
+        self.state().waits_for_backup()
+    }
 }
 
 impl LentBackup {
     /// A backup of the store in `dir`. All segments in `catalog` must be sealed.
     pub(super) fn new(dir: &Path, catalog: Catalog, environment: Environment) -> Self {
-        let segments = HashMap::from_iter(
-            catalog
-                .segments
-                .iter()
-                .map(|it| (names::backed_up(it), (dir.join(names::segment(it.id, it.kind)), length_of(it)))),
-        );
+        let segments = HashMap::from_iter(catalog.segments.iter().map(|segment| {
+            let path = dir.join(names::segment(segment.id, segment.kind));
+            (names::backed_up(segment), LentSegment { id: segment.id, path, length: length_of(segment) })
+        }));
         let record = BackupRecord { number: 1, taken_ns: environment.clock.wall_ns(), catalog, start: None };
         let position = BackupPosition::of(&record);
-        Self { record: record.encode(), segments, environment, position, _pins: None }
+        Self { record: record.encode(), segments, environment, position, pins: None }
     }
 
-    /// Keeps `pins` for as long as the backup exists.
-    pub(super) fn keeping(self, pins: impl Debug + Send + Sync + 'static) -> Self {
-        Self { _pins: Some(Box::new(pins)), ..self }
+    /// Keeps `pins`, which has a pin on each segment, for as long as the backup exists.
+    pub(super) fn keeping(self, pins: Flags) -> Self {
+        Self { pins: Some(pins), ..self }
+    }
+
+    /// Syncs the log that another process has written, so that a power cut takes no commit of this backup from the
+    /// store. The writer has synced all segments but the last.
+    pub(super) fn sync_log(&self) -> Result<()> {
+        // Linux reports a failed writeback to every open file. Elsewhere this sync could hide it from the writer.
+        if !cfg!(target_os = "linux") {
+            return Ok(());
+        }
+        let last = self.segments.values().find(|segment| segment.id.0 == self.position.segment);
+        let Some(LentSegment { path, .. }) = last else { return Ok(()) };
+        let file = self.environment.disk.open(path, Access::Read).map_err(|e| Error::io("open", path, &e))?;
+        file.sync_whole().map_err(|e| Error::io("sync", path, &e))
+    }
+
+    /// Lets the writer in another process remove the file of a segment. It must not be read afterwards.
+    ///
+    /// # Errors
+    ///
+    /// The system refuses to end a lock.
+    #[doc(hidden)]
+    pub fn unpin(&self, segment: &str) -> Result<()> {
+        match (&self.pins, self.segments.get(segment)) {
+            (Some(pins), Some(segment)) => pins.lower(Flag::Pin(segment.id)),
+            _ => Ok(()),
+        }
+    }
+
+    /// [Unpins](Self::unpin) all segments but those of `parts`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::unpin`].
+    #[doc(hidden)]
+    pub fn unpin_except(&self, parts: &[MissingPart]) -> Result<()> {
+        let needed: HashSet<&String> = parts.iter().map(|part| &part.name).collect();
+        self.segments.keys().filter(|name| !needed.contains(name)).try_for_each(|name| self.unpin(name))
     }
 
     /// The end of the backup.
@@ -133,7 +185,7 @@ impl LentBackup {
 
     /// The length of a segment; `None` if the backup has none of that name.
     pub fn length(&self, segment: &str) -> Option<u64> {
-        Some(self.segments.get(segment)?.1)
+        Some(self.segments.get(segment)?.length)
     }
 
     /// Fills `buffer` from a segment.
@@ -143,7 +195,7 @@ impl LentBackup {
     /// The backup has no such bytes, or they cannot be read.
     pub fn read(&self, segment: &str, at: u64, buffer: &mut [u8]) -> Result<()> {
         let mut read = || {
-            let (path, _) = self.segments.get(segment).ok_or(io::ErrorKind::NotFound)?;
+            let path = &self.segments.get(segment).ok_or(io::ErrorKind::NotFound)?.path;
             let length = self.environment.disk.open(path, Access::Read)?.read_full_at(buffer, at)?;
             if length < buffer.len() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
         };

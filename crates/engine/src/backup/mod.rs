@@ -23,6 +23,7 @@
 
 mod continuous;
 mod cut;
+mod fork;
 mod lend;
 mod point;
 mod receive;

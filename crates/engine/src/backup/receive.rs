@@ -98,11 +98,14 @@ impl Backups {
         record: &[u8],
         options: &Options,
     ) -> Result<ArrivingBackup> {
-        Self::begin(dir.as_ref(), cluster_id, former_ids, record, options, None)
+        Self::begin(dir.as_ref(), cluster_id, former_ids, record, options, |_, record| {
+            Ok(Round::of_new(record))
+        })
     }
 
     /// Like [`Backups::receive_after_recovery`], for one round of a continuous backup. A backup that covers
-    /// `span_max` gets a successor. For a plain store, `cluster_id` is its incarnation.
+    /// `span_max` gets a successor. `interval` is the time between rounds. For a plain store, `cluster_id` is its
+    /// incarnation.
     ///
     /// # Errors
     ///
@@ -115,8 +118,10 @@ impl Backups {
         record: &[u8],
         options: &Options,
         span_max: Duration,
+        interval: Duration,
     ) -> Result<ArrivingBackup> {
-        Self::begin(dir, cluster_id, former_ids, record, options, Some(span_max))
+        let plan = |backups: &Self, record| Round::continuous(backups, record, span_max, interval);
+        Self::begin(dir, cluster_id, former_ids, record, options, plan)
     }
 
     fn begin(
@@ -125,7 +130,7 @@ impl Backups {
         former_ids: &[[u8; 16]],
         record: &[u8],
         options: &Options,
-        span_max: Option<Duration>,
+        plan: impl FnOnce(&Self, BackupRecord) -> Result<Round>,
     ) -> Result<ArrivingBackup> {
         let mut record = decode_sent(record)?;
         let owner = match Self::open_with(dir, options).map(|backups| backups.owner) {
@@ -139,10 +144,7 @@ impl Backups {
         let backups = Self::open_or_create(dir, owner, options)?;
         let lock = backups.lock(LockMode::Exclusive)?;
         record.number = backups.next_number()?;
-        let round = match span_max {
-            Some(span_max) => Round::continuous(&backups, record, span_max)?,
-            None => Round::of_new(record),
-        };
+        let round = plan(&backups, record)?;
         let backup = info(round.records.last().expect("every round writes a record"));
         let report = BackupReport { backup, copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
         let mut arriving =

@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::fork::reused_sequences;
 use super::report::{BackupInfo, RestorePoint};
 use crate::env::{Disk, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
@@ -21,7 +22,7 @@ use crate::format::{NUMBERS_END, names};
 use crate::log::catalog_file::{read_file, write_file};
 use crate::log::create::sync_name;
 use crate::log::directory::{Directory, inspect};
-use crate::numbers::Timestamp;
+use crate::numbers::{Sequence, Timestamp};
 use crate::options::Options;
 
 /// The backups of one store, or of one cluster, in a directory of their own.
@@ -219,7 +220,12 @@ impl Backups {
         let mut numbers = Vec::from_iter(found.into_values());
         numbers.sort_unstable();
         match numbers[..] {
-            [number] => Ok(number),
+            [number] => {
+                if let RestorePoint::Sequence(sequence) = point {
+                    self.check_used_once(sequence, number)?;
+                }
+                Ok(number)
+            }
             [] => Err(unreadable.unwrap_or_else(|| {
                 let text = format!("no backup in {} has {}", self.dir.display(), describe(point));
                 Error::new(ErrorKind::NotRetained, text)
@@ -234,6 +240,35 @@ impl Backups {
                 Err(Error::new(ErrorKind::InvalidInput, text))
             }
         }
+    }
+
+    /// Fails if the store may have given `sequence` to two commits. The backup `covering` has one of them.
+    fn check_used_once(&self, sequence: Sequence, covering: u64) -> Result<()> {
+        let history = self.history_id(&self.record(covering)?);
+        // Of the backups so far, this one has ended last.
+        let mut latest: Option<BackupRecord> = None;
+        for number in self.numbers()? {
+            let record = match self.record(number) {
+                Ok(record) if self.history_id(&record) == history => record,
+                Err(error) if error.kind() != ErrorKind::Damaged => return Err(error),
+                Ok(_) | Err(_) => continue,
+            };
+            if let Some(earlier) = &latest
+                && reused_sequences(earlier, &record).is_some_and(|reused| reused.contains(&sequence))
+            {
+                let text = format!(
+                    "the store may have lost commits between backups {} and {number} in {}, and used the sequence \
+                     {sequence} twice; backup {covering} has such a commit, so give its number, or a time",
+                    earlier.number,
+                    self.dir.display(),
+                );
+                return Err(Error::new(ErrorKind::InvalidInput, text));
+            }
+            if latest.as_ref().is_none_or(|latest| latest.taken_ns <= record.taken_ns) {
+                latest = Some(record);
+            }
+        }
+        Ok(())
     }
 
     /// Removes the files in `segments` to which no record refers.

@@ -62,7 +62,9 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::NotRetained`] if no backup has that state; otherwise as [`Backups::restore`].
+    /// [`ErrorKind::NotRetained`] if no backup has that state. [`ErrorKind::InvalidInput`] without a `number`, if the
+    /// backups show that the store may have lost that commit and used its sequence again. Otherwise as
+    /// [`Backups::restore`].
     pub fn restore_at<A: Answer>(
         &self,
         number: Option<u64>,

@@ -2,8 +2,10 @@
 //!
 //! It builds no index. It reads the catalog, and the headers of the frames since its last call.
 //!
-//! Invariant: the files of a lent backup stay pinned until that backup is dropped.
+//! Invariants: a file of a lent backup stays pinned until that backup unpins it or is dropped. The log is held from
+//! the last durable round on; before the first one, all of it is.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::lend::{BackupPosition, LentBackup};
@@ -12,9 +14,11 @@ use super::take::check_outside;
 use crate::env::Access;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
-use crate::format::{UNIT, names, segment_header};
+use crate::format::segment_header::{self, SegmentKind};
+use crate::format::{UNIT, names};
+use crate::log::catalog_file;
 use crate::log::frame_reader::{FileSource, FrameReader};
-use crate::log::head::{Flag, Flags, Word};
+use crate::log::head::{Flag, Flags};
 use crate::log::recovery::followed::Observed;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 use crate::open::follow::PinnedStore;
@@ -22,17 +26,16 @@ use crate::open::load::find_and_hold;
 use crate::open::observe::observe;
 use crate::options::Options;
 
-/// A writer needs several syncs for a new catalog, so it rarely overtakes a reader even once.
-const ATTEMPTS_MAX: u32 = 100;
-
 /// A directory whose log a continuous backup follows.
 #[derive(Debug)]
 pub struct BackupSource {
     dir: PathBuf,
     options: Options,
     flags: Flags,
-    /// The first segment that the writer is asked not to compact.
-    held: Option<SegmentId>,
+    /// The segments in which the last durable round may have ended. The writer is asked not to compact them.
+    held: BTreeSet<SegmentId>,
+    /// The end of the last lent backup. It has a hold of its own, because the writer may have overruled the others.
+    lent: Option<BackupPosition>,
     tail: Option<Tail>,
 }
 
@@ -56,9 +59,14 @@ impl BackupSource {
         options.shared = false;
         check_outside(&*options.environment.disk, &dir, to)?;
         let flags = open_flags(&dir, &options)?;
-        // The backup may have frames that are not synced, so a recovery must leave them in their place.
+        // The backup may have frames that the writer has not synced, so a recovery must leave them in their place.
         flags.raise(Flag::Reader)?;
-        Ok(Self { dir, options, flags, held: None, tail: None })
+        // An earlier command may have stopped anywhere in the log.
+        let catalog = catalog_file::load(&*options.environment.disk, &dir)?.catalog;
+        let logs = catalog.iter().flat_map(|catalog| catalog.of_kind(SegmentKind::Log));
+        let held: BTreeSet<SegmentId> = logs.map(|log| log.id).collect();
+        held.iter().try_for_each(|segment| flags.raise(Flag::Backup(*segment)))?;
+        Ok(Self { dir, options, flags, held, lent: None, tail: None })
     }
 
     /// A backup with every visible commit.
@@ -76,8 +84,13 @@ impl BackupSource {
             }
             None => self.lend_after_crash()?,
         };
-        if self.held.is_none() {
-            self.release_before(lent.position())?;
+        let position = lent.position();
+        self.flags.raise(Flag::Backup(SegmentId(position.segment)))?;
+        if self.lent.is_none_or(|earlier| !position.has_same_state_as(&earlier)) {
+            lent.sync_log()?;
+        }
+        if let Some(earlier) = self.lent.replace(position) {
+            self.lower_unless_needed(SegmentId(earlier.segment))?;
         }
         Ok(lent)
     }
@@ -90,29 +103,27 @@ impl BackupSource {
     pub fn release_before(&mut self, copied: BackupPosition) -> Result<()> {
         let segment = SegmentId(copied.segment);
         self.flags.raise(Flag::Backup(segment))?;
-        match self.held.replace(segment) {
-            Some(earlier) if earlier != segment => self.flags.lower(Flag::Backup(earlier)),
-            _ => Ok(()),
+        let earlier = std::mem::replace(&mut self.held, BTreeSet::from([segment]));
+        earlier.into_iter().try_for_each(|earlier| self.lower_unless_needed(earlier))
+    }
+
+    fn lower_unless_needed(&self, segment: SegmentId) -> Result<()> {
+        if self.held.contains(&segment) || self.lent.is_some_and(|lent| lent.segment == segment.0) {
+            return Ok(());
         }
+        self.flags.lower(Flag::Backup(segment))
     }
 
     /// A catalog with all segments to which the visible frames refer, and the flags that pin them.
     fn observe(&self) -> Result<(Observed, Flags)> {
-        for _ in 0..ATTEMPTS_MAX {
-            let pins = open_flags(&self.dir, &self.options)?;
-            let observation = observe(&pins, &self.options)?;
-            pins.lower(Flag::Scanning)?;
-            let log = observation.log.ok_or_else(|| {
-                let text = format!("{} has no catalog; was the store removed?", self.dir.display());
-                Error::new(ErrorKind::StoreNotFound, text)
-            })?;
-            let published = observation.head.map_or(0, |head| head.load(Word::Catalog));
-            if log.frame.is_none() || published <= log.catalog.generation {
-                return Ok((log, pins));
-            }
-        }
-        let text = format!("the catalog of {} changes faster than it can be read", self.dir.display());
-        Err(Error::new(ErrorKind::Locked, text))
+        let pins = open_flags(&self.dir, &self.options)?;
+        let observation = observe(&pins, &self.options)?;
+        pins.lower(Flag::Scanning)?;
+        let log = observation.log.ok_or_else(|| {
+            let text = format!("{} has no catalog; was the store removed?", self.dir.display());
+            Error::new(ErrorKind::StoreNotFound, text)
+        })?;
+        Ok((log, pins))
     }
 
     /// Only recovery can tell where the log of a killed writer ends.
@@ -121,7 +132,10 @@ impl BackupSource {
         let mut catalog = BackupPoint::capture(&pinned.store.committer, || ())?.catalog;
         // The capture has the present time, but a new writer may already have commits before it.
         catalog.time = pinned.log.time;
-        Ok(LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pinned))
+        // The open store would keep all files, so the backup takes over its pins.
+        let pins = open_flags(&self.dir, &self.options)?;
+        catalog.segments.iter().try_for_each(|segment| pins.raise(Flag::Pin(segment.id)))?;
+        Ok(LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pins))
     }
 
     /// Makes `catalog` that of a store that was closed after the frame `last`.

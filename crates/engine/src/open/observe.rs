@@ -38,7 +38,7 @@ impl Drop for ReaderLock {
 pub(crate) struct Observation {
     /// `None` if both copies of the catalog are lost.
     pub(crate) log: Option<Observed>,
-    pub(crate) head: Option<Head>,
+    pub(super) head: Option<Head>,
     pub(super) version: u64,
 }
 
@@ -78,6 +78,7 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
     if !is_published && flags.is_raised(Flag::Changing)? {
         return Ok(None);
     }
+    let earlier_generation = word(Word::Catalog);
     let Some(catalog) = pinned_catalog(disk, flags, |_| true)? else {
         return Ok(Some(Observation { log: None, head, version }));
     };
@@ -86,6 +87,11 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         let frame = FrameNumber(word(Word::Frame));
         let active = catalog.segments.iter().find(|record| record.sealed.is_none());
         if !is_own_epoch || active.is_none_or(|active| active.id.0 < word(Word::Segment)) {
+            return Ok(None);
+        }
+        // The frame may refer to a stream that only a newer catalog lists. If the file was behind the head from the
+        // start, another attempt would not help.
+        if word(Word::Catalog) > catalog.generation.max(earlier_generation) {
             return Ok(None);
         }
         flags.lower(Flag::Scanning)?;

@@ -15,6 +15,7 @@ use pentad_engine::{
 };
 
 const SECOND_NS: u64 = 1_000_000_000;
+const INTERVAL: Duration = Duration::from_secs(10);
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// The value and the deadline of each key, by namespace.
@@ -74,8 +75,10 @@ fn commit(store: &Store, random: &mut Rng) {
 /// Copies a round. Returns the backup that it could not continue.
 fn round(lent: &LentBackup, to: &Path, options: &Options, span_max: Duration) -> Result<Option<BackupInfo>> {
     let owner = lent.position().incarnation;
-    let mut arriving = Backups::receive_round(to, owner, &[], lent.record(), options, span_max)?;
-    for (number, part) in Vec::from_iter(arriving.missing().cloned()).into_iter().enumerate() {
+    let mut arriving = Backups::receive_round(to, owner, &[], lent.record(), options, span_max, INTERVAL)?;
+    let parts = Vec::from_iter(arriving.missing().cloned());
+    lent.unpin_except(&parts)?;
+    for (number, part) in parts.iter().enumerate() {
         let mut bytes = vec![0; usize::try_from(part.end - part.start).unwrap()];
         lent.read(&part.name, part.start, &mut bytes)?;
         arriving.write(number, &bytes)?;
@@ -259,5 +262,162 @@ fn f37_a_directory_keeps_its_log_for_a_backup_through_compactions_and_restarts()
     assert!(store.stats().dead_bytes < 4096, "the copied log is free: {:?}", store.stats());
     for (sequence, state) in &states {
         check(&options, &backups, RestorePoint::Sequence(*sequence), *sequence, state);
+    }
+}
+
+/// The backup had commits that the store then lost. A restore by sequence gave the lost ones in silence.
+#[test]
+fn f37_a_sequence_that_was_lost_and_used_again_needs_the_number_of_its_backup() {
+    for last_of_new_history in [4, 6, 8] {
+        let (disk, clock) = (SimDisk::new(1), SimClock::new(1_700_000_000 * SECOND_NS));
+        let (options, backups) = (simulated(&SimDisk::new(2), &clock, 2), Path::new("/backups"));
+        let put_up_to = |store: &Store, last: u64, value: &str| {
+            while store.sequence() < Sequence(last) {
+                clock.advance(SECOND_NS);
+                store.put("key", value).unwrap();
+            }
+        };
+        let store = simulated(&disk, &clock, 1).open("/store").unwrap();
+        served_round(&store, &options, DAY).unwrap();
+        put_up_to(&store, 1, "kept");
+        let kept = state_of(&store);
+        // The recovery moves its last commit to a new segment, so the backups cannot tell whether it has survived.
+        put_up_to(&store, 2, "moved");
+        let after_loss = disk.crash(1);
+        put_up_to(&store, 6, "lost");
+        served_round(&store, &options, DAY).unwrap();
+
+        let store = simulated(&after_loss, &clock, 3).open("/store").unwrap();
+        assert_eq!(store.sequence(), Sequence(2));
+        put_up_to(&store, last_of_new_history, "new");
+        assert!(served_round(&store, &options, DAY).unwrap().is_some());
+        put_up_to(&store, 9, "new");
+        served_round(&store, &options, DAY).unwrap();
+
+        let restore = |number, sequence| {
+            let point = RestorePoint::Sequence(Sequence(sequence));
+            options.open_backups(backups).unwrap().restore_at(number, point, "/new", &mut |_| ())
+        };
+        for sequence in 3..=6 {
+            let refused = restore(None, sequence).unwrap_err();
+            assert!(refused.to_string().contains("between backups 1 and 2"), "{refused}");
+        }
+        restore(Some(1), 3).unwrap();
+        assert_eq!(options.open("/new").unwrap().get("key").unwrap().as_deref(), Some(&b"lost"[..]));
+        check(&options, backups, RestorePoint::Sequence(Sequence(1)), Sequence(1), &kept);
+        check(&options, backups, RestorePoint::Sequence(Sequence(9)), Sequence(9), &state_of(&store));
+    }
+}
+
+/// A restarted command held nothing until it had reached its target, and then only the end of the log.
+#[cfg(target_os = "linux")]
+#[test]
+fn f37_a_source_holds_the_whole_log_until_its_first_round() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, backups) = (dir.path().join("store"), dir.path().join("backups"));
+    let options = forgetful().durability(pentad_engine::Durability::Os);
+    let store = options.open(&path).unwrap();
+    let open = || pentad_engine::replica::BackupSource::open(&path, &backups, &options).unwrap();
+    round(&open().lend().unwrap(), &backups, &options, DAY).unwrap();
+    for _ in 0..10 {
+        store.put("key", vec![1; 2000]).unwrap();
+    }
+    let mut source = open();
+    store.compact().unwrap();
+    assert!(store.waits_for_backup());
+    assert_eq!(round(&source.lend().unwrap(), &backups, &options, DAY).unwrap(), None);
+}
+
+/// A round pinned all files until its end, so a slow target kept compactions from freeing any space.
+#[cfg(target_os = "linux")]
+#[test]
+fn f37_a_round_pins_only_the_files_that_it_has_yet_to_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, backups) = (dir.path().join("store"), dir.path().join("backups"));
+    let options = forgetful().durability(pentad_engine::Durability::Os);
+    let store = options.open(&path).unwrap();
+    for _ in 0..20 {
+        store.put("key", vec![1; 2000]).unwrap();
+    }
+    let mut source = pentad_engine::replica::BackupSource::open(&path, &backups, &options).unwrap();
+    let lent = source.lend().unwrap();
+    source.release_before(lent.position()).unwrap();
+    let owner = lent.position().incarnation;
+    let arriving =
+        Backups::receive_round(&backups, owner, &[], lent.record(), &options, DAY, INTERVAL).unwrap();
+    let parts = Vec::from_iter(arriving.missing().cloned());
+    lent.unpin_except(&parts[..2]).unwrap();
+    lent.unpin(&parts[0].name).unwrap();
+    store.compact().unwrap();
+    store.close().unwrap();
+    let exists = |number: usize| lent.read(&parts[number].name, 0, &mut [0]).is_ok();
+    assert_eq!([0, 1, 2].map(exists), [false, true, false]);
+}
+
+/// A source for the store at `path`, whose disk calls `hook` before each operation.
+#[cfg(target_os = "linux")]
+fn hooked_source(
+    path: &Path,
+    hook: impl Fn(pentad_engine::env::sim::Op, &Path) + Send + Sync + 'static,
+) -> pentad_engine::replica::BackupSource {
+    let path = path.canonicalize().unwrap();
+    let disk = pentad_engine::env::sim::HookedDisk::new(pentad_engine::env::RealDisk, hook);
+    let environment =
+        Environment { disk: Arc::new(disk.sharing(&path, "identity").unwrap()), ..Environment::real() };
+    let options = Options::new().environment(environment);
+    pentad_engine::replica::BackupSource::open(&path, &path.with_file_name("backups"), &options).unwrap()
+}
+
+/// A round copied commits that a power cut could still take from the store.
+#[cfg(target_os = "linux")]
+#[test]
+fn f37_a_source_syncs_new_log_and_leaves_an_idle_store_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
+    let store = forgetful().durability(pentad_engine::Durability::Os).open(&path).unwrap();
+    let (sender, syncs) = std::sync::mpsc::channel();
+    let mut source = hooked_source(&path, move |op, _| {
+        if op == pentad_engine::env::sim::Op::Sync {
+            sender.send(()).unwrap();
+        }
+    });
+    for _ in 0..2 {
+        store.put("key", "1").unwrap();
+        source.lend().unwrap();
+        assert_eq!(syncs.try_iter().count(), 1);
+        source.lend().unwrap();
+        assert_eq!(syncs.try_iter().count(), 0);
+    }
+}
+
+/// A reader took the newest frame with an older catalog, which lacked the stream of that frame.
+#[cfg(target_os = "linux")]
+#[test]
+fn f37_a_stream_that_is_committed_while_the_catalog_is_read_is_in_the_backup() {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    for overtaken_read in 0.. {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, backups) = (dir.path().join("store"), dir.path().join("backups"));
+        let options = Options::new().durability(pentad_engine::Durability::Os);
+        let store = options.open(&path).unwrap();
+        let (writer, reads) = (store.clone(), AtomicUsize::new(0));
+        let mut source = hooked_source(&path, move |op, file| {
+            let is_catalog = op == pentad_engine::env::sim::Op::Read && file.ends_with("catalog.1");
+            if is_catalog && reads.fetch_add(1, Ordering::Relaxed) == overtaken_read {
+                let mut stream = writer.stream().unwrap();
+                stream.write_all(&[1; 5000]).unwrap();
+                let mut batch = Batch::new();
+                batch.put("key", stream.finish().unwrap());
+                writer.commit(batch).unwrap();
+            }
+        });
+        let lent = source.lend().unwrap();
+        if store.sequence() == Sequence(0) {
+            assert!(overtaken_read > 0, "the hook saw no read of the catalog");
+            break;
+        }
+        round(&lent, &backups, &options, DAY).unwrap();
+        check(&options, &backups, RestorePoint::Sequence(Sequence(1)), Sequence(1), &state_of(&store));
     }
 }

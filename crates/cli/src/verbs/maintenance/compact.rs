@@ -40,10 +40,10 @@ pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
             ErrorKind::Cancelled => Failure::Interrupted.after("the store is unchanged".to_owned()),
             _ => error.into(),
         })?;
-        Ok((pruned, report))
+        Ok((pruned, report, store.waits_for_backup()))
     });
-    let (pruned, report) = done?;
-    let printed = print(global, None, &report, pruned);
+    let (pruned, report, waits_for_backup) = done?;
+    let printed = print(global, None, &report, pruned, waits_for_backup);
     match report.damaged_segments {
         0 => printed,
         segments => Err(not_compacted(path, segments, report.held_back_segments)),
@@ -69,7 +69,7 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
             damaged_segments: done.damaged_segments,
             held_back_segments: done.held_back_segments,
         };
-        let printed = print(global, Some(address), &report, pruned);
+        let printed = print(global, Some(address), &report, pruned, false);
         match report.damaged_segments {
             0 => printed,
             segments => Err(Failure::Damage(format!(
@@ -81,7 +81,13 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
 }
 
 /// Prints the report of a directory, or of the node at an address.
-fn print(global: &Global, node: Option<&str>, report: &CompactReport, pruned: u64) -> Result<()> {
+fn print(
+    global: &Global,
+    node: Option<&str>,
+    report: &CompactReport,
+    pruned: u64,
+    waits_for_backup: bool,
+) -> Result<()> {
     let mut output = Output::new();
     if global.json {
         let mut object = json!({
@@ -100,12 +106,17 @@ fn print(global: &Global, node: Option<&str>, report: &CompactReport, pruned: u6
         output.json(&object)?;
     } else {
         let node = node.map_or(String::new(), |node| format!("{node}: "));
-        output.line(&format!("{node}{}", summary(report)))?;
+        output.line(&format!("{node}{}", summary(report, waits_for_backup)))?;
     }
     output.finish()
 }
 
-fn summary(report: &CompactReport) -> String {
+fn summary(report: &CompactReport, waits_for_backup: bool) -> String {
+    if report.segments_before == 0 && waits_for_backup {
+        let text = "nothing to compact: a continuous backup keeps the log that it has not copied yet; try again \
+             after its next round";
+        return text.to_owned();
+    }
     if report.segments_before == 0 {
         // Without this text, zeros would look like a failure after a large delete.
         let text = "nothing to compact: a segment is kept while `log` lists one of its commits, which usually \
@@ -142,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_compaction_that_had_nothing_to_do_says_why() {
-        assert!(summary(&CompactReport::default()).starts_with("nothing to compact: "));
+        assert!(summary(&CompactReport::default(), false).starts_with("nothing to compact: "));
         let report = CompactReport {
             segments_before: 2,
             segments_after: 1,
@@ -151,7 +162,10 @@ mod tests {
             entries: 1,
             ..CompactReport::default()
         };
-        assert_eq!(summary(&report), "compacted 2 segments into 1: 1.0 KiB instead of 4.0 KiB, 1 entry kept");
+        assert_eq!(
+            summary(&report, false),
+            "compacted 2 segments into 1: 1.0 KiB instead of 4.0 KiB, 1 entry kept"
+        );
     }
 
     #[test]

@@ -19,9 +19,9 @@ use crate::text::human;
 use crate::text::time::rfc3339;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// A backup covers at most a day, so that old states can go.
+/// A backup gets a successor after a day, so that old states can go.
 const SPAN_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// With `--keep-for`, a backup covers at most this part of that time.
+/// With `--keep-for`, a backup gets a successor after this part of that time.
 const SPANS_PER_AGE: u32 = 4;
 /// Old backups and unused files go after this many rounds, or after this time.
 const CLEANUP_ROUNDS: u32 = 360;
@@ -38,6 +38,7 @@ pub(super) fn run(global: &Global, arguments: &BackupArgs) -> Result<()> {
     let mut follower = Follower {
         global,
         arguments,
+        interval,
         span_max: arguments.keep_for.map_or(SPAN_MAX, |age| SPAN_MAX.min(age / SPANS_PER_AGE)),
         source: Source::of(global, &arguments.to)?,
         target: None,
@@ -85,6 +86,7 @@ fn is_of_the_arguments(failure: &Failure) -> bool {
 struct Follower<'a> {
     global: &'a Global,
     arguments: &'a BackupArgs,
+    interval: Duration,
     span_max: Duration,
     source: Source<'a>,
     /// `None` after a failure, which may leave unpublished changes.
@@ -114,7 +116,7 @@ impl Follower<'_> {
             }
         };
         let position = lent.position();
-        let saved = self.source.copy(lent, &target, self.span_max)?;
+        let saved = self.source.copy(lent, &target, self.span_max, self.interval)?;
         target.publish_round()?;
         let lag = std::mem::replace(&mut self.complete_at, begun).elapsed();
         self.saved = Some(position);

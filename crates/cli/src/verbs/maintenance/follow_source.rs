@@ -24,8 +24,11 @@ const PIECE_BYTES: usize = 1 << 20;
 pub(super) struct Source<'a> {
     global: &'a Global,
     to: &'a Path,
-    /// At most one of these two is set. A failure ends both, and the next round connects again.
+    /// `None` for a server.
     directory: Option<BackupSource>,
+    /// After a failure, the next round opens the directory again. The old source holds the log until then.
+    has_directory_failed: bool,
+    /// `None` for a directory, and after a failure.
     node: Option<Node>,
 }
 
@@ -65,7 +68,7 @@ pub(super) struct Saved {
 impl<'a> Source<'a> {
     /// The store that the arguments name, for the backups in `to`.
     pub(super) fn of(global: &'a Global, to: &'a Path) -> Result<Self> {
-        let mut source = Self { global, to, directory: None, node: None };
+        let mut source = Self { global, to, directory: None, has_directory_failed: false, node: None };
         if global.endpoints().is_none() {
             source.directory = Some(source.open_directory()?);
         }
@@ -84,10 +87,7 @@ impl<'a> Source<'a> {
     /// The present state. `saved` is the end of the last durable round.
     pub(super) fn lend(&mut self, target: &Repository<'_>, saved: Option<BackupPosition>) -> Result<Lent> {
         let Some(endpoints) = self.global.endpoints() else {
-            let mut directory = self.directory.take().map_or_else(|| self.open_directory(), Ok)?;
-            let lent = directory.lend().map_err(refusal)?;
-            self.directory = Some(directory);
-            return Ok(Lent::Directory(Box::new(lent)));
+            return self.lend_directory(saved).map(|lent| Lent::Directory(Box::new(lent)));
         };
         let node = self.node.take().map_or_else(|| self.connect(endpoints, target, saved), Ok)?;
         // The name outlasts a restart of this command, and hides the URL from the node.
@@ -98,6 +98,19 @@ impl<'a> Source<'a> {
         let position = BackupPosition::of_record(stream.record()).map_err(refusal)?;
         self.node = Some(node);
         Ok(Lent::Node(Box::new(stream), position))
+    }
+
+    fn lend_directory(&mut self, saved: Option<BackupPosition>) -> Result<LentBackup> {
+        if self.has_directory_failed {
+            let mut reopened = self.open_directory()?;
+            if let Some(saved) = saved {
+                reopened.release_before(saved)?;
+            }
+            self.directory = Some(reopened);
+        }
+        let lent = self.directory.as_mut().expect("a source without endpoints has a directory").lend();
+        self.has_directory_failed = lent.is_err();
+        lent.map_err(refusal)
     }
 
     /// Prefers the node of the last round, because only its log continues the backup.
@@ -118,15 +131,28 @@ impl<'a> Source<'a> {
     }
 
     /// Copies the parts of `lent` that the target lacks. A backup that covers `span_max` gets a successor.
-    pub(super) fn copy(&self, lent: Lent, target: &Repository<'_>, span_max: Duration) -> Result<Saved> {
+    pub(super) fn copy(
+        &self,
+        lent: Lent,
+        target: &Repository<'_>,
+        span_max: Duration,
+        interval: Duration,
+    ) -> Result<Saved> {
         let (owner, record) = match &lent {
             Lent::Directory(lent) => (lent.position().incarnation, lent.record()),
             Lent::Node(stream, _) => (cluster_backup::cluster_id(stream)?, &stream.record()[..]),
         };
         let former_ids = self.node.as_ref().map_or(&[][..], |node| &node.former_ids);
-        let mut arriving =
-            Backups::receive_round(target.path, owner, former_ids, record, &target.options, span_max)
-                .map_err(refusal)?;
+        let mut arriving = Backups::receive_round(
+            target.path,
+            owner,
+            former_ids,
+            record,
+            &target.options,
+            span_max,
+            interval,
+        )
+        .map_err(refusal)?;
         let (interrupted, is_preparing_base) = (arriving.interrupted(), arriving.is_preparing_base());
         let report = match lent {
             Lent::Directory(lent) => {
@@ -153,8 +179,10 @@ impl<'a> Source<'a> {
     }
 }
 
+/// A pinned file takes space in the store after its compaction, so each pin ends as early as possible.
 fn copy_parts(lent: &LentBackup, arriving: &mut ArrivingBackup) -> pentad_engine::Result<()> {
     let parts = Vec::from_iter(arriving.missing().cloned());
+    lent.unpin_except(&parts)?;
     for (number, part) in parts.iter().enumerate() {
         let mut piece = vec![0; PIECE_BYTES];
         for at in (part.start..part.end).step_by(PIECE_BYTES) {
@@ -162,6 +190,7 @@ fn copy_parts(lent: &LentBackup, arriving: &mut ArrivingBackup) -> pentad_engine
             lent.read(&part.name, at, &mut piece)?;
             arriving.write(number, &piece)?;
         }
+        lent.unpin(&part.name)?;
     }
     Ok(())
 }

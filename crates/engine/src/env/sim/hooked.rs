@@ -1,6 +1,8 @@
 //! A disk that calls a hook before each operation, so that a test can hold up a thread or act in its place.
 
 use std::ffi::OsString;
+#[cfg(unix)]
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
@@ -24,12 +26,32 @@ impl fmt::Debug for Hook {
 pub struct HookedDisk {
     disk: Box<dyn Disk>,
     hook: Hook,
+    /// Has the descriptor of a shared directory.
+    #[cfg(unix)]
+    holder: Option<Arc<dyn Disk>>,
 }
 
 impl HookedDisk {
     /// `hook` runs on the calling thread, before the operation reaches `disk`.
     pub fn new(disk: impl Disk, hook: impl Fn(Op, &Path) + Send + Sync + 'static) -> Self {
-        Self { disk: Box::new(disk), hook: Hook(Arc::new(hook)) }
+        Self {
+            disk: Box::new(disk),
+            hook: Hook(Arc::new(hook)),
+            #[cfg(unix)]
+            holder: None,
+        }
+    }
+
+    /// Lets the store in `dir`, a canonical path, coordinate with other processes through this disk. The arguments
+    /// are those of [`Disk::hold`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Disk::hold`].
+    #[cfg(unix)]
+    #[doc(hidden)]
+    pub fn sharing(self, dir: &Path, marker: &str) -> io::Result<Self> {
+        Ok(Self { holder: self.disk.hold(dir, marker)?, ..self })
     }
 
     fn after_hook(&self, op: Op, path: &Path) -> &dyn Disk {
@@ -39,6 +61,11 @@ impl HookedDisk {
 }
 
 impl Disk for HookedDisk {
+    #[cfg(unix)]
+    fn descriptor(&self, dir: &Path) -> Option<BorrowedFd<'_>> {
+        self.holder.as_ref()?.descriptor(dir)
+    }
+
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
         let op = if access == Access::CreateNew { Op::Create } else { Op::Open };
         let file = self.after_hook(op, path).open(path, access)?;

@@ -1,0 +1,41 @@
+//! Finds the sequences that a store has used twice, because it has lost commits between two backups.
+//!
+//! A power cut loses unsynced commits, and the recovery of a cluster those that only its lost nodes had. A backup may
+//! have these commits, and the store gives their sequences to others.
+
+use std::ops::RangeInclusive;
+
+use super::repository::{incarnation_of, info};
+use crate::format::backup::BackupRecord;
+use crate::format::catalog::SegmentRecord;
+use crate::format::segment_header::SegmentKind;
+use crate::numbers::Sequence;
+
+/// The sequences that may name different commits in the histories of two backups. `earlier` has the lower number.
+pub(super) fn reused_sequences(
+    earlier: &BackupRecord,
+    later: &BackupRecord,
+) -> Option<RangeInclusive<Sequence>> {
+    if incarnation_of(earlier) != incarnation_of(later) {
+        // Two replicas share no file, so nothing tells where their histories part.
+        let end = earlier.catalog.last_sequence;
+        let has_gone_back = earlier.taken_ns <= later.taken_ns && info(later).first_sequence <= end;
+        return has_gone_back.then_some(Sequence(1)..=end);
+    }
+    // A continuous backup can go on after a single one with a higher number.
+    let end_of = |record: &BackupRecord| (record.catalog.epoch, record.catalog.last_frame);
+    let (old, new) = if end_of(earlier) <= end_of(later) { (earlier, later) } else { (later, earlier) };
+    let last = old.catalog.of_kind(SegmentKind::Log).rfind(|segment| last_commit(segment) > Sequence(0))?;
+    let may_have_lost = match new.catalog.record(last.id) {
+        // A recovery seals the segment after its last durable frame. It has moved or lost the later ones.
+        Some(same) => last_commit(same) < last_commit(last),
+        None => info(new).first_sequence < old.catalog.last_sequence,
+    };
+    let shared = new.catalog.of_kind(SegmentKind::Log).filter(|segment| segment.id <= last.id);
+    let last_shared = shared.map(last_commit).max().unwrap_or(Sequence(0));
+    may_have_lost.then_some(last_shared.next()..=old.catalog.last_sequence)
+}
+
+fn last_commit(segment: &SegmentRecord) -> Sequence {
+    segment.sealed.unwrap_or_default().last_sequence
+}
