@@ -89,6 +89,7 @@ pub struct Report {
     pub live_bytes: u64,
     pub dead_bytes: u64,
     pub index_bytes: u64,
+    pub segments: u64,
     pub compactions: u64,
     pub namespaces_fault: Option<String>,
     /// Sentences for operators.

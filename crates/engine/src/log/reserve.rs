@@ -73,6 +73,8 @@ struct Allocation {
     is_allocated: bool,
     /// After a refused put: the available bytes with which it would have fitted. A quota shows only here.
     refused_below: u64,
+    /// The length of that put if the disk refused it in spite of its free bytes; otherwise 0.
+    over_quota_bytes: u64,
     /// The number of open loans, during which the reserve does not grow.
     loans: u32,
 }
@@ -105,6 +107,7 @@ impl Reserve {
             peak_bytes: bytes,
             is_allocated: false,
             refused_below: 0,
+            over_quota_bytes: 0,
             loans: 0,
         });
         let (disk, dir, segments) = (Arc::clone(disk), dir.to_owned(), Arc::clone(segments));
@@ -188,7 +191,19 @@ impl Reserve {
     /// Takes as much of the reserve as the disk has space for. Errors are ignored: a store works without a
     /// reserve, and the next write will report a failing disk.
     pub(crate) fn replenish(&self) {
-        self.take(&mut self.held());
+        let held = &mut self.held();
+        let (usage, is_short) = self.take(held);
+        // The free bytes do not show a raised quota, so this tries whether the refused put would fit now.
+        let trial_bytes = align_up(held.over_quota_bytes, PAGE_BYTES).max(RELEASE_BYTES_MIN);
+        let is_in_doubt = held.over_quota_bytes > 0 && usage.available_bytes() < held.refused_below;
+        let has_space = usage.free_bytes.is_some_and(|free| free >= 2 * trial_bytes);
+        let length = held.bytes;
+        if is_in_doubt && has_space && !is_short && self.extend(length + trial_bytes, held).is_ok() {
+            held.bytes += trial_bytes;
+            if self.shrink_to(held, length).is_ok() {
+                held.refused_below = 0;
+            }
+        }
     }
 
     /// Admits `bytes` of new data, after which their segment has `segment_bytes`.
@@ -328,8 +343,16 @@ impl Reserve {
     fn note_refusal(&self, bytes: u64) {
         let mut held = self.held();
         let usage = self.usage(held.bytes);
-        if bytes <= usage.new_segment_bytes() {
+        if bytes > usage.new_segment_bytes() {
+            return;
+        }
+        let needed = usage.scarce_reserve_bytes() + bytes;
+        if usage.available_bytes() < needed {
+            held.refused_below = needed;
+            held.over_quota_bytes = 0;
+        } else {
             held.refused_below = usage.available_bytes().saturating_add(bytes.max(PAGE_BYTES));
+            held.over_quota_bytes = bytes.max(PAGE_BYTES);
         }
     }
 

@@ -66,6 +66,7 @@ impl Files for Directory {
             live_bytes: stats.live_bytes,
             dead_bytes: stats.dead_bytes,
             index_bytes: stats.index_bytes,
+            segments: stats.segments,
             compactions: stats.compactions,
             namespaces_fault: stats.namespaces_fault,
             warnings: checkpoint.chain(stats.upkeep_failures).chain(poisoned).chain(overridden).collect(),

@@ -29,6 +29,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 /// A compaction on a full disk fails after this many attempts without progress. Each waits one delay longer for
 /// replaced files to disappear.
 const FUTILE_ATTEMPTS_MAX: u32 = 8;
+/// A compaction in steps copies a segment at most this often. Attempts beyond that repeat earlier work.
+const COPIES_MAX: u64 = 3;
 const RELEASE_DELAY: Duration = Duration::from_millis(400);
 
 type Responses = ReceiverStream<Result<MaintenanceResponse, Status>>;
@@ -126,7 +128,10 @@ impl Job {
     /// these, so this releases them and continues for as long as that helps.
     async fn compact_and_release(&self) -> Result<Compacted> {
         let backend = &self.service.backend;
-        let compactions = || Some(backend.current().ok()?.keyspace.files()?.report().compactions);
+        let report = || Some(backend.current().ok()?.keyspace.files()?.report());
+        let compactions = || report().map(|report| report.compactions);
+        let segments = report().map_or(0, |report| report.segments);
+        let mut attempts_left = u64::from(FUTILE_ATTEMPTS_MAX) + COPIES_MAX * segments;
         let mut futile_attempts = 0;
         loop {
             let before = compactions();
@@ -134,7 +139,12 @@ impl Job {
             futile_attempts = if compactions() == before { futile_attempts + 1 } else { 0 };
             match result {
                 Err(failure)
-                    if failure.kind() == FailureKind::DiskFull && futile_attempts < FUTILE_ATTEMPTS_MAX => {}
+                    if failure.kind() == FailureKind::DiskFull
+                        && futile_attempts < FUTILE_ATTEMPTS_MAX
+                        && attempts_left > 0 =>
+                {
+                    attempts_left -= 1
+                }
                 result => return result,
             }
             backend.after_compaction().await?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
+use pentad_engine::env::sim::{Fault, Op, Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::env::{Disk, Environment};
 use pentad_engine::{Batch, Durability, ErrorKind, Options, Result, Store};
 
@@ -396,4 +396,16 @@ fn f36_a_commit_needs_space_for_its_copy() {
     assert!(!is_done(machine.store.put("long", vec![1; 5 << 20])));
     assert!(!machine.store.disk_space().is_full);
     machine.store.put("long", vec![1; 3 << 20]).unwrap();
+}
+
+/// The status once stayed "full" until the next put, which a load balancer then withheld.
+#[test]
+fn f36_the_status_notices_a_raised_quota_without_a_put() {
+    let machine = Machine::new(1, 256 << 20, 4 << 20, 1);
+    machine.disk.inject(Fault::error(Op::Allocate, 1, std::io::ErrorKind::QuotaExceeded).always());
+    assert!(!is_done(machine.store.put("long", vec![1; 1 << 20])));
+    assert!(machine.store.disk_space().is_full);
+    machine.disk.take_faults();
+    machine.store.compact().unwrap();
+    assert!(!machine.store.disk_space().is_full);
 }
