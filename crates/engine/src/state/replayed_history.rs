@@ -52,6 +52,11 @@ impl ReplayedHistory {
         self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The first commit that no compaction has made unreadable.
+    pub(crate) fn first(&self) -> Sequence {
+        Sequence(self.first.load(Ordering::Acquire))
+    }
+
     /// Makes the commits before `first` unreadable for good. Open snapshots stay readable.
     pub(crate) fn forget_before(&self, first: Sequence) {
         self.first.fetch_max(first.0, Ordering::AcqRel);
@@ -106,8 +111,7 @@ impl StoreState {
         if self.options.whole_history || self.history_bytes == Some(0) {
             return None;
         }
-        let first = Sequence(self.replayed.first.load(Ordering::Acquire));
-        let oldest = self.batches.oldest(self.published.sequence())?.max(first);
+        let oldest = self.batches.oldest(self.published.sequence())?.max(self.replayed.first());
         (oldest < self.oldest_indexed()).then_some(oldest)
     }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use super::StopSignal;
 use super::delay::{self, NextRun, SECOND};
-use super::postponement::Postponement;
 use crate::env::{Lane, Uptime};
 use crate::error::{ErrorKind, Result};
 use crate::log::reserve::SEGMENTS_LEFT;
@@ -39,7 +38,6 @@ pub(super) struct Compactor {
     idle_checks: u32,
     quiet_checks: u32,
     mapped: MapProgress,
-    postponement: Postponement,
 }
 
 impl Compactor {
@@ -50,7 +48,6 @@ impl Compactor {
             idle_checks: 0,
             quiet_checks: 0,
             mapped: MapProgress::default(),
-            postponement: Postponement::default(),
         }
     }
 
@@ -114,7 +111,7 @@ impl Compactor {
         maintenance.sweep_namespaces();
         maintenance.try_sweep_ranges();
         let is_due = state.options.auto_compact && maintenance.compaction_is_due(limit);
-        let is_postponed = self.postponement.lasts(state, is_due);
+        let is_postponed = maintenance.postpones_compaction(is_due);
         if is_due && !is_postponed {
             // Under constant writes a compaction may never end, so the stores take turns.
             let must_yield =
