@@ -30,7 +30,7 @@ impl Store {
     pub fn oldest_entries(&self, bytes: u64) -> Result<Vec<OldEntry>> {
         let store = self.handle.current();
         let _no_commit = store.committer.writer();
-        let entries = store.state.oldest_entries(bytes);
+        let entries = store.state.oldest_entries(bytes, |_| false);
         store.state.lifecycle.check_open().map(|()| entries)
     }
 }

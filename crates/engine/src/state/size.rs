@@ -54,7 +54,7 @@ pub(crate) struct Size {
 pub(crate) struct Budget {
     /// The bytes that commits may add before the next measurement.
     pub(crate) free_bytes: u64,
-    /// The bytes that the earlier commits of the current group add. No measurement sees them yet.
+    /// The most bytes that the earlier commits of the current group add. No measurement sees them yet.
     pub(crate) pending_bytes: u64,
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Invariant: only the current leader of the queue writes to the log.
 
-mod size_bound;
+pub(super) mod size_bound;
 
 use std::sync::{Arc, PoisonError};
 

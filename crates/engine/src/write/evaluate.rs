@@ -18,6 +18,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span, StoreKeyspace};
+use super::committer::size_bound::Shortfall;
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::{Overlay, PendingKey};
 use super::stream::StagedStream;
@@ -66,6 +67,10 @@ pub(crate) struct Evaluation<'g> {
     /// The bytes of stored values that the group has asked for, and the limit on them.
     read_bytes: Cell<u64>,
     read_bytes_max: u64,
+    /// Whether the caller evaluates a batch again that may fit into the size bound later.
+    pub(super) may_defer: bool,
+    /// Set if the last batch has failed in that way. It got no receipt, and its callbacks did not run.
+    pub(super) shortfall: Option<Box<Shortfall>>,
 }
 
 impl<'g> Evaluation<'g> {
@@ -102,6 +107,8 @@ impl<'g> Evaluation<'g> {
             ranges: Vec::new(),
             read_bytes: Cell::new(0),
             read_bytes_max: u64::MAX,
+            may_defer: false,
+            shortfall: None,
         }
     }
 
@@ -148,8 +155,8 @@ impl<'g> Evaluation<'g> {
             }
         }
         match &batch.receipt {
-            Some(receipt) => self.with_receipt(receipt, planned),
-            None => planned,
+            Some(receipt) if self.shortfall.is_none() => self.with_receipt(receipt, planned),
+            _ => planned,
         }
     }
 
@@ -214,7 +221,11 @@ impl<'g> Evaluation<'g> {
         plan.tighten_bytes_max();
         plan.compress(self.state.options.compression);
         if let Some(bound) = self.state.size.checked_bound {
-            self.state.check_size(bound, &plan, self.view, self.last_sequence == self.view.sequence)?;
+            let is_first = self.last_sequence == self.view.sequence;
+            if let Err((error, shortfall)) = self.state.check_size(bound, batch, &plan, self.view, is_first) {
+                self.shortfall = shortfall.filter(|_| self.may_defer);
+                return Err(error);
+            }
         }
         self.plan_system(batch, &mut plan)?;
         Ok(plan)

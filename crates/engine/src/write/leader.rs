@@ -15,6 +15,7 @@ use std::sync::Arc;
 use self::group::Group;
 use super::batch::{Batch, Operation, Span};
 use super::committer::Committer;
+use super::committer::size_bound::Shortfall;
 use super::encode::Encoded;
 use super::evaluate::Evaluation;
 use super::job::{Job, JobResult};
@@ -30,6 +31,17 @@ use crate::options::Durability;
 
 /// A quick commit has at most this many bytes, in the queue, in its reads and in the log. It takes about a millisecond.
 const QUICK_BYTES_MAX: u64 = 256 << 10;
+
+/// The ways to run a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    /// If the group is not quick, it changes nothing and reports no result.
+    Quick,
+    /// The group ends before a job that may fit into the size bound later.
+    Ordinary,
+    /// The size bound refuses such a job.
+    Last,
+}
 
 impl Leader<Job, JobResult> for Committer {
     fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
@@ -71,7 +83,7 @@ impl Leader<Job, JobResult> for Committer {
 
     fn try_lead(&self, job: &Job) -> Option<JobResult> {
         let mut result = None;
-        self.try_commit_group(&[job], true, &mut |only| result = Some(only));
+        self.try_commit_group(&[job], Attempt::Quick, &mut |only| result = Some(only));
         result
     }
 
@@ -115,26 +127,31 @@ impl Leader<Job, JobResult> for Committer {
 }
 
 impl Committer {
-    /// Evaluates and writes jobs as one group. Returns their results in order.
+    /// Evaluates and writes jobs as one group, or as several at the size bound. Returns their results in order.
     fn commit_group(&self, jobs: &[&Job]) -> Vec<JobResult> {
         let mut results = Vec::with_capacity(jobs.len());
-        self.try_commit_group(jobs, false, &mut |result| results.push(result));
+        while results.len() < jobs.len() {
+            let rest = &jobs[results.len()..];
+            let report = &mut |result| results.push(result);
+            if let Some(shortfall) = self.try_commit_group(rest, Attempt::Ordinary, report)
+                && !self.evict(&shortfall, |eviction| self.commit_group(&[eviction]).pop())
+            {
+                self.try_commit_group(&rest[..1], Attempt::Last, report);
+            }
+        }
         results
     }
 
-    /// Like the previous method. If the group `must_be_quick` and is not, changes nothing and reports no result.
+    /// Commits the first jobs as one group, and reports their results. Returns the shortfall of the very first job
+    /// instead, if that one needs an eviction.
     fn try_commit_group<'g>(
         &'g self,
         jobs: &[&'g Job],
-        must_be_quick: bool,
+        attempt: Attempt,
         report: &mut dyn FnMut(JobResult),
-    ) {
+    ) -> Option<Box<Shortfall>> {
         let state = &*self.state;
-        if let Some(bound) = state.size.checked_bound
-            && !self.make_room(bound, jobs, must_be_quick, |eviction| self.commit_group(&[eviction]).pop())
-        {
-            return;
-        }
+        let must_be_quick = attempt == Attempt::Quick;
         let mut guard = self.writer();
         let ready = state
             .lifecycle
@@ -143,7 +160,10 @@ impl Committer {
             .and_then(|()| guard.as_mut().ok_or_else(|| state.lifecycle.closed_error()));
         let writer = match ready {
             Ok(writer) => writer,
-            Err(error) => return jobs.iter().for_each(|_| report(Err(error.clone()))),
+            Err(error) => {
+                jobs.iter().for_each(|_| report(Err(error.clone())));
+                return None;
+            }
         };
         let mut buffers = self.buffers();
         let time = state.time.now();
@@ -153,6 +173,7 @@ impl Committer {
         });
         let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
         std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+        evaluation.may_defer = attempt != Attempt::Last;
         if must_be_quick {
             evaluation.limit_reads(QUICK_BYTES_MAX);
         }
@@ -161,18 +182,18 @@ impl Committer {
         let mut recorded = writer.state.retention_watermark;
         let mut needs_sync = false;
         let mut steps: Vec<Step<'_>> = std::mem::take(&mut buffers.steps);
-        steps.extend(jobs.iter().map(|&job| match job {
+        steps.extend(jobs.iter().map_while(|&job| match job {
             Job::Commit(batch) => match evaluation.plan(batch) {
                 Ok(plan) => {
                     last_sequence = plan.sequence.unwrap_or(last_sequence);
                     needs_sync |= self.waits_for_disk(job);
-                    Step::Commit(plan)
+                    Some(Step::Commit(plan))
                 }
-                Err(error) => Step::Refused(error),
+                Err(error) => evaluation.shortfall.is_none().then_some(Step::Refused(error)),
             },
             Job::Sync => {
                 needs_sync = true;
-                Step::Sync
+                Some(Step::Sync)
             }
             Job::Prune(before) => {
                 needs_sync = true;
@@ -181,15 +202,21 @@ impl Committer {
                 retention_watermark = wanted;
                 let needs_frame = retention_watermark > recorded;
                 recorded = recorded.max(retention_watermark);
-                Step::Prune { retention_watermark, count, needs_frame }
+                Some(Step::Prune { retention_watermark, count, needs_frame })
             }
         }));
         std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+        if steps.is_empty() {
+            buffers.keep(steps);
+            return evaluation.shortfall;
+        }
+        let jobs = &jobs[..steps.len()];
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
         let group = Group::new(&steps, evaluation.streams(), time, needs_sync, purpose);
         if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
-            return buffers.keep(steps);
+            buffers.keep(steps);
+            return None;
         }
         let mut tail = state.published.tail();
         if let Err(failure) = self.write_group(writer, &group, &mut buffers.encoded) {
@@ -197,9 +224,11 @@ impl Committer {
             drop(guard);
             let error = self.note_failure(failure);
             if error.kind() != ErrorKind::DiskFull || jobs.iter().all(|job| job.purpose() == purpose) {
-                return jobs.iter().for_each(|_| report(Err(error.clone())));
+                jobs.iter().for_each(|_| report(Err(error.clone())));
+            } else {
+                self.retry_with_reserve(jobs, purpose, &error).into_iter().for_each(report);
             }
-            return self.retry_with_reserve(jobs, purpose, &error).into_iter().for_each(report);
+            return None;
         }
         // Every commit returns a greater tail than the one before, also within a group.
         let mut tails = buffers.encoded.commits.iter().map(|commit| commit.tail);
@@ -210,6 +239,7 @@ impl Committer {
             report(step.take_result(tail));
         }
         buffers.keep(steps);
+        None
     }
 
     /// Whether the steps of a quick job need only one short write: no new disk space and no new feature flag.

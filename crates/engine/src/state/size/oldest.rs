@@ -82,9 +82,9 @@ impl Found {
 }
 
 impl StoreState {
-    /// The oldest entries outside the protected namespaces, up to `wanted_bytes` or as many as suit one commit. No
-    /// commit may run meanwhile.
-    pub(crate) fn oldest_entries(&self, wanted_bytes: u64) -> Vec<OldEntry> {
+    /// The oldest entries outside the protected namespaces, up to `wanted_bytes` or as many as suit one commit. Skips
+    /// the hashes of the index that `is_spared` accepts. No commit may run meanwhile.
+    pub(crate) fn oldest_entries(&self, wanted_bytes: u64, is_spared: impl Fn(u64) -> bool) -> Vec<OldEntry> {
         let mut ages = self.size.ages.lock().unwrap_or_else(PoisonError::into_inner);
         let mut segments = self.log.segments.all();
         segments.retain(|segment| segment.kind.has_frames());
@@ -103,7 +103,9 @@ impl StoreState {
             {
                 if let Some(entry) = self.evictable(&segment, candidate, view) {
                     live.push(candidate);
-                    found.push(entry);
+                    if !is_spared(entry.keyspace.mixed(entry.key_hash)) {
+                        found.push(entry);
+                    }
                 }
             }
             live.into_iter().rev().for_each(|candidate| listing.candidates.push_front(candidate));

@@ -2,6 +2,8 @@
 //!
 //! Invariants:
 //! - A commit that adds no data is never refused.
+//! - A commit that does not fit ends the group before it. Only the first commit of a group is refused, or evicts.
+//! - An eviction spares the keys that this commit writes, and those of its conditions.
 //! - An eviction is an ordinary commit of deletes, and a group of its own. It does not wait for turns, because the
 //!   holder of a turn may be the one that needs the room.
 
@@ -9,125 +11,166 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use super::Committer;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind};
 use crate::format::entry::Place;
 use crate::index::{IndexKey, View};
 use crate::log::frame_writer::FrameValue;
 use crate::options::{Durability, SizeBound};
 use crate::state::size::oldest::OldEntry;
 use crate::state::store_state::StoreState;
-use crate::write::batch::{Batch, Content, Held, Operation, StoreKeyspace};
+use crate::write::batch::{Batch, StoreKeyspace};
 use crate::write::evaluate::Plan;
 use crate::write::item::Item;
 use crate::write::job::{Job, JobResult};
 
 /// An estimate of the header and the padding of an entry. The next measurement corrects it.
 const ENTRY_BYTES: u64 = 32;
-/// A batch does not count the number of a namespace in its keys, nor the digits of a counter.
-const UNCOUNTED_BYTES: u64 = 4;
-const COUNTER_BYTES_MAX: u64 = 20;
+
+/// The needs of a commit that does not fit yet.
+#[derive(Debug, Default)]
+pub(in crate::write) struct Shortfall {
+    /// The bytes to evict. Zero if only the earlier commits of the group must be written.
+    bytes: u64,
+    /// The hashes of the keys that an eviction must spare, with the bytes of their entries after the commit.
+    spared: BTreeMap<u64, u64>,
+}
+
+/// The effect of a plan on the published entries outside the protected namespaces.
+struct Growth {
+    /// The sum over the keys whose entries grow.
+    added: u64,
+    /// The sum over the keys whose entries shrink or go.
+    freed: u64,
+}
 
 impl StoreState {
-    /// Fails unless the plan fits into the bound. `is_first` says that no commit of its group comes before it.
+    /// Fails unless the plan fits into the bound, with a shortfall if it may fit later. `is_first` says that no commit
+    /// of its group comes before it.
     #[cold]
     pub(in crate::write) fn check_size(
         &self,
         bound: SizeBound,
+        batch: &Batch,
         plan: &Plan<'_>,
         view: View,
         is_first: bool,
-    ) -> Result<()> {
+    ) -> Result<(), (Error, Option<Box<Shortfall>>)> {
         let mut budget = self.size.budget();
         if is_first {
             budget.pending_bytes = 0;
         }
         let mut added: u64 = plan.items.iter().map(bytes_of).sum();
-        if added > budget.free_bytes {
-            // An eviction has made room for the whole group, or as much as it could.
-            let size = self.size_bytes() + if bound.evicts() { 0 } else { budget.pending_bytes };
-            let free = bound.bytes().saturating_sub(size);
-            if added > free {
-                added = self.growth_of(plan, view);
-            }
-            if added > free {
-                return Err(Error::new(ErrorKind::DiskFull, bound.refusal(size, added)));
-            }
-            budget.free_bytes = free.min(added + bound.step_bytes());
+        if added <= budget.free_bytes {
+            budget.free_bytes -= added;
+            budget.pending_bytes += added;
+            return Ok(());
         }
-        budget.free_bytes -= added;
+        let size = self.size_bytes();
+        let free = bound.bytes().saturating_sub(size);
+        let mut freed = 0;
+        if budget.pending_bytes + added > free {
+            Growth { added, freed } = self.growth_of(plan, view);
+        }
+        // An earlier commit of the group may have deleted the same entries, and a later one may put them again.
+        let needed = if is_first { added.saturating_sub(freed) } else { budget.pending_bytes + added };
+        if needed > free {
+            let shortfall = match is_first {
+                true => self.shortfall_of(bound, size + needed, batch, plan, view),
+                false => Some(Shortfall::default()),
+            };
+            return Err((
+                Error::new(ErrorKind::DiskFull, bound.refusal(size, needed)),
+                shortfall.map(Box::new),
+            ));
+        }
         budget.pending_bytes += added;
+        budget.free_bytes = free.saturating_sub(budget.pending_bytes).min(bound.step_bytes());
         Ok(())
     }
 
-    /// The bytes that a plan adds outside the protected namespaces, minus the bytes that it replaces and deletes.
-    fn growth_of(&self, plan: &Plan<'_>, view: View) -> u64 {
+    fn growth_of(&self, plan: &Plan<'_>, view: View) -> Growth {
         let last_items = plan.items.iter().map(|item| ((item.name().space, item.name().key), item));
-        let mut added = 0;
-        let mut freed: u64 = plan.ranges.iter().map(|range| range.losses.borrow().bytes).sum();
+        let freed = plan.ranges.iter().map(|range| range.losses.borrow().bytes).sum();
+        let mut growth = Growth { added: 0, freed };
         for item in BTreeMap::from_iter(last_items).into_values() {
-            let IndexKey { space, key, hash } = item.name();
+            let IndexKey { space, key, .. } = item.name();
             if self.is_protected(space.keyspace(key)) {
                 continue;
             }
-            added += bytes_of(item);
-            if plan.ranges.iter().any(|range| range.key.span.holds(space, key)) {
-                continue;
-            }
-            let stored = || self.place_at(self.index.find(space, key, hash, view)?.address);
-            // A compaction may move the entry during the first attempt.
-            freed += match stored().or_else(stored) {
-                None | Some(Place::None) => 0,
-                Some(Place::Linked(place)) => entry_bytes(key, place.length.into()),
-                Some(
-                    Place::Inline { length, .. }
-                    | Place::Compressed { length, .. }
-                    | Place::External { length, .. },
-                ) => entry_bytes(key, length),
-            };
+            let is_in_range = plan.ranges.iter().any(|range| range.key.span.holds(space, key));
+            let before = if is_in_range { 0 } else { self.stored_bytes(item.name(), view) };
+            growth.added += bytes_of(item).saturating_sub(before);
+            growth.freed += before.saturating_sub(bytes_of(item));
         }
-        added.saturating_sub(freed)
+        growth
+    }
+
+    /// The eviction for a plan that would take the store to `size`; `None` if no eviction can make it fit.
+    fn shortfall_of(
+        &self,
+        bound: SizeBound,
+        size: u64,
+        batch: &Batch,
+        plan: &Plan<'_>,
+        view: View,
+    ) -> Option<Shortfall> {
+        if !bound.evicts() {
+            return None;
+        }
+        let mut spared = BTreeMap::new();
+        for condition in &batch.contents.conditions {
+            let keyspace = condition.place.map_or(batch.keyspace, |place| place.keyspace);
+            let key = batch.contents.bytes(condition.key);
+            let hash = keyspace.hash(key);
+            let name = IndexKey { space: keyspace.keys(), key: &keyspace.full(key), hash };
+            spared.insert(hash, self.stored_bytes(name, view));
+        }
+        spared.extend(plan.items.iter().map(|item| (item.name().hash, bytes_of(item))));
+        // A commit that can never fit must not empty the store.
+        let can_fit = spared.values().sum::<u64>() <= bound.bytes();
+        can_fit.then(|| Shortfall { bytes: size - bound.bytes() + bound.step_bytes(), spared })
+    }
+
+    /// The bytes of the published entry of a key.
+    fn stored_bytes(&self, IndexKey { space, key, hash }: IndexKey<'_>, view: View) -> u64 {
+        let stored = || self.place_at(self.index.find(space, key, hash, view)?.address);
+        // A compaction may move the entry during the first attempt.
+        match stored().or_else(stored) {
+            None | Some(Place::None) => 0,
+            Some(Place::Linked(place)) => entry_bytes(key, place.length.into()),
+            Some(
+                Place::Inline { length, .. }
+                | Place::Compressed { length, .. }
+                | Place::External { length, .. },
+            ) => entry_bytes(key, length),
+        }
     }
 }
 
 impl Committer {
-    /// Evicts until the jobs fit, if the bound says so. `commit` commits one job. Returns `false` if a group that
-    /// `must_be_quick` needs an eviction.
+    /// Evicts the oldest entries for a shortfall. `commit` commits one job. Returns whether it has deleted any.
     #[cold]
-    pub(in crate::write) fn make_room(
+    pub(in crate::write) fn evict(
         &self,
-        bound: SizeBound,
-        jobs: &[&Job],
-        must_be_quick: bool,
+        shortfall: &Shortfall,
         commit: impl Fn(&Job) -> Option<JobResult>,
     ) -> bool {
         let state = &*self.state;
-        if !bound.evicts() {
-            return true;
-        }
-        // A batch that can never fit must not empty the store.
-        let added = jobs.iter().filter_map(|job| job.batch()).map(bytes_max_of);
-        let added: u64 = added.filter(|bytes| *bytes <= bound.bytes()).sum();
-        if added <= state.size.budget().free_bytes || state.verify_checkpoint().is_err() {
-            return true;
-        }
-        let excess = (state.size_bytes() + added).saturating_sub(bound.bytes());
-        if excess == 0 || must_be_quick {
-            return excess == 0;
-        }
-        let mut wanted = excess + bound.step_bytes();
+        let (mut wanted, mut evicted) = (shortfall.bytes, 0);
         while wanted > 0 {
-            let entries = state.oldest_entries(wanted);
+            let entries = state.oldest_entries(wanted, |hash| shortfall.spared.contains_key(&hash));
             if entries.is_empty() {
                 break;
             }
             wanted = wanted.saturating_sub(entries.iter().map(|entry| entry.bytes).sum());
             match commit(&self.eviction_of(&entries)) {
-                Some(Ok(outcome)) => state.size.evicted_entries.fetch_add(outcome.deleted, Ordering::Relaxed),
-                // The jobs meet the same failure, or the bound.
+                Some(Ok(outcome)) => evicted += outcome.deleted,
+                // The job meets the same failure, or the bound.
                 _ => break,
-            };
+            }
         }
-        true
+        state.size.evicted_entries.fetch_add(evicted, Ordering::Relaxed);
+        evicted > 0
     }
 
     /// The deletes need no sync of their own, because the commit that needs the room follows them in the log.
@@ -161,24 +204,4 @@ fn bytes_of(item: &Item<'_>) -> u64 {
         FrameValue::Linked(place) => place.length.into(),
     };
     entry_bytes(item.name().key, length)
-}
-
-/// The most bytes that a batch can add to the size.
-fn bytes_max_of(batch: &Batch) -> u64 {
-    let summary = &batch.contents.summary;
-    let puts = batch.len().saturating_sub(summary.deletes) as u64;
-    if puts == 0 {
-        return 0;
-    }
-    let counter_bytes = if summary.reads_state { COUNTER_BYTES_MAX } else { 0 };
-    let mut bytes = summary.bytes + puts * (ENTRY_BYTES + UNCOUNTED_BYTES + counter_bytes);
-    for operation in batch.contents.operations.iter().filter(|_| summary.has_stream) {
-        if let Operation::Put { value: Content::Held(held), .. }
-        | Operation::PutHash { value: Content::Held(held), .. } = operation
-            && let Held::Stream(stream) = &**held
-        {
-            bytes += stream.length();
-        }
-    }
-    bytes
 }

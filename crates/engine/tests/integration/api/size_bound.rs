@@ -2,11 +2,14 @@
 
 use std::io::Write as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{SimClock, SimDisk, SimRandom};
-use pentad_engine::{Batch, Durability, ErrorKind, Options, Retention, Sequence, SizeBound, Store};
+use pentad_engine::{
+    Batch, Compression, Durability, ErrorKind, Expect, Options, Retention, Sequence, SizeBound, Store,
+};
 
 const BOUND: u64 = 256 << 10;
 const VALUE: [u8; 1000] = [7; 1000];
@@ -157,6 +160,77 @@ fn eviction_at_the_size_bound_deletes_the_oldest_writes_in_ordinary_commits() {
 
     assert_eq!(store.put("huge", vec![0; 300_000]).unwrap_err().kind(), ErrorKind::DiskFull);
     assert_eq!(store.len(), left + 1, "a write that can never fit evicts nothing");
+}
+
+fn putting(key: &str, length: usize) -> Batch {
+    let mut batch = Batch::new();
+    batch.put(key, vec![b'0'; length]);
+    batch
+}
+
+/// The store evicted for the gross bytes of a batch, before it knew the conditions, replacements and compression.
+#[test]
+fn a_write_that_fits_the_size_bound_or_writes_nothing_evicts_nothing() {
+    let store = bounded(SizeBound::evicting(100_000));
+    for (key, length) in [("b", 30_000), ("a", 60_000), ("a", 60_000)] {
+        store.commit(putting(key, length)).unwrap();
+    }
+    let mut failing = putting("c", 60_000);
+    failing.when("a", Expect::Absent);
+    assert!(!store.commit(failing).unwrap().applied);
+    let mut never_fitting = putting("c", 60_000);
+    never_fitting.when("a", Expect::Present);
+    assert_eq!(store.commit(never_fitting).unwrap_err().kind(), ErrorKind::DiskFull);
+    assert_eq!((store.len(), store.stats().evicted_entries), (2, 0));
+
+    let options = simulated().0.compression(Compression::Lz4).size_bound(SizeBound::evicting(100_000));
+    let store = options.open("/store").unwrap();
+    put_stream(&store, "old", 99_900).unwrap();
+    store.commit(putting("compressed", 200_000)).unwrap();
+}
+
+/// The eviction came first, so it reset a counter or failed a condition of the very write that needed the room.
+#[test]
+fn an_eviction_at_the_size_bound_spares_the_keys_of_its_write() {
+    let store = bounded(SizeBound::evicting(100_000)).namespace("cache").unwrap();
+    store.put("counter", "41").unwrap();
+    store.put("guard", "").unwrap();
+    store.commit(putting("old", 60_000)).unwrap();
+    let mut batch = putting("new", 60_000);
+    batch.when("guard", Expect::Present).increment("counter", 1);
+    assert_eq!(store.commit(batch).unwrap().counter, Some(42));
+    assert!(store.contains_key("guard").unwrap() && !store.contains_key("old").unwrap());
+}
+
+/// An evicting store ignored the earlier commits of a group, which can hold 8 MiB.
+#[test]
+fn a_large_group_stays_within_the_size_bound() {
+    let store = bounded(SizeBound::evicting(BOUND));
+    let calls = Arc::new(AtomicU64::new(0));
+    let batch_of = |number| {
+        let (mut batch, calls) = (putting(&key(number), 8000), Arc::clone(&calls));
+        batch.as_request(Some(key(number).into()));
+        batch.put_system_with("calls", move |_| calls.fetch_add(1, Ordering::Relaxed).to_le_bytes().into());
+        batch
+    };
+    let results = store.commit_all((0..200).map(batch_of).collect()).unwrap();
+    assert!(results.into_iter().map(|result| result.unwrap().sequence.unwrap()).is_sorted());
+    assert!((BOUND * 9 / 10..=BOUND).contains(&store.size_bytes().unwrap()));
+    assert_eq!(calls.load(Ordering::Relaxed), 200);
+    assert!(store.commit(batch_of(199)).unwrap().applied, "no receipt has recorded a deferral");
+}
+
+/// A delete made no room for the later commits of its group, and two of them could count on the same replaced entry.
+#[test]
+fn a_delete_makes_room_below_the_size_bound_for_its_group_once() {
+    let store = bounded(SizeBound::refusing(100_000));
+    store.commit(putting("a", 60_000)).unwrap();
+    let (mut delete, mut swap) = (Batch::new(), putting("c", 60_000));
+    delete.delete("a");
+    swap.delete("b");
+    let batches = vec![delete, putting("b", 60_000), swap, putting("b", 60_000), putting("d", 10)];
+    let results = store.commit_all(batches).unwrap();
+    assert_eq!(Vec::from_iter(results.iter().map(Result::is_ok)), [true, true, true, false, true]);
 }
 
 #[test]
