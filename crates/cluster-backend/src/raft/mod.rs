@@ -40,5 +40,7 @@ pub(crate) use group::state::{MemberState, State};
 pub(crate) use log_store::DurableLog;
 pub(crate) use network::inbound::Inbound;
 pub(crate) use recovery::StoppedGroup;
-pub(crate) use replica::{GroupDirectory, SnapshotFiles, StoppedStore, idle_uploads, keyspace, offset_of};
+pub(crate) use replica::{
+    GroupDirectory, SnapshotFiles, StoppedStore, idle_uploads, keyspace, offset_of, staged_write,
+};
 pub use timing::Timing;

@@ -15,7 +15,7 @@ use pentad_engine::{SizeBound, Store};
 use super::propose::propose;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
-use crate::raft::Group;
+use crate::raft::{Group, staged_write};
 
 /// An estimate of the header and the padding of an entry. The next measurement corrects it.
 const ENTRY_BYTES: u64 = 32;
@@ -64,9 +64,20 @@ impl SizeAdmission {
         bound: SizeBound,
         write: &wire::Write,
     ) -> Result<Admitted<'_>> {
-        let added = changes(write).map(|change| change.bytes).fold(0, u64::saturating_add);
         // Another node refuses the write because it does not lead.
-        if added == 0 || !group.is_leader() {
+        if !group.is_leader() {
+            return Ok(self.count(0));
+        }
+        let joined = match write.kinds().next() {
+            Some(Kind::StagedWrite(staged)) => {
+                let staged = staged.clone();
+                read(group, move |store| staged_write(store, &staged)).await?
+            }
+            _ => None,
+        };
+        let write = joined.as_ref().unwrap_or(write);
+        let added = changes(write).map(|change| change.bytes).fold(0, u64::saturating_add);
+        if added == 0 {
             return Ok(self.count(0));
         }
         let term = group.term();
@@ -126,14 +137,14 @@ impl SizeAdmission {
     }
 }
 
-/// Runs a read that waits for the commits of the replica.
-async fn read<T: Send + 'static>(
+/// Runs a read that is long, or waits for the commits of the replica.
+async fn read<T: Send + 'static, E: Into<Error> + Send + 'static>(
     group: &Group,
-    read: impl FnOnce(&Store) -> pentad_engine::Result<T> + Send + 'static,
+    read: impl FnOnce(&Store) -> Result<T, E> + Send + 'static,
 ) -> Result<T> {
     let store: Arc<Store> = group.view().store();
     let result = env::spawn_blocking(move || read(&store)).await;
-    Ok(result.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??)
+    result.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))?.map_err(Into::into)
 }
 
 /// An operation outside the protected namespaces.
@@ -163,7 +174,6 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
             // A counter that exists hardly grows.
             Kind::Increment(increment) => (Some(&increment.key), entry_bytes(&increment.key, 1)),
             Kind::Rename(rename) => (None, rename.to.len().saturating_sub(rename.from.len()) as u64),
-            Kind::StagedWrite(staged) => (None, staged.length),
             Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => (Some(&delete.key), 0),
             Kind::DeleteHashed(_)
             | Kind::DeleteRange(_)
@@ -171,6 +181,8 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
             | Kind::MakeNamespace(_)
             | Kind::DropNamespace(_)
             | Kind::Stage(_)
+            // The leader lacks its parts, usually because an earlier attempt has used them up.
+            | Kind::StagedWrite(_)
             | Kind::Tail(_) => return None,
         };
         let key = key.map(|key| &key[..]);

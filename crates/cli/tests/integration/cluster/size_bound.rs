@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 
-use pentad_any::{ErrorKind, Options, SizeBound, Store};
+use pentad_any::{Batch, ErrorKind, Options, SizeBound, Store};
 use pentad_testkit::{free_address, until};
 
 use super::processes::{Processes, pentad_at};
@@ -76,6 +76,23 @@ fn a_server_and_a_node_refuse_at_the_size_bound_and_keep_deleting() {
         assert_eq!(redis("DEL key0000 key0001"), ":2\r\n");
         assert_eq!(redis(&set), "+OK\r\n");
     }
+}
+
+/// The leader took the whole length of a staged write for growth, so it refused a long batch of deletes.
+#[test]
+fn a_staged_write_counts_towards_the_size_bound_by_its_operations() {
+    let mut cluster = Processes::new();
+    cluster.add(&["--new-cluster", "--size-max", BOUND]);
+    let store = Store::open(format!("pentad://{}", cluster.endpoints())).unwrap();
+    store.put("old", vec![0; 60_000]).unwrap();
+    // More than one message can hold.
+    let mut deletes = Batch::new();
+    (0..1100).for_each(|number| _ = deletes.delete(key(number) + &"k".repeat(62_000)));
+    let mut growing = deletes.clone();
+    growing.put("new", vec![0; 60_000]);
+    assert_eq!(store.commit(growing).unwrap_err().kind(), ErrorKind::DiskFull);
+    deletes.delete("old");
+    assert_eq!(store.commit(deletes).unwrap().deleted, 1);
 }
 
 #[test]

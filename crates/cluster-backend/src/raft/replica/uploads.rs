@@ -179,17 +179,40 @@ impl Uploads {
         staged: &wire::Staged,
         is_write: bool,
     ) -> Result<impl Iterator<Item = Result<Bytes>> + use<>> {
-        let record = self.records.get(&staged.upload).ok_or_else(missing)?;
-        check_fits(record, staged.length, is_write)?;
-        let (store, id) = (self.store.clone(), staged.upload.clone());
-        Ok((0..record.pieces).map(move |number| {
-            let lost = || {
-                let text = format!("{}: piece {number} of an upload is missing", store.path().display());
-                Error::new(ErrorKind::Damaged, text)
-            };
-            Ok(store.get_system(keys::piece_entry(&id, number))?.ok_or_else(lost)?.into())
-        }))
+        pieces(&self.store, self.records.get(&staged.upload).ok_or_else(missing)?, staged, is_write)
     }
+}
+
+/// Joins the parts of a staged write outside the state machine; `None` if `store` lacks a part.
+pub(crate) fn staged_write(store: &Store, staged: &wire::Staged) -> Result<Option<wire::Write>> {
+    let record = || Ok::<_, Error>(store.get_system(keys::upload_entry(&staged.upload))?);
+    let found = record()?.and_then(|value| UploadRecord::decode(&value));
+    // A new leader may not have applied the last parts yet, so only the state machine can refuse the length.
+    let Some(found) = found.filter(|found| found.length == staged.length) else { return Ok(None) };
+    match join_parts(
+        pieces(store, &found, staged, true)?.map(|part| decode_part(&part?).map_err(Error::from)),
+    ) {
+        // An earlier attempt has committed it meanwhile.
+        Err(_) if record()?.is_none() => Ok(None),
+        joined => joined,
+    }
+}
+
+fn pieces(
+    store: &Store,
+    record: &UploadRecord,
+    staged: &wire::Staged,
+    is_write: bool,
+) -> Result<impl Iterator<Item = Result<Bytes>> + use<>> {
+    check_fits(record, staged.length, is_write)?;
+    let (store, id) = (store.clone(), staged.upload.clone());
+    Ok((0..record.pieces).map(move |number| {
+        let lost = || {
+            let text = format!("{}: piece {number} of an upload is missing", store.path().display());
+            Error::new(ErrorKind::Damaged, text)
+        };
+        Ok(store.get_system(keys::piece_entry(&id, number))?.ok_or_else(lost)?.into())
+    }))
 }
 
 /// The uploads that `write` refers to as values.
