@@ -32,6 +32,12 @@ pub trait Files: Send + Sync {
     /// in several events. [`Watch::resume_at`] then passes the commit with the last of them.
     fn served_watch(&self, request: WatchRequest, range: KeyRange, in_parts: bool) -> Result<Box<dyn Watch>>;
 
+    /// Whether a view of this commit would wait for a replay of the log.
+    fn needs_replay(&self, sequence: u64) -> bool;
+
+    /// Fails with `KeyNotFound` if this namespace has replaced one of the same name since the commit.
+    fn check_not_recreated(&self, sequence: u64) -> Result<()>;
+
     /// Fails if the store is read-only, closed or poisoned.
     fn check_writable(&self) -> Result<()>;
 

@@ -48,14 +48,15 @@ fn part(
     end: Option<&Bytes>,
     bytes_max: usize,
 ) -> Result<(Part, Option<Bytes>)> {
-    let view = keyspace(store, namespace)?.at(Sequence(sequence))?;
     // Before the history, the time of a view depends on the replica, and so do its expired keys.
-    if store.oldest_readable().is_none_or(|oldest| oldest > view.sequence()) {
-        return Err(Error::new(
-            ErrorKind::Unavailable,
-            "the history of this replica begins after that commit",
-        ));
-    }
+    let check_history = || match store.oldest_readable() {
+        Some(oldest) if oldest <= Sequence(sequence) => Ok(()),
+        _ => Err(Error::new(ErrorKind::Unavailable, "the history of this replica begins after that commit")),
+    };
+    // The first check spares a replay of the log. The history may move before the second.
+    check_history()?;
+    let view = keyspace(store, namespace)?.at(Sequence(sequence))?;
+    check_history()?;
     let until = end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.clone()));
     let mut hasher = crc32fast::Hasher::new();
     let (mut rows, mut bytes) = (0, 0);
@@ -198,6 +199,20 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A restarted replica replayed its whole log for a view, and then discarded that view.
+    #[test]
+    fn a_commit_before_the_history_is_refused_without_a_replay() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = pentad_engine::Options::new().checkpoint_bytes(0);
+        let store = options.open(dir.path()).unwrap();
+        (0..3).for_each(|_| drop(store.put("key", "value").unwrap()));
+        store.close().unwrap();
+        let store = options.open(dir.path()).unwrap();
+        let refused = part(&store, 1, "", &Bytes::new(), None, PART_BYTES).unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Unavailable);
+        assert!(store.needs_replay(Sequence(1)), "no replayed index is cached");
+    }
 
     #[test]
     fn one_of_three_is_odd_and_of_two_nobody_knows_which() {

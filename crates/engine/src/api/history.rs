@@ -27,8 +27,8 @@ impl Store {
     ///
     /// The index has the recent commits. For a commit before the open or before a large delete, the first call replays
     /// the log, which takes as long as an open without a checkpoint. Later calls share that result until it has been
-    /// unused for a minute. A compaction ends the reads of such commits, so automatic compactions wait for up to a
-    /// day while the disk has space. A stated [`Options::history_bytes`](crate::Options::history_bytes) ends them too.
+    /// unused for a minute. A compaction ends the reads of such commits, so automatic compactions wait for a day or
+    /// two while the disk has space. A stated [`Options::history_bytes`](crate::Options::history_bytes) ends them too.
     ///
     /// The newest commit is always readable, even if the store has no history: when it is empty, after an
     /// open from a checkpoint, or after a prune of everything. That commit stays readable while later ones
@@ -67,6 +67,14 @@ impl Store {
             pinned => pinned?,
         };
         Ok(Snapshot { pinned })
+    }
+
+    /// Fails as [`Store::at`] does if this namespace has replaced one of the same name since the commit. Never replays.
+    #[doc(hidden)]
+    pub fn check_not_recreated(&self, sequence: Sequence) -> Result<()> {
+        let state = self.state();
+        state.lifecycle.check_open()?;
+        state.check_not_recreated(self.keyspace(), sequence)
     }
 
     /// Whether [`Store::at`] would replay the log, so that an async caller should use another thread.

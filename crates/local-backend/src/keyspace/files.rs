@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::sync::{Arc, mpsc};
 
 use pentad_engine::replica::LentBackup;
-use pentad_engine::{self as engine, Progress, VerifyReport};
+use pentad_engine::{self as engine, Progress, Sequence, VerifyReport};
 use pentad_keyspace::files::{BackupFiles, Compacted, Damage, DiskSpace, Files, Observer, Report, Verified};
 use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Watch, WatchRequest, on_thread, wait};
 
@@ -34,6 +34,14 @@ impl Files for Directory {
     fn served_watch(&self, request: WatchRequest, range: KeyRange, in_parts: bool) -> Result<Box<dyn Watch>> {
         let watch = DirectoryWatch::open(&self.store, request).map_err(keyspace_error)?;
         Ok(Box::new(watch.served(range, in_parts)))
+    }
+
+    fn needs_replay(&self, sequence: u64) -> bool {
+        self.store.needs_replay(Sequence(sequence))
+    }
+
+    fn check_not_recreated(&self, sequence: u64) -> Result<()> {
+        self.store.check_not_recreated(Sequence(sequence)).map_err(keyspace_error)
     }
 
     fn check_writable(&self) -> Result<()> {

@@ -12,8 +12,8 @@ use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::direct::DirectView;
 use pentad_keyspace::{
-    Aged, At, Consistency, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values, View,
-    async_trait, wait,
+    Aged, At, Consistency, Error, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan,
+    Values, View, async_trait, wait,
 };
 
 use super::handle::Guest;
@@ -131,6 +131,11 @@ impl GuestView {
         }
         // Only local stores are replaced, and they answer at once.
         let source = wait(backend.current()?.namespace(&self.name, Consistency::Eventual))?;
+        // A replay of the log would block this worker for long.
+        if source.keyspace.files().is_some_and(|files| files.needs_replay(self.sequence())) {
+            let text = "a snapshot from the leader has replaced the store of this view; read again";
+            return Err(failure_of(Error::new(ErrorKind::NotRetained, text)));
+        }
         let view = wait(retained(&*source.keyspace, self.sequence(), self.time)).map_err(failure_of)?;
         Ok(Cow::Owned(Self { view, generation: source.generation, ..self.clone() }))
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use pentad_keyspace::{
-    At, Consistency, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
+    Consistency, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
 };
 use tokio::runtime::RuntimeFlavor;
 use tokio::task::{JoinHandle, unconstrained};
@@ -127,7 +127,7 @@ impl GuestWatch {
                 // Only local stores are replaced, and they answer at once.
                 let successor = wait(backend.current()?.namespace(name, Consistency::Eventual))?;
                 // The snapshot may have a new namespace of the same name.
-                if let Err(error) = wait(successor.keyspace.view(At::Commit(next.saturating_sub(1))))
+                if let Err(error) = successor.files()?.check_not_recreated(next.saturating_sub(1))
                     && error.kind() == ErrorKind::KeyNotFound
                 {
                     return Poll::Ready(Err(error));
