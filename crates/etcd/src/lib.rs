@@ -33,4 +33,5 @@ mod session;
 mod watch;
 pub mod wire;
 
+pub use leases::{NAMESPACE as LEASES, leased_keys};
 pub use server::Etcd;

@@ -15,5 +15,6 @@ mod removal;
 mod service;
 
 pub(crate) use lessor::{Lessor, Query, Remaining, run};
-pub(crate) use records::{NAMESPACE, attachment_key, id};
+pub use records::{NAMESPACE, leased_keys};
+pub(crate) use records::{attachment_key, id};
 pub(crate) use service::attach;

@@ -10,6 +10,7 @@
 //! Invariant: an attachment counts only if the commit that wrote it also wrote the key. So a later write
 //! without a lease detaches the key, through any interface. A stale attachment never counts again.
 
+use std::collections::HashSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::{At, Batch, Consistency, Expect, KeyRange, Keyspace, Lookup, Result, Scan, View};
 
-pub(crate) const NAMESPACE: &str = "etcd-leases";
+/// The namespace in which a store keeps etcd's leases.
+pub const NAMESPACE: &str = "etcd-leases";
 pub(super) const LEASES: &str = "l";
 pub(super) const LISTINGS: &str = "a";
 pub(super) const LESSOR: &[u8] = b"n";
@@ -83,6 +85,26 @@ pub(super) async fn present(keys: &dyn Keyspace, consistency: Consistency) -> Re
 /// The commit that wrote a key.
 pub(super) async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> {
     Ok(view.info(Lookup::Key(key)).await?.map(|info| info.sequence))
+}
+
+/// The keys in `range` that have a lease in this view of the main keyspace.
+///
+/// A plain put of such a key ends its lease, so a program that copies entries leaves them out.
+///
+/// # Errors
+///
+/// Fails if the view cannot read the keys or the records of the leases.
+pub async fn leased_keys(keys: &dyn View, range: &KeyRange) -> Result<HashSet<Bytes>> {
+    let mut leased = HashSet::new();
+    let Some(leases) = keys.namespace(NAMESPACE).await? else { return Ok(leased) };
+    let mut rows = leases.scan(Scan::keys(KeyRange::prefix(attachment_key(b""))));
+    while let Some(row) = rows.try_next().await? {
+        let key = row.key.slice(1..);
+        if range.holds(&key) && written(keys, &key).await? == written(&*leases, &row.key).await? {
+            leased.insert(key);
+        }
+    }
+    Ok(leased)
 }
 
 /// A key that was written with a lease.

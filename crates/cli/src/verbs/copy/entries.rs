@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use futures_util::{StreamExt as _, stream};
-use pentad_keyspace::{Aged, Blocking, Bytes, Content, KeyRange, Lookup, Scan, ValueReader, Values};
+use pentad_keyspace::{Aged, Blocking, Bytes, Content, KeyRange, Lookup, Row, Scan, ValueReader, Values};
 
 use crate::error::{Failure, Result};
 use crate::interrupt;
@@ -15,12 +15,12 @@ use crate::payload::STREAM_BYTES_MIN;
 use crate::place::Place;
 use crate::progress::Progress;
 
-/// Copies all entries of `from`, and calls `see` with each key. Returns the number of prehashed entries.
+/// Copies the rows of `from` that `select` accepts, and its prehashed entries. Returns the number of the latter.
 pub(crate) fn copy_entries(
     from: &Place,
     loader: &mut Loader<'_>,
     progress: &Progress,
-    see: &mut dyn FnMut(&[u8]),
+    select: &mut dyn FnMut(&Row) -> bool,
 ) -> Result<u64> {
     let by_age = |values, limit| Ok::<_, Failure>(Blocking(from.held()?.newest_first(values, limit)));
     // `newer` has the prehashed entries that shadow a keyed one. The oldest entry is at `end`.
@@ -67,8 +67,11 @@ pub(crate) fn copy_entries(
     }
     for row in from.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(from.range.clone()) })? {
         let row = row?;
+        if !select(&row) {
+            interrupt::check()?;
+            continue;
+        }
         let value = content(from, Lookup::Key(&row.key), row.value, loader, progress)?;
-        see(&row.key);
         loader.add(&row.key, value, row.deadline.into(), Position::Key(row.key.clone()))?;
     }
     newer.into_iter().try_for_each(|hash| add_hashed(loader, hash, None))?;

@@ -10,7 +10,7 @@ use crate::error::{Failure, Result};
 use crate::place::Place;
 
 /// A limited token or an older server keeps the command from the records. The rows then move without them.
-fn if_allowed<T: Default>(result: pentad_keyspace::Result<T>) -> Result<T> {
+pub(super) fn if_allowed<T: Default>(result: pentad_keyspace::Result<T>) -> Result<T> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) => {
             Ok(T::default())

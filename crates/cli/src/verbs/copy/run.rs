@@ -3,10 +3,12 @@
 //! Invariants: the source is only read, unless an older commit returns into it. A refused copy writes nothing, and does not fence off the writer of a
 //! bucket.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use pentad_client::security::TOKENS;
-use pentad_keyspace::{Address, At, Namespaces, Scan, escape_key, wait};
+use pentad_etcd::{LEASES, leased_keys};
+use pentad_keyspace::{Address, At, Bytes, Namespaces, Scan, escape_key, wait};
 use serde_json::json;
 
 use super::{copy_entries, key_types};
@@ -87,6 +89,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
 pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, force: bool) -> Result<Copied> {
     from.held()?;
     let names = names_of(from, is_whole)?;
+    let leased = leased_keys_of(from)?;
     let check_bucket = |into: &Place| {
         check_target(from, into, is_whole, force)?;
         key_types::records(from, into, &names)
@@ -108,12 +111,20 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
         check_target(from, into, is_whole, force)?;
         key_types::copy_key_types(from, into, &names)?;
         let (mut loader, progress) = (Loader::new(into, BATCH_ROWS, None), Progress::new("copying", None));
+        let now = wait(into.view(At::NOW))?.time();
         let mut parts = Vec::new();
         let fed = [None].into_iter().chain(names.iter().map(Some)).try_for_each(|name| {
             let part = name.map_or_else(|| Ok(from.clone()), |name| from.part(name, false))?;
             loader.enter(name.cloned())?;
             let mut keys = 0;
-            let prehashed = copy_entries(&part, &mut loader, &progress, &mut |_| keys += 1)?;
+            let prehashed = copy_entries(&part, &mut loader, &progress, &mut |row| {
+                if name.is_none() && leased.contains(&row.key) {
+                    return false;
+                }
+                keys += 1;
+                // An expired entry would replace a later value of its key, and so delete it.
+                row.deadline.is_none_or(|deadline| deadline > now)
+            })?;
             parts.push((name, part, keys + prehashed, prehashed));
             Ok(())
         });
@@ -127,21 +138,37 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
             copied.found += count(&part, &into, entries, force)?;
             copied.prehashed += prehashed;
         }
+        if let Some(example) = leased.iter().min() {
+            warn(&format!(
+                "left out {} with a lease of etcd, such as {}; a lease cannot be copied, so write them again",
+                counted(leased.len() as u64, "key", "keys"),
+                escape_key(example)
+            ));
+        }
         Ok(copied)
     })
+}
+
+/// A copy of these keys would have no lease, so a lock would stay locked. Only the main keyspace has leases.
+fn leased_keys_of(from: &Place) -> Result<HashSet<Bytes>> {
+    if !from.name().is_empty() {
+        return Ok(HashSet::new());
+    }
+    key_types::if_allowed(wait(leased_keys(from.held()?, &from.range)))
 }
 
 const INCOMPLETE: &str = "the target is incomplete; repeat the command with --force, or with an empty target if keys \
                           were deleted from the source since";
 
-/// The namespaces of `place`, or none unless `is_whole`. The tokens of one cluster must not open another one.
+/// The namespaces of `place`, or none unless `is_whole`. The tokens of one cluster must not open another one,
+/// and a revoked lease must not return.
 fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
     let Namespaces { mut names, fault } = if is_whole {
         wait(place.namespaces(place.consistency()))?.of_users()
     } else {
         Namespaces::default()
     };
-    names.retain(|name| name != TOKENS);
+    names.retain(|name| name != TOKENS && name != LEASES);
     fault.map_or(Ok(names), |fault| Err(Failure::Damage(fault)))
 }
 

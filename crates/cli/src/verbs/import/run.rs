@@ -93,7 +93,10 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
             copy_key_types(from, into, &[])?;
             let mut loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
             let progress = Progress::new("copying", None);
-            let fed = copy_entries(from, &mut loader, &progress, &mut |key| examples.offer(key));
+            let fed = copy_entries(from, &mut loader, &progress, &mut |row| {
+                examples.offer(&row.key);
+                true
+            });
             progress.clear();
             Ok((loader.finish(fed)?, name_of(global, into)))
         })

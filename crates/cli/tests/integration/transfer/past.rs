@@ -2,6 +2,8 @@
 
 use std::process::Stdio;
 
+use pentad_keyspace::{Batch, Keyspace as _, wait};
+use pentad_local_backend::Directory;
 use pentad_testkit::{Process, free_address};
 
 use crate::run::Ran;
@@ -55,6 +57,41 @@ fn undo_in(sandbox: &Sandbox, store: &str, mut restart: impl FnMut()) {
 #[test]
 fn f37_an_older_prefix_and_namespace_return_into_a_directory() {
     undo_in(&Sandbox::new(), "store", || ());
+}
+
+#[test]
+fn f37_an_older_commit_leaves_renewed_and_leased_keys_alone() {
+    let sandbox = Sandbox::new();
+    let run = |line: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pentad"));
+        let ran = Ran::from(command.current_dir(sandbox.path("")).args(line.split(' ')).output().unwrap());
+        assert_eq!(ran.code, 0, "{}", ran.errors);
+        ran
+    };
+    {
+        let keys = Directory::new(pentad_engine::Store::open(sandbox.path("store")).unwrap());
+        wait(keys.namespace(pentad_etcd::LEASES, true)).unwrap();
+        let mut batch = Batch::new();
+        batch.put("lock", "held").put("released", "held").put("order", "tea");
+        batch.in_namespace(pentad_etcd::LEASES).put("klock", [7; 8]).put("kreleased", [7; 8]);
+        wait(keys.commit(batch)).unwrap();
+    }
+    run("--store store put released plain");
+    run("--store store put session old --ttl 1s");
+    let at = run("--store store stats --json").json()[0]["sequence"].clone();
+    std::thread::sleep(std::time::Duration::from_millis(1_100));
+    run("--store store put session new");
+    run("--store store del order released");
+    let written = || run("--store store info lock --json").json()[0]["sequence"].as_u64().unwrap();
+    let leased_at = written();
+
+    let copied = run(&format!("copy store store --at {at} --force"));
+    assert!(copied.errors.contains("left out 1 key with a lease of etcd, such as lock"), "{}", copied.errors);
+    assert_eq!(run("--store store scan").text(), "lock\theld\norder\ttea\nreleased\tplain\nsession\tnew\n");
+    assert_eq!(written(), leased_at);
+    run("copy store moved");
+    assert_eq!(run("--store moved scan").text(), "order\ttea\nreleased\tplain\nsession\tnew\n");
+    assert!(!run("--store moved namespaces").text().contains(pentad_etcd::LEASES));
 }
 
 #[test]
