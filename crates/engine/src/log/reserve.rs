@@ -220,12 +220,23 @@ impl Reserve {
             held.refused_below = 0;
             return Ok(());
         }
+        Err(self.refusal(kept_bytes))
+    }
+
+    /// Refuses a new stream on a disk that is plainly full. Unlike [`Self::admit`] it takes no lock and never syncs,
+    /// because an asynchronous caller begins a stream on its own thread.
+    pub(crate) fn check_space(&self) -> Result<(), Error> {
+        let usage = self.usage(length_of(&*self.disk, &self.path).unwrap_or(0));
+        if usage.has_space_for(0) { Ok(()) } else { Err(self.refusal(usage.scarce_reserve_bytes())) }
+    }
+
+    fn refusal(&self, kept_bytes: u64) -> Error {
         let text = format!(
             "the store keeps {} KiB for deletes and compaction, and refuses puts until entries are deleted and \
              compacted, or other files are removed",
             kept_bytes >> 10
         );
-        Err(self.no_space(&text))
+        self.no_space(&text)
     }
 
     /// Whether the active segment may grow by `bytes` to `segment_bytes`. If not, [`Self::run`] decides about a new

@@ -82,7 +82,7 @@ impl Drop for Unlisted {
 
 impl StreamWriter {
     pub(crate) fn create(context: &LogContext) -> Result<Self> {
-        context.reserve.admit(0, 0)?;
+        context.reserve.check_space()?;
         let id = context.take_segment_id();
         let path = context.dir.join(names::segment(id, SegmentKind::Stream));
         let disk = &context.environment.disk;

@@ -110,7 +110,6 @@ fn f09_a_full_disk_is_named_as_such_in_every_interface_and_deleting_still_works(
     block_on(backend.set("k", b"old")).unwrap();
     disk.set_capacity(Some(disk.used_bytes()));
     let value = vec![b'x'; 200_000];
-    // Each message names the segment that could not be created, so the messages differ.
     let refused = Refused::writes(&backend, "k", &value);
     assert_eq!(refused.data_store.kind(), ErrorKind::StorageFull, "{}", refused.data_store);
     assert_eq!(refused.client_api.code(), ErrorCode::DiskFull, "{}", refused.client_api);
@@ -122,10 +121,7 @@ fn f09_a_full_disk_is_named_as_such_in_every_interface_and_deleting_still_works(
         refused.client_api.to_string(),
     ];
     for text in texts {
-        assert!(
-            text.contains("no space left") && text.contains(&format!("/store{}", std::path::MAIN_SEPARATOR)),
-            "{text}"
-        );
+        assert!(text.to_lowercase().contains("no space left") && text.contains("/store"), "{text}");
     }
     assert_eq!(StoreEngine::get(&backend, b"k").unwrap().as_deref(), Some(&b"old"[..]));
     assert_eq!(backend.current_sequence(), 1, "a refused write takes no sequence");
