@@ -40,8 +40,8 @@ struct Three {
 }
 
 impl Three {
-    async fn start() -> Self {
-        Self { trio: tokio::sync::Mutex::new(three().await), next: AtomicU64::new(0) }
+    fn new(trio: Cluster) -> Self {
+        Self { trio: tokio::sync::Mutex::new(trio), next: AtomicU64::new(0) }
     }
 
     fn number_of(trio: &Cluster, node: &Node) -> usize {
@@ -102,12 +102,14 @@ impl ClientApiFactory for Three {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f16_f17_f18_kv_backend_conforms_on_three_nodes() {
-    kv_backend::run_all(&Three::start().await).await;
+    kv_backend::run_all(&Three::new(three().await)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f17_f19_client_api_conforms_on_three_nodes() {
-    client_api::run_all(&Three::start().await).await;
+    // On a busy machine the usual lease expires, and the leader rightly refuses a lease read.
+    let trio = three_with(|builder| builder.timing(STEADY)).await;
+    client_api::run_all(&Three::new(trio)).await;
 }
 
 /// The synchronous methods block only the caller's thread, even if that is a worker of another runtime.

@@ -110,7 +110,10 @@ fn a_served_watch_keeps_its_previous_values_through_a_local_compaction() {
     }
     local.prune(last_old).unwrap();
     local.compact().unwrap();
-    until("the server opens the compacted store", || served.oldest_view() == local.sequence());
+    until("the server opens the compacted store", || {
+        served.sequence() == local.sequence()
+            && served.oldest_readable().is_none_or(|it| it == local.sequence())
+    });
     local.put("w", value(COMMITS)).unwrap();
     for mut watch in watches {
         for number in 0..=COMMITS {

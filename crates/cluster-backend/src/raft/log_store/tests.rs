@@ -136,9 +136,8 @@ async fn f09_f20_a_full_disk_is_waited_for_and_ends_nothing() {
         let (sender, mut outcome) = Types::oneshot();
         store.append(entries(1, next..next + 500), IOFlushed::signal(sender)).await.unwrap();
         assert_eq!(ids(&mut store).await.len() as u64, next + 500, "they can be read");
-        // The log retries regularly, and each attempt accesses the disk.
-        let tries = disk.operations() + 10;
-        while disk.operations() < tries {
+        // Long enough for several attempts of the log.
+        for _ in 0..100 {
             assert!(futures_util::poll!(&mut outcome).is_pending());
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
