@@ -140,7 +140,8 @@ fn f22_f28_a_refused_snapshot_is_sent_again_after_longer_and_longer_pauses() {
         pass(10_000 * MS).await;
         assert_eq!(seen_by(1, 2).snapshot_refusal.unwrap().count, 4);
         let warning = writability_at(3).await.warning;
-        assert!(warning.starts_with("node 2 at simulated.invalid:2 refuses the snapshot"), "{warning}");
+        let cause = "node 2 at simulated.invalid:2 has a nearly full disk, and refuses the snapshot";
+        assert!(warning.starts_with(cause), "{warning}");
         cluster().process(2).storage.leave_free(TOTAL_BYTES);
         pass(8_000 * MS).await;
         assert!(seen_by(1, 2).snapshot_refusal.is_none());
