@@ -86,7 +86,8 @@ fn f37_an_older_commit_leaves_renewed_and_leased_keys_alone() {
     let leased_at = written();
 
     let copied = run(&format!("copy store store --at {at} --force"));
-    assert!(copied.errors.contains("left out 1 key with a lease of etcd, such as lock"), "{}", copied.errors);
+    let warning = r#"left out 1 key with a lease of etcd, such as "lock""#;
+    assert!(copied.errors.contains(warning), "{}", copied.errors);
     assert_eq!(run("--store store scan").text(), "lock\theld\norder\ttea\nreleased\tplain\nsession\tnew\n");
     assert_eq!(written(), leased_at);
     run("copy store moved");
