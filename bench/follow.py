@@ -16,7 +16,8 @@ from pathlib import Path
 
 PENTAD = str(Path(sys.argv[1]).resolve())
 DIRECTORY = sys.argv[2] if len(sys.argv) > 2 else None
-SECONDS = int(sys.argv[3]) if len(sys.argv) > 3 else 30
+# The third round of the backup begins after 30 s, and its cost must count too.
+SECONDS = int(sys.argv[3]) if len(sys.argv) > 3 else 33
 PASSES = int(sys.argv[4]) if len(sys.argv) > 4 else 3
 WRITERS = {
     "8 callers, synced": "--clients 8",
