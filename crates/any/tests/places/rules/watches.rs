@@ -62,8 +62,11 @@ pub(super) fn lost_commits_are_reported(case: &Case) {
     let store = case.fresh("losses");
     let [lost, kept] = ["1", "2"].map(|value| store.put("key", value).unwrap().sequence);
     store.prune(kept.unwrap()).unwrap();
-    let refused = store.watch(WatchFilter::All, lost).and_then(|mut watch| watch.next_timeout(PATIENCE));
-    assert_eq!(kind(refused), Some(ErrorKind::NotRetained));
+    // A follower that has not applied the prune yet still has the commit.
+    pentad_testkit::until("the watch is refused", || {
+        let first = store.watch(WatchFilter::All, lost).and_then(|mut watch| watch.next_timeout(PATIENCE));
+        kind(first) == Some(ErrorKind::NotRetained)
+    });
     let mut watch =
         store.watch_with(WatchRequest { from: lost, skip_lost: true, ..WatchRequest::default() }).unwrap();
     assert_eq!((next(&mut watch), next_commit(&mut watch).0), (Event::Lost(kept.unwrap()), kept));
