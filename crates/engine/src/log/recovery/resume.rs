@@ -2,7 +2,7 @@
 //!
 //! Order (`docs/format.md` §8): record the new epoch in both catalogs; write undecided frames into a new
 //! segment; sync it; write a catalog that seals the old segment and lists the new one; only then remove
-//! files.
+//! files. On a full disk, files that no durable catalog lists go earlier.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::followed::settle_in_place;
 use super::{ActiveTail, LogState, Recovered, Replay};
-use crate::env::{Access, StoreMap};
+use crate::env::{Access, StoreMap, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed};
 use crate::format::entry::{EntryHead, Layout, Place};
@@ -77,15 +77,7 @@ pub(crate) fn resume(
     })?;
     let epoch = if planted(Bug::ReusedEpoch) { recovered.catalog.epoch.max(1) } else { epoch };
     next_segment_id(&context)?;
-    let new_epoch = |catalog: &mut Catalog| {
-        catalog.epoch = epoch;
-        catalog.closed = false;
-        catalog.active_end = 0;
-    };
-    context
-        .reserve
-        .run_with_reserve(|_| context.catalog.update(new_epoch))
-        .map_err(WriteFailure::into_error)?;
+    record_epoch(&context, epoch)?;
     if context.reserve.disk_space().is_full {
         // The output of an interrupted compaction has the blocks of the reserve, and the next steps need them.
         remove_orphans(&context)?;
@@ -121,6 +113,26 @@ pub(crate) fn resume(
     remove_orphans(&writer.context)?;
     writer.context.reserve.replenish();
     Ok(writer)
+}
+
+/// Writes the new epoch into both catalogs.
+fn record_epoch(context: &LogContext, epoch: u32) -> Result<()> {
+    let new_epoch = |catalog: &mut Catalog| {
+        catalog.epoch = epoch;
+        catalog.closed = false;
+        catalog.active_end = 0;
+    };
+    let record = || context.reserve.run_with_reserve(|_| context.catalog.update(new_epoch));
+    match record() {
+        Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => {
+            // The leftovers of a compaction can have the last blocks. They may go once the catalog is durable.
+            uninterrupted(|| context.environment.disk.sync_dir(&context.dir))
+                .map_err(|e| Error::io("sync the directory", &context.dir, &e))?;
+            remove_orphans(context)?;
+            record().map_err(WriteFailure::into_error)
+        }
+        recorded => recorded.map_err(WriteFailure::into_error),
+    }
 }
 
 /// Sets the next segment id above the ids of all files in the directory, listed or not.

@@ -15,6 +15,8 @@ const SECOND_NS: u64 = 1_000_000_000;
 const GROUP_KEYS: u64 = 100;
 /// The seed of a store with the default size of range tombstones.
 const MANY_KEYS: u64 = u64::MAX;
+/// The seeds in which a power cut during a compaction leaves no space for a catalog.
+const LEFTOVERS_FILL_THE_DISK: [u64; 2] = [23, 57];
 const NAMESPACE: &str = "extra";
 
 /// The length of a value, and its byte.
@@ -319,8 +321,8 @@ fn variable(name: &str) -> Option<u64> {
 #[test]
 fn f36_from_every_state_a_third_is_deleted_and_puts_work_again() {
     let seeds = match variable("PENTAD_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..variable("PENTAD_SIM_SEEDS").unwrap_or(4),
+        Some(seed) => vec![seed],
+        None => Vec::from_iter((0..variable("PENTAD_SIM_SEEDS").unwrap_or(4)).chain(LEFTOVERS_FILL_THE_DISK)),
     };
     for seed in seeds {
         let (capacity, value_bytes_max) =
