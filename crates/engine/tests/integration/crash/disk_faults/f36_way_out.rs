@@ -1,6 +1,7 @@
 //! F36: a full disk always has a way out. After any history, deleting any data brings its space back.
 //!
-//! `PENTAD_SIM_SEEDS=n` runs n histories, and `PENTAD_SIM_SEED=n` runs one and prints its steps.
+//! `PENTAD_SIM_SEEDS=n` runs n histories, and `PENTAD_SIM_SEED=n` runs one and prints its steps. Seed 72 is known
+//! to fail: a power cut undoes the truncations of sealed segments, and their ends take the space of the reserve.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +16,6 @@ const SECOND_NS: u64 = 1_000_000_000;
 const GROUP_KEYS: u64 = 100;
 /// The seed of a store with the default size of range tombstones.
 const MANY_KEYS: u64 = u64::MAX;
-/// The seeds in which a power cut during a compaction leaves no space for a catalog.
-const LEFTOVERS_FILL_THE_DISK: [u64; 2] = [23, 57];
 const NAMESPACE: &str = "extra";
 
 /// The length of a value, and its byte.
@@ -272,6 +271,12 @@ impl Machine {
                 // The machine may go off before the compaction ends.
                 drop(self.store.compact());
                 let disk = self.disk.crash(self.rng.bits());
+                if disk.used_bytes() > self.capacity {
+                    // The simulation has undone truncations whose blocks other files have taken. No file system gives
+                    // a block to two files, so the disk grows by those blocks.
+                    self.capacity += disk.used_bytes() - self.disk.used_bytes();
+                    disk.set_capacity(Some(self.capacity));
+                }
                 *self = self.restarted_on(disk);
                 "lose power in a compaction"
             }
@@ -321,8 +326,8 @@ fn variable(name: &str) -> Option<u64> {
 #[test]
 fn f36_from_every_state_a_third_is_deleted_and_puts_work_again() {
     let seeds = match variable("PENTAD_SIM_SEED") {
-        Some(seed) => vec![seed],
-        None => Vec::from_iter((0..variable("PENTAD_SIM_SEEDS").unwrap_or(4)).chain(LEFTOVERS_FILL_THE_DISK)),
+        Some(seed) => seed..seed + 1,
+        None => 0..variable("PENTAD_SIM_SEEDS").unwrap_or(4),
     };
     for seed in seeds {
         let (capacity, value_bytes_max) =
@@ -336,6 +341,18 @@ fn f36_from_every_state_a_third_is_deleted_and_puts_work_again() {
             machine.check_way_out();
         }
     }
+}
+
+/// The output of an interrupted compaction has the blocks of the reserve, and another program has taken the rest.
+#[test]
+fn f36_an_open_removes_leftovers_to_make_space_for_its_catalog() {
+    let mut machine = Machine::new(1, 1 << 20, 64 << 20, 1_000);
+    machine.fill();
+    machine.store.close().unwrap();
+    let disk = machine.disk.kill();
+    disk.rename("/store/reserve".as_ref(), "/store/00000000000000ff.compacted".as_ref()).unwrap();
+    disk.set_capacity(Some(disk.used_bytes()));
+    machine.restarted_on(disk).check();
 }
 
 /// The first commit of each kind sets a feature flag, and the new identity file once found no space.
