@@ -233,7 +233,9 @@ impl AsyncTransaction {
 
     async fn commit_run(&mut self) -> Result<Outcome> {
         #[cfg(feature = "tables")]
-        let _records = self.record_tables().await?;
+        if let Some(records) = self.record_tables().await? {
+            return self.core.commit().await.inspect(|outcome| records.committed(outcome));
+        }
         self.core.commit().await
     }
 
@@ -312,7 +314,9 @@ impl Transaction {
             inner.shared.holders.refuse_own()?;
         }
         #[cfg(feature = "tables")]
-        let _records = wait(inner.record_tables())?;
+        if let Some(records) = wait(inner.record_tables())? {
+            return inner.core.commit_blocking().inspect(|outcome| records.committed(outcome));
+        }
         inner.core.commit_blocking()
     }
 }

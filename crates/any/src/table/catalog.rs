@@ -11,7 +11,7 @@ use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use pentad_keyspace::tables::{CATALOG, TableId, catalog_key};
-use pentad_keyspace::{Bytes, Error, ErrorKind, Keyspace, Lookup, Result, View};
+use pentad_keyspace::{Bytes, Error, ErrorKind, Lookup, Result, View};
 
 use super::key_types::{agree, fits};
 
@@ -101,9 +101,9 @@ impl Catalog {
         let Access { table, is_put, .. } = access;
         let accept = |covers_puts, since, time| {
             let until = Instant::now() + time;
-            let is_current = is_current && view.sequence() >= self.changed_at.load(SeqCst);
-            let commits = since..=if is_current { u64::MAX } else { view.sequence() };
-            self.remember(access, Accepted { key_type: table.key_type, covers_puts, commits, until });
+            let commits = since..=view.sequence();
+            let accepted = Accepted { key_type: table.key_type, covers_puts, commits, until };
+            self.remember(access, accepted, is_current);
             Ok(false)
         };
         let verdict = async {
@@ -133,8 +133,12 @@ impl Catalog {
         })
     }
 
-    fn remember(&self, access: Access<'_>, new: Accepted) {
+    fn remember(&self, access: Access<'_>, mut new: Accepted, is_current: bool) {
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        // Under the lock, so that `forget` either is seen here, or removes this answer.
+        if is_current && *new.commits.end() >= self.changed_at.load(SeqCst) {
+            new.commits = *new.commits.start()..=u64::MAX;
+        }
         if tables.len() >= TABLES_MAX {
             tables.clear();
         }
@@ -144,9 +148,9 @@ impl Catalog {
         known.push(new);
     }
 
-    /// Forgets the answers for the record `key`, which `keyspace` has just changed.
-    pub(super) fn forget(&self, key: &[u8], keyspace: &dyn Keyspace) {
-        self.changed_at.fetch_max(keyspace.sequence_seen(), SeqCst);
+    /// Forgets the answers for the record `key`, which has changed no later than the commit `sequence`.
+    pub(super) fn forget(&self, key: &[u8], sequence: u64) {
+        self.changed_at.fetch_max(sequence, SeqCst);
         self.tables.write().unwrap_or_else(PoisonError::into_inner).remove(key);
     }
 }

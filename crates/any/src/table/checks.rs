@@ -66,15 +66,23 @@ pub(crate) struct NewRecords {
     shared: Arc<Shared>,
     keyspace: Arc<dyn Keyspace>,
     keys: Vec<Vec<u8>>,
+    /// The sequence of that commit, or 0. A follower learns it before its own copy has the commit.
+    sequence: u64,
 }
 
 impl Drop for NewRecords {
     fn drop(&mut self) {
-        self.keys.iter().for_each(|key| self.shared.catalog.forget(key, &*self.keyspace));
+        for key in &self.keys {
+            self.shared.catalog.forget(key, self.sequence.max(self.keyspace.sequence_seen()));
+        }
     }
 }
 
 impl NewRecords {
+    pub(crate) fn committed(mut self, outcome: &Outcome) {
+        self.sequence = outcome.sequence.unwrap_or(0);
+    }
+
     /// Checks the writes of a commit against `view`, and returns the steps that record new key types.
     async fn check(
         shared: &Arc<Shared>,
@@ -83,8 +91,12 @@ impl NewRecords {
         accesses: Vec<(Access<'_>, bool)>,
         is_written: &(dyn Fn(&str, &Bytes) -> bool + Sync),
     ) -> Result<(Self, Vec<Step>)> {
-        let mut records =
-            Self { shared: Arc::clone(shared), keyspace: Arc::clone(keyspace), keys: Vec::new() };
+        let mut records = Self {
+            shared: Arc::clone(shared),
+            keyspace: Arc::clone(keyspace),
+            keys: Vec::new(),
+            sequence: 0,
+        };
         let mut batch = Batch::new();
         for (access, may_replace) in accesses {
             let old_key = async {
@@ -185,6 +197,7 @@ impl AsyncStore {
         batch.steps.extend(steps);
         let mut outcome = self.commit_as_it_is(batch).await?;
         outcome.previous.truncate(outcome.previous.len().saturating_sub(records.keys.len()));
+        records.committed(&outcome);
         Ok(outcome)
     }
 }

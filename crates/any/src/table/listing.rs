@@ -37,7 +37,8 @@ with_blocking!(
         pub async fn drop_table(&self, name: &str) -> Result<u64> {
             let start = table_named(name)?.start();
             let deleted = self.delete_prefix(&start).await;
-            self.shared.catalog.forget(&catalog_key(self.keyspace().name(), &start), &**self.keyspace());
+            let keyspace = self.keyspace();
+            self.shared.catalog.forget(&catalog_key(keyspace.name(), &start), keyspace.sequence_seen());
             deleted
         }
     }

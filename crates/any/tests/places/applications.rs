@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use pentad_any::{Batch, Database};
+use pentad_any::{Batch, Database, ErrorKind, TableDefinition};
 use pentad_local_backend::Directory;
 use pentad_testkit::until;
 
@@ -188,4 +188,22 @@ fn f32_a_client_commits_beside_a_local_writer_and_loses_no_update() {
         added.unwrap();
         assert_eq!((writer.join().unwrap() + 5).to_string(), local.get("n").unwrap().unwrap());
     });
+}
+
+/// A read of the older snapshot once made the handle accept the old key type for a minute.
+#[test]
+fn a_lagging_node_knows_the_key_type_that_it_has_just_recorded() {
+    const OLD: TableDefinition<u64, u8> = TableDefinition::new("t");
+    const NEW: TableDefinition<i64, u8> = TableDefinition::new("t");
+    let site = Site::start(Place::Directory);
+    let store = App::new(site.database(), None).probed;
+    store.table(OLD).put(1, 1).unwrap();
+    let before = store.snapshot().unwrap();
+    let migration = store.transact(|it| {
+        it.table(OLD).delete_range(..);
+        it.table(NEW).put(-5, 5).map(drop)
+    });
+    migration.unwrap();
+    assert_eq!(before.table(OLD).get(1).unwrap(), Some(1));
+    assert_eq!(store.table(OLD).get(1).unwrap_err().kind(), ErrorKind::WrongType);
 }

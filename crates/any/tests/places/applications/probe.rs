@@ -61,13 +61,17 @@ probe!(Keyspace {
         self.1.examine(0)?;
         self.0.commit(batch).await
     }
+
+    /// Like a follower that has yet to apply the newest commit.
+    fn sequence_seen(&self) -> u64 {
+        self.0.sequence_seen().saturating_sub(1)
+    }
 } [
     place() -> String;
     store_id() -> Vec<u8>;
     name() -> &str;
     capabilities() -> Capabilities;
     upload() -> Result<Box<dyn Upload>>;
-    sequence_seen() -> u64;
     close() -> Result<()>;
 ] [
     claim(claim: &Claim) -> Option<(Turn, bool)>;
