@@ -1,27 +1,48 @@
 //! Counts the commits that allocate. The allocator belongs to the process, so this test has a program of its own.
 
 use std::alloc::System;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
 use cap::Cap;
 use pentad_engine::env::Environment;
-use pentad_engine::{Durability, Options};
+use pentad_engine::{Durability, Options, Store};
 
 #[global_allocator]
 static HEAP: Cap<System> = Cap::new(System, usize::MAX);
 
-/// Each put once allocated eight times. Now only the growth of the indexes allocates.
+const ROUNDS: u32 = 4_000;
+const VALUE: [u8; 100] = [7; 100];
+
+fn blocking_put(store: &Store, key: [u8; 4]) {
+    store.put(key, &VALUE).unwrap();
+}
+
+/// Without threads, the poll leads the group.
+fn future_put(store: &Store, key: [u8; 4]) {
+    let commit = pin!(store.submit_with(|batch| _ = batch.put(key, &VALUE)));
+    assert!(matches!(commit.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
+}
+
+/// Only the growth of the indexes allocates.
 #[test]
 fn a_steady_stream_of_puts_seldom_allocates() {
-    const PUTS: u32 = 4_000;
-    let directory = tempfile::tempdir().unwrap();
-    let environment = Environment { background: false, ..Environment::real() };
-    let options = Options::new().durability(Durability::Os).environment(environment);
-    let store = options.open(directory.path()).unwrap();
-    let allocates = |number: &u32| {
-        let before = HEAP.total_allocated();
-        store.put((number % (PUTS / 2)).to_be_bytes(), &[7; 100]).unwrap();
-        HEAP.total_allocated() > before
-    };
-    let allocating = (0..PUTS).filter(allocates).count();
-    assert!(allocating < 100, "{allocating} of {PUTS} puts allocate");
+    for durability in [Durability::Os, Durability::Disk] {
+        for put in [blocking_put, future_put] {
+            let directory = tempfile::tempdir().unwrap();
+            let environment = Environment { background: false, ..Environment::real() };
+            let store = Options::new()
+                .durability(durability)
+                .environment(environment)
+                .open(directory.path())
+                .unwrap();
+            let allocates = |number: &u32| {
+                let before = HEAP.total_allocated();
+                put(&store, (number % (ROUNDS / 2)).to_be_bytes());
+                HEAP.total_allocated() > before
+            };
+            let allocating = (0..ROUNDS).filter(allocates).count();
+            assert!(allocating < 100, "{allocating} of {ROUNDS} puts allocate at the level {durability:?}");
+        }
+    }
 }

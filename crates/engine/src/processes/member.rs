@@ -298,9 +298,12 @@ impl Member {
         let permit = self.follower.generation().permit();
         let has_written = self.has_led.load(Ordering::Acquire) || lock(&self.session).needs_sync;
         let needs_sync = has_written && matches!(permit, Ok(None)) && !self.is_closed.load(Ordering::Acquire);
-        let synced = if needs_sync { self.lead(&[Job::Sync]).pop() } else { None };
+        let mut results = Vec::new();
+        if needs_sync {
+            self.lead(&[Job::Sync], &mut results);
+        }
         // `Locked` would invite the caller to repeat commits that the leader has, or may still apply.
-        let synced = synced.map(|synced| {
+        let synced = results.pop().map(|synced| {
             synced.map_err(|error| match error.kind() {
                 ErrorKind::Locked => {
                     let cause = error.to_string().replace("; nothing was written", "");
@@ -334,9 +337,9 @@ impl Member {
 }
 
 impl Leader<Job, JobResult> for Member {
-    fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
+    fn lead(&self, jobs: &[Job], results: &mut Vec<JobResult>) {
         let forward = |jobs: &[Job]| self.forward(jobs).unwrap_or_else(|error| vec![Err(error); jobs.len()]);
-        jobs.chunks(JOBS_MAX).flat_map(forward).collect()
+        results.extend(jobs.chunks(JOBS_MAX).flat_map(forward));
     }
 
     fn waits_for_disk(&self, _: &Job) -> bool {

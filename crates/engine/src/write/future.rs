@@ -51,7 +51,7 @@ enum State {
     New(Arc<dyn Executor>, Job),
     /// Not queued yet. It has an id if it waits for space in the queue.
     Offering(Arc<dyn Executor>, Job, Option<WaiterId>),
-    Queued(Arc<dyn Executor>, sync::Arc<Ticket<Job, JobResult>>),
+    Queued(Arc<dyn Executor>, sync::Arc<Ticket<JobResult>>),
     Done,
 }
 

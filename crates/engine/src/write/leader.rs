@@ -10,6 +10,7 @@ pub(crate) mod recorded;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::slice;
 use std::sync::Arc;
 
 use self::group::Group;
@@ -44,46 +45,17 @@ enum Attempt {
 }
 
 impl Leader<Job, JobResult> for Committer {
-    fn lead(&self, jobs: &[Job]) -> Vec<JobResult> {
-        if let [only] = jobs {
-            return self.commit_group(&[only]);
+    fn lead(&self, mut jobs: &[Job], results: &mut Vec<JobResult>) {
+        while !jobs.is_empty() {
+            let group;
+            (group, jobs) = jobs.split_at(self.first_group_length(jobs));
+            self.commit_group(group, results);
         }
-        let mut results = Vec::with_capacity(jobs.len());
-        let (mut group, mut requests) = (Vec::new(), BTreeSet::new());
-        for job in jobs {
-            // A repeat begins a new group, so that it finds the receipt of the first attempt.
-            if let Some(id) = job.batch().and_then(Batch::request)
-                && !requests.insert(id)
-                && !group.is_empty()
-            {
-                results.extend(self.commit_group(&std::mem::take(&mut group)));
-                requests = BTreeSet::from([id]);
-            }
-            // A commit with a stream ends its group, so that later commits find the stream in the catalog.
-            let mut ends = matches!(job, Job::Commit(batch) if batch.contents.summary.has_stream);
-            if let Job::Commit(batch) = job
-                && self.may_delete_large_range(batch, &group)
-            {
-                // The other jobs run before or after this one, and see the range before or after the delete.
-                if !group.is_empty() {
-                    results.extend(self.commit_group(&std::mem::take(&mut group)));
-                }
-                ends = true;
-            }
-            group.push(job);
-            if ends {
-                results.extend(self.commit_group(&std::mem::take(&mut group)));
-            }
-        }
-        if !group.is_empty() {
-            results.extend(self.commit_group(&group));
-        }
-        results
     }
 
     fn try_lead(&self, job: &Job) -> Option<JobResult> {
         let mut result = None;
-        self.try_commit_group(&[job], Attempt::Quick, &mut |only| result = Some(only));
+        self.try_commit_group(slice::from_ref(job), Attempt::Quick, &mut |only| result = Some(only));
         result
     }
 
@@ -127,26 +99,53 @@ impl Leader<Job, JobResult> for Committer {
 }
 
 impl Committer {
-    /// Evaluates and writes jobs as one group, or as several at the size bound. Returns their results in order.
-    fn commit_group(&self, jobs: &[&Job]) -> Vec<JobResult> {
-        let mut results = Vec::with_capacity(jobs.len());
-        while results.len() < jobs.len() {
-            let rest = &jobs[results.len()..];
+    /// How many of the first jobs can share a group; at least one.
+    fn first_group_length(&self, jobs: &[Job]) -> usize {
+        if jobs.len() == 1 {
+            return 1;
+        }
+        let mut requests = BTreeSet::new();
+        for (at, job) in jobs.iter().enumerate() {
+            let Job::Commit(batch) = job else { continue };
+            // A repeat begins a new group, so that it finds the receipt of the first attempt.
+            if batch.request().is_some_and(|id| !requests.insert(id)) {
+                return at;
+            }
+            // The other jobs run before or after this one, and see the range before or after the delete.
+            if self.may_delete_large_range(batch, &jobs[..at]) {
+                return at.max(1);
+            }
+            // A commit with a stream ends its group, so that later commits find the stream in the catalog.
+            if batch.contents.summary.has_stream {
+                return at + 1;
+            }
+        }
+        jobs.len()
+    }
+
+    /// Evaluates and writes jobs as one group, or as several at the size bound. Appends their results in order.
+    fn commit_group(&self, jobs: &[Job], results: &mut Vec<JobResult>) {
+        let commit_alone = |job: &Job| {
+            let mut results = Vec::new();
+            self.commit_group(slice::from_ref(job), &mut results);
+            results.pop()
+        };
+        let first = results.len();
+        while let rest @ [_, ..] = &jobs[results.len() - first..] {
             let report = &mut |result| results.push(result);
             if let Some(shortfall) = self.try_commit_group(rest, Attempt::Ordinary, report)
-                && !self.evict(&shortfall, |eviction| self.commit_group(&[eviction]).pop())
+                && !self.evict(&shortfall, commit_alone)
             {
                 self.try_commit_group(&rest[..1], Attempt::Last, report);
             }
         }
-        results
     }
 
     /// Commits the first jobs as one group, and reports their results. Returns the shortfall of the very first job
     /// instead, if that one needs an eviction.
     fn try_commit_group<'g>(
         &'g self,
-        jobs: &[&'g Job],
+        jobs: &'g [Job],
         attempt: Attempt,
         report: &mut dyn FnMut(JobResult),
     ) -> Option<Box<Shortfall>> {
@@ -167,10 +166,7 @@ impl Committer {
         };
         let mut buffers = self.buffers();
         let time = state.time.now();
-        let batches = jobs.iter().filter_map(|&job| match job {
-            Job::Commit(batch) => Some(&**batch),
-            Job::Sync | Job::Prune(_) => None,
-        });
+        let batches = jobs.iter().filter_map(Job::batch);
         let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
         std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
         evaluation.may_defer = attempt != Attempt::Last;
@@ -182,7 +178,7 @@ impl Committer {
         let mut recorded = writer.state.retention_watermark;
         let mut needs_sync = false;
         let mut steps: Vec<Step<'_>> = std::mem::take(&mut buffers.steps);
-        steps.extend(jobs.iter().map_while(|&job| match job {
+        steps.extend(jobs.iter().map_while(|job| match job {
             Job::Commit(batch) => match evaluation.plan(batch) {
                 Ok(plan) => {
                     last_sequence = plan.sequence.unwrap_or(last_sequence);
@@ -212,7 +208,7 @@ impl Committer {
         }
         let jobs = &jobs[..steps.len()];
         // The job with the weakest claim on the disk reserve decides for the whole group.
-        let purpose = jobs.iter().map(|job| job.purpose()).min().unwrap_or(WritePurpose::Maintenance);
+        let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
         let group = Group::new(&steps, evaluation.streams(), time, needs_sync, purpose);
         if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
             buffers.keep(steps);
@@ -251,13 +247,17 @@ impl Committer {
     }
 
     /// If the disk was full for a group, runs only those of its jobs that may use more of the reserve.
-    fn retry_with_reserve(&self, jobs: &[&Job], refused: WritePurpose, full: &Error) -> Vec<JobResult> {
-        let is_eligible = |job: &&Job| job.purpose() > refused;
-        let retried: Vec<bool> = jobs.iter().map(is_eligible).collect();
-        let eligible: Vec<&Job> = jobs.iter().copied().filter(is_eligible).collect();
-        let mut done = self.commit_group(&eligible).into_iter();
-        let result = |retried| if retried { done.next() } else { None };
-        retried.into_iter().map(result).map(|done| done.unwrap_or_else(|| Err(full.clone()))).collect()
+    fn retry_with_reserve(&self, jobs: &[Job], refused: WritePurpose, full: &Error) -> Vec<JobResult> {
+        let is_eligible = |job: &Job| job.purpose() > refused;
+        let mut results = Vec::with_capacity(jobs.len());
+        for neighbours in jobs.chunk_by(|job, next| is_eligible(job) == is_eligible(next)) {
+            if is_eligible(&neighbours[0]) {
+                self.commit_group(neighbours, &mut results);
+            } else {
+                results.extend(neighbours.iter().map(|_| Err(full.clone())));
+            }
+        }
+        results
     }
 
     /// Writes a group and makes it visible. `spare` lends its memory, and gets the position of each commit.
@@ -315,12 +315,12 @@ impl Committer {
 
     /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
     /// of the index.
-    fn may_delete_large_range(&self, batch: &Batch, before: &[&Job]) -> bool {
+    fn may_delete_large_range(&self, batch: &Batch, before: &[Job]) -> bool {
+        if !batch.contents.summary.has_ranges {
+            return false;
+        }
         let enough = self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys);
-        let entries = |job: &&Job| match job {
-            Job::Commit(batch) => batch.contents.entries(),
-            Job::Sync | Job::Prune(_) => 0,
-        };
+        let entries = |job: &Job| job.batch().map_or(0, |batch| batch.contents.entries());
         let mut added: Option<usize> = None;
         let mut keyspace = batch.keyspace;
         batch.contents.operations.iter().any(|operation| match operation {

@@ -16,6 +16,7 @@
 
 mod commit_task;
 mod condvar;
+mod group;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,13 +24,11 @@ use std::task::{Context, Poll, Waker};
 
 use self::commit_task::CommitTask;
 use self::condvar::CountedCondvar;
+pub(crate) use self::group::Ticket;
+use self::group::{Caller, Spares};
 use crate::env::sync::{Arc, Mutex, MutexGuard, spin, yield_now};
 use crate::state::lifecycle::panic_message;
 use crate::state::wakeups::wake_all;
-
-/// A group takes waiting jobs up to this many bytes, but at least one job. The limit bounds how long a short
-/// job waits for the others of its group.
-const GROUP_BYTES_MAX: u64 = 8 << 20;
 
 /// A leader stops waiting for further callers after this many yields without a new job. Each yield delays the
 /// whole group.
@@ -42,8 +41,8 @@ const SPINS_PER_ROUND: usize = if cfg!(loom) { 0 } else { 96 };
 
 /// Executes groups of jobs `J` and returns a result `R` for each job.
 pub(crate) trait Leader<J, R> {
-    /// Executes a group. Returns one result per job, in their order.
-    fn lead(&self, jobs: &[J]) -> Vec<R>;
+    /// Executes a group. Adds one result per job to the empty `results`, in their order.
+    fn lead(&self, jobs: &[J], results: &mut Vec<R>);
 
     /// Executes one job, if that is quick and waits for no disk. Otherwise changes nothing and returns `None`.
     fn try_lead(&self, _job: &J) -> Option<R> {
@@ -55,7 +54,7 @@ pub(crate) trait Leader<J, R> {
         false
     }
 
-    /// Drops a job that [`Leader::try_lead`] has executed. The thread no longer leads.
+    /// Drops an executed job. The thread no longer leads.
     fn discard(&self, _job: J) {}
 
     /// Called when the callers have their results and the next group may begin.
@@ -82,7 +81,7 @@ pub(crate) struct Queue<J, R> {
 
 #[derive(Debug)]
 struct State<J, R> {
-    waiting: VecDeque<Arc<Ticket<J, R>>>,
+    waiting: VecDeque<(J, Caller<R>)>,
     /// Bytes of the jobs that are waiting or being executed.
     bytes: u64,
     leading: bool,
@@ -98,24 +97,7 @@ struct State<J, R> {
     /// cannot keep the wakeup from another one.
     space_waiters: BTreeMap<u64, Waker>,
     next_waiter_id: u64,
-}
-
-/// A job in the queue.
-#[derive(Debug)]
-pub(crate) struct Ticket<J, R> {
-    slot: Mutex<Slot<J, R>>,
-    bytes: u64,
-    /// Whether a thread waits on `turn` for this ticket; otherwise a future does.
-    blocking: bool,
-    waits_for_disk: bool,
-    turn: CountedCondvar,
-}
-
-#[derive(Debug)]
-struct Slot<J, R> {
-    job: Option<J>,
-    result: Option<R>,
-    waker: Option<Waker>,
+    spares: Spares<J, R>,
 }
 
 /// The queue accepts no more jobs.
@@ -130,7 +112,7 @@ pub(crate) struct WaiterId(u64);
 #[derive(Debug)]
 pub(crate) enum Offered<J, R> {
     /// The job is in the queue.
-    Queued(Arc<Ticket<J, R>>),
+    Queued(Arc<Ticket<R>>),
     /// The queue is full. The waker is called when it has space. Returns the job.
     Full(J, WaiterId),
 }
@@ -157,6 +139,7 @@ impl<J, R> Queue<J, R> {
             commit_task: None,
             space_waiters: BTreeMap::new(),
             next_waiter_id: 0,
+            spares: Spares::new(),
         };
         Self { state: Mutex::new(state), changed: CountedCondvar::new(), bytes_max }
     }
@@ -181,7 +164,7 @@ impl<J, R> Queue<J, R> {
         drop(state);
         let result = catch_unwind(AssertUnwindSafe(|| leader.try_lead(&job)))
             .unwrap_or_else(|panic| Some(leader.panicked(panic_message(&*panic))));
-        self.step_down(lock(&self.state), Vec::new());
+        self.step_down(lock(&self.state), &mut Vec::new());
         let Some(result) = result else { return Err(job) };
         leader.group_finished();
         drop(catch_unwind(AssertUnwindSafe(|| leader.discard(job))));
@@ -233,13 +216,15 @@ impl<J, R> Queue<J, R> {
     fn wait_for_result<'a>(
         &'a self,
         mut state: MutexGuard<'a, State<J, R>>,
-        ticket: &Ticket<J, R>,
+        ticket: &Arc<Ticket<R>>,
         leader: &dyn Leader<J, R>,
     ) -> (MutexGuard<'a, State<J, R>>, R) {
-        let mut spin_rounds = if ticket.waits_for_disk { 0 } else { SPIN_ROUNDS_MAX };
+        let may_spin = state.callers().next().is_some_and(|first| !first.waits_for_disk);
+        let mut spin_rounds = if may_spin { SPIN_ROUNDS_MAX } else { 0 };
         let mut has_leader = false;
         loop {
             if let Some(result) = lock(&ticket.slot).result.take() {
+                state.spares.keep_ticket(ticket);
                 return (state, result);
             }
             // After a leader has stepped down, it gets one more pause. If it comes back, both jobs share a
@@ -295,10 +280,11 @@ impl<J, R> Queue<J, R> {
         drop(waker);
     }
 
-    /// Polls for the result of a future's ticket. If there is no commit task, the poll leads.
+    /// Polls for the result of a future's ticket. If there is no commit task, the poll leads. After the result,
+    /// the ticket may belong to another caller.
     pub(crate) fn poll(
         &self,
-        ticket: &Ticket<J, R>,
+        ticket: &Arc<Ticket<R>>,
         context: &mut Context<'_>,
         leader: &dyn Leader<J, R>,
     ) -> Poll<R> {
@@ -306,6 +292,8 @@ impl<J, R> Queue<J, R> {
             let waker = context.waker().clone();
             let mut slot = lock(&ticket.slot);
             if let Some(result) = slot.result.take() {
+                drop(slot);
+                lock(&self.state).spares.keep_ticket(ticket);
                 return Poll::Ready(result);
             }
             let replaced = slot.waker.replace(waker);
@@ -365,33 +353,29 @@ impl<J, R> Queue<J, R> {
     ) -> MutexGuard<'a, State<J, R>> {
         state.leading = true;
         let mut state = self.wait_for_callers(state);
-        let group = state.take_group();
+        let mut group = state.spares.group();
+        group.fill(&mut state.waiting);
         drop(state);
-        let jobs: Vec<J> = group.iter().filter_map(|ticket| lock(&ticket.slot).job.take()).collect();
-        let results = results_of(&jobs, leader);
-        let mut wakers = Vec::new();
-        for (ticket, result) in group.iter().zip(results) {
-            let mut slot = lock(&ticket.slot);
-            slot.result = Some(result);
-            wakers.extend(slot.waker.take());
-        }
+        group.execute(leader);
         let mut state = lock(&self.state);
-        state.bytes -= group.iter().map(|ticket| ticket.bytes).sum::<u64>();
-        let callers = |tickets: &mut dyn Iterator<Item = &Arc<Ticket<J, R>>>| {
-            tickets.filter(|ticket| ticket.blocking).count()
-        };
-        state.expected_callers = callers(&mut group.iter()) + callers(&mut state.waiting.iter());
-        wakers.extend(state.take_space_waiters());
+        state.bytes -= group.callers.iter().map(|caller| caller.bytes).sum::<u64>();
+        state.expected_callers =
+            group.callers.iter().chain(state.callers()).filter(|caller| caller.blocking).count();
+        group.wakers.extend(state.take_space_waiters());
         // The next leader is notified first, because the disk is idle until it begins.
-        self.step_down(state, wakers);
+        self.step_down(state, &mut group.wakers);
         // Waiting callers check for their results under the lock and release it to wait, so this notification
         // reaches them. The lock is not held here, because they would wake up only to wait for it.
-        group.iter().filter(|ticket| ticket.blocking).for_each(|ticket| ticket.turn.notify_one());
+        group
+            .callers
+            .iter()
+            .filter(|caller| caller.blocking)
+            .for_each(|caller| caller.ticket.turn.notify_one());
         leader.group_finished();
-        // Like a waker, a job may own the last handle of the store, whose drop closes the store, or may
-        // panic.
-        drop(catch_unwind(AssertUnwindSafe(|| drop(jobs))));
-        lock(&self.state)
+        group.clear(leader);
+        let mut state = lock(&self.state);
+        state.spares.keep_group(group);
+        state
     }
 
     /// Waits a moment for the callers that have just got results, so that their next jobs share this sync.
@@ -403,7 +387,7 @@ impl<J, R> Queue<J, R> {
         while state.waiting.len() < expected_callers
             && idle_yields < IDLE_YIELDS_MAX
             && state.exclusive == 0
-            && state.waiting.iter().any(|ticket| ticket.waits_for_disk)
+            && state.callers().any(|caller| caller.waits_for_disk)
         {
             let before = state.waiting.len();
             drop(state);
@@ -415,11 +399,11 @@ impl<J, R> Queue<J, R> {
     }
 
     /// Gives up the leadership, notifies the next leader, and calls the wakers.
-    fn step_down(&self, mut state: MutexGuard<'_, State<J, R>>, mut wakers: Vec<Waker>) {
+    fn step_down(&self, mut state: MutexGuard<'_, State<J, R>>, wakers: &mut Vec<Waker>) {
         state.leading = false;
-        self.notify_next_leader(&mut state, &mut wakers);
+        self.notify_next_leader(&mut state, wakers);
         drop(state);
-        wake_all(wakers);
+        wake_all(wakers.drain(..));
     }
 
     /// Notifies the next leader, unless the queue has a leader.
@@ -430,15 +414,15 @@ impl<J, R> Queue<J, R> {
         // Maintenance, and callers that close the queue or wait for space, wait on this condition variable
         // for any change of leadership.
         self.changed.notify_all();
-        let Some(next) = state.waiting.front() else { return };
+        let Some(next) = state.callers().next() else { return };
         if next.blocking {
-            next.turn.notify_one();
+            next.ticket.turn.notify_one();
         } else if state.commit_task.is_some() {
             wakers.splice(..0, state.commit_task_to_wake());
         } else {
             // The first future may have been dropped or may never be polled again, so all are woken, and the
             // first to come leads.
-            for ticket in &state.waiting {
+            for Caller { ticket, .. } in state.callers() {
                 ticket.turn.notify_one();
                 wakers.extend(lock(&ticket.slot).waker.take());
             }
@@ -463,29 +447,20 @@ impl<J, R> State<J, R> {
         bytes: u64,
         blocking: bool,
         leader: &dyn Leader<J, R>,
-    ) -> Option<Arc<Ticket<J, R>>> {
+    ) -> Option<Arc<Ticket<R>>> {
         if self.closed {
             return None;
         }
+        let ticket = self.spares.ticket();
         let waits_for_disk = leader.waits_for_disk(&job);
-        let slot = Mutex::new(Slot { job: Some(job), result: None, waker: None });
-        let ticket = Arc::new(Ticket { slot, bytes, blocking, waits_for_disk, turn: CountedCondvar::new() });
         self.bytes += bytes;
-        self.waiting.push_back(Arc::clone(&ticket));
+        self.waiting
+            .push_back((job, Caller { ticket: Arc::clone(&ticket), bytes, blocking, waits_for_disk }));
         Some(ticket)
     }
 
-    fn take_group(&mut self) -> Vec<Arc<Ticket<J, R>>> {
-        let mut group = Vec::new();
-        let mut bytes = 0;
-        while let Some(next) = self.waiting.front() {
-            if !group.is_empty() && bytes + next.bytes > GROUP_BYTES_MAX {
-                break;
-            }
-            bytes += next.bytes;
-            group.extend(self.waiting.pop_front());
-        }
-        group
+    fn callers(&self) -> impl Iterator<Item = &Caller<R>> {
+        self.waiting.iter().map(|(_, caller)| caller)
     }
 
     fn new_waiter_id(&mut self) -> WaiterId {
@@ -505,22 +480,8 @@ struct StepDownGuard<'a, J, R> {
 
 impl<J, R> Drop for StepDownGuard<'_, J, R> {
     fn drop(&mut self) {
-        self.queue.step_down(lock(&self.queue.state), Vec::new());
+        self.queue.step_down(lock(&self.queue.state), &mut Vec::new());
     }
-}
-
-/// The results of a group, even if the leader panics.
-fn results_of<J, R>(jobs: &[J], leader: &dyn Leader<J, R>) -> Vec<R> {
-    let count = jobs.len();
-    let led = catch_unwind(AssertUnwindSafe(|| {
-        let results = leader.lead(jobs);
-        assert_eq!(results.len(), count, "one result for each job");
-        results
-    }));
-    led.unwrap_or_else(|panic| {
-        let message = panic_message(&*panic);
-        (0..count).map(|_| leader.panicked(message)).collect()
-    })
 }
 
 #[cfg(test)]

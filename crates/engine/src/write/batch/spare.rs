@@ -1,10 +1,19 @@
-//! The spare batch of a thread: the memory of its last short commit, which its next commit uses again.
+//! Spare batches: the memory of short commits, which later commits use again.
 //!
-//! Invariant: a spare batch equals a new one, so it holds no value, snapshot or ticket.
+//! Each thread keeps one. A leader that executes the commits of other threads passes the rest to a pool of the process.
+//!
+//! Invariants: a spare batch equals a new one, so it holds no value, snapshot or ticket. Nobody waits for the pool, so
+//! a fork while it is locked does no harm.
 
 use std::cell::Cell;
 
 use super::Batch;
+use crate::env::lock::Mutex;
+
+const POOLED_MAX: usize = 64;
+
+#[expect(clippy::vec_box, reason = "a job needs the box")]
+static POOL: Mutex<Vec<Box<Batch>>> = Mutex::new(Vec::new());
 
 thread_local! {
     static SPARE: Cell<Option<Box<Batch>>> = const { Cell::new(None) };
@@ -15,13 +24,19 @@ impl Batch {
     #[inline]
     pub(crate) fn spare() -> Box<Self> {
         // A thread that is ending has lost its spare.
-        SPARE.try_with(Cell::take).ok().flatten().unwrap_or_default()
+        let own = SPARE.try_with(Cell::take).ok().flatten();
+        own.or_else(|| POOL.try_lock().ok()?.pop()).unwrap_or_default()
     }
 
     #[inline]
     pub(crate) fn keep_as_spare(mut self: Box<Self>) {
         *self = Self { contents: self.contents.take_memory(), ..Self::default() };
         // A thread that is ending drops the batch.
-        _ = SPARE.try_with(|spare| spare.set(Some(self)));
+        if let Ok(Some(other)) = SPARE.try_with(|spare| spare.replace(Some(self)))
+            && let Ok(mut pool) = POOL.try_lock()
+            && pool.len() < POOLED_MAX
+        {
+            pool.push(other);
+        }
     }
 }

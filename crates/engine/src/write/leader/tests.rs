@@ -31,7 +31,8 @@ fn f09_deletes_that_share_a_group_with_refused_puts_are_done() {
         let mut delete = Batch::new();
         delete.delete(format!("{n}"));
         let job = |batch: &Batch| Job::Commit(Box::new(batch.clone()));
-        let results = store.locked().committer.lead(&[job(&put), job(&delete), job(&put), Job::Sync]);
+        let mut results = Vec::new();
+        store.locked().committer.lead(&[job(&put), job(&delete), job(&put), Job::Sync], &mut results);
         let kinds: Vec<_> = results.iter().map(|result| result.as_ref().err().map(|e| e.kind())).collect();
         let full = Some(ErrorKind::DiskFull);
         assert_eq!(kinds, [full, None, full, None], "delete {n}");
@@ -69,7 +70,8 @@ fn f19_of_two_transactions_in_one_group_that_read_what_the_other_writes_one_comm
         job(&[], Some(("a", "b")), "c"),
         job(&["b"], Some(("b", "c")), "d"),
     ];
-    let results = store.locked().committer.lead(&jobs);
+    let mut results = Vec::new();
+    store.locked().committer.lead(&jobs, &mut results);
     let applied: Vec<bool> = results.iter().map(|result| result.as_ref().unwrap().applied).collect();
     assert_eq!(applied, [true, false, false, true]);
     assert!(store.contains_key("d").unwrap() && !store.contains_key("b").unwrap());

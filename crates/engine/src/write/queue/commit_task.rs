@@ -62,8 +62,7 @@ impl<J, R> Queue<J, R> {
     pub(super) fn serve(&self, leader: &dyn Leader<J, R>, linger: &mut Linger) {
         let mut state = lock(&self.state);
         while !state.waiting.is_empty() && state.may_lead() {
-            let syncs_for_future =
-                state.waiting.iter().any(|ticket| ticket.waits_for_disk && !ticket.blocking);
+            let syncs_for_future = state.callers().any(|caller| caller.waits_for_disk && !caller.blocking);
             state = self.lead_group(state, leader);
             if syncs_for_future && state.waiting.is_empty() {
                 drop(state);

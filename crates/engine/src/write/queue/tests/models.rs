@@ -33,7 +33,7 @@ impl Doubler {
 }
 
 impl Leader<u64, Option<u64>> for Doubler {
-    fn lead(&self, jobs: &[u64]) -> Vec<Option<u64>> {
+    fn lead(&self, jobs: &[u64], results: &mut Vec<Option<u64>>) {
         self.enter();
         assert!(!jobs.is_empty(), "a group has a job");
         self.done.fetch_add(jobs.len(), Ordering::Relaxed);
@@ -42,11 +42,15 @@ impl Leader<u64, Option<u64>> for Doubler {
             // Not `panic!`, because Loom's hook would report its message as a failed model.
             std::panic::resume_unwind(Box::new("job 13"));
         }
-        jobs.iter().map(|job| Some(job * 2)).collect()
+        results.extend(jobs.iter().map(|job| Some(job * 2)));
     }
 
     fn try_lead(&self, job: &u64) -> Option<Option<u64>> {
-        (*job != DECLINED).then(|| self.lead(&[*job])[0])
+        let mut results = Vec::new();
+        if *job != DECLINED {
+            self.lead(&[*job], &mut results);
+        }
+        results.pop()
     }
 
     fn is_quick(&self, job: &u64) -> bool {

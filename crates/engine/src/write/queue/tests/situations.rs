@@ -20,12 +20,12 @@ struct Doubler {
 }
 
 impl Leader<u64, Result<u64, String>> for Doubler {
-    fn lead(&self, jobs: &[u64]) -> Vec<Result<u64, String>> {
+    fn lead(&self, jobs: &[u64], results: &mut Vec<Result<u64, String>>) {
         assert!(!self.leading.swap(true, Ordering::SeqCst), "there are two leaders");
         self.groups.lock().unwrap().push(jobs.to_vec());
         self.leading.store(false, Ordering::SeqCst);
         assert!(!jobs.contains(&13), "job 13");
-        jobs.iter().map(|job| Ok(job * 2)).collect()
+        results.extend(jobs.iter().map(|job| Ok(job * 2)));
     }
 
     fn panicked(&self, message: &str) -> Result<u64, String> {
@@ -76,7 +76,7 @@ fn full(queue: &Jobs, job: u64, bytes: u64, waker: &Waker) -> WaiterId {
     }
 }
 
-type QueuedTicket = crate::env::sync::Arc<Ticket<u64, Result<u64, String>>>;
+type QueuedTicket = crate::env::sync::Arc<Ticket<Result<u64, String>>>;
 
 fn poll(queue: &Jobs, ticket: &QueuedTicket, waker: &Waker, leader: &Doubler) -> Poll<Result<u64, String>> {
     queue.poll(ticket, &mut Context::from_waker(waker), leader)
@@ -126,12 +126,24 @@ fn jobs_of_one_caller_are_one_group_as_far_as_its_bytes_go() {
     let leader = Doubler::default();
     assert_eq!(queue.run_all(vec![1, 2, 3], |_| 1, &leader), Ok(vec![Ok(2), Ok(4), Ok(6)]));
     assert_eq!(queue.run_all(Vec::new(), |_| 1, &leader), Ok(Vec::new()));
-    let half = crate::write::queue::GROUP_BYTES_MAX / 2;
+    let half = crate::write::queue::group::GROUP_BYTES_MAX / 2;
     assert_eq!(queue.run_all(vec![4, 5, 6], |_| half, &leader), Ok(vec![Ok(8), Ok(10), Ok(12)]));
     assert_eq!(*leader.groups.lock().unwrap(), [vec![1, 2, 3], vec![4, 5], vec![6]]);
     assert_eq!(queue.run(7, 1, &leader), Ok(Ok(14)), "the space was released");
     queue.close(&leader);
     assert_eq!(queue.run_all(vec![8], |_| 1, &leader), Err(Closed));
+}
+
+#[test]
+fn a_ticket_serves_the_next_caller_only_after_its_result_was_taken() {
+    let (queue, leader) = (Jobs::new(100), Doubler::default());
+    let waker = Waker::noop();
+    let [unread, read] = [1, 2].map(|job| queued(&queue, job, 1, waker));
+    assert_eq!(poll(&queue, &read, waker, &leader), Poll::Ready(Ok(4)));
+    let later = [3, 4].map(|job| queued(&queue, job, 1, waker));
+    assert!(Arc::ptr_eq(&later[0], &read) && !Arc::ptr_eq(&later[1], &unread));
+    let results = [&later[0], &later[1], &unread].map(|ticket| poll(&queue, ticket, waker, &leader));
+    assert_eq!(results, [6, 8, 2].map(|result| Poll::Ready(Ok(result))));
 }
 
 #[test]

@@ -1,0 +1,134 @@
+//! The jobs that wait in the queue, the tickets through which their callers get results, and the group of a leader.
+//!
+//! Invariant: a spare ticket or group is empty, so the queue may drop it under its lock.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::Waker;
+
+use super::condvar::CountedCondvar;
+use super::{Leader, lock};
+use crate::env::sync::{Arc, Mutex};
+use crate::state::lifecycle::panic_message;
+
+/// A group takes waiting jobs up to this many bytes, but at least one job. The limit bounds how long a short
+/// job waits for the others of its group.
+pub(super) const GROUP_BYTES_MAX: u64 = 8 << 20;
+/// A queue keeps the memory for this many callers.
+const SPARE_CALLERS_MAX: usize = 256;
+/// A leader may begin while the previous one still wakes its callers.
+const SPARE_GROUPS_MAX: usize = 2;
+
+/// The place where a caller finds its result.
+#[derive(Debug)]
+pub(crate) struct Ticket<R> {
+    pub(super) slot: Mutex<Slot<R>>,
+    pub(super) turn: CountedCondvar,
+}
+
+#[derive(Debug)]
+pub(super) struct Slot<R> {
+    pub(super) result: Option<R>,
+    pub(super) waker: Option<Waker>,
+}
+
+/// The caller of a job.
+#[derive(Debug)]
+pub(super) struct Caller<R> {
+    pub(super) ticket: Arc<Ticket<R>>,
+    pub(super) bytes: u64,
+    /// Whether a thread waits on the ticket's `turn`; otherwise a future waits.
+    pub(super) blocking: bool,
+    pub(super) waits_for_disk: bool,
+}
+
+/// The jobs that a leader executes together.
+#[derive(Debug)]
+pub(super) struct Group<J, R> {
+    jobs: Vec<J>,
+    pub(super) callers: Vec<Caller<R>>,
+    results: Vec<R>,
+    pub(super) wakers: Vec<Waker>,
+}
+
+impl<J, R> Group<J, R> {
+    /// Moves the first waiting jobs into this empty group.
+    pub(super) fn fill(&mut self, waiting: &mut VecDeque<(J, Caller<R>)>) {
+        let mut bytes = 0;
+        while let Some((job, caller)) =
+            waiting.pop_front_if(|(_, next)| self.jobs.is_empty() || bytes + next.bytes <= GROUP_BYTES_MAX)
+        {
+            bytes += caller.bytes;
+            self.jobs.push(job);
+            self.callers.push(caller);
+        }
+    }
+
+    /// Executes the jobs, gives each ticket its result, and collects the wakers. It does so even if the leader panics.
+    pub(super) fn execute(&mut self, leader: &dyn Leader<J, R>) {
+        let Self { jobs, callers, results, wakers } = self;
+        let led = catch_unwind(AssertUnwindSafe(|| {
+            leader.lead(jobs, results);
+            assert_eq!(results.len(), jobs.len(), "one result for each job");
+        }));
+        if let Err(panic) = led {
+            results.clear();
+            results.resize_with(jobs.len(), || leader.panicked(panic_message(&*panic)));
+        }
+        for (caller, result) in callers.iter().zip(results.drain(..)) {
+            let mut slot = lock(&caller.ticket.slot);
+            slot.result = Some(result);
+            wakers.extend(slot.waker.take());
+        }
+    }
+
+    /// Drops the jobs and the tickets. The thread must neither lead nor hold a lock.
+    pub(super) fn clear(&mut self, leader: &dyn Leader<J, R>) {
+        // Like a waker, a job may own the last handle of the store, whose drop closes the store, or may panic.
+        drop(catch_unwind(AssertUnwindSafe(|| self.jobs.drain(..).for_each(|job| leader.discard(job)))));
+        self.callers.clear();
+    }
+}
+
+/// The memory of earlier commits, so that later ones allocate none.
+#[derive(Debug)]
+pub(super) struct Spares<J, R> {
+    tickets: Vec<Arc<Ticket<R>>>,
+    groups: Vec<Group<J, R>>,
+}
+
+impl<J, R> Spares<J, R> {
+    pub(super) fn new() -> Self {
+        Self { tickets: Vec::new(), groups: Vec::new() }
+    }
+
+    pub(super) fn ticket(&mut self) -> Arc<Ticket<R>> {
+        self.tickets.pop().unwrap_or_else(|| {
+            let slot = Mutex::new(Slot { result: None, waker: None });
+            Arc::new(Ticket { slot, turn: CountedCondvar::new() })
+        })
+    }
+
+    /// Keeps a ticket whose caller has taken its result. The last leader may still notify it, which is a spurious
+    /// wakeup for the next caller.
+    pub(super) fn keep_ticket(&mut self, ticket: &Arc<Ticket<R>>) {
+        if self.tickets.len() < SPARE_CALLERS_MAX {
+            self.tickets.push(Arc::clone(ticket));
+        }
+    }
+
+    pub(super) fn group(&mut self) -> Group<J, R> {
+        self.groups.pop().unwrap_or_else(|| Group {
+            jobs: Vec::new(),
+            callers: Vec::new(),
+            results: Vec::new(),
+            wakers: Vec::new(),
+        })
+    }
+
+    pub(super) fn keep_group(&mut self, group: Group<J, R>) {
+        if self.groups.len() < SPARE_GROUPS_MAX && group.jobs.capacity() <= SPARE_CALLERS_MAX {
+            self.groups.push(group);
+        }
+    }
+}
