@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | find, lock and create a store | [`directory`], [`create`], [`closed_store`] |
 //! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
-//! | append | [`writer`], [`frame_writer`], [`aligned_writer`] |
+//! | append | [`writer`], [`active_segment`], [`zero_fill`], [`frame_writer`], [`aligned_writer`] |
 //! | let other processes read | [`head`], [`publisher`] |
 //! | replace a paused leader | [`leadership`] |
 //! | work on a full disk | [`reserve`] |
@@ -19,6 +19,7 @@
 //! Lock order: first the leadership of group commit (`write::queue`), then the reserve, then the catalog.
 //! Readers take none of these locks.
 
+pub(crate) mod active_segment;
 pub(crate) mod aligned_writer;
 pub(crate) mod catalog_file;
 pub(crate) mod checkpoint;
@@ -39,3 +40,4 @@ pub(crate) mod reserve;
 pub(crate) mod segment;
 pub(crate) mod segment_table;
 pub(crate) mod writer;
+mod zero_fill;

@@ -33,6 +33,8 @@ use crate::format::{align_up, names};
 const RELEASE_BYTES_MIN: u64 = 2 << 20;
 /// A segment has at least this greatest length where files cannot grow under their maps.
 const WHOLE_SEGMENT_BYTES_MIN: u64 = 4 << 20;
+/// See [`Reserve::affords_whole_segment`].
+const LONG_SEGMENT_BYTES: u64 = 64 << 20;
 /// See [`Reserve::range_tombstone_keys`].
 const RANGE_TOMBSTONE_KEYS: usize = 512;
 
@@ -156,6 +158,12 @@ impl Reserve {
         let (usage, ordinary) = (self.usage(0), self.ordinary());
         let spare = usage.available_bytes().saturating_sub(usage.catalog_change_bytes());
         SpaceBudget { segment_bytes: ordinary.segment_bytes.min(whole_pages(spare)), ..ordinary }
+    }
+
+    /// Whether a new segment may get all its blocks at once. A store with short segments is meant to take little space.
+    pub(crate) fn affords_whole_segment(&self) -> bool {
+        self.segment_bytes >= LONG_SEGMENT_BYTES
+            && self.usage(0).has_space_for(2 * SEGMENTS_LEFT * self.segment_bytes)
     }
 
     /// The number of keys from which a range is deleted with one range tombstone. A tombstone for each key takes far

@@ -17,15 +17,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::active_segment::ActiveSegment;
 use super::catalog_file::CatalogFile;
-use super::create::{NewSegment, SegmentPlan, create_segment, discard, grow};
+use super::create::{Lengths, NewSegment, SegmentPlan, create_segment, discard, grow};
 use super::frame_writer::{Buffers, FrameWriter};
 use super::head::Head;
 use super::recovery::LogState;
 use super::reserve::{Reserve, SpaceBudget};
 use super::segment::Segment;
 use super::segment_table::{STREAM_BYTES_MIN, SegmentTable};
-use crate::env::{Environment, File};
+use crate::env::Environment;
 use crate::error::{Error, ErrorKind, is_full};
 use crate::format::address::OFFSET_END;
 use crate::format::catalog::{Catalog, Sealed};
@@ -64,30 +65,6 @@ impl LogContext {
     /// A segment id that no file has ever had.
     pub(crate) fn take_segment_id(&self) -> SegmentId {
         SegmentId(self.next_segment.fetch_add(1, Ordering::Relaxed))
-    }
-}
-
-/// The segment to which frames are appended.
-#[derive(Debug)]
-pub(crate) struct ActiveSegment {
-    pub(crate) segment: Arc<Segment>,
-    pub(crate) file: Box<dyn File>,
-    /// The length of the file, for which blocks are reserved.
-    pub(crate) capacity: u64,
-    /// The greatest length of the file, which is the length of its map.
-    pub(crate) longest: u64,
-    /// The offset of the next frame.
-    pub(crate) tail: u64,
-    /// The segment comes from the reserve, so only work that frees space may fill it.
-    pub(crate) reserved: bool,
-    /// See [`LogContext::streams_fill`].
-    pub(crate) is_full: bool,
-}
-
-impl ActiveSegment {
-    fn sync(&self) -> Result<(), WriteFailure> {
-        inject!(Bug::AckBeforeSync, return Ok(()));
-        self.file.sync_whole().map_err(|e| WriteFailure::Fatal(Error::io("sync", &self.segment.path, &e)))
     }
 }
 
@@ -234,7 +211,7 @@ impl LogWriter {
         if self.context.identity.log_kind() == LogKind::Commits {
             frames.sum_pages(&mut self.active.segment.page_sums());
         }
-        self.active.tail = frames.position();
+        self.active.advance(frames.position());
         self.buffers = frames.into_buffers();
         self.active.segment.raise_last_sequence(self.state.last_sequence.0);
         Ok(())
@@ -245,6 +222,11 @@ impl LogWriter {
         if self.state.durable_watermark == self.state.last_frame {
             return Ok(());
         }
+        self.active.fill_ahead()?;
+        self.sync_file()
+    }
+
+    fn sync_file(&mut self) -> Result<(), WriteFailure> {
         self.syncs += 1;
         self.active.sync()?;
         self.check_not_removed()?;
@@ -296,7 +278,16 @@ impl LogWriter {
 
     fn roll_with_budget(&mut self, budget: SpaceBudget, bytes: u64) -> Result<(), WriteFailure> {
         let base = LogOffset(self.active.segment.base.0 + self.active.tail);
-        let new = new_log_segment(&self.context, base, self.state.last_frame.next(), bytes, budget)?;
+        // A log that has filled one segment will fill the next, so that one never has to grow.
+        let is_busy =
+            self.active.tail + bytes > self.active.longest && self.active.tail > self.active.longest / 2;
+        let lengths = if is_busy && self.context.reserve.affords_whole_segment() {
+            Lengths::whole(bytes, budget.segment_bytes)
+        } else {
+            budget.lengths(bytes)
+        };
+        let new = new_log_segment(&self.context, base, self.state.last_frame.next(), lengths)?;
+        self.active.trim()?;
         self.sync_before_sealing()?;
         let sealed = self.sealed();
         let old = self.active.segment.id;
@@ -314,19 +305,16 @@ impl LogWriter {
             return Err(failure);
         }
         inject!(Bug::SealedBeforeSynced, self.sync()?);
-        let truncate = self.active.file.trim(self.active.tail).map(drop);
         self.active.segment.set_end(self.active.tail);
         self.active = activate(&self.context, new, budget);
-        truncate.map_err(|e| {
-            WriteFailure::Fatal(Error::io("truncate the unwritten end of", &self.context.dir, &e))
-        })
+        Ok(())
     }
 
     /// Recovery treats a sealed segment as acknowledged, and later syncs cover only the new file.
     fn sync_before_sealing(&mut self) -> Result<(), WriteFailure> {
         inject!(Bug::RollWithoutSync, return Ok(()));
         inject!(Bug::SealedBeforeSynced, return Ok(()));
-        self.sync()
+        self.sync_file()
     }
 
     /// The record that seals the active segment in its current state.
@@ -363,10 +351,8 @@ impl LogWriter {
         self.sync()?;
         self.append_final_marker(&now)?;
         let end = self.active.tail;
-        let path = &self.active.segment.path;
-        let truncate = |e| WriteFailure::Fatal(Error::io("truncate the unwritten end of", path, &e));
-        self.active.file.trim(end).map_err(truncate)?;
-        self.active.file.sync_whole().map_err(truncate)?;
+        self.active.trim()?;
+        self.active.sync()?;
         let closed = |catalog: &mut Catalog| {
             self.record_state(catalog);
             catalog.time = catalog.time.max(now());
@@ -382,16 +368,15 @@ fn segment_name(new: &NewSegment) -> String {
     crate::format::names::segment(new.record.id, new.record.kind)
 }
 
-/// Creates the file of a log segment with space for at least `bytes`. The catalog does not list it yet.
+/// Creates the file of a log segment. The catalog does not list it yet.
 pub(crate) fn new_log_segment(
     context: &LogContext,
     base: LogOffset,
     first_frame: FrameNumber,
-    bytes: u64,
-    budget: SpaceBudget,
+    lengths: Lengths,
 ) -> Result<NewSegment, WriteFailure> {
     let id = context.take_segment_id();
-    let plan = SegmentPlan { kind: SegmentKind::Log, id, base, first_frame, lengths: budget.lengths(bytes) };
+    let plan = SegmentPlan { kind: SegmentKind::Log, id, base, first_frame, lengths };
     create_segment(&context.environment, &context.dir, context.identity.store_id, &plan)
         .map_err(WriteFailure::Refused)
 }
@@ -402,14 +387,7 @@ pub(crate) fn activate(context: &LogContext, new: NewSegment, budget: SpaceBudge
     let segment = Arc::new(Segment::mapped(&context.dir, &new.record, new.map));
     segment.advise_random();
     context.segments.change([Arc::clone(&segment)], &[]);
-    let tail = segment_header::LENGTH;
-    ActiveSegment {
-        segment,
-        file: new.file,
-        capacity,
-        longest,
-        tail,
-        reserved: budget.reserved,
-        is_full: false,
-    }
+    let mut active = ActiveSegment::new(segment, new.file, capacity, longest, segment_header::LENGTH);
+    active.reserved = budget.reserved;
+    active
 }

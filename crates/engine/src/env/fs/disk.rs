@@ -152,6 +152,11 @@ pub trait File: Debug + Send + Sync {
     /// first take the remaining blocks and extend the file, as ext4 does.
     /// [`allocate_whole`](trait.File.html#method.allocate_whole) handles both cases.
     fn allocate(&self, length: u64) -> io::Result<()>;
+    /// Announces short synced writes to reserved bytes that were never written. The file may write zeros there, if
+    /// that makes those syncs faster. The default does nothing.
+    fn fill_with_zeros(&self, _bytes: std::ops::Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
     /// Sets the length. Removes the bytes after it; new bytes are zero. May refuse to shorten a mapped file
     /// with `ResourceBusy`, as Windows does.
     fn set_length(&self, length: u64) -> io::Result<()>;
@@ -159,6 +164,9 @@ pub trait File: Debug + Send + Sync {
     fn length(&self) -> io::Result<u64>;
     /// Makes contents and length durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;
+    /// Begins a sync on another thread, so that the next [`File::sync`] has less to wait for. Only that call gives a
+    /// guarantee, and returns any error. The default does nothing.
+    fn begin_sync(&self) {}
     /// Whether the last name of the file was removed. The default says no.
     fn is_unlinked(&self) -> io::Result<bool> {
         Ok(false)

@@ -24,6 +24,22 @@ pub(in crate::env) fn preallocate(file: &fs::File, length: u64) -> io::Result<()
     }
 }
 
+/// See [`File::fill_with_zeros`](crate::env::File::fill_with_zeros). Only ext4 and XFS get zeros. A copy-on-write file
+/// system would spend the reserved blocks on them.
+#[cfg(target_os = "linux")]
+pub(super) fn fill_with_zeros(file: &fs::File, bytes: std::ops::Range<u64>) -> io::Result<()> {
+    use std::os::unix::fs::FileExt as _;
+
+    const EXT4_AND_XFS: [i128; 2] = [0xef53, 0x5846_5342];
+    // A longer write would create a large folio, which some kernels write back as a whole at each sync.
+    const PAGE: [u8; 4096] = [0; 4096];
+    if !EXT4_AND_XFS.contains(&i128::from(rustix::fs::fstatfs(file)?.f_type)) {
+        return Ok(());
+    }
+    let pages = (bytes.end - bytes.start) / PAGE.len() as u64;
+    (0..pages).try_for_each(|page| file.write_all_at(&PAGE, bytes.start + page * PAGE.len() as u64))
+}
+
 #[cfg(not(target_vendor = "apple"))]
 fn reserve(file: &fs::File, length: u64) -> Result<(), Errno> {
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length)

@@ -44,6 +44,11 @@ impl File for RealFile {
         preallocate(&self.file, length)
     }
 
+    #[cfg(target_os = "linux")]
+    fn fill_with_zeros(&self, bytes: std::ops::Range<u64>) -> io::Result<()> {
+        super::preallocate::fill_with_zeros(&self.file, bytes)
+    }
+
     fn set_length(&self, length: u64) -> io::Result<()> {
         set_length(&self.file, length)
     }
@@ -55,6 +60,10 @@ impl File for RealFile {
     fn sync(&self) -> io::Result<()> {
         // On macOS this is `F_FULLFSYNC`, because `fsync` leaves the data in the cache of the drive there.
         self.writeback.sync(|| self.file.sync_data())
+    }
+
+    fn begin_sync(&self) {
+        self.writeback.begin_sync(&self.file);
     }
 
     fn map(&self, length: u64) -> io::Result<Map> {

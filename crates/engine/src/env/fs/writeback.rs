@@ -33,8 +33,24 @@ pub(super) struct Writeback {
 
 #[derive(Debug)]
 struct Helper {
-    steps: Sender<Range<u64>>,
+    requests: Sender<Request>,
     thread: JoinHandle<()>,
+}
+
+/// Work for the helper.
+#[derive(Clone, Debug, Default)]
+struct Request {
+    /// The completed steps to write back.
+    steps: Option<Range<u64>>,
+    must_sync: bool,
+}
+
+impl Request {
+    fn join(self, next: Self) -> Self {
+        let steps = self.steps.into_iter().chain(next.steps);
+        let steps = steps.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
+        Self { steps, must_sync: self.must_sync || next.must_sync }
+    }
 }
 
 /// Its lock is held during each writeback and each sync.
@@ -60,23 +76,27 @@ impl Writeback {
         // A file that is synced after short writes needs no helper.
         let was_synced = self.is_synced.swap(false, Ordering::Relaxed);
         if !(was_synced && is_short) {
-            self.send(file, steps);
+            self.send(file, Request { steps: Some(steps), must_sync: false });
         }
     }
 
+    pub(super) fn begin_sync(&self, file: &Arc<fs::File>) {
+        self.send(file, Request { steps: None, must_sync: true });
+    }
+
     #[cold]
-    fn send(&self, file: &Arc<fs::File>, steps: Range<u64>) {
+    fn send(&self, file: &Arc<fs::File>, request: Request) {
         let mut helper = self.helper.lock().unwrap_or_else(PoisonError::into_inner);
-        if helper.as_ref().is_some_and(|helper| helper.steps.send(steps.clone()).is_ok()) {
+        if helper.as_ref().is_some_and(|helper| helper.requests.send(request.clone()).is_ok()) {
             return;
         }
         helper.take().into_iter().for_each(Helper::stop);
         let (sender, receiver) = mpsc::channel();
         let (file, progress) = (Arc::clone(file), Arc::clone(&self.progress));
-        let help = move || progress.help(&file, steps, &receiver);
+        let help = move || progress.help(&file, request, &receiver);
         // Without a thread, the next sync does the work.
         let thread = std::thread::Builder::new().name("pentad-sync".to_owned()).spawn(help).ok();
-        *helper = thread.map(|thread| Helper { steps: sender, thread });
+        *helper = thread.map(|thread| Helper { requests: sender, thread });
     }
 
     /// Calls `sync` while the helper makes no call, unless the helper has failed.
@@ -93,13 +113,14 @@ impl Progress {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn help(&self, file: &fs::File, first: Range<u64>, later: &Receiver<Range<u64>>) {
+    fn help(&self, file: &fs::File, first: Request, later: &Receiver<Request>) {
         let mut next = Some(first);
         while let Some(first) = next {
-            // Joins the steps that have come during the last call.
-            let steps =
-                later.try_iter().fold(first, |all, one| all.start.min(one.start)..all.end.max(one.end));
-            self.advance(steps.end - steps.start, || start_writeback(file, steps), || file.sync_data());
+            // Joins the requests that have come during the last call.
+            let Request { steps, must_sync } = later.try_iter().fold(first, Request::join);
+            let bytes = if must_sync { SYNC_BYTES } else { steps.as_ref().map_or(0, |it| it.end - it.start) };
+            let write_back = || steps.map_or(Ok(()), |steps| start_writeback(file, steps));
+            self.advance(bytes, write_back, || file.sync_data());
             next = later.recv_timeout(LINGER).ok();
         }
     }
@@ -125,7 +146,7 @@ impl Progress {
 
 impl Helper {
     fn stop(self) {
-        drop(self.steps);
+        drop(self.requests);
         // The helper calls only the system, and records its errors.
         drop(self.thread.join());
     }

@@ -130,6 +130,11 @@ impl File for SimFile {
         })
     }
 
+    fn fill_with_zeros(&self, bytes: std::ops::Range<u64>) -> io::Result<()> {
+        let length = usize::try_from(bytes.end - bytes.start).map_err(io::Error::other)?;
+        self.write_at(&vec![0; length], bytes.start).map(drop)
+    }
+
     fn set_length(&self, length: u64) -> io::Result<()> {
         self.perform(Op::SetLength, (0, length), 0, |state, _| {
             self.writable()?;

@@ -19,6 +19,7 @@ use crate::format::identity::LogKind;
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{NUMBERS_END, align_up};
+use crate::log::active_segment::ActiveSegment;
 use crate::log::checkpoint;
 use crate::log::create::{NewSegment, discard};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
@@ -27,7 +28,7 @@ use crate::log::head::Flag;
 use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
-use crate::log::writer::{ActiveSegment, LogContext, LogWriter, PAGE_BYTES, activate, new_log_segment};
+use crate::log::writer::{LogContext, LogWriter, PAGE_BYTES, activate, new_log_segment};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, NewerBug, planted};
 use crate::value::Value;
@@ -182,8 +183,9 @@ fn continue_segment(context: &LogContext, tail: ActiveTail) -> Result<ActiveSegm
     let longest = map.length();
     let segment = Arc::new(segment.remapped(map));
     context.segments.change([Arc::clone(&segment)], &[]);
-    let is_full = context.streams_fill(&segment);
-    Ok(ActiveSegment { segment, is_full, file, capacity: tail.end, longest, tail: tail.end, reserved: false })
+    let mut active = ActiveSegment::new(segment, file, tail.end, longest, tail.end);
+    active.is_full = context.streams_fill(&active.segment);
+    Ok(active)
 }
 
 /// Seals a segment that was not closed cleanly at its last durable frame, and writes the following frames
@@ -220,7 +222,8 @@ fn replace_segment(
     {
         let truncate = || {
             let file = writer.context.environment.disk.open(&old.path, Access::Write)?;
-            file.trim(if readers == Readers::Excluded { tail.durable_end } else { tail.end })
+            file.trim(if readers == Readers::Excluded { tail.durable_end } else { tail.end })?;
+            file.sync_whole()
         };
         truncate().map_err(|e| Error::io("truncate", &old.path, &e))?;
     }
@@ -305,7 +308,9 @@ fn new_segment(
     first_frame: FrameNumber,
     bytes: u64,
 ) -> Result<(NewSegment, SpaceBudget)> {
-    let made = |budget| Ok((new_log_segment(context, base, first_frame, bytes, budget)?, budget));
+    let made = |budget: SpaceBudget| {
+        Ok((new_log_segment(context, base, first_frame, budget.lengths(bytes))?, budget))
+    };
     context.reserve.run_with_reserve(made).map_err(WriteFailure::into_error)
 }
 

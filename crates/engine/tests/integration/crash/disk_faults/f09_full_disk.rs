@@ -4,7 +4,7 @@
 use std::io;
 
 use pentad_engine::env::Disk;
-use pentad_engine::env::sim::{Fault, Op};
+use pentad_engine::env::sim::{Fault, Op, Traced};
 use pentad_engine::{Batch, Durability, ErrorKind, Store};
 
 use crate::harness::request::{Change, Request};
@@ -224,6 +224,55 @@ fn f09_small_store_takes_little() {
         "{} bytes for a megabyte",
         world.disk.used_bytes()
     );
+}
+
+#[test]
+fn f09_a_segment_after_a_full_one_gets_all_its_blocks_only_on_a_disk_with_much_space() {
+    const SEGMENT: u64 = 64 << 20;
+    for (capacity, is_whole) in [(40 * SEGMENT, true), (33 * SEGMENT, false)] {
+        let mut world = World::new(1);
+        world.segment_bytes = SEGMENT;
+        world.disk.set_capacity(Some(capacity));
+        world.open().unwrap();
+        let value = vec![7; 1 << 20];
+        (0..66).for_each(|key: u8| _ = world.store().put([key], &value[..]).unwrap());
+        let used = world.disk.used_bytes();
+        assert!(
+            !world.disk.truncates_mapped_files() || (used > 2 * SEGMENT - (2 << 20)) == is_whole,
+            "{used} bytes"
+        );
+    }
+}
+
+#[test]
+fn f01_zeros_ahead_of_the_log_cost_no_commit_in_a_power_cut() {
+    for seed in 0..8 {
+        let mut world = World::new(seed);
+        world.segment_bytes = 1 << 20;
+        world.open().unwrap();
+        let put = |key: u64| Request::put(Durability::Disk, format!("{key}"), &[b'v'; 3_000]);
+        (0..60).for_each(|key| world.commit(&put(key)).unwrap());
+        let is_fill = |write: &Traced| write.op == Op::Write && write.length > 16 << 10;
+        assert!(world.disk.trace().iter().any(is_fill), "seed {seed}");
+        world.power_off_after(7 * seed);
+        let stop = (60..200).find_map(|key| world.commit(&put(key)).err()).unwrap();
+        world.accept_if_off(&stop);
+        world.cut(Cut::Power);
+        world.open().unwrap();
+        world.check();
+    }
+}
+
+/// On ext4 and XFS, such syncs make the writer fill the next blocks with zeros.
+#[test]
+fn f09_synced_groups_of_a_few_blocks_survive_on_a_real_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path()).unwrap();
+    let value = |key: u8| vec![key; 3_000 + 17 * usize::from(key)];
+    (1..=u8::MAX).for_each(|key| _ = store.put([key], value(key)).unwrap());
+    store.close().unwrap();
+    let store = Store::open(directory.path()).unwrap();
+    (1..=u8::MAX).for_each(|key| assert_eq!(*store.get([key]).unwrap().unwrap(), value(key)));
 }
 
 /// If the disk had less space than a segment, the first open kept the remains of a refused allocation, and

@@ -1,7 +1,6 @@
 //! F36: a full disk always has a way out. After any history, deleting any data brings its space back.
 //!
-//! `PENTAD_SIM_SEEDS=n` runs n histories, and `PENTAD_SIM_SEED=n` runs one and prints its steps. Seed 72 is known
-//! to fail: a power cut undoes the truncations of sealed segments, and their ends take the space of the reserve.
+//! `PENTAD_SIM_SEEDS=n` runs n histories, and `PENTAD_SIM_SEED=n` runs one and prints its steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -271,12 +270,7 @@ impl Machine {
                 // The machine may go off before the compaction ends.
                 drop(self.store.compact());
                 let disk = self.disk.crash(self.rng.bits());
-                if disk.used_bytes() > self.capacity {
-                    // The simulation has undone truncations whose blocks other files have taken. No file system gives
-                    // a block to two files, so the disk grows by those blocks.
-                    self.capacity += disk.used_bytes() - self.disk.used_bytes();
-                    disk.set_capacity(Some(self.capacity));
-                }
+                assert!(disk.used_bytes() <= self.capacity, "the power cut has undone a truncation");
                 *self = self.restarted_on(disk);
                 "lose power in a compaction"
             }
