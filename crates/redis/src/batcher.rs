@@ -9,6 +9,7 @@
 //! large, runs a slow script or lacks memory for its replies leaves its batch before the commit, so nobody waits for it.
 
 mod gets;
+mod sets;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -182,6 +183,7 @@ impl Batcher {
             shared,
             caller,
             selected,
+            has_namespace: namespace.is_empty().into(),
             interpreter: Interpreter::default(),
             slow_interpreter: Interpreter::default(),
         });
@@ -360,8 +362,13 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
             answered => return answered,
         }
     }
-    // Boxed, because each caller up to the connection would copy this large future for every request.
-    Box::pin(transact(context, jobs)).await
+    // Boxed, because each caller up to the connection would copy these large futures for every request.
+    match Box::pin(sets::answer(context, jobs)).await {
+        Ok(true) => Ok(()),
+        // The namespace of the database was dropped, and a transaction creates it again.
+        Err(error) if error.kind() != ErrorKind::KeyNotFound => Err(error),
+        Ok(false) | Err(_) => Box::pin(transact(context, jobs)).await,
+    }
 }
 
 async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {

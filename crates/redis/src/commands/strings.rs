@@ -52,6 +52,10 @@ impl<'a> Options<'a> {
         Ok(found)
     }
 
+    fn needs_current(&self) -> bool {
+        self.must_exist.is_some() || self.sets_no_deadline || self.gets
+    }
+
     fn deadline(&self, command: &str) -> Result<Option<Expiry>, Refusal> {
         self.expiry.map(|(kind, number)| expiry_of(number, kind, command)).transpose()
     }
@@ -62,6 +66,15 @@ pub(crate) fn set_depends(arguments: &[Bytes]) -> bool {
     arguments[2..].iter().any(|option| ["NX", "XX", "GET", "KEEPTTL"].iter().any(|word| is(option, word)))
 }
 
+/// The key, the value and the expiry of a valid SET that needs neither the current value nor the time.
+pub(crate) fn blind_set(arguments: &[Bytes]) -> Option<(&Bytes, &Bytes, Expiry)> {
+    let [key, value, options @ ..] = arguments else { return None };
+    let options = Options::of(options, true).ok().filter(|options| !options.needs_current())?;
+    let expiry = options.deadline("set").ok()?.unwrap_or_default();
+    // A past deadline deletes the key.
+    (!matches!(expiry, Expiry::At(_))).then_some((key, value, expiry))
+}
+
 pub(super) async fn set(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let [key, value, options @ ..] = arguments else { return wrong("syntax error") };
     let options = Options::of(options, true)?;
@@ -69,7 +82,7 @@ pub(super) async fn set(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     check_length(keys, value.len())?;
     let mut kept = Expiry::Never;
     let mut before = None;
-    if options.must_exist.is_some() || options.sets_no_deadline || options.gets {
+    if options.needs_current() {
         let there = keys.info(key).await?;
         if options.gets {
             before = keys.get(key).await?;

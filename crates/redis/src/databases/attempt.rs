@@ -4,7 +4,7 @@
 //! the commands have run, so a dropped attempt has no effect.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pentad_keyspace::{Batch, Consistency, ErrorKind, Keyspace, Result, Transaction, View};
@@ -23,6 +23,8 @@ pub(crate) struct Context {
     /// The client, with access to the metadata of the keys that it may write.
     pub(crate) caller: Guest,
     pub(crate) selected: Arc<dyn Keyspace>,
+    /// Whether the namespace of `selected` has existed. Relaxed, because it only saves a commit that would fail.
+    pub(crate) has_namespace: AtomicBool,
     pub(crate) interpreter: Interpreter,
     /// Runs the scripts with [`ScriptTime::Full`], so that quick ones do not wait for them.
     pub(crate) slow_interpreter: Interpreter,
@@ -106,8 +108,9 @@ impl Attempt {
             true => Some(Arc::clone(&self.view)),
             false => self.view.namespace(namespace).await?,
         };
-        let Context { caller, selected, .. } = &*self.context;
+        let Context { caller, selected, has_namespace, .. } = &*self.context;
         let keyspace = if selected.name() == &**namespace {
+            has_namespace.fetch_or(view.is_some(), Ordering::Relaxed);
             Arc::clone(selected)
         } else {
             caller.keyspace_of(namespace)
@@ -167,7 +170,9 @@ impl Attempt {
         match committed {
             Ok(outcome) => {
                 if let Some(sequence) = outcome.sequence {
-                    events.iter().for_each(|(namespace, events)| running.record(sequence, namespace, events));
+                    for (namespace, events) in &events {
+                        running.record(sequence, namespace, events.iter().map(|(name, key)| (*name, key)));
+                    }
                 }
                 Ok(true)
             }

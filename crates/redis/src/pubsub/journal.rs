@@ -97,10 +97,15 @@ impl Journal {
 
 impl Running<'_> {
     /// Records the events of the commit in one namespace.
-    pub(crate) fn record(&self, sequence: u64, namespace: &str, events: &[(&'static str, Bytes)]) {
+    pub(crate) fn record<'e>(
+        &self,
+        sequence: u64,
+        namespace: &str,
+        events: impl Iterator<Item = (&'static str, &'e Bytes)> + Clone,
+    ) {
         let mut encoded =
-            Vec::with_capacity(events.iter().map(|(name, key)| 8 + name.len() + key.len()).sum());
-        for part in events.iter().flat_map(|(name, key)| [name.as_bytes(), key]) {
+            Vec::with_capacity(events.clone().map(|(name, key)| 8 + name.len() + key.len()).sum());
+        for part in events.flat_map(|(name, key)| [name.as_bytes(), key]) {
             encoded.extend(u32::try_from(part.len()).expect("a key is shorter than 4 GiB").to_be_bytes());
             encoded.extend_from_slice(part);
         }
@@ -139,13 +144,13 @@ mod tests {
         let (journal, wanted) = (Journal::default(), Wanted { namespace: String::new(), sequences: vec![1] });
         let (running, mut lookup) = (journal.begin(), Box::pin(journal.find(&wanted)));
         assert!(lookup.as_mut().now_or_never().is_none());
-        running.record(1, "", &[("incrby", "k".into())]);
+        running.record(1, "", [("incrby", &"k".into())].into_iter());
         let later = journal.begin();
         drop(running);
         let answer = lookup.now_or_never().unwrap();
         assert_eq!(Vec::from_iter(answer.records[0].events()), [(&b"incrby"[..], &b"k"[..])]);
-        later.record(2, "", &[("set", vec![0; BYTES_MAX].into())]);
-        later.record(3, "", &[]);
+        later.record(2, "", [("set", &vec![0; BYTES_MAX].into())].into_iter());
+        later.record(3, "", std::iter::empty());
         drop(later);
         assert!(journal.find(&wanted).now_or_never().unwrap().is_partial);
     }

@@ -28,6 +28,31 @@ async fn only_a_write_creates_a_database() {
     served.node.shutdown().await;
 }
 
+#[tokio::test]
+async fn plain_sets_commit_what_a_transaction_commits_and_create_their_database() {
+    let served = Served::start().await;
+    let (mut client, keyspace) = (served.client().await, served.node.keyspace());
+    // The STRLEN makes the second pipeline a transaction.
+    for (more, sequence) in [("", 1), ("; STRLEN a", 2)] {
+        client.pipeline(&format!("SET a 1 EX 900; SET b 1 PX 900000; SET a 2{more}")).await;
+        let pairs = keyspace.pairs(sequence).await.unwrap().unwrap();
+        assert_eq!(pairs, [("a".into(), "2".into()), ("b".into(), "1".into())]);
+        assert_eq!(client.ask("TTL a").await, "(-1)");
+        assert!(integer(&client.ask("TTL b").await) > 0);
+    }
+    client.ask("SELECT 7").await;
+    for _ in 0..2 {
+        for value in ["1", "2", "3"] {
+            assert_eq!(client.ask(&format!("SET k {value}")).await, "OK");
+        }
+        assert_eq!(client.ask("INCR k").await, "(4)");
+        let mut batch = pentad_keyspace::Batch::new();
+        batch.drop_namespace("7");
+        assert_eq!(keyspace.commit(batch).await.unwrap().deleted, 1);
+    }
+    served.node.shutdown().await;
+}
+
 /// Regression: after a refused SELECT, the DEL of the block hit the old database.
 #[tokio::test]
 async fn a_refused_select_discards_its_block() {
