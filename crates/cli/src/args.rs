@@ -205,15 +205,19 @@ pub(crate) struct Reading {
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct AsOf {
     /// Read the store as of this commit, which must be in `log`
-    #[arg(long, value_name = "SEQ", conflicts_with = "damaged")]
+    #[arg(long, value_name = "SEQ", conflicts_with = "damaged", value_parser = commit)]
     pub(crate) at: Option<u64>,
+}
+
+fn commit(text: &str) -> std::result::Result<u64, &'static str> {
+    text.parse().map_err(|_| "expected the sequence of a commit; `pentad log` shows each with its time")
 }
 
 /// The entries that `export` and `copy` take.
 #[derive(Args, Debug)]
 pub(crate) struct Selection {
     /// Read the store as of this commit, which must be in `log`
-    #[arg(long, value_name = "SEQ")]
+    #[arg(long, value_name = "SEQ", value_parser = commit)]
     pub(crate) at: Option<u64>,
     /// Only keys with this prefix
     #[arg(long, value_name = "P")]

@@ -196,7 +196,7 @@ impl Backups {
         numbers.sort_unstable();
         let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
         let text = format!(
-            "{} holds backups of a store and of restored copies of it, whose newest are {}; say which",
+            "{} holds backups of a store and of restored copies of it, whose newest are {}; say which, by its number",
             self.dir.display(),
             numbers.join(" and ")
         );
@@ -233,7 +233,7 @@ impl Backups {
             [first, second, ..] => {
                 let text = format!(
                     "backups {first} and {second} in {} both have {}, for a store and for a restored copy of it; \
-                     say which",
+                     say which, by its number",
                     self.dir.display(),
                     describe(point)
                 );

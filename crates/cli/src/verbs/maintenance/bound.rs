@@ -2,7 +2,7 @@
 //!
 //! Invariant: the verb deletes nothing. A store that evicts does so at its next write.
 
-use pentad_engine::SizeBound;
+use pentad_engine::{ErrorKind, SizeBound};
 use pentad_keyspace::Address;
 use serde_json::{Value, json};
 
@@ -11,6 +11,9 @@ use crate::error::{Failure, Result};
 use crate::output::Output;
 use crate::session::{self, Access};
 use crate::text::human;
+
+const RUNNING: &str = "the bound is unchanged, because another process writes to the store; stop it first. A server \
+                       takes its bound from `pentad serve --size-max`";
 
 /// Records the bound in the store.
 pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
@@ -26,7 +29,10 @@ pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
     let options = global.options().size_bound(arguments.bound()?);
     let (bound, size) = session::files(global, options, Access::Create, |store| {
         // Only the process that leads a shared store records settings.
-        store.check_options()?;
+        store.check_options().map_err(|error| match error.kind() {
+            ErrorKind::Locked => Failure::Refused(RUNNING.to_owned()),
+            _ => error.into(),
+        })?;
         Ok((store.size_bound(), store.size_bytes()?))
     })?;
     let mut output = Output::new();

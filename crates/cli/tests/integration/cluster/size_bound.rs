@@ -40,6 +40,15 @@ fn the_verb_bound_sets_and_removes_the_size_bound_of_a_directory() {
 }
 
 #[test]
+fn the_verb_bound_names_the_option_of_a_running_server() {
+    let sandbox = Sandbox::new();
+    let path = sandbox.path("served").display().to_string();
+    let _leader = pentad_engine::Options::new().shared(true).open(&path).unwrap();
+    let ran = Ran::from(sandbox.pentad_on(&path, &["bound", BOUND]).output().unwrap());
+    assert!(ran.code == 2 && ran.errors.contains("serve --size-max"), "{ran:?}");
+}
+
+#[test]
 fn a_bucket_refuses_a_size_bound_by_name() {
     let sandbox = Sandbox::new();
     let url = format!("file://{}", sandbox.path("bucket").display());
