@@ -176,7 +176,9 @@ impl<'a> Cut<'a> {
 
     /// Writes a log segment with one frame, which has the removed range tombstones.
     fn write_ranges(&self, catalog: &Catalog) -> Result<SegmentRecord> {
-        let (id, kind, number) = (catalog.next_segment, SegmentKind::Log, catalog.last_frame.next());
+        let id = catalog.next_segment;
+        let kind = SegmentKind::Log;
+        let number = catalog.last_frame.next();
         let path = self.dir.join(names::segment(id, kind));
         let mut nonce = [0; 16];
         self.environment.random.fill(&mut nonce).map_err(|e| Error::io("draw a nonce for", &path, &e))?;

@@ -98,7 +98,9 @@ impl Pass<'_, '_> {
             garbage > if is_full { share.min(PAGE_BYTES) } else { share }
         };
         let mut logs = self.inputs(SegmentKind::Log);
-        let (mut garbage, mut bytes, mut count) = (0, 0, 0);
+        let mut garbage = 0;
+        let mut bytes = 0;
+        let mut count = 0;
         for (at, segment) in logs.iter().enumerate() {
             garbage += garbage_bytes(segment);
             bytes += segment.disk_bytes();

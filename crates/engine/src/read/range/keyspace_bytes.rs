@@ -13,7 +13,9 @@ const ENTRIES_PER_PLACE: u64 = 16;
 impl Snapshot {
     /// The bytes of the entries of the keyspace, and of its present streams. `keys` is an estimate of their number.
     pub(super) fn keyspace_bytes(&self, keys: u64) -> Result<u64> {
-        let (state, keyspace, view) = (&self.pinned.state, self.pinned.keyspace, self.pinned.view);
+        let state = &self.pinned.state;
+        let keyspace = self.pinned.keyspace;
+        let view = self.pinned.view;
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let (lower, upper) = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
         let is_small = keys <= PLACES as u64 * ENTRIES_PER_PLACE;
