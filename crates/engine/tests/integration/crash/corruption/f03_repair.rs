@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use pentad_engine::env::sim::{Part, SimDisk};
+use pentad_engine::env::sim::SimDisk;
 use pentad_engine::{Durability, ErrorKind, RepairReport, Sequence, Store, key_hash, repair};
 
 use crate::harness::history::History;
@@ -384,11 +384,12 @@ fn f03_without_any_catalog_a_killed_store_is_read_to_its_end() {
     let mut world = filled();
     world.commit(&Request::put(Durability::Os, "unsynced", b"3")).unwrap();
     world.cut(Cut::Kill);
+    let killed = world.disk.image();
     world.open().unwrap();
     commit(&mut world, vec![put(b"c", b"after the kill")]);
-    // The old segment is not truncated yet, so it still has the rewritten frames too.
-    let after = world.disk.crash_exact(512, &mut |part| matches!(part.part, Part::Data { .. }));
-    let mut image = after.image();
+    // Beside a reader, recovery does not truncate the old segment, so it still has the rewritten frames too.
+    let mut image = world.disk.image();
+    image.extend(killed.into_iter().filter(|(path, _)| path.extension().is_some_and(|kind| kind == "log")));
     let copies = image.values().filter(|bytes| bytes.windows(8).any(|window| window == b"unsynced")).count();
     assert_eq!(copies, 2);
     image.retain(|path, _| !path.to_string_lossy().contains("catalog"));
