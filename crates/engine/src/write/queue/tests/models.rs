@@ -178,7 +178,7 @@ fn loom_a_caller_of_many_jobs_gets_all_results_under_any_leader() {
         let (queue, leader) = shared(100);
         let other = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, 1, leader), Ok(Some(6))));
         // Each job is longer than half a group, so the two need two groups.
-        let half = crate::write::queue::GROUP_BYTES_MAX / 2 + 1;
+        let half = crate::write::queue::group::GROUP_BYTES_MAX / 2 + 1;
         assert_eq!(queue.run_all(vec![1, 2], |_| half, &*leader), Ok(vec![Some(2), Some(4)]));
         other.join().unwrap();
         assert_eq!(leader.done.load(Ordering::Relaxed), 3);
