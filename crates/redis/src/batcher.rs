@@ -303,7 +303,7 @@ async fn work(
 async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
     let Err(error) = together(context, jobs).await else { return };
     // Alone, each write would wait for space again. Reads and deletes need none.
-    if error.kind() == ErrorKind::DiskFull && !error.is_outcome_unknown() && refuse_growth(jobs, &error) {
+    if is_disk_full(&error) && !error.is_outcome_unknown() && refuse_growth(jobs, &error) {
         return Box::pin(execute(context, jobs)).await;
     }
     match jobs {
@@ -347,8 +347,14 @@ fn refuse_growth(jobs: &mut [Job], error: &Error) -> bool {
 /// Whether a single command may have caused an error that has written nothing.
 fn may_concern_one(error: &Error) -> bool {
     let concerns_all =
-        matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed | ErrorKind::DiskFull);
+        matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed) || is_disk_full(error);
     !concerns_all && !error.is_outcome_unknown()
+}
+
+/// A size bound has the same kind of error, but it refuses at once, and a smaller write may still fit. Only the
+/// message tells them apart, because it may come from another node.
+fn is_disk_full(error: &Error) -> bool {
+    error.kind() == ErrorKind::DiskFull && !text_of(error).contains("has reached its size bound")
 }
 
 async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {

@@ -82,6 +82,10 @@ fn a_server_and_a_node_refuse_at_the_size_bound_and_keep_deleting() {
         let set = format!("SET new {}", "v".repeat(1500));
         let refused = redis(&set);
         assert!(refused.starts_with("-OOM ") && refused.contains("size bound"), "{refused}");
+        // The refusal once failed all later writes of its batch. Each empty line fetches the next reply.
+        let pipeline = format!("{set}\r\nSET key0000 {}", "w".repeat(VALUE.len()));
+        assert!(redis(&pipeline).starts_with("-OOM "));
+        assert_eq!(redis(""), "+OK\r\n");
         assert_eq!(redis("DEL key0000 key0001"), ":2\r\n");
         assert_eq!(redis(&set), "+OK\r\n");
     }
