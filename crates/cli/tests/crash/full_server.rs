@@ -108,6 +108,13 @@ impl Server {
         until(text, || fs::read_to_string(&self.log).unwrap().contains(text));
     }
 
+    /// The value of a metric without labels.
+    fn metric(&self, name: &str) -> u64 {
+        let metrics = request(&self.http, "GET /metrics", "");
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.unwrap_or_else(|| panic!("no metric {name}")).parse().unwrap()
+    }
+
     /// The oldest rows stay, so compaction has to get past them.
     fn fill(&self) {
         assert!(self.import("wanted/", 300));
@@ -119,7 +126,8 @@ impl Server {
             round += 1;
             self.import(&format!("logs/{round}/"), 100);
             let statuses = self.statuses();
-            (statuses == [true; 5]).then_some(()).ok_or(format!("{statuses:?}"))
+            let free = self.metric("pentad_disk_free_bytes");
+            (statuses == [true; 5]).then_some(()).ok_or(format!("{statuses:?} with {free} free bytes"))
         });
         self.wait_for_log("are refused");
         assert!(request(&self.etcd, "GET /health?exclude=NOSPACE", "").starts_with("HTTP/1.1 200"));
@@ -152,10 +160,8 @@ fn fill_a_directory() {
     server.fill();
     server.follow_the_recipe("--store data.pentad");
     assert!(request(&server.http, "GET /", "").contains("data.pentad accepts writes."));
-    let metrics = request(&server.http, "GET /metrics", "");
-    for name in ["pentad_disk_free_bytes", "pentad_disk_kept_bytes"] {
-        assert!(metrics.contains(&format!("\n{name} ")), "the alert for a filling disk needs {name}");
-    }
+    // The alert for a filling disk compares these.
+    assert!(server.metric("pentad_disk_free_bytes") > server.metric("pentad_disk_kept_bytes"));
     println!("\nfinished: a full directory said so, and was emptied");
 }
 

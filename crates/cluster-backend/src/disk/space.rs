@@ -130,7 +130,7 @@ impl DiskSpace {
 
     /// Whether the disk could take a write of `bytes` twice, without becoming scarce.
     pub(crate) fn has_plenty_for(&self, bytes: u64) -> bool {
-        self.refusal(2 * (self.kept_bytes() + bytes * WRITTEN_TIMES)).is_none()
+        self.refusal(self.needed_for(bytes).saturating_mul(2)).is_none()
     }
 
     /// Measures the free space.
@@ -142,11 +142,22 @@ impl DiskSpace {
 
     fn note(&self, free_bytes: u64) {
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
-        let kept = self.kept_bytes();
-        // Puts resume at a slightly higher level, so that the node does not alternate between accepting and
-        // refusing them.
-        let wanted = if self.is_low() { kept + kept / 4 } else { kept };
-        self.is_low.store(free_bytes < wanted, Ordering::Relaxed);
+        if free_bytes < self.kept_bytes() {
+            self.is_low.store(true, Ordering::Relaxed);
+        } else if free_bytes >= self.resume_bytes() {
+            self.is_low.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// The free space at which puts resume. It exceeds the reserve, so that the node does not alternate between
+    /// accepting and refusing them.
+    fn resume_bytes(&self) -> u64 {
+        self.kept_bytes() + self.kept_bytes() / 4
+    }
+
+    /// The free space that writes of `bytes` need.
+    fn needed_for(&self, bytes: u64) -> u64 {
+        self.kept_bytes().saturating_add(bytes.saturating_mul(WRITTEN_TIMES))
     }
 
     /// Records whether so many voters lack space that no majority has any.
@@ -174,10 +185,14 @@ impl DiskSpace {
             // If the measurement fails, the write itself will find out.
             self.measure().unwrap_or_default();
         }
+        // Refusals keep the free space just above the reserve, so the disk is low from the first one. A write that
+        // is too large for a disk with more space says nothing about other writes.
+        if self.free_bytes() < self.needed_for(bytes).min(self.resume_bytes()) {
+            self.is_low.store(true, Ordering::Relaxed);
+        }
         let admitted = self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let taken = Admission { space: self, bytes };
-        let wanted = self.kept_bytes().saturating_add(admitted.saturating_mul(WRITTEN_TIMES));
-        match self.refusal(wanted) {
+        match self.refusal(self.needed_for(admitted)) {
             Some(text) => Err(Error::new(ErrorKind::DiskFull, text)),
             None => Ok(taken),
         }
@@ -301,6 +316,25 @@ mod tests {
         }
     }
 
+    /// A node just above its reserve refused every put of an import, and reported that it accepts writes.
+    #[test]
+    fn f36_a_refused_put_just_above_the_reserve_shows_in_the_status() {
+        let space = space(64, 11);
+        space.admit(2 * MIB).unwrap_err();
+        assert_eq!(space.refuses_puts(), None, "only this write is too large");
+
+        space.note(8 * MIB + 100_000);
+        assert_eq!(space.refuses_puts(), None, "no write has failed yet");
+        space.admit(200_000).unwrap_err();
+        space.note(8 * MIB + 100_000);
+        assert!(space.refuses_puts().is_some());
+        space.admit(1).expect_err("the status holds for all puts");
+
+        space.note(10 * MIB);
+        assert_eq!(space.refuses_puts(), None);
+        space.admit(200_000).unwrap();
+    }
+
     #[test]
     fn f09_puts_need_a_majority_with_free_space() {
         let space = space(1_000, 900);
@@ -314,9 +348,10 @@ mod tests {
     /// heard of an unknown outcome, and not of the full disk.
     #[tokio::test]
     async fn f09_a_write_that_never_fits_is_refused_as_that() {
-        let space = space(64, 9);
+        let space = space(64, 11);
         assert!(space.is_reclaiming() && !space.is_low());
-        let admitted = tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(MIB, AGAIN)).await;
+        let admitted =
+            tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(2 * MIB, AGAIN)).await;
         assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
     }
 
@@ -324,8 +359,8 @@ mod tests {
     /// space. So the client never heard of the full disk.
     #[tokio::test(start_paused = true)]
     async fn f09_the_attempts_of_a_write_share_one_wait_for_space() {
-        let (space, second) = (space(64, 9), Duration::from_secs(1));
-        let attempt = || tokio::time::timeout(3 * second, space.admit_or_wait(MIB, 7 * second));
+        let (space, second) = (space(64, 11), Duration::from_secs(1));
+        let attempt = || tokio::time::timeout(3 * second, space.admit_or_wait(2 * MIB, 7 * second));
         assert!(attempt().await.is_err() && attempt().await.is_err());
         assert_eq!(attempt().await.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
         space.admit_or_wait(1, second).await.unwrap();
