@@ -186,6 +186,18 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
+    fn f07_a_begun_sync_reaches_the_file_and_the_next_sync_returns_its_error() {
+        // Linux refuses to sync a pipe.
+        let (_reader, writer) = io::pipe().unwrap();
+        let pipe = Arc::new(std::fs::File::from(std::os::fd::OwnedFd::from(writer)));
+        let writeback = Writeback::default();
+        writeback.begin_sync(&pipe);
+        writeback.helper.lock().unwrap().take().expect("a helper has started").stop();
+        assert_eq!(writeback.sync(|| Ok(())).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    }
+
+    #[test]
     fn a_file_that_is_synced_often_gets_no_helper() {
         let file = Arc::new(tempfile::tempfile().unwrap());
         let writeback = Writeback::default();
