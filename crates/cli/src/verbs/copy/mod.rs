@@ -9,4 +9,4 @@ mod run;
 
 pub(crate) use entries::copy_entries;
 pub(crate) use key_types::{copy_key_types, forget_empty_tables};
-pub(crate) use run::{Copied, copy_store, run};
+pub(crate) use run::{Copied, copy_store, leased_keys_of, run};

@@ -150,7 +150,7 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
 }
 
 /// A copy of these keys would have no lease, so a lock would stay locked. Only the main keyspace has leases.
-fn leased_keys_of(from: &Place) -> Result<HashSet<Bytes>> {
+pub(crate) fn leased_keys_of(from: &Place) -> Result<HashSet<Bytes>> {
     if !from.name().is_empty() {
         return Ok(HashSet::new());
     }

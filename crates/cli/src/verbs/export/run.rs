@@ -17,7 +17,7 @@ use crate::progress::Progress;
 use crate::session::{self, Session};
 use crate::text::human;
 use crate::text::json::insert_bytes;
-use crate::verbs::copy::{Copied, copy_store};
+use crate::verbs::copy::{Copied, copy_store, leased_keys_of};
 use crate::verbs::export::rows::write_rows;
 
 /// Writes all entries.
@@ -49,8 +49,26 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
             Some(rows) => write_rows(place, rows, (format, dialect), arguments, policy, &progress),
         };
         progress.clear();
-        exported
+        let mut exported = exported?;
+        exported.warnings.extend(lost_leases(place));
+        Ok(exported)
     })
+}
+
+/// Warns of the keys that have a lease of etcd, because no file keeps it.
+fn lost_leases(place: &Place) -> Option<String> {
+    match leased_keys_of(place) {
+        Ok(leased) => leased.iter().min().map(|example| {
+            format!(
+                "{} with a lease of etcd, such as {}, would never expire after an import; `pentad backup` keeps \
+                 the leases",
+                human::counted(leased.len() as u64, "key", "keys"),
+                escape_key(example)
+            )
+        }),
+        // The file is complete, so the export has not failed.
+        Err(failure) => Some(format!("cannot tell whether exported keys have a lease of etcd: {failure}")),
+    }
 }
 
 /// Runs `write` on one view, and reports the result.
