@@ -54,7 +54,7 @@ pub(crate) fn is_plain_store(path: &Path) -> Result<bool> {
     has(path, ClosedStore::IDENTITY, fs::Metadata::is_file)
 }
 
-fn is_node(path: &Path) -> Result<bool> {
+pub(crate) fn is_node(path: &Path) -> Result<bool> {
     Ok(has(path, IDENTITY, fs::Metadata::is_file)?
         && has(path, GROUP, fs::Metadata::is_dir)?
         && !is_plain_store(path)?)

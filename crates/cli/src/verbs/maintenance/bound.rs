@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::args::{BoundArgs, Global};
 use crate::error::{Failure, Result};
+use crate::node_directory::is_node;
 use crate::output::Output;
 use crate::session::{self, Access};
 use crate::text::human;
@@ -20,6 +21,11 @@ pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
     let refuse = |text: &str| Err(Failure::Usage(text.to_owned()));
     match global.address()? {
         Address::Cluster(_) => return refuse("a server takes its size bound from `pentad serve --size-max`"),
+        Address::Directory(path) if is_node(&path)? => {
+            return refuse(
+                "this is the directory of a node, which takes its size bound from `pentad serve --size-max`",
+            );
+        }
         Address::Bucket(_) => return refuse("a size bound is not available for a store on object storage"),
         Address::Directory(_) if global.namespace().is_some() => {
             return refuse("a size bound covers the whole store, so --namespace does not apply");

@@ -44,8 +44,12 @@ fn the_verb_bound_names_the_option_of_a_running_server() {
     let sandbox = Sandbox::new();
     let path = sandbox.path("served").display().to_string();
     let _leader = pentad_engine::Options::new().shared(true).open(&path).unwrap();
-    let ran = Ran::from(sandbox.pentad_on(&path, &["bound", BOUND]).output().unwrap());
-    assert!(ran.code == 2 && ran.errors.contains("serve --size-max"), "{ran:?}");
+    let mut cluster = Processes::new();
+    cluster.add_in("node", &["--new-cluster"]);
+    for path in [path, cluster.path("node").display().to_string()] {
+        let ran = Ran::from(sandbox.pentad_on(&path, &["bound", BOUND]).output().unwrap());
+        assert!(ran.code == 2 && ran.errors.contains("serve --size-max"), "{ran:?}");
+    }
 }
 
 #[test]
