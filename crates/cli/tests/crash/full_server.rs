@@ -104,8 +104,10 @@ impl Server {
         ]
     }
 
-    fn wait_for_log(&self, text: &str) {
-        until(text, || fs::read_to_string(&self.log).unwrap().contains(text));
+    /// The early warning about a filling disk does not count.
+    fn has_logged_a_full_disk(&self) -> bool {
+        let log = fs::read_to_string(&self.log).unwrap();
+        log.lines().any(|line| line.contains("are refused") && !line.contains("filling up"))
     }
 
     /// The value of a metric without labels.
@@ -127,9 +129,9 @@ impl Server {
             self.import(&format!("logs/{round}/"), 100);
             let statuses = self.statuses();
             let free = self.metric("pentad_disk_free_bytes");
-            (statuses == [true; 5]).then_some(()).ok_or(format!("{statuses:?} with {free} free bytes"))
+            let is_reported = statuses == [true; 5] && self.has_logged_a_full_disk();
+            is_reported.then_some(()).ok_or(format!("{statuses:?} with {free} free bytes"))
         });
-        self.wait_for_log("are refused");
         assert!(request(&self.etcd, "GET /health?exclude=NOSPACE", "").starts_with("HTTP/1.1 200"));
         assert!(request(&self.http, "GET /readyz", "").starts_with("HTTP/1.1 200"), "deletes must reach it");
     }
@@ -145,7 +147,9 @@ impl Server {
             assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         }
         until("no status reports a full disk", || self.statuses() == [false; 5]);
-        self.wait_for_log("puts are accepted");
+        until("the log reports free space", || {
+            fs::read_to_string(&self.log).unwrap().contains("puts are accepted")
+        });
         assert!(self.import("new/", 50));
         assert_eq!(self.ask(&["get", "wanted/0"]).stdout.trim_ascii().len(), 50_000);
     }
@@ -209,7 +213,7 @@ fn start_a_full_node() {
     process.kill();
     fill_up(&sandbox);
     let server = Server::start_in(sandbox, elsewhere.into(), STORE, &[]);
-    server.wait_for_log("are refused");
+    until("the log reports the full disk", || server.has_logged_a_full_disk());
     server.follow_the_recipe(&format!("--endpoints {}", server.address));
     println!("\nfinished: a node started on a full disk, and was emptied");
 }

@@ -185,9 +185,10 @@ impl DiskSpace {
             // If the measurement fails, the write itself will find out.
             self.measure().unwrap_or_default();
         }
-        // Refusals keep the free space just above the reserve, so the disk is low from the first one. A write that
-        // is too large for a disk with more space says nothing about other writes.
-        if self.free_bytes() < self.needed_for(bytes).min(self.resume_bytes()) {
+        // Refusals can keep the free space just above the reserve, so the first one there makes the disk low. With
+        // more space, only large writes fail, and they must not stop the others.
+        let nearly_kept = self.kept_bytes() + self.kept_bytes() / 16;
+        if self.free_bytes() < self.needed_for(bytes).min(nearly_kept) {
             self.is_low.store(true, Ordering::Relaxed);
         }
         let admitted = self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -227,12 +228,14 @@ impl DiskSpace {
 
     fn refusal(&self, wanted_bytes: u64) -> Option<String> {
         if self.is_low() || self.free_bytes() < wanted_bytes {
+            let enough = wanted_bytes.max(if self.is_low() { self.resume_bytes() } else { 0 });
             return Some(format!(
                 "the disk of the leader is nearly full: {} MiB are free, and {} MiB are kept for deletes \
                  and for the node itself. Reads and deletes continue. Delete unneeded keys, or free space on \
-                 the disk",
+                 the disk, until {} MiB are free",
                 self.free_bytes() >> 20,
                 self.kept_bytes() >> 20,
+                enough.div_ceil(1 << 20),
             ));
         }
         let text = "the disks of so many voters are nearly full that no majority could store the write; reads and \
@@ -319,15 +322,15 @@ mod tests {
     /// A node just above its reserve refused every put of an import, and reported that it accepts writes.
     #[test]
     fn f36_a_refused_put_just_above_the_reserve_shows_in_the_status() {
-        let space = space(64, 11);
-        space.admit(2 * MIB).unwrap_err();
+        let space = space(64, 9);
+        assert!(space.admit(2 * MIB).unwrap_err().to_string().ends_with("until 12 MiB are free"));
         assert_eq!(space.refuses_puts(), None, "only this write is too large");
 
         space.note(8 * MIB + 100_000);
         assert_eq!(space.refuses_puts(), None, "no write has failed yet");
         space.admit(200_000).unwrap_err();
         space.note(8 * MIB + 100_000);
-        assert!(space.refuses_puts().is_some());
+        assert!(space.refuses_puts().unwrap().ends_with("until 10 MiB are free"));
         space.admit(1).expect_err("the status holds for all puts");
 
         space.note(10 * MIB);
@@ -348,10 +351,9 @@ mod tests {
     /// heard of an unknown outcome, and not of the full disk.
     #[tokio::test]
     async fn f09_a_write_that_never_fits_is_refused_as_that() {
-        let space = space(64, 11);
+        let space = space(64, 9);
         assert!(space.is_reclaiming() && !space.is_low());
-        let admitted =
-            tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(2 * MIB, AGAIN)).await;
+        let admitted = tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(MIB, AGAIN)).await;
         assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
     }
 
@@ -359,8 +361,8 @@ mod tests {
     /// space. So the client never heard of the full disk.
     #[tokio::test(start_paused = true)]
     async fn f09_the_attempts_of_a_write_share_one_wait_for_space() {
-        let (space, second) = (space(64, 11), Duration::from_secs(1));
-        let attempt = || tokio::time::timeout(3 * second, space.admit_or_wait(2 * MIB, 7 * second));
+        let (space, second) = (space(64, 9), Duration::from_secs(1));
+        let attempt = || tokio::time::timeout(3 * second, space.admit_or_wait(MIB, 7 * second));
         assert!(attempt().await.is_err() && attempt().await.is_err());
         assert_eq!(attempt().await.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
         space.admit_or_wait(1, second).await.unwrap();
