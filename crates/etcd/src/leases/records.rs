@@ -87,18 +87,20 @@ pub(super) async fn written(view: &dyn View, key: &[u8]) -> Result<Option<u64>> 
     Ok(view.info(Lookup::Key(key)).await?.map(|info| info.sequence))
 }
 
-/// The keys in `range` that have a lease in this view of the main keyspace.
+/// The first `limit` keys in `range` that have a lease in this view of the main keyspace.
 ///
 /// A plain put of such a key ends its lease, so a program that copies entries leaves them out.
 ///
 /// # Errors
 ///
 /// Fails if the view cannot read the keys or the records of the leases.
-pub async fn leased_keys(keys: &dyn View, range: &KeyRange) -> Result<HashSet<Bytes>> {
+pub async fn leased_keys(keys: &dyn View, range: &KeyRange, limit: usize) -> Result<HashSet<Bytes>> {
     let mut leased = HashSet::new();
     let Some(leases) = keys.namespace(NAMESPACE).await? else { return Ok(leased) };
     let mut rows = leases.scan(Scan::keys(KeyRange::prefix(attachment_key(b""))));
-    while let Some(row) = rows.try_next().await? {
+    while leased.len() < limit
+        && let Some(row) = rows.try_next().await?
+    {
         let key = row.key.slice(1..);
         if range.holds(&key) && written(keys, &key).await? == written(&*leases, &row.key).await? {
             leased.insert(key);

@@ -89,7 +89,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
 pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, force: bool) -> Result<Copied> {
     from.held()?;
     let names = names_of(from, is_whole)?;
-    let leased = leased_keys_of(from)?;
+    let leased = leased_keys_of(from, usize::MAX)?;
     let check_bucket = |into: &Place| {
         check_target(from, into, is_whole, force)?;
         key_types::records(from, into, &names)
@@ -150,11 +150,11 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
 }
 
 /// A copy of these keys would have no lease, so a lock would stay locked. Only the main keyspace has leases.
-pub(crate) fn leased_keys_of(from: &Place) -> Result<HashSet<Bytes>> {
+pub(crate) fn leased_keys_of(from: &Place, limit: usize) -> Result<HashSet<Bytes>> {
     if !from.name().is_empty() {
         return Ok(HashSet::new());
     }
-    key_types::if_allowed(wait(leased_keys(from.held()?, &from.range)))
+    key_types::if_allowed(wait(leased_keys(from.held()?, &from.range, limit)))
 }
 
 const INCOMPLETE: &str = "the target is incomplete; repeat the command with --force, or with an empty target if keys \

@@ -57,12 +57,11 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
 
 /// Warns of the keys that have a lease of etcd, because no file keeps it.
 fn lost_leases(place: &Place) -> Option<String> {
-    match leased_keys_of(place) {
-        Ok(leased) => leased.iter().min().map(|example| {
+    match leased_keys_of(place, 1) {
+        Ok(leased) => leased.iter().next().map(|example| {
             format!(
-                "{} with a lease of etcd, such as {}, would never expire after an import; `pentad backup` keeps \
+                "keys with a lease of etcd, such as {}, would never expire after an import; `pentad backup` keeps \
                  the leases",
-                human::counted(leased.len() as u64, "key", "keys"),
                 escape_key(example)
             )
         }),

@@ -91,7 +91,7 @@ fn f37_an_older_commit_leaves_renewed_and_leased_keys_alone() {
     assert_eq!(run("--store store scan").text(), "lock\theld\norder\ttea\nreleased\tplain\nsession\tnew\n");
     assert_eq!(written(), leased_at);
     let exported = run("--store store export - --format tsv");
-    assert!(exported.errors.contains(r#"1 key with a lease of etcd, such as "lock", would"#), "{exported:?}");
+    assert!(exported.errors.contains(r#"keys with a lease of etcd, such as "lock", would"#), "{exported:?}");
     assert!(!run("--store store export - --format tsv --prefix order").errors.contains("with a lease"));
     run("copy store moved");
     assert_eq!(run("--store moved scan").text(), "order\ttea\nreleased\tplain\nsession\tnew\n");
