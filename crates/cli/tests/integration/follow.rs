@@ -7,6 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use pentad_etcd::wire::watch_request::RequestUnion;
 use pentad_etcd::wire::{self as etcd, kv_client::KvClient, watch_client::WatchClient};
 use pentad_testkit::{Process, free_address, until};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::Value;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
@@ -133,20 +134,16 @@ fn f37_a_follower_reports_a_failing_target_catches_up_and_removes_old_backups() 
     let follower = Follower::start(sandbox.pentad(&["backup", "backups", "--follow", "--keep-for", "1ms"]));
     follower.wait_for(1);
     until("the single backup is gone", || !sandbox.path("backups/00000001.backup").exists());
-    fs::rename(sandbox.path("backups"), sandbox.path("away")).unwrap();
-    // The follower may have made a new directory meanwhile.
-    until("the target is a file", || {
-        drop(fs::remove_dir_all(sandbox.path("backups")));
-        fs::write(sandbox.path("backups"), "")
-    });
+    // In one step, because the follower would replace a missing target with a new directory.
+    let (target, file) = (sandbox.path("backups"), sandbox.path("file"));
+    let swap = || renameat_with(CWD, &target, CWD, &file, RenameFlags::EXCHANGE).unwrap();
+    fs::write(&file, "").unwrap();
+    swap();
     sandbox.done(&["put", "a", "2"]);
     let compacted = sandbox.done(&["compact", "--prune"]);
     assert!(compacted.text().contains("a continuous backup keeps the log"), "{}", compacted.all());
     until("the lag is reported", || follower.errors().contains("the backup ends with commit 1, and is "));
-    until("the target is back", || {
-        drop(fs::remove_file(sandbox.path("backups")));
-        fs::rename(sandbox.path("away"), sandbox.path("backups"))
-    });
+    swap();
     follower.wait_for(2);
     assert!(!follower.errors().contains("gap"), "{}", follower.errors());
     done(&sandbox, "new", "restore backups");

@@ -3,8 +3,8 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 
-use pentad_any::{Batch, ErrorKind, Options, SizeBound, Store};
-use pentad_testkit::{free_address, until};
+use pentad_any::{Batch, Client, ErrorKind, Options, SizeBound, Store};
+use pentad_testkit::{PATIENCE, free_address, until};
 
 use super::processes::{Processes, pentad_at};
 use crate::run::Ran;
@@ -15,6 +15,12 @@ const VALUE: [u8; 1000] = [b'v'; 1000];
 
 fn key(number: usize) -> String {
     format!("key{number:04}")
+}
+
+/// With a long deadline, because a busy machine may need more than the default for a large write.
+fn connect(cluster: &Processes) -> Store {
+    let options = Options::new().cluster(Client::builder().deadline(PATIENCE));
+    Store::open_with(format!("pentad://{}", cluster.endpoints()), &options).unwrap()
 }
 
 #[test]
@@ -71,7 +77,7 @@ fn a_server_and_a_node_refuse_at_the_size_bound_and_keep_deleting() {
     for kind in ["--standalone", "--new-cluster"] {
         let (mut cluster, address) = (Processes::new(), free_address());
         cluster.add(&[kind, "--size-max", BOUND, "--redis", &address]);
-        let store = Store::open(format!("pentad://{}", cluster.endpoints())).unwrap();
+        let store = connect(&cluster);
         let refusal = |number| Some((number, store.put(key(number), &VALUE[..]).err()?));
         let (count, error) = (0..200).find_map(refusal).unwrap();
         assert!((95..=99).contains(&count) && error.kind() == ErrorKind::DiskFull, "{count}: {error}");
@@ -100,7 +106,7 @@ fn a_server_and_a_node_refuse_at_the_size_bound_and_keep_deleting() {
 fn a_staged_write_counts_towards_the_size_bound_by_its_operations() {
     let mut cluster = Processes::new();
     cluster.add(&["--new-cluster", "--size-max", BOUND]);
-    let store = Store::open(format!("pentad://{}", cluster.endpoints())).unwrap();
+    let store = connect(&cluster);
     store.put("old", vec![0; 60_000]).unwrap();
     // More than one message can hold.
     let mut deletes = Batch::new();
@@ -115,7 +121,7 @@ fn a_staged_write_counts_towards_the_size_bound_by_its_operations() {
 #[test]
 fn every_replica_sees_the_evictions_at_the_size_bound() {
     let cluster = Processes::new().with_three(&["--size-max", BOUND, "--evict"]);
-    let store = Store::open(format!("pentad://{}", cluster.endpoints())).unwrap();
+    let store = connect(&cluster);
     let leases = store.namespace("etcd-leases").unwrap();
     leases.put("kept", "").unwrap();
     std::thread::scope(|scope| {
