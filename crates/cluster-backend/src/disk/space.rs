@@ -228,14 +228,17 @@ impl DiskSpace {
 
     fn refusal(&self, wanted_bytes: u64) -> Option<String> {
         if self.is_low() || self.free_bytes() < wanted_bytes {
-            let enough = wanted_bytes.max(if self.is_low() { self.resume_bytes() } else { 0 });
+            let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+            let outlook = match self.is_low() {
+                true => format!("Puts resume at {} MiB", mib(self.resume_bytes())),
+                false => format!("A smaller write may fit; this one needs {} MiB", mib(wanted_bytes)),
+            };
             return Some(format!(
                 "the disk of the leader is nearly full: {} MiB are free, and {} MiB are kept for deletes \
                  and for the node itself. Reads and deletes continue. Delete unneeded keys, or free space on \
-                 the disk, until {} MiB are free",
+                 the disk. {outlook}",
                 self.free_bytes() >> 20,
                 self.kept_bytes() >> 20,
-                enough.div_ceil(1 << 20),
             ));
         }
         let text = "the disks of so many voters are nearly full that no majority could store the write; reads and \
@@ -323,14 +326,14 @@ mod tests {
     #[test]
     fn f36_a_refused_put_just_above_the_reserve_shows_in_the_status() {
         let space = space(64, 9);
-        assert!(space.admit(2 * MIB).unwrap_err().to_string().ends_with("until 12 MiB are free"));
+        assert!(space.admit(2 * MIB).unwrap_err().to_string().ends_with("this one needs 12 MiB"));
         assert_eq!(space.refuses_puts(), None, "only this write is too large");
 
         space.note(8 * MIB + 100_000);
         assert_eq!(space.refuses_puts(), None, "no write has failed yet");
         space.admit(200_000).unwrap_err();
         space.note(8 * MIB + 100_000);
-        assert!(space.refuses_puts().unwrap().ends_with("until 10 MiB are free"));
+        assert!(space.refuses_puts().unwrap().ends_with("Puts resume at 10 MiB"));
         space.admit(1).expect_err("the status holds for all puts");
 
         space.note(10 * MIB);
