@@ -226,16 +226,14 @@ async fn f35_writes_that_wait_for_a_lock_hold_up_no_other_keys() {
     };
     let mut keys = KeySet::default();
     keys.add_key("", b"locked");
-    let (claim, begun) = (Claim::new(keys, Claim::SERVED_LENGTH_MAX, true), std::time::Instant::now());
+    let claim = Claim::new(keys, Claim::SERVED_LENGTH_MAX, true);
     let (lock, is_lock) = keyspace.claim(&claim).await.unwrap().unwrap();
     assert!(is_lock);
 
     let mut waiting = std::pin::pin!(join_all((0..300).map(|_| put("locked"))));
     assert!(waiting.as_mut().now_or_never().is_none());
     put("other").await.unwrap();
-    let found = keyspace.get(Lookup::Key(b"locked"), Default::default()).await.unwrap();
-    // On a stalled machine the lock may have expired.
-    assert!(found.is_none() || begun.elapsed() >= Claim::SERVED_LENGTH_MAX);
+    assert_eq!(keyspace.get(Lookup::Key(b"locked"), Default::default()).await.unwrap(), None);
     drop(lock);
     assert!(waiting.await.iter().all(Result::is_ok));
 }
