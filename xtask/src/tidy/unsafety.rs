@@ -22,6 +22,7 @@ pub(crate) const ALLOWED: &[&str] = &[
     "crates/engine/src/env/memory/prefetch.rs",
     "crates/engine/src/env/memory/private_map.rs",
     "crates/engine/src/env/memory/simd.rs",
+    "crates/engine/src/env/threads/proven.rs",
     "crates/engine/src/env/uptime.rs",
     "crates/engine/src/env/windows/system.rs",
     // These are no part of the store.
