@@ -16,7 +16,7 @@ use crate::commands::build::BUILT;
 use crate::error::{Error, Result};
 use crate::workspace;
 
-/// Begins the line of a skipped test; see `crates/testkit/src/skip.rs`.
+/// Begins the line of a skipped test; see `testing/testkit/src/skip.rs`.
 const SKIPPED: &str = "skipped: ";
 
 /// A program with its arguments, ready to run.

@@ -29,7 +29,7 @@ _PORT_LOCKS: list[socket.socket] = []
 
 
 def free_port() -> int:
-    """A port of the loopback interface that stays free. `crates/testkit/src/ports.rs` explains the lock."""
+    """A port of the loopback interface that stays free. `testing/testkit/src/ports.rs` explains the lock."""
     for port in range(20_000, 32_768, 32):
         with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as lock:
             lock.bind(("127.0.0.1", port))

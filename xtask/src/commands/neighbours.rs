@@ -1,4 +1,4 @@
-//! Builds the optimised command, and runs the trials of `crates/neighbours` on it.
+//! Builds the optimised command, and runs the trials of `testing/neighbours` on it.
 
 use clap::Args;
 

@@ -163,7 +163,7 @@ mod tests {
     fn only_one_function_announces_a_skip() {
         let skips = "println!(\"\\nskipped: no root\");\neprintln!(\"Skipping: no disk\");";
         check("crates/a/tests/integration/b.rs", skips, "assert!(errors.contains(\"skipped: a link\"));");
-        check("crates/testkit/src/skip.rs", "", skips);
+        check("testing/testkit/src/skip.rs", "", skips);
         check("crates/a/src/import.rs", "", skips);
     }
 
