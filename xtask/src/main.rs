@@ -1,8 +1,8 @@
 //! The tasks of this project. `cargo xtask ci` decides whether a change is good; the other tasks are parts of
 //! it or tools.
 //!
-//! Invariant: no task changes tracked files, except `fix`, `faults --write`, `golden`, `compat --record` and
-//! `bench --publish`. This file only declares the tasks; each is implemented in a file in `commands`.
+//! Invariant: no task changes tracked files, except `fix`, `faults --write`, `golden`, `protobuf`,
+//! `compat --record` and `bench --publish`. This file only declares the tasks; each has a file in `commands`.
 #![forbid(unsafe_code)]
 
 mod commands;
@@ -25,7 +25,7 @@ use clap::{Parser, Subcommand};
 
 use crate::commands::{
     bench, chaos, ci, crash, dist, doc, etcd, examples, fix, fuzz, golden, interop, loom, neighbours, object,
-    over_time, packages, planted, platforms, python, redis, sanitize, sim, soak, test, upgrade,
+    over_time, packages, planted, platforms, protobuf, python, redis, sanitize, sim, soak, test, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -113,6 +113,8 @@ enum Task {
     Python(python::Arguments),
     /// Rewrite the golden store images; only after an intended change of the format
     Golden,
+    /// Generate the Rust code of the `.proto` files again
+    Protobuf,
 }
 
 impl Task {
@@ -146,6 +148,7 @@ impl Task {
             | Self::Fuzz(_)
             | Self::Sanitize(_)
             | Self::Bench(_)
+            | Self::Protobuf
             | Self::Golden => {
                 return None;
             }
@@ -213,6 +216,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Etcd(arguments) => commands::print_passed(etcd::perform(workspace, arguments)),
         Task::Examples => commands::print_passed(examples::check(workspace)),
         Task::Python(arguments) => commands::print_passed(python::perform(workspace, arguments)),
+        Task::Protobuf => protobuf::perform(workspace),
         Task::Golden => golden::perform(workspace),
     }
 }

@@ -1,4 +1,4 @@
-//! The network client of Pentad, and the wire protocol that clients and nodes share.
+//! The network client of Pentad. It re-exports the wire protocol of `pentad-protocol`.
 //!
 //! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate to
 //! administer a cluster, or to use the wire protocol directly.
@@ -23,48 +23,48 @@
 //!
 //! [`Client::keys`] and [`Client::watch`] are close to the messages of the protocol. [`Keys`] works over any
 //! [`Caller`]: a type that takes one call and returns its reply or a [`Failure`]. Its replies have to fit into one
-//! message.
+//! message. Two macros implement traits for a caller of your own:
+//!
+//! ```
+//! use pentad_client::wire::{MembersResponse, call, reply};
+//! use pentad_client::{Caller, Client, Failure};
+//!
+//! #[derive(Debug)]
+//! struct Logged(Client);
+//!
+//! impl Caller for Logged {
+//!     async fn call(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
+//!         println!("{kind:?}");
+//!         self.0.call(kind).await
+//!     }
+//!
+//!     async fn members(&self) -> Result<MembersResponse, Failure> {
+//!         self.0.members().await
+//!     }
+//! }
+//!
+//! pentad_client::client_api_over_caller!(Logged);
+//! pentad_client::kv_backend_over_caller!(Logged);
+//! ```
 
 #![forbid(unsafe_code)]
 
-mod batch;
-mod caller;
 mod client;
-mod client_api;
-mod complete;
-mod failure;
-mod keys;
-#[doc(hidden)]
-pub mod keyspace;
-mod kv_backend;
-mod limits;
-mod namespace;
-pub mod security;
-mod staging;
+mod keyspace;
 mod tokens;
-mod view;
-pub mod wire;
 
-pub use batch::{Batch, Expect, Expiry};
-pub use caller::{Caller, InterfaceLimits};
 #[doc(hidden)]
 pub use client::ValueBuffer;
 pub use client::{
     BackupStream, Client, ClientBuilder, Cluster, NewestFirst, Watch, WatchEvent, WatchFilter, WatchFrom,
 };
-pub use client_api::Members;
-pub use complete::CompleteCaller;
-pub use keys::{Keys, Page, PageRequest};
-pub use kv_backend::TextKeys;
-pub use limits::{
-    KEY_BYTES_MAX, MESSAGE_BYTES_MAX, OPERATIONS_MAX, PAGE_BYTES_MAX, PROTOCOL_VERSION, VALUE_BYTES_MAX,
-    WRITE_BYTES_MAX,
+pub use pentad_protocol::{
+    Batch, Caller, CompleteCaller, Consistency, Expect, Expiry, Failure, FailureKind, InterfaceLimits,
+    KEY_BYTES_MAX, Keys, MESSAGE_BYTES_MAX, Members, OPERATIONS_MAX, PAGE_BYTES_MAX, PROTOCOL_VERSION, Page,
+    PageRequest, Security, TextKeys, VALUE_BYTES_MAX, View, WRITE_BYTES_MAX, Within, client_api_over_caller,
+    kv_backend_over_caller, security, wire,
 };
-pub use namespace::Within;
-pub use security::Security;
 pub use tokens::Tokens;
-pub use view::View;
-pub use wire::{Consistency, Failure, FailureKind};
 
 pub use bytes::Bytes;
 #[doc(hidden)]

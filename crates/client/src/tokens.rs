@@ -3,13 +3,10 @@
 //! Invariant: tokens are entries of an ordinary namespace that only administrators can reach. They are
 //! therefore replicated, backed up and restored like all other data.
 
-use crate::batch::Batch;
-use crate::caller::Caller;
-use crate::keys::{Keys, PageRequest};
-use crate::security::{Grant, TOKENS, Token, TokenRecord, certificate_id};
-use crate::wire::{Failure, FailureKind, Row};
-
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use pentad_protocol::security::{Grant, TOKENS, Token, TokenRecord, certificate_id};
+use pentad_protocol::wire::{Failure, FailureKind, Row};
+use pentad_protocol::{Batch, Caller, Keys, PageRequest};
 use prost::Message as _;
 
 /// The tokens of a cluster, over a [`Caller`]. All methods need the admin scope or the certificate of a node.

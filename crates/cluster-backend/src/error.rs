@@ -5,8 +5,8 @@
 
 use std::fmt;
 
-use pentad_client::wire;
-use pentad_client::wire::{Failure, FailureKind};
+use pentad_protocol::wire;
+use pentad_protocol::wire::{Failure, FailureKind};
 use pentad_server::error::{failure, io_failure};
 use pentad_traits::ErrorCode;
 use tonic::Status;

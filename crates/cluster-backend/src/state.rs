@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire;
+use pentad_protocol::wire;
 use pentad_server::host::Host;
 use pentad_server::telemetry::Durations;
 use tokio::sync::watch;

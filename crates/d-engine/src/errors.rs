@@ -5,7 +5,7 @@
 //!
 //! Invariant: a write with an unknown outcome reaches the program as `ConnectionTimeout`, never as a refusal.
 
-use pentad_client::{ErrorCode, Failure, FailureKind};
+use pentad_protocol::{ErrorCode, Failure, FailureKind};
 use tonic::{Code, Status};
 
 use crate::wire::{ClientResponse, ErrorMetadata};
@@ -60,7 +60,7 @@ pub(crate) fn status(failure: Failure, address: &str) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire::LeaderHint;
+    use pentad_protocol::wire::LeaderHint;
 
     use super::*;
 

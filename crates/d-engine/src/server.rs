@@ -8,7 +8,7 @@ use hyper::server::conn::http2;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use pentad_client::MESSAGE_BYTES_MAX;
+use pentad_protocol::MESSAGE_BYTES_MAX;
 use pentad_server::accounts::CONNECTION_WINDOW_BYTES;
 use pentad_server::{Connection, Gateway, Protocol};
 use tonic::body::Body;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use hyper::Uri;
-use pentad_client::{Failure, MESSAGE_BYTES_MAX};
+use pentad_protocol::{Failure, MESSAGE_BYTES_MAX};
 use pentad_server::{Gateway, Guest};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};

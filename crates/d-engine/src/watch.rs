@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_client::ErrorCode;
 use pentad_keyspace::{self as keyspace, Bytes, Change, Event, Items, Keyspace, Result, WatchFilter};
+use pentad_protocol::ErrorCode;
 use tokio::time::Instant;
 
 use crate::wire::{EventType, WatchRequest, WatchResponse};

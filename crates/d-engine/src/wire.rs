@@ -1,4 +1,4 @@
-//! The messages and services that the build generates from `proto`.
+//! The messages and services that `cargo xtask protobuf` generates from `proto`.
 
 #![expect(
     clippy::allow_attributes,
@@ -7,5 +7,5 @@
     reason = "generated"
 )]
 
-tonic::include_proto!("d_engine.client");
-tonic::include_proto!("d_engine.server.cluster");
+include!("../generated/d_engine.client.rs");
+include!("../generated/d_engine.server.cluster.rs");

@@ -1,8 +1,8 @@
 //! The Cluster, Maintenance and Auth services: members, node status and authentication.
 
 use futures_util::future::join_all;
-use pentad_client::Caller as _;
-use pentad_client::wire::{Consistency, ExtentRequest, Role, call};
+use pentad_protocol::Caller as _;
+use pentad_protocol::wire::{Consistency, ExtentRequest, Role, call};
 use tonic::{Request, Response, Status};
 
 use crate::errors;

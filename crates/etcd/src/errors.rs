@@ -1,7 +1,7 @@
 //! Errors with the exact texts of etcd, because its clients compare the texts.
 
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{Error, ErrorKind};
+use pentad_protocol::{Failure, FailureKind};
 use tonic::{Code, Status};
 
 pub(crate) fn compacted() -> Status {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::Keyspace;
+use pentad_protocol::{Failure, FailureKind};
 use pentad_server::{Gateway, Guest, Relay};
 use prost::Message;
 use tokio::sync::watch;

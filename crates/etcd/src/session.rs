@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
-use pentad_client::FailureKind;
+use pentad_protocol::FailureKind;
 use pentad_server::{Gateway, Guest};
 use tokio::sync::Semaphore;
 use tonic::metadata::MetadataMap;

@@ -1,4 +1,4 @@
-//! The etcd v3 messages, services and clients that the build generates from `proto/etcd.proto`.
+//! The etcd v3 messages, services and clients that `cargo xtask protobuf` generates from `proto/etcd.proto`.
 
 #![expect(
     clippy::all,
@@ -8,4 +8,4 @@
     reason = "generated"
 )]
 
-tonic::include_proto!("etcdserverpb");
+include!("../generated/etcdserverpb.rs");

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use pentad_client::Failure;
+use pentad_protocol::Failure;
 use pentad_server::Connection;
 use pentad_server::accounts::{Account, Reservation};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{Consistency, Result};
+use pentad_protocol::{Failure, FailureKind};
 use pentad_server::Relay;
 use prost::Message as _;
 

@@ -1,8 +1,8 @@
 //! Converts errors to replies. They use the Redis texts where clients match those, and otherwise the node's
 //! message.
 
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{Error, ErrorKind};
+use pentad_protocol::{Failure, FailureKind};
 
 use crate::reply::Reply;
 

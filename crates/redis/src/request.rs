@@ -4,7 +4,7 @@
 //! arguments and bytes, and memory is allocated for arguments only when they have arrived.
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use pentad_client::MESSAGE_BYTES_MAX;
+use pentad_protocol::MESSAGE_BYTES_MAX;
 
 /// The most arguments in a request.
 const ARGUMENTS_MAX: usize = 1 << 20;

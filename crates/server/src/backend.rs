@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use pentad_client::security::TOKENS;
-use pentad_client::wire::complete::{self as wire, Role, call, reply};
 use pentad_keyspace::files::{BackupFiles, Files};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Consistency, Info, Keyspace, Lookup, Outcome, Turn, async_trait, wait,
 };
+use pentad_protocol::security::TOKENS;
+use pentad_protocol::wire::complete::{self as wire, Role, call, reply};
 use tonic::body::Body;
 
 use crate::error::{Failure, FailureKind, Result, failure_of, no_cluster, no_namespace, timed_out};

@@ -7,9 +7,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use pentad_client::security::{self, Credentials, NODE, Role, Security};
 use pentad_keyspace::files::Files;
 use pentad_keyspace::{Keyspace, SharedBucket, wait};
+use pentad_protocol::security::{self, Credentials, NODE, Role, Security};
 
 use crate::backend::Backend;
 use crate::bucket::{self, BucketRole};

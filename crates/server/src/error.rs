@@ -2,9 +2,9 @@
 
 use std::{fmt, io};
 
-use pentad_client::ClientApiError;
-pub use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{Error, ErrorKind, escape_key};
+use pentad_protocol::ClientApiError;
+pub use pentad_protocol::{Failure, FailureKind};
 
 pub type Result<T, E = Failure> = std::result::Result<T, E>;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use pentad_client::wire::complete::{RelayRequest, RelayResponse};
+use pentad_protocol::wire::complete::{RelayRequest, RelayResponse};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, unconstrained};

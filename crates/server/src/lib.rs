@@ -53,7 +53,7 @@ pub mod writes;
 pub use bucket::BucketRole;
 pub use builder::ServerBuilder;
 pub use guest::Guest;
-pub use pentad_client::Security;
+pub use pentad_protocol::Security;
 pub use protocols::{Connection, Gateway, Protocol};
 pub use relay::Relay;
 pub use server::Server;

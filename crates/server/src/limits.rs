@@ -6,7 +6,7 @@
 
 use std::num::NonZeroU32;
 
-use pentad_client::InterfaceLimits;
+use pentad_protocol::InterfaceLimits;
 
 /// The configurable limits of the services.
 #[derive(Clone, Copy, Debug)]

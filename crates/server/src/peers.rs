@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use pentad_client::security::{Connector, Credentials};
-use pentad_client::wire::complete::peer_client::PeerClient;
-use pentad_client::wire::complete::{self as wire, call, reply};
+use pentad_protocol::security::{Connector, Credentials};
+use pentad_protocol::wire::complete::peer_client::PeerClient;
+use pentad_protocol::wire::complete::{self as wire, call, reply};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pentad_client::Failure;
+use pentad_protocol::Failure;
 
 /// The state that all ports of one protocol share on a node. It answers the same protocol on other nodes.
 pub trait Relay: Any + Send + Sync {

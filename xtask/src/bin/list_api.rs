@@ -21,6 +21,11 @@ const MOVED: [(&str, &str, &str); 2] = [
     ("pentad_server", "BucketRole", "pentad_cluster_backend"),
 ];
 
+/// The client has released the items of the protocol, and re-exports them.
+fn released_crate(name: &str) -> &str {
+    if name == "pentad_protocol" { "pentad_client" } else { name }
+}
+
 struct Library {
     json: Crate,
     declarations: HashMap<Id, String>,
@@ -43,8 +48,11 @@ fn main() -> Result<(), Box<dyn Error>> {
             Some(ItemEnum::Impl(parent)) => parent.items.contains(&item.id()),
             _ => true,
         };
-        let declarations =
-            api.items().filter(is_own).map(|item| (item.id(), declaration(item, &name))).collect();
+        let declarations = api
+            .items()
+            .filter(is_own)
+            .map(|item| (item.id(), declaration(item, released_crate(&name))))
+            .collect();
         libraries.0.insert(name, Library { json, declarations });
     }
     for (name, library) in &libraries.0 {
@@ -57,7 +65,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn declaration(item: &PublicItem, own_crate: &str) -> String {
     let (mut text, mut tokens, mut is_crate) = (String::new(), item.tokens().peekable(), true);
     while let Some(token) = tokens.next() {
-        let word = token.text();
+        let word = released_crate(token.text());
         let is_module =
             matches!(token, Token::Identifier(_)) && tokens.next_if(|next| next.text() == "::").is_some();
         if !is_module {

@@ -13,7 +13,7 @@ use clap::builder::PossibleValuesParser;
 use crate::commands::build::{BUILT, Scope};
 use crate::commands::{
     bench, cargo_add, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, packages, platforms,
-    print_passed, python, redis, soak, test,
+    print_passed, protobuf, python, redis, soak, test,
 };
 use crate::error::{Error, Result};
 use crate::passed::Passed;
@@ -161,6 +161,11 @@ const OWN_PROGRAMS: &[Step] = &[
         name: "compat",
         remedy: "keep the released item, and add a new one beside it; `cargo xtask compat` repeats this check",
         check: compat::check,
+    },
+    Step {
+        name: "protobuf",
+        remedy: "`cargo xtask protobuf` generates the code again",
+        check: protobuf::check,
     },
     Step {
         name: "examples",

@@ -25,6 +25,7 @@ pub(crate) mod packages;
 pub(crate) mod planted;
 pub(crate) mod platforms;
 mod print_passed;
+pub(crate) mod protobuf;
 mod published;
 pub(crate) mod python;
 pub(crate) mod redis;

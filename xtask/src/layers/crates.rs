@@ -33,8 +33,8 @@ struct Layer {
 /// Runtimes, transports, consensus and command lines, which the layers below the node do not use.
 const ABOVE: &[&str] = &["async-std", "clap", "hyper", "openraft", "smol", "tokio", "tonic"];
 
-/// The server and its protocols work with any keyspace, so they use no storage and no consensus.
-const STORAGE: &[&str] = &["clap", "openraft", "pentad-engine", "slatedb"];
+/// The server and its protocols work with any keyspace, so they use no storage, no consensus and no client.
+const STORAGE: &[&str] = &["clap", "openraft", "pentad-client", "pentad-engine", "slatedb"];
 
 /// One released method of the server returns a type of the engine. Only the cluster enables this optional dependency.
 const RELEASED_EDGE: (&str, &str) = ("pentad-server", "pentad-local-backend");
@@ -71,8 +71,15 @@ const LAYERS: &[Layer] = &[
         never: &["clap", "openraft", "tonic"],
     },
     Layer {
-        package: "pentad-client",
+        package: "pentad-protocol",
         uses: &["pentad-keyspace", "pentad-traits"],
+        tests_use: &[],
+        only: None,
+        never: &["clap", "openraft", "pentad-engine"],
+    },
+    Layer {
+        package: "pentad-client",
+        uses: &["pentad-keyspace", "pentad-protocol", "pentad-traits"],
         tests_use: &["pentad-client"],
         only: None,
         never: &["clap", "openraft", "pentad-engine"],
@@ -86,8 +93,8 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "pentad-server",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-local-backend"],
-        tests_use: &["pentad-any", "pentad-engine", "pentad-testkit", "pentad-traits"],
+        uses: &["pentad-keyspace", "pentad-protocol", "pentad-local-backend"],
+        tests_use: &["pentad-client", "pentad-any", "pentad-engine", "pentad-testkit", "pentad-traits"],
         only: None,
         never: STORAGE,
     },
@@ -99,9 +106,9 @@ const LAYERS: &[Layer] = &[
             "pentad-local-backend",
             "pentad-traits",
             "pentad-engine",
-            "pentad-client",
+            "pentad-protocol",
         ],
-        tests_use: &["pentad-cluster-backend", "pentad-testkit", "pentad-testkit-nodes"],
+        tests_use: &["pentad-client", "pentad-cluster-backend", "pentad-testkit", "pentad-testkit-nodes"],
         only: None,
         never: &["clap"],
     },
@@ -128,22 +135,29 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         package: "pentad-d-engine",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-server"],
-        tests_use: &["pentad-cluster-backend"],
+        uses: &["pentad-keyspace", "pentad-protocol", "pentad-server"],
+        tests_use: &["pentad-client", "pentad-cluster-backend"],
         only: None,
         never: STORAGE,
     },
     Layer {
         package: "pentad-etcd",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-server"],
-        tests_use: &["pentad-cluster-backend", "pentad-etcd", "pentad-testkit", "pentad-testkit-nodes"],
+        uses: &["pentad-keyspace", "pentad-protocol", "pentad-server"],
+        tests_use: &[
+            "pentad-client",
+            "pentad-cluster-backend",
+            "pentad-etcd",
+            "pentad-testkit",
+            "pentad-testkit-nodes",
+        ],
         only: None,
         never: STORAGE,
     },
     Layer {
         package: "pentad-redis",
-        uses: &["pentad-keyspace", "pentad-client", "pentad-server"],
+        uses: &["pentad-keyspace", "pentad-protocol", "pentad-server"],
         tests_use: &[
+            "pentad-client",
             "pentad-cluster-backend",
             "pentad-any",
             "pentad-redis",
@@ -171,7 +185,8 @@ const LAYERS: &[Layer] = &[
         ],
         tests_use: &["pentad", "pentad-traits", "pentad-testkit"],
         only: None,
-        never: &[],
+        // The command contains every published crate, and none of them may build a generator.
+        never: &["prost-build", "protox"],
     },
     Layer {
         package: "pentad-example-service",

@@ -22,7 +22,7 @@ pub(crate) struct File {
     /// The path from the root, with `/`.
     pub(crate) path: String,
     pub(crate) text: String,
-    /// The code, if this is a Rust file.
+    /// The code, if this is a Rust file that is not generated.
     pub(crate) source: Option<Source>,
 }
 
@@ -85,7 +85,8 @@ impl Tree {
 impl File {
     /// A file with its text.
     pub(crate) fn new(path: &str, text: String) -> Self {
-        let source = path.ends_with(".rs").then(|| Source::of(&text));
+        let is_source = path.ends_with(".rs") && !path.contains("/generated/");
+        let source = is_source.then(|| Source::of(&text));
         Self { path: path.to_owned(), text, source }
     }
 

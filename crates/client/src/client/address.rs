@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_protocol::security::{Connector, Credentials, Role, Security};
+use pentad_protocol::wire::{Failure, FailureKind};
 use pentad_traits::ErrorCode;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status};
-
-use crate::security::{Connector, Credentials, Role, Security};
-use crate::wire::{Failure, FailureKind};
 
 /// Timeout for establishing a connection.
 const CONNECT: Duration = Duration::from_secs(2);

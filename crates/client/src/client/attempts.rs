@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use pentad_protocol::wire::complete::{Failure, FailureKind, reply};
 use pentad_traits::ErrorCode;
 
 use super::backoff::Backoff;
 use super::link::Unanswered;
-use crate::wire::complete::{Failure, FailureKind, reply};
 
 /// The attempts of one call.
 #[derive(Debug, Default)]

@@ -7,12 +7,12 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
+use pentad_protocol::wire::{Failure, FailureKind};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 
 use super::handle::{Client, Inner};
-use crate::wire::{Failure, FailureKind};
 
 /// A runtime on a thread of its own. Dropping it ends the thread without a wait, so any thread may do that.
 #[derive(Debug)]

@@ -5,12 +5,12 @@
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
+use pentad_protocol::wire::{BackupRequest, BackupResponse, Failure, backup_response::Piece};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
 use super::link::Link;
-use crate::wire::{BackupRequest, BackupResponse, Failure, backup_response::Piece};
 
 /// A backup in transfer. The node keeps the files of the backup until this is dropped.
 pub struct BackupStream {

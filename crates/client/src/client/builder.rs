@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use pentad_protocol::InterfaceLimits;
+use pentad_protocol::security::Security;
+use pentad_protocol::wire::Failure;
+
 use super::background::{Background, drive};
 use super::discovery::connect;
 use super::handle::Client;
 use super::watch::ValueBuffer;
-use crate::caller::InterfaceLimits;
-use crate::security::Security;
-use crate::wire::Failure;
 
 /// The options of a [`Client`].
 ///

@@ -15,6 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use pentad_protocol::wire::complete::keys_client::KeysClient;
+use pentad_protocol::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, reply};
+use pentad_protocol::{MESSAGE_BYTES_MAX, failure_of_request};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::Stream;
@@ -22,10 +25,6 @@ use tonic::{Status, Streaming};
 
 use super::address::Route;
 use super::hold::is_release;
-use crate::failure::failure_of_request;
-use crate::limits::MESSAGE_BYTES_MAX;
-use crate::wire::complete::keys_client::KeysClient;
-use crate::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, reply};
 
 /// Maximum bytes of calls in one message, if it has more than one call.
 const SEND_BYTES_MAX: usize = 1 << 20;

@@ -8,6 +8,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_protocol::wire::complete::cluster_client::ClusterClient;
+use pentad_protocol::wire::{
+    AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
+    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest, complete,
+    latest,
+};
+use pentad_protocol::{Caller as _, failure_of_request, never_left};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Response, Status};
 
@@ -18,14 +25,6 @@ use super::backup::BackupStream;
 use super::discovery::status;
 use super::handle::Client;
 use super::link::Link;
-use crate::caller::Caller as _;
-use crate::failure::{failure_of_request, never_left};
-use crate::wire::complete::cluster_client::ClusterClient;
-use crate::wire::{
-    AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
-    RemoveRequest, SnapshotRequest, SnapshotResponse, StatusResponse, TransferLeadershipRequest, complete,
-    latest,
-};
 
 /// How long the client looks for a leader. A cluster with a majority elects one within this time.
 const LEADER_MAX: Duration = Duration::from_secs(12);

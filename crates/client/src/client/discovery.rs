@@ -8,6 +8,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
+use pentad_protocol::wire::complete::{
+    Failure, FailureKind, LeaderHint, MembersRequest, MembersResponse, StatusRequest, StatusResponse,
+};
+use pentad_protocol::{PROTOCOL_VERSION, failure_of_request};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::address::Dialer;
@@ -16,11 +20,6 @@ use super::builder::ClientBuilder;
 use super::handle::{Client, Inner};
 use super::known_nodes::KnownNodes;
 use super::link::Link;
-use crate::failure::failure_of_request;
-use crate::limits::PROTOCOL_VERSION;
-use crate::wire::complete::{
-    Failure, FailureKind, LeaderHint, MembersRequest, MembersResponse, StatusRequest, StatusResponse,
-};
 
 /// How long to wait for the other nodes after the first response, to check that they belong to one cluster.
 const OTHERS: Duration = Duration::from_millis(250);
@@ -233,7 +232,7 @@ async fn asked_for_members(link: Arc<Link>) -> (Arc<Link>, Result<MembersRespons
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::NodeIdentity;
+    use pentad_protocol::wire::NodeIdentity;
 
     fn node_of(cluster: &'static [u8]) -> StatusResponse {
         let node = NodeIdentity { cluster_id: Bytes::from_static(cluster), ..NodeIdentity::default() };

@@ -8,12 +8,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pentad_protocol::wire::complete::{Role, StatusResponse};
 use tokio::time::{Instant, sleep};
 
 use super::discovery::status;
 use super::known_nodes::KnownNodes;
 use super::link::Link;
-use crate::wire::complete::{Role, StatusResponse};
 
 /// How close a node is to the leadership. The order of the fields decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

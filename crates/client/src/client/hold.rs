@@ -6,13 +6,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use pentad_protocol::wire::complete::{Nothing, ViewCall, ViewRequest, call, view_request};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::call_stream::Outbound;
 use super::handle::Client;
 use super::link::Link;
-use crate::wire::complete::{Nothing, ViewCall, ViewRequest, call, view_request};
 
 /// The length of a release, rounded up.
 const RELEASE_BYTES: usize = 32;

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
+use pentad_protocol::wire::complete::{Failure, LeaderHint, MembersResponse};
 
 use super::address::Dialer;
 use super::link::{Link, Readiness};
-use crate::wire::complete::{Failure, LeaderHint, MembersResponse};
 
 /// The known nodes.
 #[derive(Debug)]
@@ -176,7 +176,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Member;
+    use pentad_protocol::wire::Member;
 
     fn member(id: u32, address: &str) -> Member {
         Member { id, address: address.to_owned(), ..Member::default() }

@@ -5,18 +5,18 @@
 
 use std::time::Duration;
 
+use pentad_protocol::failure_of_request;
+use pentad_protocol::wire::maintenance_client::MaintenanceClient;
+use pentad_protocol::wire::maintenance_response::Event;
+use pentad_protocol::wire::{
+    CompactRequest, Compacted, Damage, Failure, FailureKind, MaintenanceProgress, MaintenanceResponse,
+    Verified, VerifyRequest,
+};
 use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
 
 use super::address::Route;
 use super::cluster::Cluster;
-use crate::failure::failure_of_request;
-use crate::wire::maintenance_client::MaintenanceClient;
-use crate::wire::maintenance_response::Event;
-use crate::wire::{
-    CompactRequest, Compacted, Damage, Failure, FailureKind, MaintenanceProgress, MaintenanceResponse,
-    Verified, VerifyRequest,
-};
 
 /// Nodes report their progress every second. After this much silence the client gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use pentad_protocol::wire::{Failure, FailureKind, NewestFirstRequest, NewestFirstResponse, NewestRow};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Streaming;
 
@@ -13,7 +14,6 @@ use super::backoff::Backoff;
 use super::handle::Client;
 use super::stream_pool::Slot;
 use super::watch::is_retryable;
-use crate::wire::{Failure, FailureKind, NewestFirstRequest, NewestFirstResponse, NewestRow};
 
 /// The entries of a keyspace in one view, newest first, fetched as they are consumed.
 pub struct NewestFirst {

@@ -7,6 +7,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_protocol::CALL_BYTES_MAX;
+use pentad_protocol::wire::complete::{
+    Consistency, Failure, FailureKind, MembersResponse, RequestId, WithinRequest, WriteRequest, call, reply,
+    within_request,
+};
 use prost::Message as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -18,11 +23,6 @@ use super::handle::Client;
 use super::hold::{Hold, is_slow, view_request};
 use super::link::{Link, Unanswered};
 use super::session::Open;
-use crate::limits::CALL_BYTES_MAX;
-use crate::wire::complete::{
-    Consistency, Failure, FailureKind, MembersResponse, RequestId, WithinRequest, WriteRequest, call, reply,
-    within_request,
-};
 
 /// Longest pause that a node can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);

@@ -10,9 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-
-use crate::security::random_bytes;
-use crate::wire::{Failure, RequestId};
+use pentad_protocol::security::random_bytes;
+use pentad_protocol::wire::{Failure, RequestId};
 
 /// The numbered writes of one client.
 #[derive(Debug)]

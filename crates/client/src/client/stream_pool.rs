@@ -5,12 +5,12 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use pentad_protocol::MESSAGE_BYTES_MAX;
+use pentad_protocol::wire::complete::Failure;
+use pentad_protocol::wire::complete::keys_client::KeysClient;
 use tokio::runtime::Handle;
 
 use super::address::{Dialer, Route, Windows};
-use crate::limits::MESSAGE_BYTES_MAX;
-use crate::wire::complete::Failure;
-use crate::wire::complete::keys_client::KeysClient;
 
 /// The most streams on one connection, well below the default limit of a node.
 const STREAMS_MAX: usize = 128;

@@ -12,6 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, stream};
+use pentad_protocol::wire::complete::{
+    Call, Change, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
+    WatchWithinRequest, WatchedCommit, WatchedExpiry, WithinRequest, call, watch_request, watch_response,
+    within_request,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
@@ -19,12 +24,6 @@ use super::backoff::Backoff;
 use super::handle::Client;
 use super::link::Link;
 use super::stream_pool::Slot;
-use crate::batch::bytes;
-use crate::wire::complete::{
-    Call, Change, Consistency, Failure, FailureKind, GetMultiRequest, WatchRequest, WatchResponse,
-    WatchWithinRequest, WatchedCommit, WatchedExpiry, WithinRequest, call, watch_request, watch_response,
-    within_request,
-};
 
 /// Nodes report their progress every two seconds. After this much silence the client tries another node.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
@@ -65,12 +64,12 @@ pub enum WatchFilter {
 impl WatchFilter {
     /// One key.
     pub fn key(key: impl AsRef<[u8]>) -> Self {
-        Self::Key(bytes(key))
+        Self::Key(Bytes::copy_from_slice(key.as_ref()))
     }
 
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
-        Self::Prefix(bytes(prefix))
+        Self::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
     }
 }
 

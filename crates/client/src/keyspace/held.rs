@@ -11,13 +11,13 @@ use pentad_keyspace::{
     Aged, At, Consistency, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values,
     View, async_trait,
 };
+use pentad_protocol::wire::complete::view_request::Kind;
+use pentad_protocol::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
 
 use super::paged_read::{PagedRead, lookups};
 use super::retained::Retained;
 use crate::Client;
 use crate::client::Hold;
-use crate::wire::complete::view_request::Kind;
-use crate::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
 
 #[derive(Debug)]
 pub(super) struct Held {

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use pentad_keyspace::{Consistency, Error, ErrorKind, Items, Lookup, Result};
-use prost::Message as _;
-
-use crate::client::Hold;
-use crate::wire::complete::view_request::Kind;
-use crate::wire::complete::{
+use pentad_protocol::wire::complete::view_request::Kind;
+use pentad_protocol::wire::complete::{
     ViewCall, ViewEntry, ViewLookup, ViewLookups, ViewName, ViewRequest, ViewResponse, call, reply,
     view_lookup::By,
 };
+use prost::Message as _;
+
+use crate::client::Hold;
 use crate::{Client, Failure, PAGE_BYTES_MAX};
 
 /// The most lookups in one request.

@@ -10,14 +10,14 @@ use pentad_keyspace::{
     Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, Values, View, Watch, WatchRequest,
     async_trait,
 };
+use pentad_protocol::keyspace::turn::OwnTurns;
+use pentad_protocol::keyspace::{calls, write};
+use pentad_protocol::wire::complete::{Nothing, view_request::Kind};
 
 use super::held::{Held, info_of, or_older, rows, scan_of};
 use super::paged_read::{PagedRead, lookups};
 use super::retained::{Retained, describe, key_of, keys_of, too_old};
-use super::turn::OwnTurns;
 use super::watch::{self, RemoteWatch};
-use super::{calls, write};
-use crate::wire::complete::{Nothing, view_request::Kind};
 use crate::{Caller as _, Client, FailureKind, Keys, Within};
 
 #[derive(Clone, Debug)]

@@ -10,9 +10,9 @@ use pentad_keyspace::{
     Aged, At, Consistency, Error, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan,
     Values, View, async_trait,
 };
+use pentad_protocol::keyspace::calls::has_namespace;
+use pentad_protocol::wire::NewestFirstRequest;
 
-use super::calls::has_namespace;
-use crate::wire::NewestFirstRequest;
 use crate::{Client, Keys, PageRequest, Within};
 
 #[derive(Clone, Debug)]

@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, StreamExt as _, stream};
 use pentad_keyspace::{Change, Commit, Error, ErrorKind, Event, Items, Result, WatchFilter, WatchRequest};
+use pentad_protocol::wire::{ExtentResponse, FailureKind, WatchedCommit, WatchedExpiry};
 
-use crate::wire::{ExtentResponse, FailureKind, WatchedCommit, WatchedExpiry};
 use crate::{Client, WatchEvent, WatchFrom};
 
 pub(super) struct RemoteWatch {

@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use pentad_client::Failure;
 use pentad_engine::{Backups, Options};
 use pentad_keyspace::Backup;
 use pentad_keyspace::files::BackupFiles;
+use pentad_protocol::Failure;
 use pentad_server::error::io_failure;
 
 use crate::error::{Error, ErrorKind, Result};

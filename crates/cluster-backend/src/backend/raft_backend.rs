@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
-use pentad_client::wire::complete::{self as wire, call, peer_server::PeerServer, reply};
 use pentad_engine::{Store, Timestamp};
 use pentad_keyspace::files::BackupFiles;
 use pentad_keyspace::{Backup, Info, async_trait, wait};
 use pentad_local_backend::Directory;
+use pentad_protocol::wire::complete::{self as wire, call, peer_server::PeerServer, reply};
 use pentad_server::backend::{Backend, CALL_MAX, Generation, Members, Read, Source};
 use pentad_server::error::{Failure, FailureKind, Result, stopped};
 use pentad_server::grpc::unary;

@@ -4,10 +4,10 @@
 //! Invariant: only the leader reads a clock or estimates a range, before it proposes the write. Replicas
 //! follow the command.
 
-use pentad_client::wire::complete::Write;
-use pentad_client::wire::complete::expiry::When;
-use pentad_client::wire::complete::operation::Kind;
 use pentad_engine::{BATCH_OPERATIONS_MAX, Store, Timestamp};
+use pentad_protocol::wire::complete::Write;
+use pentad_protocol::wire::complete::expiry::When;
+use pentad_protocol::wire::complete::operation::Kind;
 use pentad_server::reads::range_of;
 
 /// Converts every `at_ns` in `write` from the wall clock to store time. It reads no clock, because all replicas
@@ -73,7 +73,7 @@ pub(crate) fn may_delete_many(store: &Store, write: &Write) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire::complete::{Expiry, Operation, Put, SetExpiry};
+    use pentad_protocol::wire::complete::{Expiry, Operation, Put, SetExpiry};
 
     use super::*;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::complete as wire;
-use pentad_client::wire::complete::expiry::When;
-use pentad_client::wire::complete::operation::Kind;
-use pentad_client::wire::complete::{Previous, WriteResult, condition};
 use pentad_engine::{Batch, Expect, Expiry, Outcome, Sequence, SharedRecord, StagedStream, Store, Timestamp};
+use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire::complete::expiry::When;
+use pentad_protocol::wire::complete::operation::Kind;
+use pentad_protocol::wire::complete::{Previous, WriteResult, condition};
 use pentad_server::reads::range_of;
 use pentad_server::writes::{not_alone, unknown};
 

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::join_all;
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 use pentad_server::backend::{Members, empty_status};
 use pentad_server::peers::STATUS_MAX;
 

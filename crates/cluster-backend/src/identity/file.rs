@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use pentad_client::wire;
+use pentad_protocol::wire;
 use pentad_server::peers::Peers;
 use prost::Message;
 

@@ -3,7 +3,7 @@
 //!
 //! Invariant: ids are never reused, so a removed node stays removed.
 
-use pentad_client::wire;
+use pentad_protocol::wire;
 use tokio::sync::watch;
 
 /// Part of the message to a removed node. Older versions use the same words and no other signal, so this text

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use pentad_client::wire;
 use pentad_engine::{Sequence, Store};
+use pentad_protocol::wire;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;

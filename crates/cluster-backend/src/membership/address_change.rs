@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pentad_client::wire;
-use pentad_client::wire::{MemberInfo, NodeIdentity};
+use pentad_protocol::wire;
+use pentad_protocol::wire::{MemberInfo, NodeIdentity};
 
 use super::Membership;
 use crate::error::{Error, ErrorKind, Result};

@@ -11,8 +11,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire;
-use pentad_client::wire::MemberInfo;
+use pentad_protocol::wire;
+use pentad_protocol::wire::MemberInfo;
 
 use super::Membership;
 use super::join::address_mismatch;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use pentad_client::wire;
+use pentad_protocol::wire;
 
 use super::Membership;
 use crate::env;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::Failure;
-use pentad_client::wire::complete as wire;
+use pentad_protocol::Failure;
+use pentad_protocol::wire::complete as wire;
 use tonic::{Request, Status};
 
 use super::Membership;

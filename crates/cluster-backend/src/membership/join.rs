@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use pentad_client::InterfaceLimits;
-use pentad_client::security::Security;
 use pentad_engine::{Compression, Retention, SizeBound};
+use pentad_protocol::InterfaceLimits;
+use pentad_protocol::security::Security;
 use pentad_server::{BucketRole, Server, ServerBuilder};
 
 use crate::raft::{LogSettings, Timing};

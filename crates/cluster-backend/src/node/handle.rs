@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use pentad_client::{Failure, wire};
 use pentad_engine::Store;
 use pentad_keyspace::{Interfaces, Keyspace, SharedBucket};
+use pentad_protocol::{Failure, wire};
 use pentad_server::backend::reply_to;
 use pentad_server::error::{no_cluster, stopped};
 use pentad_server::{BucketRole, Protocol, Server};

@@ -1,8 +1,8 @@
 //! The asynchronous traits for a node, through its keyspace. The node is also a [`Caller`].
 
-use pentad_client::wire;
-use pentad_client::wire::complete::{call, reply};
-use pentad_client::{Caller, CompleteCaller, Failure, InterfaceLimits};
+use pentad_protocol::wire;
+use pentad_protocol::wire::complete::{call, reply};
+use pentad_protocol::{Caller, CompleteCaller, Failure, InterfaceLimits};
 
 use crate::node::Node;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use pentad_client::Failure;
 use pentad_engine::{Compression, Options};
+use pentad_protocol::Failure;
 use pentad_server::host::Host;
 
 use super::builder::NodeBuilder;

@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use pentad_client::wire;
+use pentad_protocol::wire;
 
 use super::directory::DataDirectory;
 use crate::error::{Error, ErrorKind, Result};

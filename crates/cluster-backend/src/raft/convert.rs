@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::EntryPayload;
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 
 use super::types::{
     Command, Entry, LeaderId, LogId, Member, Membership, NodeId, SnapshotMeta, StoredMembership, Vote,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use pentad_client::wire;
+use pentad_protocol::wire;
 
 use super::convert::{Wire, member_from_wire};
 use super::log_store::LogStore;

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use pentad_client::wire::complete as wire;
 use pentad_engine::Timestamp;
+use pentad_protocol::wire::complete as wire;
 
 use super::replica::View;
 use crate::clock::Reading;

@@ -6,8 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::wire::complete as wire;
 use pentad_engine::SharedRecord;
+use pentad_protocol::wire::complete as wire;
 
 use super::cause::Cause;
 use super::replica::SnapshotData;

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pentad_client::wire::complete::{self as wire, command, condition, operation::Kind};
 use pentad_engine::replica::{OldEntry, is_protected_namespace};
 use pentad_engine::{SizeBound, Store};
+use pentad_protocol::wire::complete::{self as wire, command, condition, operation::Kind};
 
 use super::propose::propose;
 use crate::env;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
-use pentad_client::wire::complete::{Nothing, TurnRequest, TurnResponse, call, command, reply};
+use pentad_protocol::wire::complete::{Nothing, TurnRequest, TurnResponse, call, command, reply};
 use pentad_server::backend::TIMEOUT_MAX;
 use pentad_server::writes::{Protection, Timers};
 use tokio::time::Instant;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
-use pentad_client::wire::complete as wire;
-use pentad_client::wire::complete::{call, command, reply};
+use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire::complete::{call, command, reply};
 use pentad_server::accounts::off_workers;
 use pentad_server::error::timed_out;
 use pentad_server::peers::{AGAIN, forward};

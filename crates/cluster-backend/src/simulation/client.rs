@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{
-    self as wire, Consistency, call, condition, operation, reply, stage::Step,
-};
 use pentad_keyspace::KeyRange;
 use pentad_keyspace::turns::FENCE;
+use pentad_protocol::wire::complete::{
+    self as wire, Consistency, call, condition, operation, reply, stage::Step,
+};
 
 use super::cluster::{cluster, on_node};
 use super::executor::{below, chance, count, pick};

@@ -6,8 +6,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use pentad_client::wire;
 use pentad_engine::env::sim::{self, Op};
+use pentad_protocol::wire;
 use pentad_server::backend::Backend as _;
 
 use super::cluster::{MACHINES_MAX, cluster, on_node};

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 
 use super::cluster::{cluster, on_node};
 use super::executor::MS;

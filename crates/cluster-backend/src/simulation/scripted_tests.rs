@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use pentad_client::wire;
+use pentad_protocol::wire;
 
 use super::cluster::{address_of, cluster, on_node};
 use super::executor::{Finding, MS, below, time_ns};
@@ -239,7 +239,7 @@ fn f21_answers_from_before_a_pause_renew_no_lease() {
 /// A request for votes ended every lease if any leader had asked for the election, also a former one.
 #[test]
 fn f21_only_a_transfer_by_the_present_leader_ends_its_lease() {
-    use pentad_client::wire::complete::{LogId, RaftVote, VoteRequest};
+    use pentad_protocol::wire::complete::{LogId, RaftVote, VoteRequest};
     for (asking_leader, is_granted) in [(Some(3), false), (Some(1), true), (None, true)] {
         let script = async move {
             recover().await;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use pentad_client::wire::complete::{self as wire, call, reply};
+use pentad_protocol::wire::complete::{self as wire, call, reply};
 
 use super::client::{ask, fence, put, take_turn, turn_request};
 use super::cluster::cluster;

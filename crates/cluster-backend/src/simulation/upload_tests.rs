@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use pentad_client::wire::complete::{self as wire, operation::Kind, reply, stage::Step};
+use pentad_protocol::wire::complete::{self as wire, operation::Kind, reply, stage::Step};
 
 use super::client::ask;
 use super::cluster::cluster;

@@ -7,7 +7,7 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::{Request, Response, header::CONTENT_TYPE};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
-use pentad_client::MESSAGE_BYTES_MAX;
+use pentad_protocol::MESSAGE_BYTES_MAX;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Status, Streaming};

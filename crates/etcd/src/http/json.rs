@@ -31,7 +31,7 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 const UNCHECKED_BYTES_MAX: usize = 32 << 10;
 
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    DescriptorPool::decode(&include_bytes!(concat!(env!("OUT_DIR"), "/descriptors"))[..])
+    DescriptorPool::decode(&include_bytes!("../../generated/descriptors.bin")[..])
         .expect("the build has made them")
 });
 
@@ -114,7 +114,7 @@ async fn to_grpc(
         messages.iter().map(|message| grpc::framed(&message.encode_to_vec(), 0)).collect::<Vec<_>>().concat();
     let mut request = Request::post(format!("/{}/{}", method.parent_service().full_name(), method.name()));
     // The translation needs a whole message in memory.
-    request = request.extension(ValueBytesMax(pentad_client::VALUE_BYTES_MAX));
+    request = request.extension(ValueBytesMax(pentad_protocol::VALUE_BYTES_MAX));
     for (name, metadata) in [(AUTHORIZATION.as_str(), "token"), ("grpc-metadata-hasleader", REQUIRE_LEADER)] {
         if let Some(value) = head.headers.get(name) {
             request = request.header(metadata, value);

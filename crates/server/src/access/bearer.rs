@@ -7,12 +7,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::ErrorCode;
-use pentad_client::security::{Scope, TOKENS, Token, TokenRecord, certificate_id, date};
-use pentad_client::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::direct::Drafts;
 use pentad_keyspace::{Batch, KeyRange, Step};
+use pentad_protocol::ErrorCode;
+use pentad_protocol::security::{Scope, TOKENS, Token, TokenRecord, certificate_id, date};
+use pentad_protocol::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
+use pentad_protocol::{Failure, FailureKind};
 use tonic::{Code, Status};
 
 use super::rate::{Rate, Rates};

@@ -8,13 +8,13 @@ mod batch;
 
 use std::borrow::Cow;
 
-use pentad_client::security::{Scope, TokenRecord};
-use pentad_client::wire::complete::{
+use pentad_keyspace::escape_key;
+use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
+use pentad_protocol::security::{Scope, TokenRecord};
+use pentad_protocol::wire::complete::{
     Bounds, Write, call, condition::Expect, operation::Kind as Change, stage::Step,
     within_request::Kind as Read,
 };
-use pentad_keyspace::escape_key;
-use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
 
 pub(super) use self::batch::{allows_batch, allows_drafts};
 use super::bearer::is_closed;

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::keyspace::turn::OwnTurns;
-use pentad_client::security::{Identity, Token, TokenRecord};
+use pentad_protocol::keyspace::turn::OwnTurns;
+use pentad_protocol::security::{Identity, Token, TokenRecord};
 use prost::Message as _;
 use tonic::{Code, Status};
 

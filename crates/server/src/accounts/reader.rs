@@ -3,7 +3,7 @@
 use bytes::{Buf as _, Bytes};
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyDataStream;
-use pentad_client::MESSAGE_BYTES_MAX;
+use pentad_protocol::MESSAGE_BYTES_MAX;
 use prost::encoding::{WireType, decode_varint, encode_varint};
 use tonic::Status;
 use tonic::body::Body;

@@ -10,10 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use futures_util::future::join_all;
-use pentad_client::security::TOKENS;
-use pentad_client::wire::complete::cluster_client::ClusterClient;
-use pentad_client::wire::complete::{self as wire, Role, call, operation::Kind, reply};
 use pentad_keyspace::{Consistency, ErrorKind, SharedBucket, async_trait, wait};
+use pentad_protocol::security::TOKENS;
+use pentad_protocol::wire::complete::cluster_client::ClusterClient;
+use pentad_protocol::wire::complete::{self as wire, Role, call, operation::Kind, reply};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::body::Body;
 

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant, SystemTime};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use pentad_client::security::TOKENS;
-use pentad_client::wire::complete as wire;
 use pentad_keyspace::{
     At, Consistency, Error, ErrorKind, KeyRange, Keyspace, Lookup, Result, Row, Scan, SharedBucket,
 };
+use pentad_protocol::security::TOKENS;
+use pentad_protocol::wire::complete as wire;
 use tokio::sync::{Mutex, watch};
 
 use crate::error::no_namespace;

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pentad_client::wire::complete::{self as wire, Role};
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{Consistency, Error, ErrorKind, Result, SharedBucket};
+use pentad_protocol::wire::complete::{self as wire, Role};
+use pentad_protocol::{Failure, FailureKind};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 

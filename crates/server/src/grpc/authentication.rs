@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::request::Parts;
-use pentad_client::security::Scope;
+use pentad_protocol::security::Scope;
 use tonic::{Code, Status};
 
 use crate::access::{Service, refuse};

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use pentad_client::wire;
-use pentad_client::wire::backup_response::Piece;
 use pentad_keyspace::files::BackupFiles;
+use pentad_protocol::wire;
+use pentad_protocol::wire::backup_response::Piece;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;

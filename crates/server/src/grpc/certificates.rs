@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::security::{CA, Credentials, NODE_CA, News, date};
+use pentad_protocol::security::{CA, Credentials, NODE_CA, News, date};
 use tokio::time::Instant;
 
 use crate::host::{Host, spawn};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pentad_client::wire::complete::{MembersRequest, StatusRequest};
+use pentad_protocol::wire::complete::{MembersRequest, StatusRequest};
 use prost::Message;
 use tonic::body::Body;
 use tonic::server::Grpc;

@@ -9,15 +9,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
-use pentad_client::wire::complete::keys_server::Keys;
-use pentad_client::wire::complete::{
+use pentad_protocol::wire::complete::keys_server::Keys;
+use pentad_protocol::wire::complete::{
     BatchRequest, BatchResponse, Call, Calls, CompareAndSwapRequest, Condition, Delete, DeleteRequest,
     DescribeRequest, DescribeResponse, ExtentRequest, ExtentResponse, GetMultiRequest, GetMultiResponse,
     GetRequest, GetResponse, Increment, IncrementRequest, NewestFirstRequest, NewestFirstResponse, Nothing,
     Operation, Put, PutRequest, RangeRequest, RangeResponse, Replies, Reply, RequestId, WatchRequest,
     WatchResponse, WatchWithinRequest, Write, WriteRequest, WriteResult, call, condition, operation, reply,
 };
-use pentad_client::{Failure, FailureKind};
+use pentad_protocol::{Failure, FailureKind};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};

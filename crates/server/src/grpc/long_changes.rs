@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use pentad_client::wire::watch_response::Event;
-use pentad_client::wire::{Change, WatchResponse, WatchedCommit};
-use pentad_client::{Failure, PAGE_BYTES_MAX};
+use pentad_protocol::wire::watch_response::Event;
+use pentad_protocol::wire::{Change, WatchResponse, WatchedCommit};
+use pentad_protocol::{Failure, PAGE_BYTES_MAX};
 use prost::Message as _;
 
 use crate::reads::check_answer;

@@ -8,11 +8,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::wire;
-use pentad_client::wire::maintenance_response::Event;
-use pentad_client::wire::maintenance_server::Maintenance;
-use pentad_client::wire::{MaintenanceProgress as Progress, MaintenanceResponse};
 use pentad_keyspace::files::{Compacted, Damage, Observer, Verified};
+use pentad_protocol::wire;
+use pentad_protocol::wire::maintenance_response::Event;
+use pentad_protocol::wire::maintenance_server::Maintenance;
+use pentad_protocol::wire::{MaintenanceProgress as Progress, MaintenanceResponse};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use pentad_client::MESSAGE_BYTES_MAX;
-use pentad_client::wire::complete::keys_server::KeysServer;
-use pentad_client::wire::maintenance_server::MaintenanceServer;
+use pentad_protocol::MESSAGE_BYTES_MAX;
+use pentad_protocol::wire::complete::keys_server::KeysServer;
+use pentad_protocol::wire::maintenance_server::MaintenanceServer;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -77,7 +77,7 @@ pub(crate) fn serve(service: &Arc<Service>, listener: TcpListener) -> Result<()>
 
 fn description() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(pentad_client::wire::DESCRIPTORS)
+        .register_encoded_file_descriptor_set(pentad_protocol::wire::DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }
 

@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, TryFutureExt as _, TryStreamExt as _};
-use pentad_client::wire::complete::{self as wire, call, reply, watch_request::Filter, within_request::Kind};
-use pentad_client::{Caller, CompleteCaller, InterfaceLimits, wire as released};
 use pentad_keyspace::{Consistency, Namespaces, yield_periodically};
+use pentad_protocol::wire::complete::{
+    self as wire, call, reply, watch_request::Filter, within_request::Kind,
+};
+use pentad_protocol::{Caller, CompleteCaller, InterfaceLimits, wire as released};
 
 use super::handle::Guest;
 use super::watch::GuestWatch;

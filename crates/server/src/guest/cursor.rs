@@ -10,16 +10,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_client::wire::complete::view_request::Kind;
-use pentad_client::wire::complete::{
-    ViewAges, ViewEntry, ViewInfo, ViewLookup, ViewLookups, ViewRequest, ViewResponse, ViewScan, ViewValues,
-    view_lookup::By,
-};
-use pentad_client::{Failure, FailureKind, PAGE_BYTES_MAX};
 use pentad_keyspace::{
     Aged, Estimate, Info, Items, KeyRange, Keyspace as _, Lookup, Result, Row, SHORT_BYTES_MAX, Scan, Values,
     View,
 };
+use pentad_protocol::wire::complete::view_request::Kind;
+use pentad_protocol::wire::complete::{
+    ViewAges, ViewEntry, ViewInfo, ViewLookup, ViewLookups, ViewRequest, ViewResponse, ViewScan, ViewValues,
+    view_lookup::By,
+};
+use pentad_protocol::{Failure, FailureKind, PAGE_BYTES_MAX};
 use prost::Message as _;
 use tokio::sync::Semaphore;
 

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::Failure;
-use pentad_client::security::Scope;
-use pentad_client::wire::{call, complete as wire};
 use pentad_keyspace::files::Report;
 use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
+use pentad_protocol::Failure;
+use pentad_protocol::security::Scope;
+use pentad_protocol::wire::{call, complete as wire};
 
 use super::keyspace::GuestKeyspace;
 use crate::access::{Access, Service};
@@ -164,7 +164,7 @@ impl Guest {
 
     /// The node as it sees itself and its cluster now. It has the number of keys and the free space only for
     /// a client that [covers all keys](Self::covers_all_keys).
-    pub fn status(&self) -> pentad_client::wire::latest::StatusResponse {
+    pub fn status(&self) -> pentad_protocol::wire::latest::StatusResponse {
         self.complete_status().into()
     }
 

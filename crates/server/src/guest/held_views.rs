@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
-use pentad_client::wire::complete::view_request::Kind;
-use pentad_client::wire::complete::{ViewCall, ViewRequest, ViewResponse, call};
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::{At, Consistency, Result, View as _};
+use pentad_protocol::wire::complete::view_request::Kind;
+use pentad_protocol::wire::complete::{ViewCall, ViewRequest, ViewResponse, call};
+use pentad_protocol::{Failure, FailureKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::cursor::Cursor;

@@ -7,10 +7,6 @@ use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::keyspace::{calls, write};
-use pentad_client::security::Scope;
-use pentad_client::wire::complete::call;
-use pentad_client::{Failure, Keys};
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::direct::DirectKeyspace;
 use pentad_keyspace::turns::Claim;
@@ -19,6 +15,10 @@ use pentad_keyspace::{
     Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest,
     async_trait,
 };
+use pentad_protocol::keyspace::{calls, write};
+use pentad_protocol::security::Scope;
+use pentad_protocol::wire::complete::call;
+use pentad_protocol::{Failure, Keys};
 
 use super::handle::Guest;
 use super::many::LOCAL_STEP;

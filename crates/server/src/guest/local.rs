@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use pentad_client::security::Scope;
-use pentad_client::wire::complete::call;
 use pentad_keyspace::turns::{Claim, KeySet, turn_of_thread};
 use pentad_keyspace::{Batch, Error, ErrorKind, KeyRange, Outcome, Result, Step, Turn, Upload};
+use pentad_protocol::security::Scope;
+use pentad_protocol::wire::complete::call;
 
 use super::handle::Guest;
 use crate::backend::{CALL_MAX, LocalWriter, offset_of_commits};

@@ -6,9 +6,9 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use pentad_client::Failure;
-use pentad_client::wire::complete::{self as wire, call, within_request::Kind as Read};
 use pentad_keyspace::{Items, KeyRange, Lookup};
+use pentad_protocol::Failure;
+use pentad_protocol::wire::complete::{self as wire, call, within_request::Kind as Read};
 
 use super::handle::Guest;
 use crate::access::Access;

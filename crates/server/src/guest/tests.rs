@@ -6,14 +6,14 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 
 use futures_util::TryStreamExt as _;
-use pentad_client::Failure;
-use pentad_client::security::{Grant, Scope, Token, TokenRecord};
-use pentad_client::wire::complete::view_request::Kind;
-use pentad_client::wire::complete::{
-    Bounds, Nothing, ViewAges, ViewCall, ViewLookup, ViewLookups, ViewRequest, ViewScan, view_lookup::By,
-};
 use pentad_keyspace::{
     At, Batch, Error, ErrorKind, KeyRange, Keyspace as _, Lookup, Result, Scan, Values, key_hash,
+};
+use pentad_protocol::Failure;
+use pentad_protocol::security::{Grant, Scope, Token, TokenRecord};
+use pentad_protocol::wire::complete::view_request::Kind;
+use pentad_protocol::wire::complete::{
+    Bounds, Nothing, ViewAges, ViewCall, ViewLookup, ViewLookups, ViewRequest, ViewScan, view_lookup::By,
 };
 use tokio::sync::Semaphore;
 
@@ -85,7 +85,7 @@ async fn f24_every_read_of_a_view_is_checked_against_the_token() {
     assert_denied(view.newest_first(Values::None, 1).try_next().await);
     assert_denied(view.count(KeyRange::prefix("s")).await);
     assert_denied(view.estimate(KeyRange::ALL).await);
-    assert_denied(view.namespace(pentad_client::security::TOKENS).await);
+    assert_denied(view.namespace(pentad_protocol::security::TOKENS).await);
     assert_denied(keyspace.scan(Scan::keys(KeyRange::ALL), Default::default()).await);
     assert_denied(keyspace.watch(Default::default()).await);
     assert_denied(keyspace.last_value().await);
@@ -120,7 +120,7 @@ async fn f24_the_views_of_a_client_are_checked_against_the_token_and_are_limited
     let views = HeldViews::new(ViewLimits::new(Arc::new(Semaphore::new(1))));
     let call = |id, kind| {
         let request = ViewRequest { id, hold: id > 0, kind: Some(kind), ..Default::default() };
-        ViewCall { consistency: pentad_client::Consistency::Eventual.into(), request: Some(request) }
+        ViewCall { consistency: pentad_protocol::Consistency::Eventual.into(), request: Some(request) }
     };
     let ask = async |id, kind| views.answer(&guest, call(id, kind)).await.map_err(Error::from);
     let lookup = |by, values| {

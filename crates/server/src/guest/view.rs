@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use pentad_client::{Failure, FailureKind};
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::direct::DirectView;
 use pentad_keyspace::{
     Aged, At, Consistency, Error, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan,
     Values, View, async_trait, wait,
 };
+use pentad_protocol::{Failure, FailureKind};
 
 use super::handle::Guest;
 use super::keyspace::GuestKeyspace;

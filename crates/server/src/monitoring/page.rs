@@ -1,6 +1,6 @@
 //! Renders the status page. It works without its script, which only refreshes it.
 
-use pentad_client::wire::{Role, Writability};
+use pentad_protocol::wire::{Role, Writability};
 
 use super::amounts::{at_most, bytes, count, rate, time};
 use super::markup::Markup;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use pentad_client::wire::complete as wire;
-use pentad_client::wire::complete::Writability;
 use pentad_keyspace::files::Report;
+use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire::complete::Writability;
 
 use crate::access::Service;
 use crate::backend::Place;

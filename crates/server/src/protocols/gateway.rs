@@ -9,8 +9,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use pentad_client::Failure;
-use pentad_client::security::{CLIENT_PROTOCOL, Identity};
+use pentad_protocol::Failure;
+use pentad_protocol::security::{CLIENT_PROTOCOL, Identity};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::access::{Access, NO_TOKEN, Service};

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::RelayRequest;
-use pentad_client::{Failure, FailureKind};
+use pentad_protocol::wire::complete::RelayRequest;
+use pentad_protocol::{Failure, FailureKind};
 use tonic::Code;
 
 use super::Gateway;

@@ -3,9 +3,9 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use pentad_client::wire::complete::{self as wire, reply::Kind as Reply, within_request::Kind as Read};
 use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Bytes, Consistency, KeyRange, Keyspace, Lookup, Result, View};
+use pentad_protocol::wire::complete::{self as wire, reply::Kind as Reply, within_request::Kind as Read};
 
 use super::pages::{page, view};
 use super::sizes::{bytes_of, check_answer};
@@ -119,11 +119,11 @@ async fn values_of(view: &dyn View, keys: &[Bytes], is_local: bool) -> Result<Ve
     Ok(values)
 }
 
-pub(crate) fn consistency_of(consistency: pentad_client::Consistency) -> Consistency {
+pub(crate) fn consistency_of(consistency: pentad_protocol::Consistency) -> Consistency {
     match consistency {
-        pentad_client::Consistency::Eventual => Consistency::Eventual,
-        pentad_client::Consistency::Lease => Consistency::Lease,
-        pentad_client::Consistency::Linearizable | pentad_client::Consistency::Unspecified => {
+        pentad_protocol::Consistency::Eventual => Consistency::Eventual,
+        pentad_protocol::Consistency::Lease => Consistency::Lease,
+        pentad_protocol::Consistency::Linearizable | pentad_protocol::Consistency::Unspecified => {
             Consistency::Linearizable
         }
     }

@@ -2,9 +2,9 @@
 
 use std::ops::Bound;
 
-use pentad_client::Failure;
-use pentad_client::wire::Bounds;
 use pentad_keyspace::KeyRange;
+use pentad_protocol::Failure;
+use pentad_protocol::wire::Bounds;
 
 /// `None` means all keys.
 pub fn range_of(bounds: Option<&Bounds>) -> Result<KeyRange, Failure> {

@@ -6,9 +6,9 @@
 use std::pin::Pin;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_client::PAGE_BYTES_MAX;
-use pentad_client::wire::{NewestFirstRequest, NewestFirstResponse, NewestRow};
 use pentad_keyspace::{Aged, Items, Keyspace, Result, Values};
+use pentad_protocol::PAGE_BYTES_MAX;
+use pentad_protocol::wire::{NewestFirstRequest, NewestFirstResponse, NewestRow};
 
 use super::pages::view;
 use super::sizes::{bytes_of, check_answer};

@@ -3,9 +3,9 @@
 //! The engine's own tokens are sealed by one store, so other replicas could not use them.
 
 use bytes::Bytes;
-use pentad_client::Failure;
-use pentad_client::wire::RangeRequest;
 use pentad_keyspace::{KeyRange, PageToken};
+use pentad_protocol::Failure;
+use pentad_protocol::wire::RangeRequest;
 use prost::Message as _;
 
 /// The token as a response has it.
@@ -28,7 +28,7 @@ fn listing_of(request: &RangeRequest) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire::Bounds;
+    use pentad_protocol::wire::Bounds;
 
     use super::*;
 

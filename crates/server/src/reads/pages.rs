@@ -9,12 +9,12 @@
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
-use pentad_client::{PAGE_BYTES_MAX, wire};
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::{
     At, Consistency, Error, ErrorKind, Estimate, KeyRange, Keyspace, PageToken, Result, Row, Scan, Values,
     View,
 };
+use pentad_protocol::{PAGE_BYTES_MAX, wire};
 
 use super::sizes::{bytes_of, check_answer};
 use super::{ReadThreads, page_token, range_of};

@@ -1,10 +1,10 @@
 //! Checks the length of a response.
 
-use pentad_client::Failure;
+use pentad_protocol::Failure;
 use prost::{Message, length_delimiter_len};
 
 /// Maximum length of a response in bytes. The page token and the framing need the rest of the message.
-pub const ANSWER_BYTES_MAX: usize = pentad_client::MESSAGE_BYTES_MAX - (256 << 10);
+pub const ANSWER_BYTES_MAX: usize = pentad_protocol::MESSAGE_BYTES_MAX - (256 << 10);
 
 /// The bytes of a part of a response: the part itself, its tag and its length.
 pub(crate) fn bytes_of(part: &impl Message) -> usize {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
-use pentad_client::wire::complete::{reply::Kind as Reply, within_request::Kind as Read};
-use pentad_client::wire::{
-    DescribeRequest, GetMultiRequest, GetMultiResponse, GetRequest, NewestFirstRequest, NewestFirstResponse,
-};
 use pentad_keyspace::{At, KeyRange, Keyspace, Scan, wait};
 use pentad_local_backend::{Directory, Store};
+use pentad_protocol::wire::complete::{reply::Kind as Reply, within_request::Kind as Read};
+use pentad_protocol::wire::{
+    DescribeRequest, GetMultiRequest, GetMultiResponse, GetRequest, NewestFirstRequest, NewestFirstResponse,
+};
 use prost::Message as _;
 
 use super::{ANSWER_BYTES_MAX, ReadThreads, answer};

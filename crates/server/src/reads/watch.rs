@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_client::wire::{
-    self, Change, WatchedCommit, watch_request::Filter, watch_response::Event as Message,
-};
-use pentad_client::{Failure, PAGE_BYTES_MAX};
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::{
     Consistency, Error, ErrorKind, Event, Items, Keyspace, Result, Watch, WatchFilter, WatchRequest,
 };
+use pentad_protocol::wire::{
+    self, Change, WatchedCommit, watch_request::Filter, watch_response::Event as Message,
+};
+use pentad_protocol::{Failure, PAGE_BYTES_MAX};
 
 use super::sizes::bytes_of;
 

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use pentad_client::wire::complete::{call, within_request};
-use pentad_client::{Failure, FailureKind};
+use pentad_protocol::wire::complete::{call, within_request};
+use pentad_protocol::{Failure, FailureKind};
 
 use super::durations::{Counted, Durations};
 
@@ -118,7 +118,7 @@ pub(crate) fn name_of(call: &call::Kind) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire::complete as wire;
+    use pentad_protocol::wire::complete as wire;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use pentad_client::security::{Credentials, Identity, NODE_CA, NODE_PROTOCOL, explain};
+use pentad_protocol::security::{Credentials, Identity, NODE_CA, NODE_PROTOCOL, explain};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::stream;
 use futures_util::stream::{Stream, StreamExt as _};
-use pentad_client::security::{Credentials, Identity};
+use pentad_protocol::security::{Credentials, Identity};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedSemaphorePermit;

@@ -5,8 +5,8 @@
 //!
 //! Invariant: one client takes at most a sixteenth of the slots, so the writes of others pass its backlog.
 
-use pentad_client::wire::complete::{RequestId, Write};
 use pentad_keyspace::{Batch, Content, Step};
+use pentad_protocol::wire::complete::{RequestId, Write};
 use prost::Message as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{
+use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Result, Step};
+use pentad_protocol::wire::complete::{
     self as wire, condition::Expect as Wanted, expiry::When, operation::Kind,
 };
-use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Result, Step};
 
 use super::check::{decode_part, join_parts};
 use super::uploads::{Uploads, missing};

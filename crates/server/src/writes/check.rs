@@ -1,7 +1,7 @@
 //! Refuses an invalid write before it enters any log.
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
+use pentad_protocol::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
 use prost::Message as _;
 
 use crate::error::{Failure, FailureKind, Result};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use pentad_client::wire;
+use pentad_protocol::wire;
 
 /// The node in its role as a client of its cluster.
 #[derive(Debug)]

@@ -7,11 +7,11 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pentad_client::wire::complete::operation::Kind;
-use pentad_client::wire::complete::{TurnRequest, TurnResponse, Write};
-use pentad_client::{Failure, KEY_BYTES_MAX};
 use pentad_keyspace::Turn;
 use pentad_keyspace::turns::{Claim, Cut, KeySet, Queue, Ticket, Timer};
+use pentad_protocol::wire::complete::operation::Kind;
+use pentad_protocol::wire::complete::{TurnRequest, TurnResponse, Write};
+use pentad_protocol::{Failure, KEY_BYTES_MAX};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 

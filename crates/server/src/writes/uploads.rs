@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{self as wire, stage::Step};
 use pentad_keyspace::{Error, ErrorKind, Keyspace, Result, Staged, Upload};
+use pentad_protocol::wire::complete::{self as wire, stage::Step};
 
 const UPLOADS_MAX: usize = 256;
 const PART_BYTES_MAX: u64 = 1_280 << 20;

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{self as wire, call, operation::Kind, reply};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result, Turn, async_trait};
+use pentad_protocol::wire::complete::{self as wire, call, operation::Kind, reply};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admission::Admission;

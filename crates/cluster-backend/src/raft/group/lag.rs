@@ -90,7 +90,7 @@ mod tests {
                 ..MemberState::default()
             };
             state = State {
-                role: pentad_client::wire::Role::Leader,
+                role: pentad_protocol::wire::Role::Leader,
                 members: vec![member(committed), member(followed)],
                 last_log: Some(last),
                 committed: Some(committed),

@@ -8,8 +8,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use pentad_client::wire::complete::KnownLevel;
-use pentad_client::{Failure, FailureKind};
+use pentad_protocol::wire::complete::KnownLevel;
+use pentad_protocol::{Failure, FailureKind};
 
 use super::handle::Group;
 use super::state::{MemberState, State};

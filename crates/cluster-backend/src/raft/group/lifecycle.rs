@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
 use openraft::{AsyncRuntime as _, Raft};
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 use pentad_server::telemetry::Durations;
 
 use super::handle::{Group, Parts, in_task_set, stopped};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use pentad_client::wire;
+use pentad_protocol::wire;
 
 use super::handle::{Group, stopped};
 use crate::env;

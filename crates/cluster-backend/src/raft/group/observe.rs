@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 
 use super::handle::{Group, VERSION, stopped};
 use super::state::{MemberState, Replication, State};

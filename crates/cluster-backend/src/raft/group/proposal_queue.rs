@@ -14,7 +14,7 @@ use futures_util::future::{join_all, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use openraft::AsyncRuntime as _;
-use pentad_client::wire::complete::{Command, command_result};
+use pentad_protocol::wire::complete::{Command, command_result};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::command::bundled_bytes;
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn only_adjacent_short_writes_share_an_entry_and_only_if_all_members_know_bundles() {
-        use pentad_client::wire::complete::{Put, RequestId, Write, command, operation};
+        use pentad_protocol::wire::complete::{Put, RequestId, Write, command, operation};
         let sizes = |lengths: &[usize], may_bundle| {
             let mut waiting = Vec::new();
             let proposals = lengths.iter().map(|length| {

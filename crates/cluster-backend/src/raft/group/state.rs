@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 
 use crate::planted::{Bug, planted};
 

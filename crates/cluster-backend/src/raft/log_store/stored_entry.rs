@@ -10,7 +10,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 use openraft::EntryPayload;
-use pentad_client::wire::complete::{self as wire, command::Kind};
+use pentad_protocol::wire::complete::{self as wire, command::Kind};
 use prost::Message;
 
 use crate::command::{long_put, long_puts};
@@ -139,7 +139,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use openraft::EntryPayload;
-    use pentad_client::wire::complete::{self as wire, command::Kind};
+    use pentad_protocol::wire::complete::{self as wire, command::Kind};
     use prost::Message;
 
     use super::{decode, decode_id, decode_stored_id, encode, encode_id};

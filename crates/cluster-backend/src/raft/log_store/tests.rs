@@ -234,7 +234,7 @@ async fn f01_f20_a_power_cut_loses_nothing_that_was_acknowledged_and_reorders_no
 #[tokio::test]
 async fn reads_are_bounded_by_bytes_and_streams_are_whole() {
     use futures_util::TryStreamExt as _;
-    use pentad_client::wire::complete as wire;
+    use pentad_protocol::wire::complete as wire;
 
     let dir = tempfile::tempdir().unwrap();
     let mut store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use pentad_client::wire::complete as wire;
-use pentad_client::wire::complete::append_response;
+use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire::complete::append_response;
 
 use crate::raft::convert::Wire as _;
 use crate::raft::group::state::{Refusal, Replication};

@@ -13,9 +13,9 @@ use openraft::EntryPayload;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use pentad_client::wire::complete as wire;
-use pentad_client::wire::complete::append_response;
-use pentad_client::wire::complete::snapshot_chunk::Part;
+use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire::complete::append_response;
+use pentad_protocol::wire::complete::snapshot_chunk::Part;
 
 use super::snapshot_receiver::Incoming;
 use crate::env;

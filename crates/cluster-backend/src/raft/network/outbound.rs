@@ -19,9 +19,9 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use pentad_client::security::Fault;
-use pentad_client::wire::complete as wire;
-use pentad_client::wire::complete::peer_client::PeerClient;
+use pentad_protocol::security::Fault;
+use pentad_protocol::wire::complete as wire;
+use pentad_protocol::wire::complete::peer_client::PeerClient;
 use pentad_server::telemetry::Warnings;
 use tonic::Code;
 

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use pentad_client::wire;
 use pentad_engine::env::File;
+use pentad_protocol::wire;
 
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};

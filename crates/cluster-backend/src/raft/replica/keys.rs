@@ -4,7 +4,7 @@
 //! storage format.
 
 use bytes::Bytes;
-use pentad_client::wire::complete as wire;
+use pentad_protocol::wire::complete as wire;
 use prost::Message;
 
 use crate::raft::types::LogId;

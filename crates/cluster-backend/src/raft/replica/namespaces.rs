@@ -5,8 +5,8 @@
 //! started from a snapshot does not know namespaces that were dropped before it. These numbers therefore
 //! never leave a node.
 
-use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::Store;
+use pentad_protocol::wire::complete::{Write, operation::Kind};
 use pentad_server::error::no_namespace;
 
 use crate::error::{Error, ErrorKind, Result};

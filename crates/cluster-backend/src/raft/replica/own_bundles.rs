@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{Command, command::Kind};
+use pentad_protocol::wire::complete::{Command, command::Kind};
 
 use crate::command::{bundle, unbundle};
 
@@ -75,7 +75,7 @@ impl std::fmt::Debug for OwnBundles {
 
 #[cfg(test)]
 mod tests {
-    use pentad_client::wire::complete::RequestId;
+    use pentad_protocol::wire::complete::RequestId;
 
     use super::*;
 

@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{Write, operation::Kind};
 use pentad_engine::Store;
+use pentad_protocol::wire::complete::{Write, operation::Kind};
 use pentad_server::reads::ANSWER_BYTES_MAX;
 
 use crate::error::{Error, ErrorKind};

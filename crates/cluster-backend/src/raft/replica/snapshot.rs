@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pentad_client::wire;
 use pentad_engine::{Options, Store};
+use pentad_protocol::wire;
 use prost::Message;
 
 use super::directory::GroupDirectory;

@@ -8,8 +8,8 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use pentad_client::wire::complete::{self as wire, command::Kind, command_result, operation};
 use pentad_engine::Batch;
+use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result, operation};
 
 use super::machine::{Machine, Request, Tail, add_entry, at, fatal, is_extended, written};
 use super::{namespaces, previous, uploads};

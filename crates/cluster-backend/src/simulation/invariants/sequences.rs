@@ -1,6 +1,8 @@
 //! Sequences have no holes: each commit gets the next number, and only its repetitions get that number too.
 
-use pentad_client::wire::complete::{Command, Write, command, command_result, operation::Kind, stage::Step};
+use pentad_protocol::wire::complete::{
+    Command, Write, command, command_result, operation::Kind, stage::Step,
+};
 use prost::Message as _;
 
 use super::{Changes, Ledger};

@@ -1,7 +1,7 @@
 //! A key lives as long as its time to live says, whichever node leads and whatever the wall clocks show.
 
 use bytes::Bytes;
-use pentad_client::wire::{self, Consistency, expiry::When};
+use pentad_protocol::wire::{self, Consistency, expiry::When};
 
 use crate::simulation::client::{Client, Outcome, put, read, read_surely};
 use crate::simulation::cluster::cluster;

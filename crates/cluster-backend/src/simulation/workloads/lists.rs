@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use pentad_client::wire::Consistency;
+use pentad_protocol::wire::Consistency;
 use pentad_traits::conformance::history::{Transaction, Value, check_list_append};
 
 use crate::simulation::client::{Client, Outcome, fence, holds, put, read, read_surely, take_turn};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use pentad_client::wire::{self, watch_request::Filter, watch_response::Event};
+use pentad_protocol::wire::{self, watch_request::Filter, watch_response::Event};
 
 use super::lists::PREFIX;
 use crate::backend::RaftBackend;

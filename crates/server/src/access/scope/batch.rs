@@ -3,9 +3,9 @@
 //! Invariant: the verdict is that of the same write over the wire. The match is exhaustive, so a new step does not
 //! compile until it is checked here.
 
-use pentad_client::security::{Scope, TokenRecord};
 use pentad_keyspace::direct::Drafts;
 use pentad_keyspace::{Batch, Expect, KeyRange, Step};
+use pentad_protocol::security::{Scope, TokenRecord};
 
 use super::{Space, Verdict, has, metadata_scope, reaches};
 

@@ -1,11 +1,11 @@
 //! Tests every kind of call and operation inside and outside the rights of a token.
 
-use pentad_client::security::TOKENS;
-use pentad_client::wire::complete::{
+use pentad_protocol::security::TOKENS;
+use pentad_protocol::wire::complete::{
     DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnKeys, TurnRequest,
     WithinRequest, WriteRequest, operation,
 };
-use pentad_client::{Batch, Expect, Expiry};
+use pentad_protocol::{Batch, Expect, Expiry};
 
 use super::*;
 
@@ -40,7 +40,7 @@ fn range(bounds: Bounds) -> call::Kind {
 fn write(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> call::Kind {
     let mut batch = Batch::new();
     fill(&mut batch);
-    Write::from(pentad_client::wire::Write::from(batch)).into()
+    Write::from(pentad_protocol::wire::Write::from(batch)).into()
 }
 
 fn bounds(start: &'static str, end: &'static str) -> Bounds {
@@ -174,7 +174,7 @@ fn tokens_and_history_are_for_administrators() {
         allows(&token(&[Scope::Admin], None, ""), &call).unwrap();
     }
     let operation = Operation { kind: Some(operation::Kind::Within(Namespace { name: TOKENS.to_owned() })) };
-    let put = Operation { kind: Some(operation::Kind::Delete(pentad_client::wire::Delete::default())) };
+    let put = Operation { kind: Some(operation::Kind::Delete(pentad_protocol::wire::Delete::default())) };
     let hidden = Write { operations: vec![operation, put], ..Write::default() };
     assert!(allows_write(&token(&everything, None, ""), &hidden, Scope::Read).is_err());
 }
@@ -190,7 +190,7 @@ fn an_empty_write_needs_the_scope_write() {
 fn a_write_may_be_prepared_with_versions_but_not_with_values() {
     let writer = token(&[Scope::Write], Some(""), "user:");
     let describe = |key: &'static str| {
-        call::Kind::Describe(pentad_client::wire::DescribeRequest { key: key.into(), ..Default::default() })
+        call::Kind::Describe(pentad_protocol::wire::DescribeRequest { key: key.into(), ..Default::default() })
     };
     let guarded = write(|batch| batch.require("user:1", Expect::Unmodified(1)).delete("user:1"));
     for call in [describe("user:1"), guarded] {
@@ -209,7 +209,7 @@ fn a_write_may_be_prepared_with_versions_but_not_with_values() {
 
 #[test]
 fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
-    use pentad_client::wire::complete as wire;
+    use pentad_protocol::wire::complete as wire;
     use prost::Message as _;
 
     let of = |kind: Change| Write { operations: vec![kind.into()], ..Write::default() };

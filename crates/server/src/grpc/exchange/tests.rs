@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use pentad_client::wire::complete::{GetRequest, Write};
+use pentad_protocol::wire::complete::{GetRequest, Write};
 use tokio::time::sleep;
 use tonic::body::Body;
 
@@ -146,7 +146,7 @@ fn f24_an_answer_that_no_message_holds_is_a_failure_of_its_call() {
         let value = Some(vec![0; bytes].into());
         Reply {
             number: 7,
-            kind: Some(reply::Kind::Get(pentad_client::wire::GetResponse { value, applied_sequence: 1 })),
+            kind: Some(reply::Kind::Get(pentad_protocol::wire::GetResponse { value, applied_sequence: 1 })),
         }
     };
     assert!(matches!(fit_into_message(long(1_000), false).kind, Some(reply::Kind::Get(_))));

@@ -6,8 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use pentad_client::keyspace::write;
-use pentad_client::security::TOKENS;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{SimClock, SimDisk};
 use pentad_engine::{Options, Store};
@@ -15,6 +13,8 @@ use pentad_keyspace::draft::{Draft, End, Source, Value, Write};
 use pentad_keyspace::turns::{Claim, KeySet, Span};
 use pentad_keyspace::{Durability, Expect, Expiry, Keyspace, Transaction};
 use pentad_local_backend::Directory;
+use pentad_protocol::keyspace::write;
+use pentad_protocol::security::TOKENS;
 
 use super::*;
 use crate::backend::CALL_MAX;

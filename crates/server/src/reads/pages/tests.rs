@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pentad_client::wire::{Bounds, RangeRequest, RangeResponse};
 use pentad_engine::{Batch, Expiry, Options};
 use pentad_local_backend::{Directory, Store};
+use pentad_protocol::wire::{Bounds, RangeRequest, RangeResponse};
 
 use crate::error::{Result, failure_of};
 
@@ -104,7 +104,7 @@ fn f16_a_token_of_another_listing_is_refused() {
     let noise = RangeRequest { token: Bytes::from_static(&[0xff; 40]), ..request };
     for request in [other_bounds, other_direction, cut, noise] {
         let failure = range(&store, &request).unwrap_err();
-        assert_eq!(failure.kind(), pentad_client::FailureKind::InvalidInput, "{failure}");
+        assert_eq!(failure.kind(), pentad_protocol::FailureKind::InvalidInput, "{failure}");
     }
 }
 
@@ -156,5 +156,5 @@ fn a_page_of_the_past_is_of_the_commit_that_was_asked_for() {
     let page = range(&store, &RangeRequest { at_sequence: Some(1), ..all() }).unwrap();
     assert_eq!((page.applied_sequence, &page.rows[0].value[..]), (1, &b"1"[..]));
     let failure = range(&store, &RangeRequest { at_sequence: Some(9), ..all() }).unwrap_err();
-    assert_eq!(failure.kind(), pentad_client::FailureKind::Pruned);
+    assert_eq!(failure.kind(), pentad_protocol::FailureKind::Pruned);
 }

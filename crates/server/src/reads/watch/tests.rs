@@ -6,11 +6,11 @@ use std::task::{Context, Poll, Wake};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use pentad_client::wire::{WatchRequest, WatchResponse, watch_request, watch_response::Event};
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::steps;
 use pentad_engine::{Batch, Durability, Options, Retention, Sequence, Store};
 use pentad_keyspace::{self as keyspace, KeyRange, Watch, WatchFilter};
+use pentad_protocol::wire::{WatchRequest, WatchResponse, watch_request, watch_response::Event};
 
 use crate::error::{Failure, FailureKind, Result};
 use crate::standalone::owner_of;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_client::wire::complete::{condition, expiry, operation};
 use pentad_engine::Store;
+use pentad_protocol::wire::complete::{condition, expiry, operation};
 use pentad_testkit::copy_tree;
 
 use super::super::directory::{GroupDirectory, open_store};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pentad_client::wire::complete::{Nothing, command_result};
+use pentad_protocol::wire::complete::{Nothing, command_result};
 use pentad_testkit::{Random, until};
 
 use super::*;

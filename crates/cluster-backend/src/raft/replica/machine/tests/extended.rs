@@ -1,6 +1,6 @@
 //! Tests of writes of level 1: prehashed entries, ranges, offsets and uploads.
 
-use pentad_client::wire::complete::{operation::Kind as Op, stage::Step};
+use pentad_protocol::wire::complete::{operation::Kind as Op, stage::Step};
 
 use super::*;
 use crate::raft::offset_of;

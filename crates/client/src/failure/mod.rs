@@ -1,8 +1,0 @@
-//! Failures: their constructors, their conversion to the errors of the traits, and their encoding in a gRPC
-//! status.
-
-mod constructors;
-mod errors;
-mod status;
-
-pub(crate) use status::{failure_of_request, never_left};

@@ -1,0 +1,448 @@
+//! `Keys`: typed methods for the calls that `ClientApi` and `KvBackend` lack.
+//!
+//! Invariant: one method reads one consistent view. Only [`Keys::rows`] may read several.
+
+use bytes::Bytes;
+use futures_util::future::try_join;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use pentad_traits::ScanResult;
+
+use crate::batch::{Batch, bytes};
+use crate::caller::Caller;
+use crate::namespace::Within;
+use crate::view::View;
+use crate::wire::{
+    BatchRequest, Bounds, Consistency, DescribeRequest, DescribeResponse, Estimate, ExtentRequest,
+    ExtentResponse, Failure, FailureKind, GetMultiRequest, GetRequest, NamespacesRequest, NamespacesResponse,
+    PruneBatches, PruneBatchesRequest, RangeRequest, Row, WriteRequest, WriteResult, call, reply,
+};
+
+/// How many calls for deadlines are in flight at a time.
+const DESCRIBES_MAX: usize = 256;
+/// How often a scan begins, if its view is dropped before the last page.
+const SCAN_ATTEMPTS_MAX: u32 = 4;
+
+/// Makes a call, and takes the reply of the same kind.
+macro_rules! ask {
+    ($keys:ident, $kind:ident($request:expr)) => {{
+        let call = call::Kind::$kind($request);
+        let is_write = matches!(call, call::Kind::Write(_) | call::Kind::PruneBatches(_));
+        match $keys.caller.call(call).await? {
+            reply::Kind::$kind(answer) => Ok(answer),
+            reply::Kind::Failure(failure) => Err(failure),
+            _ => Err(Failure::wrong_reply(is_write)),
+        }
+    }};
+}
+
+/// Reads and writes of keys over a [`Caller`]. `Client::keys` returns them for a client.
+///
+/// **New programs use `pentad_any::AsyncStore` or `pentad_any::Store`**, which also have transactions and tables. Open
+/// `pentad://host:port` there, or pass `Client::keyspace` to their `new`.
+///
+/// Reads are linearizable and see the latest commit, unless [`Keys::reading`], [`Keys::at`] or
+/// [`Keys::in_view`] change that. Writes are durable on a majority when they return.
+///
+/// ```no_run
+/// use pentad_protocol::{Batch, Expect};
+///
+/// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
+/// let mut sale = Batch::new();
+/// sale.require("stock:tea", Expect::Value("3".into())).put("stock:tea", "2").put("order:1", "tea");
+/// assert!(keys.commit(sale).await?.applied);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Keys<C> {
+    pub(crate) caller: C,
+    consistency: Consistency,
+    view: Option<View>,
+}
+
+/// A request for one page. [`PageRequest::new`] asks for the first page in ascending order, with as many rows
+/// as the node chooses.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PageRequest {
+    /// The range of keys.
+    pub bounds: Bounds,
+    /// Maximum number of rows. With 0 the node decides. A page has at most 1 MiB in any case, unless it is a
+    /// single row.
+    pub limit: u32,
+    /// Lists the keys in descending order.
+    pub descending: bool,
+    /// Omits the values.
+    pub keys_only: bool,
+    /// [`Page::next`] of the previous page; `None` for the first page.
+    pub token: Option<Bytes>,
+    /// Includes the deadlines.
+    pub deadlines: bool,
+    /// Reads the following pages from the same view, as long as that view is retained.
+    pub one_view: bool,
+}
+
+impl PageRequest {
+    /// The first page of the keys in `bounds`.
+    pub fn new(bounds: Bounds) -> Self {
+        Self { bounds, ..Self::default() }
+    }
+}
+
+/// A page of rows.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Page {
+    /// The rows in the requested order.
+    pub rows: Vec<Row>,
+    /// The token for the next page; `None` after the last page.
+    pub next: Option<Bytes>,
+    /// The commit that the page was read at.
+    pub sequence: u64,
+}
+
+impl<C: Caller> Keys<C> {
+    /// Keys over `caller`.
+    pub fn new(caller: C) -> Self {
+        Self { caller, consistency: Consistency::Linearizable, view: None }
+    }
+
+    /// Reads with `consistency` from here on.
+    #[must_use]
+    pub fn reading(mut self, consistency: Consistency) -> Self {
+        self.consistency = consistency;
+        self
+    }
+
+    /// Reads the store as of the commit `sequence`, as long as it is retained. Keys that had not expired at
+    /// the time of that commit are present. To hold the present state, use [`Keys::view`].
+    #[must_use]
+    pub fn at(self, sequence: u64) -> Self {
+        self.in_view(View::of_commit(sequence))
+    }
+
+    /// The present state, for [`Keys::in_view`].
+    ///
+    /// ```no_run
+    /// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
+    /// let snapshot = keys.in_view(keys.view().await?);
+    /// let (debit, credit) = (snapshot.get("debit").await?, snapshot.get("credit").await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`].
+    pub async fn view(&self) -> Result<View, Failure> {
+        Ok(View::of_extent(&self.extent().await?))
+    }
+
+    /// Reads in `view` from here on. Reads fail with `PRUNED` when its commit is no longer retained.
+    ///
+    /// If the store time has moved since that commit, [`Keys::count`] has to list the keys, and
+    /// [`Keys::get_many`] has to ask for the deadline of each.
+    #[must_use]
+    pub fn in_view(mut self, view: View) -> Self {
+        self.view = Some(view);
+        self
+    }
+
+    /// Works in a namespace, which must exist; an empty name means the default keyspace. The batch log and
+    /// its extent remain those of the whole store.
+    ///
+    /// ```no_run
+    /// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
+    /// keys.make_namespace("orders").await?;
+    /// let orders = keys.in_namespace("orders");
+    /// let mut batch = pentad_protocol::Batch::new();
+    /// batch.put("17", "tea");
+    /// orders.commit(batch).await?;
+    /// assert!(keys.get("17").await?.is_none() && orders.get("17").await?.is_some());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn in_namespace(self, name: &str) -> Keys<Within<'_, C>> {
+        let Self { caller, consistency, view } = self;
+        Keys { caller: Within::new(caller, name), consistency, view }
+    }
+
+    /// Creates a namespace if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::commit`]; `INVALID_INPUT` if the name is empty or has more than 255 bytes.
+    pub async fn make_namespace(&self, name: &str) -> Result<(), Failure> {
+        let mut batch = Batch::new();
+        batch.make_namespace(name);
+        self.commit(batch).await.map(drop)
+    }
+
+    /// Drops a namespace with its contents and returns whether it existed. The cost of this commit does not
+    /// depend on the size of the namespace.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::commit`].
+    pub async fn drop_namespace(&self, name: &str) -> Result<bool, Failure> {
+        let mut batch = Batch::new();
+        batch.drop_namespace(name);
+        Ok(self.commit(batch).await?.deleted > 0)
+    }
+
+    /// The names of all namespaces.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`]; `UNSUPPORTED` if the node is too old for namespaces.
+    pub async fn namespaces(&self) -> Result<NamespacesResponse, Failure> {
+        let request = NamespacesRequest { consistency: self.consistency.into() };
+        ask!(self, Namespaces(request))
+    }
+
+    /// The value of `key`.
+    ///
+    /// # Errors
+    ///
+    /// The failure of the caller, as for all methods here.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Failure> {
+        let key = bytes(key);
+        if !self.view.is_some_and(View::has_own_time) {
+            return self.get_at_commit(key).await;
+        }
+        let (value, live) = try_join(self.get_at_commit(key.clone()), self.describe(key)).await?;
+        Ok(live.and(value))
+    }
+
+    async fn get_at_commit(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
+        let get = GetRequest { key, consistency: self.consistency.into(), at_sequence: self.sequence() };
+        Ok(ask!(self, Get(get))?.value)
+    }
+
+    /// The values of `keys` in their order, in one consistent view.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`].
+    pub async fn get_many(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Failure> {
+        match keys.first() {
+            Some(first) if self.may_have_expired(first.clone()).await? => {}
+            _ => return self.get_many_at_commit(keys).await,
+        }
+        let values = self.get_many_at_commit(keys.clone()).await?;
+        let live = keys.into_iter().zip(values).map(|(key, value)| self.unless_expired(key, value));
+        stream::iter(live.collect::<Vec<_>>()).buffered(DESCRIBES_MAX).try_collect().await
+    }
+
+    async fn unless_expired(&self, key: Bytes, value: Option<Bytes>) -> Result<Option<Bytes>, Failure> {
+        match value {
+            Some(value) => Ok(self.describe(key).await?.map(|_| value)),
+            None => Ok(None),
+        }
+    }
+
+    async fn get_many_at_commit(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Failure> {
+        let asked = keys.len();
+        let get =
+            GetMultiRequest { keys, consistency: self.consistency.into(), at_sequence: self.sequence() };
+        let values = ask!(self, GetMulti(get))?.values;
+        if values.len() != asked {
+            return Err(Failure::malformed(format!(
+                "the reply has {} values for {asked} keys",
+                values.len()
+            )));
+        }
+        Ok(values.into_iter().map(|value| value.value).collect())
+    }
+
+    /// Commits a batch. `applied` in the result says whether its conditions held.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`]. A failed commit changed nothing, unless `outcome_unknown` is set.
+    pub async fn commit(&self, batch: Batch) -> Result<WriteResult, Failure> {
+        let write = WriteRequest { write: Some(batch.into()), request: None };
+        ask!(self, Write(write))
+    }
+
+    /// One page of rows. In a view, a page may have fewer rows than the limit, or none, and still have a
+    /// successor.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`]; `PRUNED` if the view of the first page is no longer retained.
+    pub async fn page(&self, request: PageRequest) -> Result<Page, Failure> {
+        let PageRequest { bounds, limit, descending, keys_only, deadlines, token, one_view } = request;
+        let range = RangeRequest {
+            bounds: Some(bounds),
+            limit,
+            descending,
+            keys_only,
+            deadlines: deadlines || self.view.is_some_and(View::has_own_time),
+            token: token.unwrap_or_default(),
+            one_view,
+            ..self.range_request()
+        };
+        let mut answer = ask!(self, Range(range))?;
+        if let Some(view) = self.view {
+            answer.rows.retain(|row| view.is_live(row.deadline_ns));
+            if !deadlines {
+                answer.rows.iter_mut().for_each(|row| row.deadline_ns = None);
+            }
+        }
+        let next = (!answer.token.is_empty()).then_some(answer.token);
+        Ok(Page { rows: answer.rows, next, sequence: answer.applied_sequence })
+    }
+
+    /// The rows of `request`. The stream fetches further pages as the rows are consumed. Each page has its
+    /// own view, unless [`PageRequest::one_view`] is set. The stream ends after an error.
+    pub fn rows(&self, request: PageRequest) -> impl Stream<Item = Result<Row, Failure>> + Send + '_ {
+        let pages = stream::try_unfold(Some(request), async move |request| {
+            let Some(request) = request else { return Ok::<_, Failure>(None) };
+            let page = self.page(request.clone()).await?;
+            let next = page.next.map(|token| PageRequest { token: Some(token), ..request });
+            Ok(Some((stream::iter(page.rows.into_iter().map(Ok)), next)))
+        });
+        pages.try_flatten()
+    }
+
+    /// All entries whose keys start with `prefix`, in one consistent view, collected from its pages.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::page`]; `LIMIT_EXCEEDED` if the keys and values have more than `bytes_max` bytes.
+    pub async fn scan_prefix(&self, prefix: &[u8], bytes_max: usize) -> Result<ScanResult, Failure> {
+        self.collect_prefix(prefix, false, bytes_max).await
+    }
+
+    pub(crate) async fn collect_prefix(
+        &self,
+        prefix: &[u8],
+        keys_only: bool,
+        bytes_max: usize,
+    ) -> Result<ScanResult, Failure> {
+        let mut request =
+            PageRequest { keys_only, one_view: true, ..PageRequest::new(Bounds::prefix(prefix)) };
+        let (mut entries, mut bytes, mut attempts) = (Vec::new(), 0, 1);
+        loop {
+            let page = match self.page(request.clone()).await {
+                Err(failure) if failure.kind() == FailureKind::Pruned && attempts < SCAN_ATTEMPTS_MAX => {
+                    (entries, bytes, request.token) = Default::default();
+                    attempts += 1;
+                    continue;
+                }
+                page => page?,
+            };
+            bytes += page.rows.iter().map(|row| row.key.len() + row.value.len()).sum::<usize>();
+            if bytes > bytes_max {
+                let text = format!("the scan exceeds the limit of {bytes_max} bytes: use a longer prefix");
+                return Err(Failure::new(FailureKind::LimitExceeded, text));
+            }
+            entries.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
+            let Some(next) = page.next else { return Ok(ScanResult { entries, revision: page.sequence }) };
+            request.token = Some(next);
+        }
+    }
+
+    /// The number of keys in `bounds`, in one call. A large range of a bucket can outlast the deadline of that call;
+    /// a view of `Client::keyspace` counts it page by page.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`].
+    pub async fn count(&self, bounds: Bounds) -> Result<u64, Failure> {
+        if self.may_have_expired(bounds.start.clone()).await? {
+            let rows = self.rows(PageRequest { keys_only: true, ..PageRequest::new(bounds) });
+            return rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await;
+        }
+        let range = RangeRequest { bounds: Some(bounds), count_only: true, ..self.range_request() };
+        Ok(ask!(self, Range(range))?.count)
+    }
+
+    /// Estimates the number of keys in `bounds` and their bytes on the disk of the node that responds. The
+    /// cost is a few searches, whatever the size of the range.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`]; `UNSUPPORTED` if the node is too old for estimates.
+    pub async fn estimate(&self, bounds: Bounds) -> Result<Estimate, Failure> {
+        // An older node ignores `estimate_only`, and lists at most this one row.
+        let asked = RangeRequest { estimate_only: true, keys_only: true, limit: 1, ..self.range_request() };
+        let answer = ask!(self, Range(RangeRequest { bounds: Some(bounds), ..asked }))?;
+        answer.estimate.ok_or_else(|| {
+            Failure::new(FailureKind::Unsupported, "the node is too old to estimate the size of a range")
+        })
+    }
+
+    /// The metadata of `key`: length, version, deadline. `None` if it is absent.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`].
+    pub async fn describe(&self, key: impl AsRef<[u8]>) -> Result<Option<DescribeResponse>, Failure> {
+        let mut answer = self.describe_at_commit(bytes(key)).await?;
+        if let Some(view) = self.view {
+            answer.found &= view.is_live(answer.deadline_ns);
+            answer.now_ns = answer.now_ns.max(view.time_ns());
+        }
+        Ok(answer.found.then_some(answer))
+    }
+
+    #[doc(hidden)]
+    pub async fn describe_at_commit(&self, key: Bytes) -> Result<DescribeResponse, Failure> {
+        let consistency = self.consistency.into();
+        let describe = DescribeRequest { key, consistency, at_sequence: self.sequence() };
+        ask!(self, Describe(describe))
+    }
+
+    /// Whether the view is later than the time at which the nodes read its commit. `key` is any key that the
+    /// caller may read.
+    async fn may_have_expired(&self, key: Bytes) -> Result<bool, Failure> {
+        match self.view.filter(|view| view.has_own_time()) {
+            Some(view) => Ok(self.describe_at_commit(key).await?.now_ns < view.time_ns()),
+            None => Ok(false),
+        }
+    }
+
+    /// The number of keys, and the range of retained commits.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`].
+    pub async fn extent(&self) -> Result<ExtentResponse, Failure> {
+        let extent = ExtentRequest { consistency: self.consistency.into() };
+        ask!(self, Extent(extent))
+    }
+
+    /// The pairs that the commit `sequence` wrote, in the order of the batch; `None` if it is not retained.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::get`].
+    pub async fn batch(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>, Failure> {
+        let batch = BatchRequest { sequence, consistency: self.consistency.into() };
+        let answer = ask!(self, Batch(batch))?;
+        Ok(answer.found.then(|| answer.pairs.into_iter().map(|row| (row.key, row.value)).collect()))
+    }
+
+    /// Drops the commits before `before` from the batch log on all nodes and returns their number.
+    ///
+    /// # Errors
+    ///
+    /// As [`Keys::commit`].
+    pub async fn prune(&self, before: u64) -> Result<u64, Failure> {
+        let prune = PruneBatchesRequest { prune: Some(PruneBatches { before }), request: None };
+        Ok(ask!(self, PruneBatches(prune))?.dropped)
+    }
+
+    /// The commit that reads name; `None` for the newest one.
+    fn sequence(&self) -> Option<u64> {
+        self.view.map(View::sequence)
+    }
+
+    fn range_request(&self) -> RangeRequest {
+        let consistency = self.consistency.into();
+        RangeRequest { consistency, at_sequence: self.sequence(), ..RangeRequest::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,84 @@
+//! `Keys` and the two traits over a caller with scripted replies.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use pentad_keyspace::wait;
+use pentad_traits::{ClientApi, KvBackend, KvError};
+
+use super::*;
+use crate::wire::{MembersResponse, RangeResponse};
+use crate::{Expiry, InterfaceLimits};
+
+#[derive(Debug)]
+struct Scripted {
+    replies: Mutex<VecDeque<reply::Kind>>,
+    calls: Mutex<Vec<call::Kind>>,
+}
+
+impl Scripted {
+    fn new(replies: impl Into<VecDeque<reply::Kind>>) -> Self {
+        Self { replies: Mutex::new(replies.into()), calls: Mutex::default() }
+    }
+}
+
+impl Caller for Scripted {
+    async fn call(&self, kind: call::Kind) -> Result<reply::Kind, Failure> {
+        self.calls.lock().unwrap().push(kind);
+        Ok(self.replies.lock().unwrap().pop_front().expect("a reply is left"))
+    }
+
+    async fn members(&self) -> Result<MembersResponse, Failure> {
+        Ok(MembersResponse::default())
+    }
+
+    fn limits(&self) -> InterfaceLimits {
+        InterfaceLimits { key_bytes_max: 3, kv_value_bytes_max: 3, kv_keys_max: Some(7) }
+    }
+}
+
+crate::client_api_over_caller!(Scripted);
+crate::kv_backend_over_caller!(Scripted);
+
+#[test]
+fn f19_a_write_that_is_answered_with_something_else_is_of_unknown_outcome() {
+    let failure = |reply| wait(Keys::new(Scripted::new([reply])).commit(Batch::new())).unwrap_err();
+    assert!(failure(reply::Kind::Get(Default::default())).outcome_unknown);
+    assert!(!failure(reply::Kind::Failure(Failure::invalid("too long"))).outcome_unknown);
+}
+
+#[test]
+fn the_traits_of_a_caller_write_in_one_call_and_within_its_limits() {
+    let result = WriteResult { applied: true, deleted: 1, counter: Some(5), ..WriteResult::default() };
+    let caller = Scripted::new(vec![reply::Kind::Write(result); 4]);
+    assert!(matches!(wait(caller.set("long", b"")), Err(KvError::InvalidKey)));
+    assert!(matches!(wait(caller.set("k", b"long")), Err(KvError::ValueTooLarge)));
+    wait(caller.put_with_ttl("k", "v", 9)).unwrap();
+    assert!(wait(ClientApi::compare_and_swap(&caller, "k", Some("v"), "w")).unwrap());
+    assert!(wait(KvBackend::delete(&caller, "k")).unwrap());
+    assert_eq!(wait(caller.increment("k", 2)).unwrap(), 5);
+    let call =
+        |batch: &Batch| call::Kind::Write(WriteRequest { write: Some(batch.clone().into()), request: None });
+    let wanted = [
+        call(Batch::new().put_expiring("k", "v", Expiry::After(Duration::from_secs(9)))),
+        call(&Batch::swapping(b"k", Some(b"v"), b"w")),
+        call(Batch::new().delete("k").limit_keys(7)),
+        call(Batch::new().increment("k", 2).limit_keys(7)),
+    ];
+    assert_eq!(*caller.calls.lock().unwrap(), wanted);
+}
+
+#[test]
+fn a_listing_begins_again_when_its_view_is_dropped() {
+    let page = |key, token| {
+        let rows = vec![Row { key: bytes(key), ..Row::default() }];
+        reply::Kind::Range(RangeResponse { rows, token: bytes(token), ..RangeResponse::default() })
+    };
+    let pruned = reply::Kind::Failure(Failure::new(FailureKind::Pruned, "gone"));
+    let caller = Scripted::new([page("old", "next"), pruned.clone(), page("a", "next"), page("b", "")]);
+    assert_eq!(wait(caller.list_keys("")).unwrap(), ["a", "b"]);
+    let calls = caller.calls.lock().unwrap();
+    assert_eq!(calls[..2], calls[2..]);
+    assert!(wait(Scripted::new(vec![pruned; 4]).scan_prefix("")).is_err());
+}

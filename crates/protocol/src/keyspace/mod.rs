@@ -1,0 +1,15 @@
+//! Expresses the methods of a [`Keyspace`](pentad_keyspace::Keyspace) as messages. A client sends them to a server, and
+//! a node to its leader.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `calls` | the methods that take one call |
+//! | `write`, `upload` | batches, and values of any length |
+//! | `turn` | the turns of transactions |
+//! | `primitives` | the calls below `ClientApi` and `KvBackend` |
+
+pub mod calls;
+mod primitives;
+pub mod turn;
+mod upload;
+pub mod write;
