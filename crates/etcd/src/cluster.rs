@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use pentad_protocol::Caller as _;
-use pentad_protocol::wire::{Consistency, ExtentRequest, Role, call};
+use pentad_protocol::wire::Role;
 use tonic::{Request, Response, Status};
 
 use crate::errors;
@@ -78,9 +78,8 @@ impl Maintenance for Session {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let caller = self.caller(&request).await?;
         let status = caller.complete_status();
-        let extent = call::Kind::Extent(ExtentRequest { consistency: Consistency::Eventual.into() });
         caller.may_call().map_err(errors::of)?;
-        caller.permits(&extent).map_err(errors::of)?;
+        caller.may_use("").map_err(errors::of)?;
         let stats = caller.report().map_err(errors::of)?;
         let shows_sizes = caller.covers_all_keys();
         let bytes = |bytes: u64| if shows_sizes { i64::try_from(bytes).unwrap_or(i64::MAX) } else { 0 };

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
-use pentad_turns::{Cut, KeySet, Span};
+use pentad_turns::KeySet;
 
+use crate::effects::{Visitor, visit_steps, written_keys};
 use crate::error::{Error, ErrorKind, Result};
 use crate::range::KeyRange;
 
@@ -337,17 +338,8 @@ impl Batch {
     }
 
     /// For implementations: the keys that the batch may change, if the keyspace `namespace` commits it.
-    pub fn written_keys<'b>(&'b self, mut namespace: &'b str) -> KeySet {
-        let mut keys = KeySet::default();
-        for step in &self.steps {
-            match step {
-                Step::InNamespace(name) => namespace = name,
-                Step::DeleteHashed { .. } => keys.add_namespace(namespace),
-                Step::DropNamespace(name) => keys.add_namespace(name),
-                step => step.written_spans(|span| keys.add(namespace, span)),
-            }
-        }
-        keys
+    pub fn written_keys<'b>(&'b self, namespace: &'b str) -> KeySet {
+        written_keys(&|visitor: Visitor<'_>| visit_steps(namespace, &self.steps, visitor))
     }
 
     /// The number of operations. This counts the steps.
@@ -362,25 +354,6 @@ impl Batch {
 }
 
 impl Step {
-    /// Visits the keys that the step names and may change.
-    pub(crate) fn written_spans(&self, mut visit: impl FnMut(Span)) {
-        match self {
-            Self::Put { key, .. }
-            | Self::Delete { key }
-            | Self::DeleteWithHashed { key }
-            | Self::Increment { key, .. }
-            | Self::SetExpiry { key, .. } => visit(Cut::around(key.clone())),
-            Self::Rename { from, to } => [from, to].into_iter().cloned().map(Cut::around).for_each(visit),
-            Self::DeleteRange { range } => visit(Cut::span(range)),
-            Self::InNamespace(_)
-            | Self::When { .. }
-            | Self::WhenRange { .. }
-            | Self::PutHashed { .. }
-            | Self::DeleteHashed { .. }
-            | Self::DropNamespace(_) => {}
-        }
-    }
-
     fn is_operation(&self) -> bool {
         !matches!(self, Self::InNamespace(_) | Self::When { .. } | Self::WhenRange { .. })
     }

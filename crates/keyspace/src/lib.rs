@@ -43,6 +43,8 @@ pub mod budget;
 mod copies;
 #[doc(hidden)]
 pub mod direct;
+#[doc(hidden)]
+pub mod effects;
 mod error;
 #[doc(hidden)]
 pub mod expiries;

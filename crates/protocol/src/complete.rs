@@ -187,15 +187,6 @@ impl complete::Write {
         of_conditions.chain(of_operations).max().unwrap_or(0)
     }
 
-    /// Makes the deletes of keys spare the entries that were stored under their hashes alone.
-    pub fn delete_by_key_alone(&mut self) {
-        for operation in &mut self.operations {
-            if let Some(operation::Kind::DeleteWithHashed(delete)) = &mut operation.kind {
-                operation.kind = Some(operation::Kind::Delete(std::mem::take(delete)));
-            }
-        }
-    }
-
     /// The operations of a known kind.
     pub fn kinds(&self) -> impl Iterator<Item = &operation::Kind> {
         self.operations.iter().filter_map(|operation| operation.kind.as_ref())

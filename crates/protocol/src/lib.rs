@@ -17,6 +17,7 @@ mod batch;
 mod caller;
 mod client_api;
 mod complete;
+mod effects;
 mod failure;
 mod keys;
 #[doc(hidden)]
@@ -51,4 +52,5 @@ pub use {
     failure::{failure_of_request, never_left},
     limits::CALL_BYTES_MAX,
     pentad_keyspace::forward,
+    staging::{decode_part, not_alone},
 };

@@ -230,6 +230,19 @@ impl Write {
     }
 }
 
+/// Decodes a part of a staged write. The result shares the bytes.
+pub fn decode_part(part: &Bytes) -> Result<Write, Failure> {
+    let part = Write::decode(part.clone())
+        .map_err(|error| Failure::invalid(format!("a part of a staged write cannot be decoded: {error}")))?;
+    let is_nested = part.kinds().any(|kind| matches!(kind, Kind::Stage(_) | Kind::StagedWrite(_)));
+    if is_nested { Err(not_alone()) } else { Ok(part) }
+}
+
+/// The refusal of a write that mixes staging with other operations.
+pub fn not_alone() -> Failure {
+    Failure::invalid("a step of an upload and a staged write must each be a write of their own")
+}
+
 /// Each part begins in the default keyspace, so it repeats the last item that `selects` a namespace.
 fn split<T: Message + Clone>(items: Vec<T>, selects: fn(&T) -> bool) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.into_iter().map(|item| (item.encoded_len(), item)).peekable();

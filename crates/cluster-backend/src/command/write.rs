@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_engine::{Batch, Expect, Expiry, Outcome, Sequence, SharedRecord, StagedStream, Store, Timestamp};
+use pentad_protocol::not_alone;
 use pentad_protocol::wire::complete as wire;
 use pentad_protocol::wire::complete::expiry::When;
 use pentad_protocol::wire::complete::operation::Kind;
 use pentad_protocol::wire::complete::{Previous, WriteResult, condition};
 use pentad_server::reads::range_of;
-use pentad_server::writes::{not_alone, unknown};
+use pentad_server::writes::unknown;
 
 use super::long_put;
 use crate::error::{Error, ErrorKind, Result};

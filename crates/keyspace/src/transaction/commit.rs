@@ -6,6 +6,7 @@ use super::part::Part;
 use super::{Stage, Transaction};
 use crate::batch::{Batch, Outcome, Step};
 use crate::direct::{DirectKeyspace, Drafts};
+use crate::effects::{Target, visit_steps};
 use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::Turn;
 
@@ -160,9 +161,13 @@ impl Transaction {
         batch.durability = self.durability;
         batch.turn = turn.map(|(turn, _)| turn.id);
         let more = std::mem::take(&mut batch.steps);
-        for step in more.iter().take_while(|step| !matches!(step, Step::InNamespace(_))) {
-            step.written_spans(|span| self.targets.add(self.keyspace.name(), span));
-        }
+        let own_steps = more.iter().take_while(|step| !matches!(step, Step::InNamespace(_))).count();
+        visit_steps(self.keyspace.name(), &more[..own_steps], &mut |effect| {
+            // A turn on a whole namespace would hold up all of its writers.
+            if let Some(span) = effect.written_span().filter(|_| !matches!(effect.target, Target::All)) {
+                self.targets.add(effect.namespace, span);
+            }
+        });
         self.add_steps(&mut batch, is_lock(turn)).await?;
         batch.steps.extend(more);
         batch.steps.append(&mut self.catalog_steps);

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pentad_keyspace::effects::Effects as _;
 use pentad_keyspace::turns::turn_of_thread;
 use pentad_keyspace::{Batch, Content, Keyspace, Outcome, Result, Step};
 

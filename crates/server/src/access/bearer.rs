@@ -7,16 +7,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_keyspace::direct::Drafts;
-use pentad_keyspace::{Batch, KeyRange, Step};
-use pentad_protocol::ErrorCode;
-use pentad_protocol::security::{Scope, TOKENS, Token, TokenRecord, certificate_id, date};
-use pentad_protocol::wire::complete::{NamespacesResponse, StatusResponse, WriteRequest, call};
-use pentad_protocol::{Failure, FailureKind};
+use pentad_keyspace::effects::{Action, Effect, Effects, Target};
+use pentad_protocol::security::{Token, TokenRecord, certificate_id, date};
+use pentad_protocol::wire::complete::StatusResponse;
+use pentad_protocol::{ErrorCode, Failure, FailureKind};
 use tonic::{Code, Status};
 
 use super::rate::{Rate, Rates};
-use super::scope;
+use super::rights::Rights;
 use crate::telemetry::Reason;
 
 /// The source of token records, and the receiver of refusals.
@@ -98,8 +96,8 @@ impl Bearer {
         Ok(self.find()?.is_some())
     }
 
-    /// The record of the token, if the token is valid now.
-    fn record(&self) -> Result<TokenRecord, Failure> {
+    /// The rights of the token, if the token is valid now.
+    fn rights(&self) -> Result<Rights, Failure> {
         let record = self.find()?.ok_or_else(|| {
             let id = &self.id;
             let why = match self.secret_hash {
@@ -115,7 +113,7 @@ impl Bearer {
                 Reason::InvalidToken,
                 format!("the token {} expired on {}", self.named(&record), date(end / 1_000_000_000)),
             )),
-            _ => Ok(record),
+            _ => Ok(Rights { record, prepares_writes: self.prepares_writes }),
         }
     }
 
@@ -132,10 +130,9 @@ impl Bearer {
         }
     }
 
-    fn authorize(&self, allows: impl FnOnce(&TokenRecord) -> scope::Verdict) -> Result<(), Failure> {
-        let record = self.record()?;
-        allows(&record).map_err(|missing| {
-            self.deny(Reason::NotPermitted, format!("the token {} {missing}", self.named(&record)))
+    fn check(&self, rights: &Rights, call: &dyn Effects) -> Result<(), Failure> {
+        rights.check(call).map_err(|missing| {
+            self.deny(Reason::NotPermitted, format!("the token {} {missing}", self.named(&rights.record)))
         })
     }
 }
@@ -146,9 +143,10 @@ impl Access {
         if let Self::Limited(bearer) = self { &bearer.id } else { "" }
     }
 
-    /// Refuses a request whose token is invalid or lacks `scope`.
-    pub(crate) fn check_scope(&self, wanted: Option<Scope>) -> Result<(), Failure> {
-        self.authorize(|record| wanted.map_or(Ok(()), |wanted| scope::has(record, wanted)))
+    /// Refuses a request whose token has expired or was revoked.
+    pub(crate) fn check_valid(&self) -> Result<(), Failure> {
+        let Self::Limited(bearer) = self else { return Ok(()) };
+        bearer.rights().map(drop)
     }
 
     /// Counts a call, and refuses it if its token makes too many.
@@ -163,27 +161,22 @@ impl Access {
     }
 
     /// Refuses a call that the token does not permit.
-    pub(crate) fn check(&self, call: &call::Kind) -> Result<(), Failure> {
-        match self {
-            Self::Limited(bearer) if bearer.prepares_writes => {
-                bearer.authorize(|record| scope::allows_for_write(record, call))
-            }
-            _ => self.authorize(|record| scope::allows(record, call)),
+    #[inline]
+    pub(crate) fn check(&self, call: &dyn Effects) -> Result<(), Failure> {
+        let Self::Limited(bearer) = self else { return Ok(()) };
+        bearer.check(&bearer.rights()?, call)
+    }
+
+    /// The same for a call that may write. A token with a prefix covers no entry without a key, so its deletes
+    /// first become deletes by key alone.
+    #[inline]
+    pub(crate) fn narrow_and_check(&self, call: &mut dyn Effects) -> Result<(), Failure> {
+        let Self::Limited(bearer) = self else { return Ok(()) };
+        let rights = bearer.rights()?;
+        if !rights.record.prefix.is_empty() && rights.is_restricted() {
+            call.delete_by_key_alone();
         }
-    }
-
-    /// Refuses a batch of the main keyspace that the token does not permit.
-    pub(crate) fn check_batch(&self, batch: &Batch) -> Result<(), Failure> {
-        self.authorize(|record| scope::allows_batch(record, batch, self.prepares_writes()))
-    }
-
-    /// The same for the drafts of a transaction in these namespaces.
-    pub(crate) fn check_drafts(&self, namespaces: &[&str], drafts: &Drafts<'_>) -> Result<(), Failure> {
-        self.authorize(|record| scope::allows_drafts(record, namespaces, drafts, self.prepares_writes()))
-    }
-
-    fn prepares_writes(&self) -> bool {
-        matches!(self, Self::Limited(bearer) if bearer.prepares_writes)
+        bearer.check(&rights, call)
     }
 
     /// The same rights, and access to the metadata of the keys that the token may write.
@@ -206,43 +199,17 @@ impl Access {
     /// other tokens.
     pub(crate) fn restriction(&self) -> Result<Option<Bytes>, Failure> {
         let Self::Limited(bearer) = self else { return Ok(None) };
-        let record = bearer.record()?;
-        Ok(scope::is_restricted(&record).then_some(record.prefix))
+        let rights = bearer.rights()?;
+        Ok(rights.is_restricted().then_some(rights.record.prefix))
     }
 
     /// The prefix of the keys of a namespace that the token may read; `None` if it may read none.
     pub(crate) fn readable_prefix(&self, namespace: &str) -> Result<Option<Bytes>, Failure> {
         let Self::Limited(bearer) = self else { return Ok(Some(Bytes::new())) };
-        let record = bearer.record()?;
-        let prefix = if scope::is_restricted(&record) { record.prefix.clone() } else { Bytes::new() };
-        Ok(scope::allows_stream(&record, namespace, &prefix).is_ok().then_some(prefix))
-    }
-
-    /// Turns the deletes of a token with a prefix into deletes by key alone. An entry without a key lies outside of
-    /// every prefix, and a client can choose a key with any hash.
-    pub(crate) fn narrow_deletes(&self, call: &mut call::Kind) -> Result<(), Failure> {
-        if let (Self::Limited(_), call::Kind::Write(WriteRequest { write: Some(write), .. })) = (self, call)
-            && write.level() > 0
-            && self.restriction()?.is_some_and(|prefix| !prefix.is_empty())
-        {
-            write.delete_by_key_alone();
-        }
-        Ok(())
-    }
-
-    /// The same for a batch.
-    pub(crate) fn narrow_batch(&self, batch: &mut Batch) -> Result<(), Failure> {
-        if matches!(self, Self::Limited(_))
-            && batch.steps.iter().any(|step| matches!(step, Step::DeleteWithHashed { .. }))
-            && self.restriction()?.is_some_and(|prefix| !prefix.is_empty())
-        {
-            for step in &mut batch.steps {
-                if let Step::DeleteWithHashed { key } = step {
-                    *step = Step::Delete { key: std::mem::take(key) };
-                }
-            }
-        }
-        Ok(())
+        let rights = bearer.rights()?;
+        let prefix = if rights.is_restricted() { rights.record.prefix.clone() } else { Bytes::new() };
+        let verdict = rights.check(&Effect::new(Action::Read, namespace, Target::Prefix(&prefix)));
+        Ok(verdict.is_ok().then_some(prefix))
     }
 
     /// Whether figures of the whole store describe only keys that the token covers.
@@ -258,42 +225,13 @@ impl Access {
         }
     }
 
-    /// Refuses a stream of the keys with `prefix` in a namespace, unless the token permits reading all of
-    /// them.
-    pub(crate) fn check_stream_rights(&self, namespace: &str, prefix: &[u8]) -> Result<(), Failure> {
-        self.authorize(|record| scope::allows_stream(record, namespace, prefix))
-    }
-
-    /// Refuses a request unless the token has all `scopes` for all `ranges` of a namespace.
-    pub(crate) fn check_ranges(
-        &self,
-        scopes: &[Scope],
-        namespace: &str,
-        ranges: impl IntoIterator<Item = KeyRange>,
-    ) -> Result<(), Failure> {
-        let bounds = ranges.into_iter().map(Into::into);
-        self.authorize(|record| scope::allows_ranges(record, scopes, namespace, &Vec::from_iter(bounds)))
-    }
-
     /// Removes the namespaces that the token does not cover.
-    pub(crate) fn hide(&self, answer: &mut NamespacesResponse) -> Result<(), Failure> {
+    pub(crate) fn hide_namespaces(&self, names: &mut Vec<String>) -> Result<(), Failure> {
         let Self::Limited(bearer) = self else { return Ok(()) };
-        let record = bearer.record()?;
-        answer.names.retain(|name| scope::reaches(&record, name));
+        let rights = bearer.rights()?;
+        names.retain(|name| rights.reaches(name));
         Ok(())
     }
-
-    fn authorize(&self, allows: impl FnOnce(&TokenRecord) -> scope::Verdict) -> Result<(), Failure> {
-        match self {
-            Self::Full => Ok(()),
-            Self::Limited(bearer) => bearer.authorize(allows),
-        }
-    }
-}
-
-/// Only administrators have access to the namespace with the token records.
-pub(super) fn is_closed(namespace: &str) -> bool {
-    namespace == TOKENS
 }
 
 /// The advice for a client without a valid token.

@@ -6,12 +6,12 @@
 //! | --- | --- |
 //! | `service` | authenticates a client by its token or its certificate |
 //! | `bearer` | looks up the token of a client for each call, and builds the refusals |
-//! | `scope` | decides which calls a record permits |
+//! | `rights` | decides whether a token permits the effects of a call |
 //! | `rate` | limits the calls per second of a token |
 
 mod bearer;
 mod rate;
-mod scope;
+mod rights;
 mod service;
 
 pub(crate) use bearer::{Access, refuse};

@@ -91,7 +91,7 @@ impl Service {
             self.backend.refresh(LOOKUP_MAX).await?;
         }
         Access::Limited(bearer.clone())
-            .check_scope(None)
+            .check_valid()
             .map_err(|failure| refuse(Code::Unauthenticated, failure))?;
         Ok(Access::Limited(bearer.limited_by(&self.rates)))
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::request::Parts;
-use pentad_protocol::security::Scope;
+use pentad_keyspace::effects::{Action, Effect};
 use tonic::{Code, Status};
 
 use crate::access::{Service, refuse};
@@ -45,24 +45,22 @@ pub(super) async fn admit(
     let access =
         service.access(token, info.identity(), info.side() == Side::Client, Some(info.peer())).await?;
     access
-        .check_scope(scope_of(head.uri.path()))
+        .check(&Effect::on_store(action_of(head.uri.path())))
         .map_err(|failure| refuse(Code::PermissionDenied, failure))?;
     Ok(Guest::admitted(service, access, &info.account))
 }
 
-/// The scope that a method always requires; `None` if any valid token may call it.
-fn scope_of(path: &str) -> Option<Scope> {
+/// The action that every call of a method has. It is checked before the server reads the request.
+fn action_of(path: &str) -> Action {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
     match (service, method) {
         ("pentad.v1.Keys", "Get" | "GetMulti" | "Range" | "Describe" | "Watch" | "WatchWithin") => {
-            Some(Scope::Read)
+            Action::Read
         }
-        ("pentad.v1.Keys", "Batch" | "NewestFirst") => Some(Scope::Read),
-        ("pentad.v1.Keys", "Put" | "Delete" | "CompareAndSwap" | "Increment" | "Transact") => {
-            Some(Scope::Write)
-        }
-        ("pentad.v1.Keys", _) | ("pentad.v1.Cluster", "Status" | "Members") => None,
-        _ => Some(Scope::Admin),
+        ("pentad.v1.Keys", "Batch" | "NewestFirst") => Action::Read,
+        ("pentad.v1.Keys", "Put" | "Delete" | "CompareAndSwap" | "Increment" | "Transact") => Action::Write,
+        ("pentad.v1.Keys", _) | ("pentad.v1.Cluster", "Status" | "Members") => Action::Name,
+        _ => Action::Administer,
     }
 }
 
@@ -73,17 +71,17 @@ mod tests {
     #[test]
     fn what_is_not_known_is_for_administrators() {
         let cases = [
-            ("/pentad.v1.Keys/Get", Some(Scope::Read)),
-            ("/pentad.v1.Keys/Put", Some(Scope::Write)),
-            ("/pentad.v1.Keys/Exchange", None),
-            ("/pentad.v1.Cluster/Members", None),
-            ("/pentad.v1.Cluster/Remove", Some(Scope::Admin)),
-            ("/pentad.v1.Cluster/SomethingNew", Some(Scope::Admin)),
-            ("/pentad.v1.Peer/Vote", Some(Scope::Admin)),
-            ("", Some(Scope::Admin)),
+            ("/pentad.v1.Keys/Get", Action::Read),
+            ("/pentad.v1.Keys/Put", Action::Write),
+            ("/pentad.v1.Keys/Exchange", Action::Name),
+            ("/pentad.v1.Cluster/Members", Action::Name),
+            ("/pentad.v1.Cluster/Remove", Action::Administer),
+            ("/pentad.v1.Cluster/SomethingNew", Action::Administer),
+            ("/pentad.v1.Peer/Vote", Action::Administer),
+            ("", Action::Administer),
         ];
-        for (path, scope) in cases {
-            assert_eq!(scope_of(path), scope, "{path}");
+        for (path, action) in cases {
+            assert_eq!(action_of(path), action, "{path}");
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, TryFutureExt as _, TryStreamExt as _};
+use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::{Consistency, Namespaces, yield_periodically};
 use pentad_protocol::wire::complete::{
     self as wire, call, reply, watch_request::Filter, within_request::Kind,
@@ -20,7 +21,7 @@ use crate::accounts::off_workers;
 use crate::backend::{CALL_MAX, Read, Source, offset_of_commits, reply_to, within};
 use crate::error::{Failure, FailureKind, failure_of, stopped};
 use crate::reads::{self, check_answer, consistency_of};
-use crate::telemetry::Timer;
+use crate::telemetry::{CallKind, Timer};
 use crate::writes::is_long;
 
 impl Guest {
@@ -55,10 +56,10 @@ impl Guest {
         mut kind: call::Kind,
         limit: Option<Duration>,
     ) -> Result<reply::Kind, Failure> {
-        self.access.narrow_deletes(&mut kind)?;
-        self.access.check(&kind)?;
+        self.access.narrow_and_check(&mut kind)?;
         self.access.count()?;
-        let (timer, answer) = (Timer::start(&kind), self.dispatch(kind, limit).await);
+        let timer = Timer::start(CallKind::of(&kind));
+        let answer = self.dispatch(kind, limit).await;
         self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());
         answer
     }
@@ -81,7 +82,7 @@ impl Guest {
             }
             call::Kind::View(_) => return unsupported("only the service Keys holds views"),
             call::Kind::Namespaces(_) => {
-                return Box::pin(self.namespaces(Read { consistency, limit, ..Read::default() })).await;
+                return Box::pin(self.answer_namespaces(consistency, limit)).await;
             }
             call::Kind::Write(_) | call::Kind::PruneBatches(_) | call::Kind::Turn(_) => {
                 let mut answer = backend.write(kind, limit.unwrap_or(CALL_MAX)).await?;
@@ -98,10 +99,7 @@ impl Guest {
             Kind::Get(wire::GetRequest { key, .. }) | Kind::Describe(wire::DescribeRequest { key, .. }) => {
                 (Some(&key[..]), None)
             }
-            // A limited token must not count the tables of others, and no record begins with these bytes.
-            Kind::Extent(_) if name == pentad_keyspace::tables::CATALOG => {
-                (None, self.access.restriction()?.map(|_| b"\xff\xff"[..].into()))
-            }
+            Kind::Extent(_) => (None, self.counted_prefix(&name)?),
             _ => (None, self.access.restriction()?),
         };
         let keyspace = backend.source(Read { namespace: &name, consistency, key, limit }).await?.keyspace;
@@ -118,14 +116,14 @@ impl Guest {
         within(limit.filter(|_| may_wait), answer).await
     }
 
-    async fn namespaces(&self, read: Read<'_>) -> Result<reply::Kind, Failure> {
-        let keyspace = self.service.backend.source(read).await?.keyspace;
-        // The sequence comes first, so that the names are not older than the reported commit.
-        let applied_sequence = keyspace.sequence_seen();
-        let Namespaces { names, fault } =
-            within(read.limit, keyspace.namespaces(Consistency::Eventual).map_err(failure_of)).await?;
-        let mut answer = wire::NamespacesResponse { names, fault, applied_sequence };
-        self.access.hide(&mut answer)?;
+    async fn answer_namespaces(
+        &self,
+        consistency: Consistency,
+        limit: Option<Duration>,
+    ) -> Result<reply::Kind, Failure> {
+        let (Namespaces { names, fault }, applied_sequence) =
+            self.list_namespaces(consistency, limit).await?;
+        let answer = wire::NamespacesResponse { names, fault, applied_sequence };
         check_answer("the list of namespaces", prost::Message::encoded_len(&answer))?;
         Ok(reply::Kind::Namespaces(answer))
     }
@@ -141,7 +139,7 @@ impl Guest {
         request: wire::WatchRequest,
     ) -> Result<impl Stream<Item = Result<wire::WatchResponse, Failure>> + Send + 'static, Failure> {
         let prefix = request.filter.as_ref().map_or(&b""[..], |(Filter::Key(key) | Filter::Prefix(key))| key);
-        self.access.check_stream_rights(namespace, prefix)?;
+        self.access.check(&Effect::new(Action::Read, namespace, Target::Prefix(prefix)))?;
         self.access.count()?;
         let (backend, read) =
             (&self.service.backend, Read { namespace, limit: Some(CALL_MAX), ..Read::default() });
@@ -160,7 +158,7 @@ impl Guest {
         &self,
         request: wire::NewestFirstRequest,
     ) -> Result<impl Stream<Item = Result<wire::NewestFirstResponse, Failure>> + use<>, Failure> {
-        self.access.check_stream_rights(&request.namespace, b"")?;
+        self.access.check(&Effect::new(Action::Read, &request.namespace, Target::All))?;
         self.access.count()?;
         let source = self.source(&request.namespace, consistency_of(request.consistency())).await?;
         let messages = reads::newest_first(&*source.keyspace, &request).await.map_err(failure_of)?;
@@ -176,10 +174,11 @@ impl Guest {
     /// Counts a read in the metrics, as a call of this kind.
     pub(super) async fn measured<T>(
         &self,
-        kind: call::Kind,
+        kind: CallKind,
         read: impl Future<Output = pentad_keyspace::Result<T>>,
     ) -> pentad_keyspace::Result<T> {
-        let (timer, result) = (Timer::start(&kind), read.await);
+        let timer = Timer::start(kind);
+        let result = read.await;
         self.service
             .host
             .telemetry

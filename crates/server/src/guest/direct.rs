@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use pentad_keyspace::direct::{DirectKeyspace, DirectRows, DirectView, Drafts};
 use pentad_keyspace::draft::{End, Memory};
+use pentad_keyspace::effects::Visitor;
 use pentad_keyspace::turns::Span;
 use pentad_keyspace::{
     Consistency, Durability, Error, KeyRange, Keyspace, Lookup, Outcome, Result, Row, View, wait,
@@ -18,6 +19,7 @@ use super::keyspace::GuestKeyspace;
 use super::view::{GuestView, ROWS_PER_CHECK};
 use crate::access::Access;
 use crate::error::{failure_of, no_namespace};
+use crate::telemetry::CallKind;
 
 impl GuestView {
     fn of(view: &dyn View) -> Option<&Self> {
@@ -66,7 +68,7 @@ impl DirectRows for CheckedRows {
     fn next_from(&mut self, end: End) -> Option<Result<Row>> {
         self.count += 1;
         if self.count.is_multiple_of(ROWS_PER_CHECK)
-            && let Err(failure) = self.access.check_scope(None)
+            && let Err(failure) = self.access.check_valid()
         {
             self.rows = Err(failure.into());
         }
@@ -113,7 +115,7 @@ impl DirectKeyspace for GuestKeyspace {
             names.push(view.name.as_str());
             draft.view = &*view.view;
         }
-        self.guest.access.check_drafts(&names, &drafts)?;
+        self.guest.access.check(&|visitor: Visitor<'_>| drafts.visit(&names, visitor))?;
         self.guest.admit_write()?;
         drafts.durability = Durability::Durable;
         let keyspace = self.local_keyspace();
@@ -121,7 +123,7 @@ impl DirectKeyspace for GuestKeyspace {
         let commit =
             store.ok_or_else(|| no_namespace(&self.name))?.submit_drafts(drafts).map_err(failure_of)?;
         let guest = Arc::clone(&self.guest);
-        Ok(async move { guest.run_write(commit).await }.boxed())
+        Ok(async move { guest.run_write(CallKind::Write, commit).await }.boxed())
     }
 
     fn commit_drafts(&self, drafts: Drafts<'_>) -> Result<Outcome> {

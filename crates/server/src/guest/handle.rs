@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pentad_keyspace::effects::{Action, Effect, Visitor};
 use pentad_keyspace::files::Report;
 use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
 use pentad_protocol::Failure;
-use pentad_protocol::security::Scope;
 use pentad_protocol::wire::{call, complete as wire};
 
 use super::keyspace::GuestKeyspace;
@@ -54,7 +54,7 @@ impl Guest {
     /// The connections of all ports, for a token with the scope `admin`.
     #[doc(hidden)]
     pub fn connections(&self) -> pentad_keyspace::Result<Vec<Arc<Account>>> {
-        self.access.check_scope(Some(Scope::Admin))?;
+        self.access.check(&Effect::on_store(Action::Administer))?;
         Ok(self.service.host.accounts.list())
     }
 
@@ -85,7 +85,7 @@ impl Guest {
     ///
     /// The token is no longer valid, or the node cannot satisfy the consistency.
     pub async fn view(&self, consistency: Consistency) -> pentad_keyspace::Result<Arc<dyn View>> {
-        self.access.check_scope(None)?;
+        self.access.check_valid()?;
         GuestKeyspace::of(Arc::new(self.clone()), "").open_view(pentad_keyspace::At::Now(consistency)).await
     }
 
@@ -129,7 +129,7 @@ impl Guest {
     /// The token does not permit the call, or the node cannot be sure to have everything.
     #[cfg(feature = "replica")]
     pub async fn replica_for(&self, call: &call::Kind) -> Result<pentad_local_backend::Store, Failure> {
-        self.access.check(&call.clone().into())?;
+        self.access.check(&wire::call::Kind::from(call.clone()))?;
         self.access.count()?;
         let source = self.source("", crate::reads::consistency_of(call.consistency())).await?;
         let directory = source.keyspace.implementation().and_then(|it| it.downcast_ref());
@@ -143,7 +143,7 @@ impl Guest {
     ///
     /// It does not.
     pub fn permits(&self, call: &call::Kind) -> Result<(), Failure> {
-        self.access.check(&call.clone().into())
+        self.access.check(&wire::call::Kind::from(call.clone()))
     }
 
     /// The same client for a protocol that reads metadata of keys before it writes them, for example to count
@@ -208,7 +208,7 @@ impl Guest {
         namespace: &str,
         ranges: impl IntoIterator<Item = KeyRange>,
     ) -> pentad_keyspace::Result<()> {
-        Ok(self.access.check_ranges(&[Scope::Read], namespace, ranges)?)
+        self.may(Action::Read, namespace, ranges)
     }
 
     /// Fails unless the token may write these keys of a namespace.
@@ -217,7 +217,7 @@ impl Guest {
         namespace: &str,
         ranges: impl IntoIterator<Item = KeyRange>,
     ) -> pentad_keyspace::Result<()> {
-        Ok(self.access.check_ranges(&[Scope::Write], namespace, ranges)?)
+        self.may(Action::Write, namespace, ranges)
     }
 
     /// Fails unless the token may both write and read these keys of a namespace.
@@ -226,12 +226,34 @@ impl Guest {
         namespace: &str,
         ranges: impl IntoIterator<Item = KeyRange>,
     ) -> pentad_keyspace::Result<()> {
-        Ok(self.access.check_ranges(&[Scope::Write, Scope::Read], namespace, ranges)?)
+        self.may(Action::Update, namespace, ranges)
+    }
+
+    fn may(
+        &self,
+        action: Action,
+        namespace: &str,
+        ranges: impl IntoIterator<Item = KeyRange>,
+    ) -> pentad_keyspace::Result<()> {
+        if matches!(self.access, Access::Full) {
+            return Ok(());
+        }
+        let ranges = Vec::from_iter(ranges);
+        Ok(self.access.check(&|visitor: Visitor<'_>| {
+            visitor(Effect::on_store(action));
+            ranges.iter().for_each(|range| visitor(Effect::new(action, namespace, range.into())));
+        })?)
+    }
+
+    /// Fails unless the token may use a namespace at all.
+    #[doc(hidden)]
+    pub fn may_use(&self, namespace: &str) -> pentad_keyspace::Result<()> {
+        Ok(self.admit_namespace(namespace)?)
     }
 
     /// Fails unless the token may prune the batch log.
     pub fn may_prune(&self) -> pentad_keyspace::Result<()> {
-        Ok(self.access.check_scope(Some(Scope::Admin))?)
+        Ok(self.access.check(&Effect::on_store(Action::Administer))?)
     }
 
     /// Counts a call that does not go through [`Guest::keyspace`], and fails if the token makes too many.

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use pentad_keyspace::{At, Consistency, Result, View as _};
 use pentad_protocol::wire::complete::view_request::Kind;
-use pentad_protocol::wire::complete::{ViewCall, ViewRequest, ViewResponse, call};
+use pentad_protocol::wire::complete::{ViewCall, ViewRequest, ViewResponse};
 use pentad_protocol::{Failure, FailureKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -22,6 +22,7 @@ use super::handle::Guest;
 use super::view::GuestView;
 use crate::error::failure_of;
 use crate::reads::consistency_of;
+use crate::telemetry::CallKind;
 
 /// The most views of one stream. Reads that are in progress count too.
 const STREAM_VIEWS_MAX: usize = 8_192;
@@ -147,13 +148,13 @@ impl HeldViews {
 }
 
 /// The kind of call under which the metrics count a read.
-fn measured_as(request: &ViewRequest) -> call::Kind {
+fn measured_as(request: &ViewRequest) -> CallKind {
     match &request.kind {
-        Some(Kind::Lookups(wanted)) if !wanted.values => call::Kind::Describe(Default::default()),
-        Some(Kind::Lookups(wanted)) if wanted.lookups.len() == 1 => call::Kind::Get(Default::default()),
-        Some(Kind::Lookups(_)) => call::Kind::GetMulti(Default::default()),
-        Some(Kind::Scan(_) | Kind::Count(_) | Kind::Estimate(_)) => call::Kind::Range(Default::default()),
-        _ => call::Kind::View(ViewCall::default()),
+        Some(Kind::Lookups(wanted)) if !wanted.values => CallKind::Describe,
+        Some(Kind::Lookups(wanted)) if wanted.lookups.len() == 1 => CallKind::Get,
+        Some(Kind::Lookups(_)) => CallKind::GetMulti,
+        Some(Kind::Scan(_) | Kind::Count(_) | Kind::Estimate(_)) => CallKind::Range,
+        _ => CallKind::View,
     }
 }
 

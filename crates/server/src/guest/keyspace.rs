@@ -9,22 +9,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::direct::DirectKeyspace;
+use pentad_keyspace::effects::{Action, Effect};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
-    At, Backup, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup,
-    Members, Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest,
-    async_trait,
+    At, Backup, Batch, Capabilities, Commit, Consistency, Info, Items, KeyRange, Keyspace, Lookup, Members,
+    Namespaces, Outcome, Result, Row, Scan, Status, Turn, Upload, View, Watch, WatchRequest, async_trait,
 };
+use pentad_protocol::Failure;
 use pentad_protocol::keyspace::{calls, write};
-use pentad_protocol::security::Scope;
-use pentad_protocol::wire::complete::call;
-use pentad_protocol::{Failure, Keys};
 
 use super::handle::Guest;
 use super::many::LOCAL_STEP;
 use super::view::{GuestView, ROWS_PER_CHECK};
 use super::watch::GuestWatch;
 use crate::backend::CALL_MAX;
+use crate::telemetry::CallKind;
 
 #[derive(Clone, Debug)]
 pub(crate) struct GuestKeyspace {
@@ -46,7 +45,7 @@ impl GuestKeyspace {
     /// Takes a view without a check of the token. The view checks its reads.
     pub(crate) async fn open_view(&self, at: At) -> Result<Arc<dyn View>> {
         let view = async { Ok(Arc::new(GuestView::open(&self.guest, &self.name, at, None).await?) as _) };
-        self.guest.measured(call::Kind::View(Default::default()), view).await
+        self.guest.measured(CallKind::View, view).await
     }
 
     async fn source(&self, consistency: Consistency) -> Result<Arc<dyn Keyspace>, Failure> {
@@ -84,7 +83,7 @@ impl Keyspace for GuestKeyspace {
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
         let lookup = self.guest.admit_value(&self.name, lookup)?;
         self.guest
-            .measured(call::Kind::Get(Default::default()), async {
+            .measured(CallKind::Get, async {
                 self.source(consistency).await?.get(lookup, Consistency::Eventual).await
             })
             .await
@@ -99,7 +98,7 @@ impl Keyspace for GuestKeyspace {
             }
             self.guest.read_many(&*source.view(At::Now(Consistency::Eventual)).await?, &lookups).await
         };
-        self.guest.measured(call::Kind::GetMulti(Default::default()), values).await
+        self.guest.measured(CallKind::GetMulti, values).await
     }
 
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
@@ -107,13 +106,13 @@ impl Keyspace for GuestKeyspace {
         let info = async {
             GuestView::open(&self.guest, &self.name, At::Now(consistency), None).await?.info(lookup).await
         };
-        self.guest.measured(call::Kind::Describe(Default::default()), info).await
+        self.guest.measured(CallKind::Describe, info).await
     }
 
     async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
         self.guest.admit_range(&self.name, &scan.range)?;
         let rows = async { self.source(consistency).await?.scan(scan, Consistency::Eventual).await };
-        let (sequence, rows) = self.guest.measured(call::Kind::Range(Default::default()), rows).await?;
+        let (sequence, rows) = self.guest.measured(CallKind::Range, rows).await?;
         Ok((sequence, self.guest.checked(yielding(rows, |_| 0), ROWS_PER_CHECK)))
     }
 
@@ -166,23 +165,15 @@ impl Keyspace for GuestKeyspace {
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
         self.guest.admit_range(&self.name, &KeyRange::ALL)?;
         let pairs = async { self.source(Consistency::Linearizable).await?.pairs(sequence).await };
-        self.guest.measured(call::Kind::Batch(Default::default()), pairs).await
+        self.guest.measured(CallKind::Batch, pairs).await
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
-        let dropped = Keys::new(&*self.guest).prune(before).await?;
-        // A prune takes no sequence, so only a linearizable read waits until this replica has applied it.
-        let done =
-            format!("the prune took place, of {dropped} batches, but this replica does not show it yet");
-        self.guest
-            .source("", Consistency::Linearizable)
-            .await
-            .map_err(|failure| Error::from(failure).context(done))?;
-        Ok(dropped)
+        self.guest.prune(before).await
     }
 
     async fn status(&self, consistency: Consistency) -> Result<Status> {
-        calls::status(&*self.guest, &self.name, consistency).await
+        self.guest.status_of(&self.name, consistency).await
     }
 
     fn sequence_seen(&self) -> u64 {
@@ -191,7 +182,8 @@ impl Keyspace for GuestKeyspace {
 
     async fn stored_bytes(&self) -> Result<u64> {
         // The size depends on all keys.
-        self.guest.access.check_scope((!self.guest.access.covers_all_keys()).then_some(Scope::Admin))?;
+        let action = if self.guest.access.covers_all_keys() { Action::Name } else { Action::Administer };
+        self.guest.access.check(&Effect::on_store(action))?;
         self.guest.access.count()?;
         self.guest.source("", Consistency::Linearizable).await?.keyspace.stored_bytes().await
     }
@@ -200,7 +192,9 @@ impl Keyspace for GuestKeyspace {
         if !create {
             return self.find_namespace(name, Consistency::Linearizable).await;
         }
-        calls::ensure_namespace(&*self.guest, name).await?;
+        if !self.guest.has_namespace(name, Consistency::Linearizable).await? {
+            self.guest.make_namespace(name).await?;
+        }
         Ok(Some(Arc::new(Self { name: name.to_owned(), ..self.clone() })))
     }
 
@@ -209,12 +203,12 @@ impl Keyspace for GuestKeyspace {
         name: &str,
         consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
-        let exists = calls::has_namespace(&*self.guest, name, consistency).await?;
+        let exists = self.guest.has_namespace(name, consistency).await?;
         Ok(exists.then(|| Arc::new(Self { name: name.to_owned(), ..self.clone() }) as _))
     }
 
     async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
-        calls::namespaces(&*self.guest, consistency).await
+        self.guest.namespaces(consistency).await
     }
 
     async fn members(&self) -> Result<Members> {
@@ -222,7 +216,7 @@ impl Keyspace for GuestKeyspace {
     }
 
     fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
-        self.guest.access.check_scope(Some(Scope::Admin))?;
+        self.guest.access.check(&Effect::on_store(Action::Administer))?;
         Ok(Arc::clone(&self.guest.service.backend).take_backup(to)?)
     }
 

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
+use pentad_keyspace::effects::{Action, Effect};
 use pentad_keyspace::turns::{Claim, KeySet, turn_of_thread};
 use pentad_keyspace::{Batch, Error, ErrorKind, KeyRange, Outcome, Result, Step, Turn, Upload};
-use pentad_protocol::security::Scope;
-use pentad_protocol::wire::complete::call;
 
 use super::handle::Guest;
 use crate::backend::{CALL_MAX, LocalWriter, offset_of_commits};
 use crate::error::{Failure, failure_of, stopped, timed_out};
+use crate::telemetry::CallKind;
 
 impl Guest {
     /// Commits a batch whose first steps belong to the namespace `name`.
@@ -25,15 +25,14 @@ impl Guest {
         if !name.is_empty() {
             batch.steps.insert(0, Step::InNamespace(name.to_owned()));
         }
-        self.access.narrow_batch(&mut batch)?;
-        self.access.check_batch(&batch)?;
+        self.access.narrow_and_check(&mut batch)?;
         self.admit_write()?;
         // The server's threads do not know the transaction of this one.
         batch.turn = batch.turn.or_else(turn_of_thread);
         let is_ensured = std::mem::take(&mut batch.is_ensured);
         let writer = Arc::clone(writer);
         let (mut outcome, last_sequence) =
-            self.run_write(async move { writer.commit_batch(batch).await }).await?;
+            self.run_write(CallKind::Write, async move { writer.commit_batch(batch).await }).await?;
         if outcome.tail > 0 && !self.access.covers_all_keys() {
             outcome.tail = offset_of_commits(last_sequence);
         }
@@ -49,6 +48,7 @@ impl Guest {
     /// Waits for a commit on the threads of the server, and counts it in the metrics.
     pub(super) async fn run_write<T: Send + 'static>(
         &self,
+        kind: CallKind,
         commit: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         let limited = async { tokio::time::timeout(CALL_MAX, commit).await };
@@ -63,7 +63,7 @@ impl Guest {
             };
             Err(Error::from(failure))
         };
-        self.measured(call::Kind::Write(Default::default()), result).await?
+        self.measured(kind, result).await?
     }
 
     /// Takes a turn in the store, for no longer than a remote client can.
@@ -80,12 +80,12 @@ impl Guest {
         self.admit_write()?;
         let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock());
         let granted = async { Ok(Arc::clone(writer).claim(&served).await) };
-        let granted = self.measured(call::Kind::Turn(Default::default()), granted);
+        let granted = self.measured(CallKind::Turn, granted);
         self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, granted).await
     }
 
     pub(super) fn upload_locally(&self, writer: &dyn LocalWriter) -> Result<Box<dyn Upload>> {
-        self.access.check_scope(Some(Scope::Write))?;
+        self.access.check(&Effect::on_store(Action::Write))?;
         self.admit_write()?;
         writer.keyspace().upload()
     }

@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `handle` | [`Guest`] and its public methods |
 //! | `calls` | checks and executes the calls of the wire protocol |
-//! | `rights` | checks the other reads in the same way |
+//! | `reads` | lists the effects of the other reads, and has them checked |
+//! | `store_calls` | the status, the namespaces and prunes |
 //! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
 //! | `local`, `direct` | batches, turns and transactions that go straight to a store in this process |
 //! | `many` | reads many values within the memory budget |
@@ -20,7 +21,8 @@ mod held_views;
 mod keyspace;
 mod local;
 mod many;
-mod rights;
+mod reads;
+mod store_calls;
 #[cfg(test)]
 mod tests;
 mod view;

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
+use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::{
     Consistency, ErrorKind, Event, KeyRange, Result, Watch, WatchFilter, WatchRequest, wait,
 };
@@ -53,7 +54,7 @@ impl Guest {
     #[doc(hidden)]
     pub fn check_watches(&self) -> Result<()> {
         self.service.backend.check_member()?;
-        Ok(self.access.check_scope(None)?)
+        Ok(self.access.check_valid()?)
     }
 
     async fn subscribe(
@@ -103,7 +104,7 @@ impl GuestWatch {
             WatchFilter::Key(key) | WatchFilter::Prefix(key) => &key[..],
             WatchFilter::All => b"",
         };
-        guest.access.check_stream_rights(name, prefix)?;
+        guest.access.check(&Effect::new(Action::Read, name, Target::Prefix(prefix)))?;
         guest.access.count()?;
         let source = guest.source(name, Consistency::Linearizable).await?;
         let watch = Self::new(
@@ -145,7 +146,7 @@ impl GuestWatch {
                 Some(Event::Progress(self.watch.resume_at()))
             }
         };
-        self.guest.access.check_scope(None)?;
+        self.guest.access.check_valid()?;
         Poll::Ready(Ok(event))
     }
 }

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use pentad_keyspace::budget::Budget;
-use pentad_keyspace::{Bytes, Consistency, KeyRange, Keyspace, Lookup, Result, View};
+use pentad_keyspace::{Bytes, Consistency, KeyRange, Keyspace, Lookup, Result, Status, View};
 use pentad_protocol::wire::complete::{self as wire, reply::Kind as Reply, within_request::Kind as Read};
 
 use super::pages::{page, view};
@@ -57,18 +57,13 @@ pub(crate) async fn answer(
             Reply::Range(Box::pin(page(threads, keyspace, &request, restriction.is_some())).await?)
         }
         Read::Extent(_) => {
-            // Clients read this sequence at this time. A time after a later commit would expire keys that it renewed.
-            let view = view(keyspace, None).await?;
-            let status = source.status(Consistency::Eventual).await?;
+            let (status, now_ns) = status(threads, keyspace, restriction).await?;
             Reply::Extent(wire::ExtentResponse {
                 sequence: status.sequence,
                 oldest_batch: status.oldest_commit,
-                live_keys: match restriction.filter(|prefix| !prefix.is_empty()) {
-                    Some(prefix) => threads.count(&view, KeyRange::prefix(prefix)).await?,
-                    None => status.entries,
-                },
-                now_ns: view.time(),
-                oldest_readable: status.oldest_view.filter(|_| status.sequence > 0).map(|it| it.max(1)),
+                live_keys: status.entries,
+                now_ns,
+                oldest_readable: status.oldest_view.filter(|_| status.sequence > 0),
                 namespaces_fault: keyspace.files().and_then(|files| files.report().namespaces_fault),
             })
         }
@@ -80,6 +75,23 @@ pub(crate) async fn answer(
             Reply::Batch(wire::BatchResponse { found, pairs })
         }
     })
+}
+
+/// The status as a token with this `restriction` sees it, and the store time.
+pub(crate) async fn status(
+    threads: &ReadThreads,
+    keyspace: &dyn Keyspace,
+    restriction: Option<Bytes>,
+) -> Result<(Status, u64)> {
+    // Clients read this sequence at this time. A time after a later commit would expire keys that it renewed.
+    let view = view(keyspace, None).await?;
+    let mut status = keyspace.status(Consistency::Eventual).await?;
+    if let Some(prefix) = restriction.filter(|prefix| !prefix.is_empty()) {
+        status.entries = threads.count(&view, KeyRange::prefix(prefix)).await?;
+    }
+    // The protocol has no view of the empty store after the first commit.
+    status.oldest_view = if status.sequence == 0 { Some(0) } else { status.oldest_view.map(|it| it.max(1)) };
+    Ok((status, view.time()))
 }
 
 async fn get(keyspace: &dyn Keyspace, request: &wire::GetRequest) -> Result<(Option<Bytes>, u64)> {

@@ -1,7 +1,5 @@
 //! Converts the bounds of a request to a range of keys.
 
-use std::ops::Bound;
-
 use pentad_keyspace::KeyRange;
 use pentad_protocol::Failure;
 use pentad_protocol::wire::Bounds;
@@ -9,20 +7,14 @@ use pentad_protocol::wire::Bounds;
 /// `None` means all keys.
 pub fn range_of(bounds: Option<&Bounds>) -> Result<KeyRange, Failure> {
     let Some(bounds) = bounds else { return Ok(KeyRange::ALL) };
-    let start = bounds.start.clone();
     if bounds.prefix {
         if !bounds.end.is_empty() || bounds.end_inclusive || bounds.start_exclusive {
             return Err(Failure::invalid("bounds by prefix have a start and nothing else"));
         }
-        return Ok(KeyRange::prefix(start));
+        return Ok(KeyRange::prefix(&bounds.start));
     }
-    let lower = if bounds.start_exclusive { Bound::Excluded(start) } else { Bound::Included(start) };
-    let upper = match (bounds.end_inclusive, bounds.end.is_empty()) {
-        (true, _) => Bound::Included(bounds.end.clone()),
-        (false, false) => Bound::Excluded(bounds.end.clone()),
-        (false, true) => Bound::Unbounded,
-    };
-    Ok(KeyRange { start: lower, end: upper })
+    let (start, end) = bounds.ends();
+    Ok(KeyRange { start: start.cloned(), end: end.cloned() })
 }
 
 #[cfg(test)]
@@ -37,7 +29,7 @@ mod tests {
 
     #[test]
     fn f16_bounds_mean_what_the_protocol_says() {
-        use Bound::{Excluded, Included, Unbounded};
+        use std::ops::Bound::{Excluded, Included, Unbounded};
         let ends = |bounds: Option<&Bounds>| range_of(bounds).map(|range| (range.start, range.end));
         assert_eq!(ends(None).unwrap(), (Unbounded, Unbounded));
         assert_eq!(ends(Some(&Bounds::all())).unwrap(), (Included(key(b"")), Unbounded));

@@ -24,7 +24,7 @@ mod tests;
 mod threads;
 mod watch;
 
-pub(crate) use answer::{LANES, answer, consistency_of};
+pub(crate) use answer::{LANES, answer, consistency_of, status};
 pub use bounds::range_of;
 pub(crate) use catch_up::CatchUpWatch;
 pub(crate) use newest_first::newest_first;

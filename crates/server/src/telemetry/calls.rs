@@ -23,6 +23,22 @@ pub(crate) const CALLS: [&str; 11] = [
     "turn",
 ];
 
+/// The same kinds, in the same order.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CallKind {
+    Get,
+    GetMulti,
+    Range,
+    Describe,
+    Extent,
+    Batch,
+    Namespaces,
+    Write,
+    PruneBatches,
+    View,
+    Turn,
+}
+
 /// Above the number of failure kinds. A higher number counts as 0, which is unspecified.
 const FAILURES_MAX: usize = 32;
 
@@ -41,21 +57,21 @@ struct Kind {
 /// Measures a call in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timer {
-    kind: usize,
+    kind: CallKind,
     begun: Instant,
 }
 
 impl Timer {
     /// Starts when the call arrives.
-    pub(crate) fn start(call: &call::Kind) -> Self {
-        Self { kind: number_of(call), begun: Instant::now() }
+    pub(crate) fn start(kind: CallKind) -> Self {
+        Self { kind, begun: Instant::now() }
     }
 }
 
 impl Calls {
     /// Counts a call that has just finished.
     pub(crate) fn finished(&self, timer: Timer, failure: Option<&Failure>) {
-        let kind = &self.kinds[timer.kind];
+        let kind = &self.kinds[timer.kind as usize];
         kind.durations.record(timer.begun.elapsed());
         if let Some(failure) = failure {
             let number = usize::try_from(failure.kind).ok().filter(|number| *number < FAILURES_MAX);
@@ -85,34 +101,35 @@ fn failure_name(number: usize) -> String {
     name.trim_start_matches("FAILURE_KIND_").to_ascii_lowercase()
 }
 
-fn number_of(call: &call::Kind) -> usize {
-    let name = name_of(call);
-    CALLS.iter().position(|call| *call == name).unwrap_or(0)
-}
-
 /// The name of a call in metrics and in the log.
 pub(crate) fn name_of(call: &call::Kind) -> &'static str {
-    use within_request::Kind as Within;
-    match call {
-        call::Kind::Get(_) => "get",
-        call::Kind::GetMulti(_) => "get_multi",
-        call::Kind::Range(_) => "range",
-        call::Kind::Describe(_) => "describe",
-        call::Kind::Extent(_) => "extent",
-        call::Kind::Batch(_) => "batch",
-        call::Kind::Namespaces(_) => "namespaces",
-        call::Kind::Write(_) => "write",
-        call::Kind::PruneBatches(_) => "prune_batches",
-        call::Kind::View(_) => "view",
-        call::Kind::Turn(_) => "turn",
-        call::Kind::Within(within) => match within.kind {
-            None | Some(Within::Get(_)) => "get",
-            Some(Within::GetMulti(_)) => "get_multi",
-            Some(Within::Range(_)) => "range",
-            Some(Within::Describe(_)) => "describe",
-            Some(Within::Extent(_)) => "extent",
-            Some(Within::Batch(_)) => "batch",
-        },
+    CALLS[CallKind::of(call) as usize]
+}
+
+impl CallKind {
+    pub(crate) fn of(call: &call::Kind) -> Self {
+        use within_request::Kind as Within;
+        match call {
+            call::Kind::Get(_) => Self::Get,
+            call::Kind::GetMulti(_) => Self::GetMulti,
+            call::Kind::Range(_) => Self::Range,
+            call::Kind::Describe(_) => Self::Describe,
+            call::Kind::Extent(_) => Self::Extent,
+            call::Kind::Batch(_) => Self::Batch,
+            call::Kind::Namespaces(_) => Self::Namespaces,
+            call::Kind::Write(_) => Self::Write,
+            call::Kind::PruneBatches(_) => Self::PruneBatches,
+            call::Kind::View(_) => Self::View,
+            call::Kind::Turn(_) => Self::Turn,
+            call::Kind::Within(within) => match within.kind {
+                None | Some(Within::Get(_)) => Self::Get,
+                Some(Within::GetMulti(_)) => Self::GetMulti,
+                Some(Within::Range(_)) => Self::Range,
+                Some(Within::Describe(_)) => Self::Describe,
+                Some(Within::Extent(_)) => Self::Extent,
+                Some(Within::Batch(_)) => Self::Batch,
+            },
+        }
     }
 }
 
@@ -127,12 +144,12 @@ mod tests {
         let calls = Calls::default();
         let within = within_request::Kind::Range(wire::RangeRequest::default());
         let range = call::Kind::Within(wire::WithinRequest { kind: Some(within), ..Default::default() });
-        calls.finished(Timer::start(&range), None);
+        calls.finished(Timer::start(CallKind::of(&range)), None);
         let write = call::Kind::Write(wire::WriteRequest::default());
         let full = wire::Failure { kind: FailureKind::DiskFull.into(), ..Default::default() };
-        calls.finished(Timer::start(&write), Some(&full));
+        calls.finished(Timer::start(CallKind::of(&write)), Some(&full));
         let newer = wire::Failure { kind: 1_000, ..Default::default() };
-        calls.finished(Timer::start(&write), Some(&newer));
+        calls.finished(Timer::start(CallKind::of(&write)), Some(&newer));
 
         let count = |name| calls.durations()[CALLS.iter().position(|call| *call == name).unwrap()].count();
         assert_eq!([count("range"), count("write"), count("get")], [1, 2, 0]);

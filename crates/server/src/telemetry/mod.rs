@@ -22,7 +22,7 @@ mod recent;
 mod refusals;
 mod warnings;
 
-pub(crate) use calls::{CALLS, Timer, name_of};
+pub(crate) use calls::{CALLS, CallKind, Timer, name_of};
 pub(crate) use counters::OpenGuard;
 pub use counters::Telemetry;
 pub use durations::{Counted, Durations};

@@ -5,9 +5,10 @@
 //!
 //! Invariant: one client takes at most a sixteenth of the slots, so the writes of others pass its backlog.
 
-use pentad_keyspace::{Batch, Content, Step};
-use pentad_protocol::wire::complete::{RequestId, Write};
-use prost::Message as _;
+use std::ops::Bound;
+
+use pentad_keyspace::effects::{Action, Effects, Target};
+use pentad_protocol::wire::complete::RequestId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::{Failure, FailureKind, Result};
@@ -15,7 +16,7 @@ use crate::error::{Failure, FailureKind, Result};
 /// Another client's write waits for about this many writes of a busy one.
 const CLIENT_SLOTS: u32 = 256;
 const SERVER_SLOTS: u32 = 16 * CLIENT_SLOTS;
-/// A write takes one slot, and a further one for this many operations or bytes.
+/// A write takes one slot, and a further one for this many operations or bytes. Conditions count only by their bytes.
 const OPERATIONS_PER_SLOT: usize = 16;
 const BYTES_PER_SLOT: usize = 64 << 10;
 
@@ -40,38 +41,16 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Waits for the slots of `write`, and refuses it when `patience` ends first.
+    /// Waits for the slots of `write`, and refuses it when `patience` ends first. Writes without a `request` count as
+    /// those of one client.
     pub async fn admit(
         &self,
-        write: &Write,
+        write: &(dyn Effects + Sync),
         request: Option<&RequestId>,
         patience: impl Future<Output = ()>,
     ) -> Result<Admitted<'_>> {
         let client = request.and_then(|request| request.client.first()).copied().unwrap_or(0);
-        self.acquire(client, slots_for(write.operations.len(), write.encoded_len()), patience).await
-    }
-
-    /// The same for a batch of this process.
-    pub(super) async fn admit_batch(
-        &self,
-        batch: &Batch,
-        patience: impl Future<Output = ()>,
-    ) -> Result<Admitted<'_>> {
-        let bytes = batch.steps.iter().map(|step| match step {
-            Step::Put { key, value: Content::Bytes(value), .. } => key.len() + value.len(),
-            Step::PutHashed { value: Content::Bytes(value), .. } => value.len(),
-            _ => 0,
-        });
-        let count = slots_for(batch.len(), bytes.sum());
-        self.acquire(0, count, patience).await
-    }
-
-    async fn acquire(
-        &self,
-        client: u8,
-        count: u32,
-        patience: impl Future<Output = ()>,
-    ) -> Result<Admitted<'_>> {
+        let count = slots_for(write);
         let client = &self.clients[usize::from(client)];
         if let Ok(own) = client.try_acquire_many(count)
             && let Ok(shared) = self.server.try_acquire_many(count)
@@ -92,10 +71,28 @@ impl Admission {
     }
 }
 
-fn slots_for(operations: usize, bytes: usize) -> u32 {
+fn slots_for(write: &dyn Effects) -> u32 {
+    let mut operations = 0;
+    let mut bytes = 0;
+    write.visit(&mut |effect| {
+        operations += usize::from(!matches!(effect.action, Action::Inspect | Action::Read));
+        bytes += effect.namespace.len() + key_bytes(effect.target) + effect.value_bytes;
+    });
     let slots = 1 + operations / OPERATIONS_PER_SLOT + bytes / BYTES_PER_SLOT;
     // The clients of other protocols count as one, so no write may take all of its slots.
     u32::try_from(slots).unwrap_or(u32::MAX).min(CLIENT_SLOTS / 4)
+}
+
+fn key_bytes(target: Target<'_>) -> usize {
+    let length = |bound: Bound<&[u8]>| match bound {
+        Bound::Included(key) | Bound::Excluded(key) => key.len(),
+        Bound::Unbounded => 0,
+    };
+    match target {
+        Target::Key(key) | Target::KeyAndHash(key) | Target::Prefix(key) => key.len(),
+        Target::Range(start, end) => length(start) + length(end),
+        _ => 0,
+    }
 }
 
 #[cfg(test)]
@@ -103,6 +100,7 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures_util::FutureExt as _;
+    use pentad_protocol::wire::complete::Write;
 
     use super::*;
 
@@ -117,6 +115,20 @@ mod tests {
             }
         };
         std::iter::from_fn(admit).collect()
+    }
+
+    #[test]
+    fn a_batch_and_its_message_take_slots_for_their_operations_and_bytes() {
+        for (puts, value_bytes, slots) in [(1, 10, 1), (40, 10, 3), (1, 200_000, 4), (10_000, 10, 64)] {
+            let mut batch = pentad_keyspace::Batch::new();
+            let mut message = pentad_protocol::Batch::new();
+            for _ in 0..puts {
+                batch.put("key", vec![0; value_bytes]);
+                message.put("key", vec![0; value_bytes]);
+            }
+            let message = Write::from(pentad_protocol::wire::Write::from(message));
+            assert_eq!([slots_for(&batch), slots_for(&message)], [slots; 2]);
+        }
     }
 
     #[test]

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Result, Step};
+use pentad_protocol::decode_part;
 use pentad_protocol::wire::complete::{
     self as wire, condition::Expect as Wanted, expiry::When, operation::Kind,
 };
 
-use super::check::{decode_part, join_parts};
+use super::check::join_parts;
 use super::uploads::{Uploads, missing};
 use crate::reads::range_of;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
-use prost::Message as _;
+use pentad_protocol::{decode_part, not_alone};
 
 use crate::error::{Failure, FailureKind, Result};
 use crate::reads::range_of;
@@ -68,14 +68,6 @@ fn check_stage(stage: &wire::Stage) -> Result<()> {
     }
 }
 
-/// Decodes a part of a staged write. The result shares the bytes.
-pub fn decode_part(part: &Bytes) -> Result<wire::Write> {
-    let part = wire::Write::decode(part.clone())
-        .map_err(|error| Failure::invalid(format!("a part of a staged write cannot be decoded: {error}")))?;
-    let is_nested = part.kinds().any(|kind| matches!(kind, Kind::Stage(_) | Kind::StagedWrite(_)));
-    if is_nested { Err(not_alone()) } else { Ok(part) }
-}
-
 /// Joins the parts of a staged write; `None` if there are none.
 pub fn join_parts<E: From<Failure>>(
     mut parts: impl Iterator<Item = Result<wire::Write, E>>,
@@ -95,10 +87,6 @@ pub fn join_parts<E: From<Failure>>(
         whole.operations.extend(part.operations);
     }
     Ok(Some(whole))
-}
-
-pub fn not_alone() -> Failure {
-    Failure::invalid("a step of an upload and a staged write must each be a write of their own")
 }
 
 pub fn unknown(what: &str) -> Failure {

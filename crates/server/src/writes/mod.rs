@@ -21,7 +21,7 @@ mod uploads;
 mod writer;
 
 pub use admission::{Admission, Admitted};
-pub use check::{check_write, decode_part, join_parts, not_alone, unknown};
+pub use check::{check_write, join_parts, unknown};
 pub use long::is_long;
 pub use request_ids::{OpenRequest, RequestIds};
 pub use timers::Timers;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pentad_keyspace::Turn;
-use pentad_keyspace::turns::{Claim, Cut, KeySet, Queue, Ticket, Timer};
-use pentad_protocol::wire::complete::operation::Kind;
+use pentad_keyspace::effects::{Effects, written_keys};
+use pentad_keyspace::turns::{Claim, Queue, Ticket, Timer};
 use pentad_protocol::wire::complete::{TurnRequest, TurnResponse, Write};
 use pentad_protocol::{Failure, KEY_BYTES_MAX};
 use tokio::sync::OnceCell;
@@ -152,8 +152,8 @@ impl<T: Timers> Turns<T> {
     }
 
     /// Queues a write of this process that has no turn.
-    pub(super) fn enter_keys(&self, keys: impl FnOnce() -> KeySet) -> Ticket {
-        self.queue.write(None, false, keys)
+    pub(super) fn enter_local(&self, write: &dyn Effects) -> Ticket {
+        self.queue.write(None, false, || written_keys(write))
     }
 
     /// `None` if the queue is full, or the epoch is over.
@@ -201,7 +201,7 @@ impl<T: Timers> Turns<T> {
         let has_fence = write.has_fence();
         // The queue has only the turns of the newest epoch with a request.
         let epoch = has_fence.then(epoch).filter(|epoch| *epoch == self.open().epoch);
-        let ticket = self.queue.write(turn, epoch.is_some(), || keys_of(write));
+        let ticket = self.queue.write(turn, epoch.is_some(), || written_keys(write));
         if ticket.lifts_fence() {
             write.take_fences();
             return (ticket, epoch);
@@ -216,7 +216,7 @@ impl<T: Timers> Turns<T> {
     /// Queues a write whose fences the store decides. Returns its ticket, and its turn in the store.
     pub(super) fn enter_store(&self, write: &Write, turn: Option<u64>) -> (Ticket, Option<Arc<Turn>>) {
         let store_turn = turn.and_then(|id| self.open().granted.get(&id)?.store_turn.clone());
-        let ticket = self.queue.write(turn, write.has_fence(), || keys_of(write));
+        let ticket = self.queue.write(turn, write.has_fence(), || written_keys(write));
         if let Some(id) = turn.filter(|_| !ticket.is_ready()) {
             // A write that waits has lost its turn, and must not keep those keys in the store.
             self.open().release(id);
@@ -256,7 +256,6 @@ impl<T: Timers> Turns<T> {
 }
 
 fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
-    let mut keys = KeySet::default();
     let others = request.others.iter().map(|other| (&other.namespace, &other.ranges));
     for (namespace, ranges) in others.chain([(&request.namespace, &request.ranges)]) {
         for bounds in ranges {
@@ -267,43 +266,14 @@ fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
                     "the turn names a namespace or a key that is too long to exist",
                 ));
             }
-            keys.add(namespace, Cut::span(&range_of(Some(bounds))?));
+            range_of(Some(bounds))?;
         }
     }
     Ok(Claim::new(
-        keys,
+        written_keys(request),
         Duration::from_millis(request.length_ms.into()).min(Claim::SERVED_LENGTH_MAX),
         request.lock,
     ))
-}
-
-/// The keys that a write may change.
-fn keys_of(write: &Write) -> KeySet {
-    let (mut namespace, mut keys) = ("", KeySet::default());
-    for kind in write.kinds() {
-        match kind {
-            Kind::Put(put) => keys.add_key(namespace, &put.key),
-            Kind::PutStaged(put) => keys.add_key(namespace, &put.key),
-            Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => keys.add_key(namespace, &delete.key),
-            Kind::Increment(increment) => keys.add_key(namespace, &increment.key),
-            Kind::SetExpiry(set) => keys.add_key(namespace, &set.key),
-            Kind::Rename(rename) => {
-                [&rename.from, &rename.to].into_iter().for_each(|key| keys.add_key(namespace, key))
-            }
-            // A write with invalid bounds changes nothing.
-            Kind::DeleteRange(delete) => {
-                range_of(delete.bounds.as_ref())
-                    .iter()
-                    .for_each(|range| keys.add(namespace, Cut::span(range)));
-            }
-            Kind::DeleteHashed(_) => keys.add_namespace(namespace),
-            Kind::DropNamespace(dropped) => keys.add_namespace(&dropped.name),
-            Kind::Within(selected) => namespace = &selected.name,
-            Kind::StagedWrite(_) => return KeySet::unknown(),
-            Kind::MakeNamespace(_) | Kind::PutHashed(_) | Kind::Stage(_) | Kind::Tail(_) => {}
-        }
-    }
-    keys
 }
 
 #[cfg(test)]
@@ -331,7 +301,7 @@ mod tests {
             let request = TurnRequest { ticket: Some(ticket), ..TurnRequest::default() };
             let deadline = Instant::now() + pentad_testkit::PATIENCE;
             let granted = turns.answer(request, 0, deadline, |_| async { Protection::default() }).await;
-            turns.queue.write(granted.unwrap().id, true, KeySet::default);
+            turns.queue.write(granted.unwrap().id, true, Default::default);
         }
         let open = turns.open();
         assert_eq!((open.by_name.len(), open.granted.len()), (1, 1));

@@ -166,13 +166,13 @@ impl LocalWriter for Writer {
 
     async fn commit_batch(&self, mut batch: Batch) -> Result<(Outcome, u64)> {
         let deadline = Instant::now() + CALL_MAX;
-        let ticket = batch.turn.is_none().then(|| self.turns.enter_keys(|| batch.written_keys("")));
+        let ticket = batch.turn.is_none().then(|| self.turns.enter_local(&batch));
         if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_ready()) {
             Box::pin(self.turns.wait(ticket, false, deadline)).await?;
         }
         let patience = async { sleep((deadline - Instant::now()) / 2).await };
         let _admitted = match batch.turn {
-            None => Some(self.admission.admit_batch(&batch, patience).await?),
+            None => Some(self.admission.admit(&batch, None, patience).await?),
             Some(_) => None,
         };
         batch.request = None;

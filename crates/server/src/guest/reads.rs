@@ -1,42 +1,39 @@
-//! Checks the reads of a guest's keyspace.
-//!
-//! Invariant: a read passes the checks of the call that asks for the same keys over the wire.
+//! Admits the reads of a guest's keyspace: it has their effects checked, and counts them against the rate.
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use pentad_keyspace::effects::{Action, Effect, Target, Visitor};
+use pentad_keyspace::tables::CATALOG;
 use pentad_keyspace::{Items, KeyRange, Lookup};
 use pentad_protocol::Failure;
-use pentad_protocol::wire::complete::{self as wire, call, within_request::Kind as Read};
 
 use super::handle::Guest;
 use crate::access::Access;
 
 impl Guest {
-    /// Counts a read of the namespace `name`, and refuses it unless the token permits it.
-    fn admit(&self, name: &str, read: impl FnOnce() -> Read) -> Result<(), Failure> {
-        self.check(name, read)?;
-        self.access.count()
-    }
-
-    fn check(&self, name: &str, read: impl FnOnce() -> Read) -> Result<(), Failure> {
-        if matches!(self.access, Access::Full) {
-            return Ok(());
-        }
-        let request = wire::WithinRequest { namespace: name.to_owned(), kind: Some(read()) };
-        self.access.check(&call::Kind::Within(request))
+    fn check_read<'t>(
+        &self,
+        action: Action,
+        name: &str,
+        targets: &[impl Into<Target<'t>> + Copy],
+    ) -> Result<(), Failure> {
+        self.access.check(&|visitor: Visitor<'_>| {
+            visitor(Effect::on_namespace(name));
+            for &target in targets {
+                visitor(Effect::new(action, name, target.into()));
+            }
+        })
     }
 
     /// Admits a view of a namespace. Only the reads on it count against the rate.
     pub(super) fn admit_namespace(&self, name: &str) -> Result<(), Failure> {
-        self.check(name, || Read::Extent(wire::ExtentRequest::default()))
+        self.access.check(&Effect::on_namespace(name))
     }
 
     pub(super) fn admit_range(&self, name: &str, range: &KeyRange) -> Result<(), Failure> {
-        self.admit(name, || {
-            Read::Range(wire::RangeRequest { bounds: Some(range.clone().into()), ..Default::default() })
-        })
+        self.check_read(Action::Read, name, &[range])?;
+        self.access.count()
     }
 
     /// Admits a read of values, and returns the lookups for it.
@@ -45,12 +42,10 @@ impl Guest {
         name: &str,
         lookups: &'l [Lookup<'k>],
     ) -> Result<Cow<'l, [Lookup<'k>]>, Failure> {
-        self.admit(name, || match lookups.iter().map(|lookup| key_of(*lookup)).collect() {
-            Some(keys) => Read::GetMulti(wire::GetMultiRequest { keys, ..Default::default() }),
-            // A hash may belong to any key.
-            None => Read::Range(wire::RangeRequest::default()),
-        })?;
-        self.narrow(lookups)
+        let lookups = self.narrow(name, lookups)?;
+        self.check_read(Action::Read, name, &lookups[..])?;
+        self.access.count()?;
+        Ok(lookups)
     }
 
     /// The same for one value.
@@ -60,23 +55,29 @@ impl Guest {
 
     /// The same for the metadata of an entry.
     pub(super) fn admit_info<'k>(&self, name: &str, lookup: Lookup<'k>) -> Result<Lookup<'k>, Failure> {
+        let lookup = self.narrow(name, &[lookup])?[0];
         self.check_info(name, lookup)?;
         self.access.count()?;
-        Ok(self.narrow(&[lookup])?[0])
+        Ok(lookup)
     }
 
     /// Refuses a read of metadata unless the token permits it, and does not count it.
     pub(super) fn check_info(&self, name: &str, lookup: Lookup<'_>) -> Result<(), Failure> {
-        self.check(name, || match key_of(lookup) {
-            Some(key) => Read::Describe(wire::DescribeRequest { key, ..Default::default() }),
-            None => Read::Range(wire::RangeRequest::default()),
-        })
+        // No write is prepared by a hash.
+        let action = if matches!(lookup, Lookup::Hash(_)) { Action::Read } else { Action::Inspect };
+        self.check_read(action, name, &[lookup])
     }
 
-    /// An entry without a key lies outside of every prefix, so a token with a prefix finds only keys.
-    fn narrow<'l, 'k>(&self, lookups: &'l [Lookup<'k>]) -> Result<Cow<'l, [Lookup<'k>]>, Failure> {
+    /// An entry without a key lies outside of every prefix, so a token with a prefix finds only keys. In the catalog,
+    /// the namespace of a token is a prefix too.
+    fn narrow<'l, 'k>(
+        &self,
+        name: &str,
+        lookups: &'l [Lookup<'k>],
+    ) -> Result<Cow<'l, [Lookup<'k>]>, Failure> {
         let has_hashes = lookups.iter().any(|lookup| matches!(lookup, Lookup::KeyOrHash(_)));
-        if !has_hashes || self.access.restriction()?.is_none_or(|prefix| prefix.is_empty()) {
+        if !has_hashes || self.access.restriction()?.is_none_or(|prefix| prefix.is_empty() && name != CATALOG)
+        {
             return Ok(Cow::Borrowed(lookups));
         }
         let by_key = |lookup: &Lookup<'k>| {
@@ -94,19 +95,12 @@ impl Guest {
             let (mut items, access, count) = state?;
             let item = items.next().await?;
             if count % period == 0
-                && let Err(failure) = access.check_scope(None)
+                && let Err(failure) = access.check_valid()
             {
                 return Some((Err(failure.into()), None));
             }
             Some((item, Some((items, access, count + 1))))
         });
         checked.fuse().boxed()
-    }
-}
-
-fn key_of(lookup: Lookup<'_>) -> Option<Bytes> {
-    match lookup {
-        Lookup::Key(key) | Lookup::KeyOrHash(key) => Some(Bytes::copy_from_slice(key)),
-        Lookup::Hash(_) => None,
     }
 }

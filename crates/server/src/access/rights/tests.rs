@@ -1,9 +1,9 @@
 //! Tests every kind of call and operation inside and outside the rights of a token.
 
-use pentad_protocol::security::TOKENS;
 use pentad_protocol::wire::complete::{
-    DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnKeys, TurnRequest,
-    WithinRequest, WriteRequest, operation,
+    Bounds, DeleteRange, GetRequest, Namespace, Operation, PruneBatchesRequest, RangeRequest, TurnKeys,
+    TurnRequest, WithinRequest, Write, WriteRequest, call, operation, operation::Kind as Change, stage::Step,
+    within_request::Kind as Read,
 };
 use pentad_protocol::{Batch, Expect, Expiry};
 
@@ -23,6 +23,14 @@ fn token(scopes: &[Scope], namespace: Option<&str>, prefix: &str) -> TokenRecord
         prefix: prefix.as_bytes().to_vec().into(),
         ..TokenRecord::default()
     }
+}
+
+fn allows(record: &TokenRecord, call: &dyn Effects) -> Verdict {
+    Rights { record: record.clone(), prepares_writes: false }.check(call)
+}
+
+fn allows_for_write(record: &TokenRecord, call: &dyn Effects) -> Verdict {
+    Rights { record: record.clone(), prepares_writes: true }.check(call)
 }
 
 fn get(key: &'static str) -> GetRequest {
@@ -97,7 +105,7 @@ fn a_prefix_holds_for_every_operation_and_condition() {
     }
     let all = Operation { kind: Some(operation::Kind::DeleteRange(DeleteRange { bounds: None })) };
     let all = Write { operations: vec![all], ..Write::default() };
-    assert!(allows_write(&token, &all, Scope::Read).is_err(), "no bounds are all keys");
+    assert!(allows(&token, &all).is_err(), "no bounds are all keys");
 }
 
 #[test]
@@ -125,18 +133,19 @@ fn ranges_are_within_a_prefix_or_refused() {
         assert!(allows(&token, &range(bounds.clone())).is_err(), "{bounds:?}");
     }
     assert!(allows(&token, &call::Kind::Range(RangeRequest::default())).is_err());
-    assert!(allows_stream(&token, "", b"abc").is_ok() && allows_stream(&token, "", b"a").is_err());
+    let watch = |prefix| allows(&token, &Effect::new(Action::Read, "", Target::Prefix(prefix)));
+    assert!(watch(b"abc").is_ok() && watch(b"a").is_err());
 }
 
 #[test]
 fn a_prefix_of_the_highest_bytes_has_no_key_behind_it() {
     let prefix = [b'a', u8::MAX];
-    let range =
-        |end: &'static [u8]| Bounds { start: prefix.to_vec().into(), end: end.into(), ..Bounds::default() };
-    assert!(is_within(&range(b"b"), &prefix) && !is_within(&range(b"c"), &prefix));
+    assert!(is_within(&prefix, Bound::Excluded(b"b"), &prefix));
+    assert!(!is_within(&prefix, Bound::Excluded(b"c"), &prefix));
     let highest = [u8::MAX];
-    let all = Bounds { start: highest.to_vec().into(), ..Bounds::default() };
-    assert!(!is_within(&all, &highest), "refused rather than worked out");
+    assert!(!is_within(&highest, Bound::Unbounded, &highest), "refused rather than worked out");
+    let token = TokenRecord { prefix: highest.to_vec().into(), ..token(&[Scope::Read], None, "") };
+    allows(&token, &Effect::new(Action::Read, "", (&KeyRange::prefix(highest)).into())).unwrap();
 }
 
 #[test]
@@ -176,7 +185,7 @@ fn tokens_and_history_are_for_administrators() {
     let operation = Operation { kind: Some(operation::Kind::Within(Namespace { name: TOKENS.to_owned() })) };
     let put = Operation { kind: Some(operation::Kind::Delete(pentad_protocol::wire::Delete::default())) };
     let hidden = Write { operations: vec![operation, put], ..Write::default() };
-    assert!(allows_write(&token(&everything, None, ""), &hidden, Scope::Read).is_err());
+    assert!(allows(&token(&everything, None, ""), &hidden).is_err());
 }
 
 /// Regression: a call without contents passed as a write of any token, and so made entries in the log.
@@ -242,7 +251,7 @@ fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
             assert_eq!(allows(&whole, &call), Ok(()), "{call:?}");
         }
     }
-    assert!(allows(&token(&[Scope::Write], None, "app/"), &counting("app/").into()).is_err());
+    assert!(allows(&token(&[Scope::Write], None, "app/"), &counting("app/")).is_err());
 }
 
 #[test]

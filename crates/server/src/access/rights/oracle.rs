@@ -1,8 +1,4 @@
-//! Decides which calls the record of a token permits.
-//!
-//! Invariant: this file checks every key that a call reads, writes or depends on, in the namespace of that
-//! key, and every namespace that the call names. The matches are exhaustive, so a new kind of call or
-//! operation does not compile until it is checked here.
+//! The released check of rights, as the oracle of `comparison.rs`.
 
 mod batch;
 
@@ -17,8 +13,13 @@ use pentad_protocol::wire::complete::{
 };
 
 pub(super) use self::batch::{allows_batch, allows_drafts};
-use super::bearer::is_closed;
-use crate::writes::decode_part;
+use crate::reads::range_of;
+use pentad_keyspace::turns::{Cut, KeySet};
+use pentad_protocol::decode_part;
+
+fn is_closed(namespace: &str) -> bool {
+    namespace == pentad_protocol::security::TOKENS
+}
 
 /// `Ok` if permitted. Otherwise the missing right, as the end of a sentence that begins with "the token".
 pub(super) type Verdict = Result<(), String>;
@@ -291,5 +292,31 @@ fn is_within(bounds: &Bounds, prefix: &[u8]) -> bool {
         || (!bounds.end_inclusive && behind.is_some_and(|behind| behind == bounds.end))
 }
 
-#[cfg(test)]
-mod tests;
+/// The keys that a write may change.
+pub(super) fn keys_of(write: &Write) -> KeySet {
+    let (mut namespace, mut keys) = ("", KeySet::default());
+    for kind in write.kinds() {
+        match kind {
+            Change::Put(put) => keys.add_key(namespace, &put.key),
+            Change::PutStaged(put) => keys.add_key(namespace, &put.key),
+            Change::Delete(delete) | Change::DeleteWithHashed(delete) => keys.add_key(namespace, &delete.key),
+            Change::Increment(increment) => keys.add_key(namespace, &increment.key),
+            Change::SetExpiry(set) => keys.add_key(namespace, &set.key),
+            Change::Rename(rename) => {
+                [&rename.from, &rename.to].into_iter().for_each(|key| keys.add_key(namespace, key))
+            }
+            // A write with invalid bounds changes nothing.
+            Change::DeleteRange(delete) => {
+                range_of(delete.bounds.as_ref())
+                    .iter()
+                    .for_each(|range| keys.add(namespace, Cut::span(range)));
+            }
+            Change::DeleteHashed(_) => keys.add_namespace(namespace),
+            Change::DropNamespace(dropped) => keys.add_namespace(&dropped.name),
+            Change::Within(selected) => namespace = &selected.name,
+            Change::StagedWrite(_) => return KeySet::unknown(),
+            Change::MakeNamespace(_) | Change::PutHashed(_) | Change::Stage(_) | Change::Tail(_) => {}
+        }
+    }
+    keys
+}

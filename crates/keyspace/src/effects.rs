@@ -1,0 +1,272 @@
+//! The effects of a call: which keys it uses, and how.
+//!
+//! A message, a batch and the drafts of a transaction each list their effects. A server checks a token against that
+//! list, and sizes a write by it. The queue of turns takes the written keys from it.
+//!
+//! Invariant: the list has every key that the call changes, or on which its answer depends. The matches have no
+//! wildcards, so a new step does not compile until it names its effects.
+
+use std::ops::Bound;
+
+use pentad_turns::{Cut, KeySet, Span};
+
+use crate::batch::{Batch, Content, Expect, Step};
+use crate::direct::Drafts;
+use crate::range::KeyRange;
+use crate::view::Lookup;
+
+/// One use of the store.
+#[derive(Clone, Copy)]
+pub struct Effect<'a> {
+    pub action: Action,
+    /// The empty name means the main keyspace.
+    pub namespace: &'a str,
+    pub target: Target<'a>,
+    /// The length of the value that the call carries for this effect.
+    pub value_bytes: usize,
+}
+
+/// The way in which a call uses its target. It decides the scope that a token needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Names the target, and learns nothing about single keys.
+    Name,
+    /// Learns whether keys exist, and their versions.
+    Inspect,
+    /// Learns values.
+    Read,
+    Write,
+    /// Writes keys, and learns their values.
+    Update,
+    Administer,
+}
+
+/// The part of the store that an effect concerns.
+#[derive(Clone, Copy)]
+pub enum Target<'a> {
+    /// No particular namespace and no key.
+    Store,
+    /// The existence of the namespace.
+    Namespace,
+    Key(&'a [u8]),
+    /// A key, and the entry that was stored under its hash without a key.
+    KeyAndHash(&'a [u8]),
+    /// An entry without a key.
+    Keyless,
+    Prefix(&'a [u8]),
+    Range(Bound<&'a [u8]>, Bound<&'a [u8]>),
+    /// Any entry of the namespace. A hash counts as this, because it may belong to any key.
+    All,
+    /// The number of keys in the namespace.
+    KeyCount,
+    /// A part of a write that a later call commits. Its effects need their rights now, but change no key yet.
+    Part(&'a dyn Effects),
+    /// The keys of the parts that earlier calls have staged.
+    StagedParts,
+}
+
+/// Receives the effects of a call, one at a time.
+pub type Visitor<'v> = &'v mut dyn FnMut(Effect<'_>);
+
+/// A call that can list its effects.
+pub trait Effects {
+    fn visit(&self, visitor: Visitor<'_>);
+
+    /// Turns each delete of a [key and its hash](Target::KeyAndHash) into a delete of the key alone.
+    fn delete_by_key_alone(&mut self) {}
+}
+
+/// The keys that a call may change.
+pub fn written_keys(call: &dyn Effects) -> KeySet {
+    let mut keys = KeySet::default();
+    call.visit(&mut |effect| {
+        if matches!(effect.target, Target::StagedParts) {
+            keys = KeySet::unknown();
+        } else if let Some(span) = effect.written_span() {
+            keys.add(effect.namespace, span);
+        }
+    });
+    keys
+}
+
+impl<'a> Effect<'a> {
+    #[inline]
+    pub fn new(action: Action, namespace: &'a str, target: Target<'a>) -> Self {
+        Self { action, namespace, target, value_bytes: 0 }
+    }
+
+    /// An effect that needs a scope, but no particular key.
+    #[inline]
+    pub fn on_store(action: Action) -> Self {
+        Self::new(action, "", Target::Store)
+    }
+
+    /// The use of a namespace. Even a read of no key reveals whether its namespace exists.
+    #[inline]
+    pub fn on_namespace(namespace: &'a str) -> Self {
+        Self::new(Action::Name, namespace, Target::Namespace)
+    }
+
+    /// A write selects the namespace of its next steps. The main keyspace always exists, so that reveals nothing.
+    pub fn of_selection(namespace: &'a str) -> Self {
+        if namespace.is_empty() { Self::on_store(Action::Name) } else { Self::on_namespace(namespace) }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn with_value(self, value: &[u8]) -> Self {
+        Self { value_bytes: value.len(), ..self }
+    }
+
+    #[inline]
+    pub fn is_write(&self) -> bool {
+        matches!(self.action, Action::Write | Action::Update)
+    }
+
+    /// The keys that the effect names and may change.
+    pub(crate) fn written_span(&self) -> Option<Span> {
+        if !self.is_write() {
+            return None;
+        }
+        match self.target {
+            Target::Key(key) | Target::KeyAndHash(key) => Some(Cut::around(key.to_vec().into())),
+            Target::Prefix(prefix) => Some(Cut::span(&KeyRange::prefix(prefix))),
+            Target::Range(start, end) => Some(Cut::span::<&[u8]>(&(start, end))),
+            Target::All => Some(Cut::START..Cut::END),
+            Target::Store
+            | Target::Namespace
+            | Target::Keyless
+            | Target::KeyCount
+            | Target::Part(_)
+            | Target::StagedParts => None,
+        }
+    }
+}
+
+impl<'a> Target<'a> {
+    fn between((start, end): (Bound<&'a [u8]>, Bound<&'a [u8]>)) -> Self {
+        match (start, end) {
+            // A prefix of the highest bytes has no key behind it.
+            (Bound::Included(start), Bound::Unbounded) if start.iter().all(|byte| *byte == u8::MAX) => {
+                Self::Prefix(start)
+            }
+            _ => Self::Range(start, end),
+        }
+    }
+}
+
+impl<'a> From<&'a KeyRange> for Target<'a> {
+    fn from(range: &'a KeyRange) -> Self {
+        Self::between(range.as_slices())
+    }
+}
+
+impl<'a> From<Lookup<'a>> for Target<'a> {
+    #[inline]
+    fn from(lookup: Lookup<'a>) -> Self {
+        match lookup {
+            Lookup::Key(key) => Self::Key(key),
+            Lookup::KeyOrHash(key) => Self::KeyAndHash(key),
+            Lookup::Hash(_) => Self::All,
+        }
+    }
+}
+
+impl Effects for Effect<'_> {
+    fn visit(&self, visitor: Visitor<'_>) {
+        visitor(*self);
+    }
+}
+
+impl<F: Fn(Visitor<'_>)> Effects for F {
+    fn visit(&self, visitor: Visitor<'_>) {
+        self(visitor);
+    }
+}
+
+/// The effects that a commit has apart from its steps.
+#[inline]
+pub fn visit_commit(wants_previous: bool, keys_max: Option<u64>, visitor: Visitor<'_>) {
+    visitor(Effect::on_store(if wants_previous { Action::Update } else { Action::Write }));
+    if keys_max.is_some() {
+        visitor(Effect::new(Action::Name, "", Target::KeyCount));
+    }
+}
+
+/// The effects of a batch that the main keyspace commits.
+impl Effects for Batch {
+    fn visit(&self, visitor: Visitor<'_>) {
+        visit_commit(self.previous, self.keys_max, visitor);
+        visit_steps("", &self.steps, visitor);
+    }
+
+    fn delete_by_key_alone(&mut self) {
+        for step in &mut self.steps {
+            if let Step::DeleteWithHashed { key } = step {
+                *step = Step::Delete { key: std::mem::take(key) };
+            }
+        }
+    }
+}
+
+impl Drafts<'_> {
+    /// Lists the effects of the drafts, whose namespaces have these `names`. Their reads count as conditions.
+    pub fn visit(&self, names: &[&str], visitor: Visitor<'_>) {
+        assert_eq!(names.len(), self.namespaces.len(), "each draft needs the name of its namespace");
+        visitor(Effect::on_store(Action::Write));
+        for (namespace, draft) in names.iter().zip(&self.namespaces) {
+            visitor(Effect::of_selection(namespace));
+            if !draft.reads.is_empty() {
+                visitor(Effect::on_store(Action::Inspect));
+            }
+            let reads = draft.reads.spans(false).map(|span| (Action::Inspect, span));
+            let writes = draft.writes.spans().map(|span| (Action::Write, span));
+            for (action, span) in reads.chain(writes).filter(|(_, span)| !span.is_empty()) {
+                visitor(Effect::new(action, namespace, Target::between(Cut::borrowed_bounds(&span))));
+            }
+        }
+        visit_steps(names.last().unwrap_or(&""), &self.steps, visitor);
+    }
+}
+
+/// Lists the effects of steps that begin in `namespace`.
+pub(crate) fn visit_steps<'a>(mut namespace: &'a str, steps: &'a [Step], visitor: Visitor<'_>) {
+    for step in steps {
+        let effect = move |action, target| Effect::new(action, namespace, target);
+        let write = move |target| effect(Action::Write, target);
+        match step {
+            Step::InNamespace(name) => {
+                namespace = name;
+                visitor(Effect::of_selection(name));
+            }
+            // The outcome of a condition reveals the state of its keys.
+            Step::When { key, expect: Expect::Value(value) } => {
+                visitor(effect(Action::Read, Target::Key(key)).with_value(value));
+            }
+            Step::When { key, expect: Expect::Absent | Expect::Present | Expect::Unmodified(_) } => {
+                visitor(effect(Action::Inspect, Target::Key(key)));
+            }
+            Step::WhenRange { range, .. } => visitor(effect(Action::Inspect, range.into())),
+            Step::Put { key, value, .. } => visitor(write(Target::Key(key)).with_value(bytes_of(value))),
+            Step::PutHashed { value, .. } => visitor(write(Target::Keyless).with_value(bytes_of(value))),
+            Step::Delete { key } | Step::SetExpiry { key, .. } => visitor(write(Target::Key(key))),
+            Step::DeleteWithHashed { key } => visitor(write(Target::KeyAndHash(key))),
+            Step::DeleteHashed { .. } => visitor(write(Target::All)),
+            Step::DeleteRange { range } => visitor(write(range.into())),
+            Step::Increment { key, .. } => visitor(effect(Action::Update, Target::Key(key))),
+            Step::Rename { from, to } => {
+                visitor(write(Target::Key(from)));
+                visitor(write(Target::Key(to)));
+            }
+            Step::DropNamespace(name) => visitor(Effect::new(Action::Write, name, Target::All)),
+        }
+    }
+}
+
+/// The bytes that travel with the batch.
+fn bytes_of(content: &Content) -> &[u8] {
+    match content {
+        Content::Bytes(bytes) => bytes,
+        Content::Staged(_) => &[],
+    }
+}
