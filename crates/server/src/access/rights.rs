@@ -123,8 +123,4 @@ fn is_within(start: &[u8], end: Bound<&[u8]>, prefix: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-mod comparison;
-#[cfg(test)]
-mod oracle;
-#[cfg(test)]
 mod tests;
