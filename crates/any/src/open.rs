@@ -11,16 +11,47 @@ use crate::{AsyncStore, Database, Store};
 impl Store {
     /// Opens the store at `address`: a path, `pentad://a:7420,b:7420` or `s3://bucket/prefix`. Creates a missing
     /// directory or bucket store. [`Options::open`] lists the errors.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let path = directory.path().join("data.pentad");
+    /// use pentad_any::Store;
+    ///
+    /// let store = Store::open(&path)?;
+    /// store.put("tea", "green")?;
+    /// store.close()?;
+    ///
+    /// let store = Store::open(&path)?;
+    /// assert_eq!(store.get("tea")?.unwrap(), "green");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn open(address: impl AsRef<OsStr>) -> Result<Self> {
         Self::open_with(address, &Options::new())
     }
 
     /// The same with settings.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let path = directory.path().join("data.pentad");
+    /// use pentad_any::{Options, Store};
+    ///
+    /// let store = Store::open_with(&path, &Options::new().compression(true))?;
+    /// store.put("page", "tea ".repeat(100))?;
+    /// assert_eq!(store.get("page")?.unwrap().len(), 400);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn open_with(address: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
         options.open(address).map(Database::into_store)
     }
 
     /// A new store in memory, for tests and caches. It has every feature of a directory, and leaves nothing behind.
+    ///
+    /// ```
+    /// let store = pentad_any::Store::in_memory()?;
+    /// assert!(store.is_empty()?);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[cfg(feature = "directory")]
     pub fn in_memory() -> Result<Self> {
         let backend = pentad_local_backend::LocalBackend::in_memory();

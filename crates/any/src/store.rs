@@ -38,13 +38,19 @@ pub struct Store(pub(crate) AsyncStore);
 /// [`Store`] for asynchronous code. Its futures are `Send`, and need no particular runtime.
 ///
 /// ```
-/// # async fn example() -> pentad_any::Result<()> {
-/// let store = pentad_any::AsyncStore::open("data.pentad").await?;
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let directory = tempfile::tempdir()?;
+/// # let path = directory.path().join("data.pentad");
+/// let store = pentad_any::AsyncStore::open(&path).await?;
 /// store.put("user:1", "Ada").await?;
 /// assert!(store.contains_key("user:1").await?);
-/// store.close().await
+/// store.close().await?;
+/// # Ok(())
 /// # }
 /// ```
+///
+/// Most methods share their example with [`Store`]. Add `.await` to its calls, as above.
 ///
 /// No call waits for a sync or for the network on your thread. A directory and an embedded node read from a memory
 /// map on your thread, so a read may wait for a page of the disk. If other processes write the directory, a read
@@ -169,6 +175,16 @@ impl Store {
     /// [`Database::into_store`] leaves them out.
     ///
     /// Names are flat: every handle of a store reaches the same namespace by the same name.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// let archive = store.namespace("archive")?.into_store();
+    /// archive.put("tea", "green")?;
+    /// assert!(store.get("tea")?.is_none()); // each namespace has its own keys
+    /// assert_eq!(store.namespaces()?, ["archive"]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn namespace(&self, name: &str) -> Result<Database> {
         Ok(wait(self.0.namespace(name))?.traits())
     }
@@ -183,6 +199,15 @@ impl Store {
     ///
     /// In every place, the open watches end with [`ErrorKind::Closed`]. A server keeps running, and its client can
     /// still make calls.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// let clone = store.clone();
+    /// store.close()?;
+    /// assert_eq!(clone.put("tea", "green").unwrap_err().kind(), pentad_any::ErrorKind::Closed);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn close(&self) -> Result<()> {
         self.0.shared.watches.close();
         self.keyspace().close()

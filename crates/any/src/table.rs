@@ -94,6 +94,20 @@ macro_rules! tables_of {
 
         impl $blocking {
             /// A typed table. It needs no creation.
+            ///
+            /// ```
+            /// # let directory = tempfile::tempdir()?;
+            /// # let store = pentad_any::Store::open(directory.path())?;
+            /// use pentad_any::TableDefinition;
+            ///
+            /// const STOCK: TableDefinition<&str, u64> = TableDefinition::new("stock");
+            ///
+            /// let stock = store.table(STOCK);
+            /// stock.put("tea", 3)?;
+            /// assert_eq!(stock.get("tea")?, Some(3));
+            /// assert_eq!(stock.get("coffee")?, None);
+            /// # Ok::<(), Box<dyn std::error::Error>>(())
+            /// ```
             pub fn table<K: TableKey, V>(
                 &$($mut)? self,
                 definition: TableDefinition<K, V>,

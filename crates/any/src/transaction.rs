@@ -67,8 +67,14 @@ impl AsyncStore {
     /// [`Store::transact`] with an async closure.
     ///
     /// ```
-    /// # async fn example(store: pentad_any::AsyncStore) -> pentad_any::Result<()> {
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::AsyncStore::open(directory.path()).await?;
+    /// store.put("job:1", "pack the tea").await?;
     /// let job = store.transact(async |transaction| transaction.pop_first("job:").await).await?;
+    /// assert_eq!(job.unwrap().1, "pack the tea");
+    /// assert!(store.is_empty().await?);
     /// # Ok(())
     /// # }
     /// ```
@@ -115,6 +121,18 @@ impl AsyncStore {
 impl Store {
     /// Begins a transaction whose commit fails after a conflict. [`Store::transact`] repeats it then, and
     /// [`Store::begin_write`] prevents conflicts.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// let mut transaction = store.transaction()?;
+    /// if transaction.get("seat:1")?.is_none() {
+    ///     transaction.put("seat:1", "Ada");
+    /// }
+    /// store.put("seat:1", "Grace")?; // another writer is faster
+    /// assert_eq!(transaction.commit().unwrap_err().kind(), pentad_any::ErrorKind::Conflict);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn transaction(&self) -> Result<Transaction> {
         Ok(Transaction { inner: wait(self.0.transaction())?, holding: None })
     }
@@ -125,11 +143,41 @@ impl Store {
     /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
     /// finishes within a few runs. A turn ends after three times the duration of the lost run. It lasts at least a
     /// second, and at most a minute, or seven seconds on a server. The call gives up after a hundred runs.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// let is_booked = store.transact(|transaction| {
+    ///     if transaction.contains_key("seat:1")? {
+    ///         return Ok(false);
+    ///     }
+    ///     transaction.put("seat:1", "Ada").put("ticket:ada", "seat 1");
+    ///     Ok(true)
+    /// })?;
+    /// assert!(is_booked);
+    /// assert_eq!(store.get("seat:1")?.unwrap(), "Ada");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn transact<T>(&self, run: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
         self.try_transact(run)
     }
 
     /// Like [`Store::transact`], with an error type of your own.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// let sale: anyhow::Result<()> = store.try_transact(|transaction| {
+    ///     transaction.put("order:1", "tea");
+    ///     if !transaction.contains_key("stock:tea")? {
+    ///         anyhow::bail!("sold out");
+    ///     }
+    ///     Ok(())
+    /// });
+    /// assert_eq!(sale.unwrap_err().to_string(), "sold out");
+    /// assert!(!store.contains_key("order:1")?);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn try_transact<T, E: From<Error>>(
         &self,
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
@@ -272,6 +320,20 @@ impl Transaction {
 
     /// Applies the following calls to the namespace `name`, which must have existed when the transaction began. The
     /// empty name means the main keyspace. All namespaces are read at the same moment, and written in one commit.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// let audit = store.namespace("audit")?.into_store();
+    /// store.transact(|transaction| {
+    ///     transaction.put("price:tea", "260");
+    ///     transaction.in_namespace("audit")?.put("change:1", "raised the price of tea");
+    ///     Ok(())
+    /// })?;
+    /// assert!(store.contains_key("price:tea")?);
+    /// assert!(audit.contains_key("change:1")?);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
         wait(self.inner().in_namespace(name))?;
         Ok(self)

@@ -20,6 +20,15 @@ with_blocking!(
     #[blocking(Store, dropped = "no effect")]
     impl AsyncStore {
         /// The value of `key`.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("tea", "green")?;
+        /// assert_eq!(store.get("tea")?.unwrap(), "green");
+        /// assert!(store.get("coffee")?.is_none());
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         #[inline]
         pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             #[cfg(feature = "directory")]
@@ -30,21 +39,60 @@ with_blocking!(
         }
 
         /// The values of `keys`, in their order and from one view.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("tea", "green")?;
+        /// let values = store.get_many(&["coffee", "tea"])?;
+        /// assert_eq!(values, [None, Some(pentad_any::Bytes::from("green"))]);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
             self.keyspace().get_many(&lookups(keys), Linearizable).await
         }
 
         /// Whether `key` exists. Its value is not read.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("tea", "green")?;
+        /// assert!(store.contains_key("tea")?);
+        /// assert!(!store.contains_key("coffee")?);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
             Ok(self.entry_info(key).await?.is_some())
         }
 
         /// The version, the length and the deadline of `key`.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("tea", "green")?;
+        /// let info = store.entry_info("tea")?.unwrap();
+        /// assert_eq!(info.length, 5);
+        /// assert!(info.expires_at().is_none());
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<Info>> {
             self.keyspace().info(Lookup::Key(key.as_ref()), Linearizable).await
         }
 
         /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("user:1", "Ada")?;
+        /// store.put("user:2", "Grace")?;
+        /// store.put("tea", "green")?;
+        /// assert_eq!(store.count(pentad_any::KeyRange::prefix("user:"))?, 2);
+        /// assert_eq!(store.count("a".."u")?, 1);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
             self.keyspace().view(At::NOW).await?.count(KeyRange::new(bounds)).await
         }
@@ -55,6 +103,15 @@ with_blocking!(
         }
 
         /// The number of live entries, prehashed ones included.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("tea", "green")?;
+        /// store.put("tea", "black")?;
+        /// assert_eq!(store.len()?, 1);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn len(&self) -> Result<u64> {
             Ok(self.keyspace().status(Linearizable).await?.entries)
         }
@@ -95,6 +152,24 @@ impl AsyncStore {
     }
 
     /// The rows whose keys start with `prefix`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::AsyncStore::open(directory.path()).await?;
+    /// use pentad_any::prelude::*;
+    ///
+    /// store.put("user:1", "Ada").await?;
+    /// let mut names = Vec::new();
+    /// let mut users = store.prefix("user:");
+    /// while let Some((_key, name)) = users.try_next().await? {
+    ///     names.push(name);
+    /// }
+    /// assert_eq!(names, ["Ada"]);
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> AsyncRange {
         self.rows(KeyRange::prefix(prefix))
     }
@@ -147,26 +222,87 @@ impl Store {
     }
 
     /// The rows with keys in `bounds`, from both ends, as the store is now.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// for key in ["a", "b", "c"] {
+    ///     store.put(key, "")?;
+    /// }
+    /// let keys = store.range("a".."c").keys().collect::<Result<Vec<_>, _>>()?;
+    /// assert_eq!(keys, ["a", "b"]);
+    ///
+    /// let (last, _) = store.range("b"..).next_back().unwrap()?;
+    /// assert_eq!(last, "c");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
         self.0.range(bounds).into_blocking()
     }
 
     /// The rows whose keys start with `prefix`.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// store.put("user:1", "Ada")?;
+    /// store.put("user:2", "Grace")?;
+    /// store.put("tea", "green")?;
+    ///
+    /// let mut names = Vec::new();
+    /// for row in store.prefix("user:") {
+    ///     let (_key, name) = row?;
+    ///     names.push(name);
+    /// }
+    /// assert_eq!(names, ["Ada", "Grace"]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
         self.0.prefix(prefix).into_blocking()
     }
 
     /// All rows.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// store.put("tea", "green")?;
+    /// store.put("salt", "fine")?;
+    /// let keys = store.iter().keys().collect::<Result<Vec<_>, _>>()?;
+    /// assert_eq!(keys, ["salt", "tea"]); // in the order of their bytes
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn iter(&self) -> Range {
         self.0.iter().into_blocking()
     }
 
     /// The store as it is now. The snapshot stays the same while others write.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// store.put("tea", "green")?;
+    /// let before = store.snapshot()?;
+    /// store.put("tea", "black")?;
+    /// assert_eq!(before.get("tea")?.unwrap(), "green");
+    /// assert_eq!(store.get("tea")?.unwrap(), "black");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn snapshot(&self) -> Result<Snapshot> {
         wait(self.0.snapshot()).map(Snapshot)
     }
 
     /// The store as of a retained commit.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// store.put("tea", "green")?;
+    /// let sequence = store.sequence()?;
+    /// store.delete("tea")?;
+    /// assert_eq!(store.at(sequence)?.get("tea")?.unwrap(), "green");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn at(&self, sequence: u64) -> Result<Snapshot> {
         wait(self.0.at(sequence)).map(Snapshot)
     }
@@ -175,6 +311,20 @@ impl Store {
     ///
     /// If `from` is the commit after an open snapshot of this store, the watch also reports the keys that have
     /// expired since, unless a later commit writes them. It first reads their deadlines, and keeps them in memory.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// use pentad_any::{Event, WatchFilter};
+    ///
+    /// let mut users = store.watch(WatchFilter::prefix("user:"), None)?;
+    /// store.put("tea", "green")?; // not watched
+    /// store.put("user:1", "Ada")?;
+    ///
+    /// let Event::Commit(commit) = users.next().unwrap()? else { panic!("not a commit") };
+    /// assert_eq!(commit.changes[0].key, "user:1");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<Watch> {
         Ok(wait(self.0.watch(filter, from))?.0)
     }

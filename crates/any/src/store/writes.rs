@@ -18,6 +18,38 @@ with_blocking!(
     #[blocking(Store, dropped = "may apply")]
     impl AsyncStore {
         /// Commits a batch: all of it, or nothing.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("waiting:1", "pack the tea")?;
+        ///
+        /// let mut batch = pentad_any::Batch::new();
+        /// batch.delete("waiting:1").put("done:1", "pack the tea");
+        /// store.commit(batch)?;
+        /// assert!(!store.contains_key("waiting:1")?);
+        /// assert!(store.contains_key("done:1")?);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
+        ///
+        /// A compare-and-swap is a batch with a condition:
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// use pentad_any::{Batch, Expect};
+        ///
+        /// store.put("seat:1", "free")?;
+        /// let book = |name: &str| {
+        ///     let mut batch = Batch::new();
+        ///     batch.when("seat:1", Expect::Value("free".into())).put("seat:1", name);
+        ///     store.commit(batch)
+        /// };
+        /// assert!(book("Ada")?.applied);
+        /// assert!(!book("Grace")?.applied);
+        /// assert_eq!(store.get("seat:1")?.unwrap(), "Ada");
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn commit(&self, batch: Batch) -> Result<Outcome> {
             #[cfg(feature = "tables")]
             let mut batch = batch;
@@ -30,11 +62,33 @@ with_blocking!(
         }
 
         /// Stores `value` under `key`, and clears the deadline of the key.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("tea", "green")?;
+        /// store.put(7_u64.to_be_bytes(), b"keys and values are any bytes")?;
+        /// assert_eq!(store.get("tea")?.unwrap(), "green");
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Outcome> {
             self.put_expiring(key, value, Expiry::Never).await
         }
 
         /// Stores `value` under `key` until it expires.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// use std::time::{Duration, SystemTime};
+        ///
+        /// let hour = Duration::from_secs(3600);
+        /// store.put_expiring("session:ada", "cart 17", hour)?; // a time to live
+        /// store.put_expiring("session:bob", "cart 18", SystemTime::now() - hour)?; // a deadline
+        /// assert!(store.contains_key("session:ada")?);
+        /// assert!(!store.contains_key("session:bob")?);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn put_expiring(
             &self,
             key: impl AsRef<[u8]>,
@@ -54,39 +108,108 @@ with_blocking!(
         }
 
         /// Deletes `key` if it exists.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("tea", "green")?;
+        /// store.delete("tea")?;
+        /// assert!(store.get("tea")?.is_none());
+        /// store.delete("tea")?; // a missing key is not an error
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Outcome> {
             self.commit(batch_of(|batch| batch.delete(key))).await
         }
 
         /// Stores `value` under `key`, and returns the previous value.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// assert!(store.replace("tea", "green")?.is_none());
+        /// assert_eq!(store.replace("tea", "black")?.unwrap(), "green");
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn replace(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             let batch = batch_of(|batch| batch.put(key, value).with_previous());
             Ok(self.commit(batch).await?.previous.pop().flatten())
         }
 
         /// Deletes `key`, and returns its value.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("code:ada", "4711")?;
+        /// assert_eq!(store.take("code:ada")?.unwrap(), "4711");
+        /// assert!(store.take("code:ada")?.is_none());
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn take(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             let batch = batch_of(|batch| batch.delete(key).with_previous());
             Ok(self.commit(batch).await?.previous.pop().flatten())
         }
 
         /// Adds `delta` to the decimal number at `key`, and returns the sum; see [`Batch::increment`].
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// assert_eq!(store.increment("stock", 5)?, 5); // a missing key counts as 0
+        /// assert_eq!(store.increment("stock", -2)?, 3);
+        /// assert_eq!(store.get("stock")?.unwrap(), "3");
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
             let sum = self.commit(batch_of(|batch| batch.increment(key, delta))).await?.counter;
             sum.ok_or_else(|| Error::new(ErrorKind::Other, "an increment was acknowledged without a result"))
         }
 
         /// Changes the deadline of `key`, and returns whether the key exists.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("session:ada", "cart 17")?;
+        /// assert!(store.set_expiry("session:ada", std::time::Duration::from_secs(3600))?);
+        /// assert!(store.entry_info("session:ada")?.unwrap().expires_at().is_some());
+        ///
+        /// store.set_expiry("session:ada", pentad_any::Expiry::Never)?;
+        /// assert!(store.entry_info("session:ada")?.unwrap().expires_at().is_none());
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn set_expiry(&self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Result<bool> {
             Ok(self.commit(batch_of(|batch| batch.set_expiry(key, expiry))).await?.renewed > 0)
         }
 
         /// Deletes the keys in `bounds`, and returns their number.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// for key in ["a", "b", "c"] {
+        ///     store.put(key, "")?;
+        /// }
+        /// assert_eq!(store.delete_range("a".."c")?, 2);
+        /// assert!(store.contains_key("c")?);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn delete_range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
             Ok(self.commit(batch_of(|batch| batch.delete_range(KeyRange::new(bounds)))).await?.deleted)
         }
 
         /// Deletes the keys that start with `prefix`, and returns their number.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.put("user:1", "Ada")?;
+        /// store.put("user:2", "Grace")?;
+        /// store.put("tea", "green")?;
+        /// assert_eq!(store.delete_prefix("user:")?, 2);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
             self.delete_range(KeyRange::prefix(prefix)).await
         }
@@ -94,11 +217,32 @@ with_blocking!(
         /// Drops a namespace with its contents, and returns whether it existed. Older snapshots keep its keys, and
         /// its watches and handles fail. If you create the namespace again, take a new handle: only the handles of a cluster
         /// follow the name.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// store.namespace("drafts")?.into_store().put("letter", "Dear Ada")?;
+        /// assert!(store.drop_namespace("drafts")?);
+        /// assert!(store.find_namespace("drafts")?.is_none());
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn drop_namespace(&self, name: &str) -> Result<bool> {
             Ok(self.commit(batch_of(|batch| batch.drop_namespace(name))).await?.deleted > 0)
         }
 
         /// Makes all commits of [`Durability::Deferred`](crate::Durability) durable.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let path = directory.path().join("data.pentad");
+        /// use pentad_any::{Durability, Options, Store};
+        ///
+        /// let store = Store::open_with(&path, &Options::new().durability(Durability::Deferred))?;
+        /// store.put("tea", "green")?; // visible at once, but a power cut can lose it
+        /// assert!(store.contains_key("tea")?);
+        /// store.sync()?; // now it is on the disk
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn sync(&self) -> Result<()> {
             self.keyspace().sync().await
         }
@@ -130,6 +274,22 @@ impl AsyncStore {
 
 impl Store {
     /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// use pentad_any::{Batch, Expiry};
+    ///
+    /// let mut writer = store.stream()?;
+    /// std::io::copy(&mut &b"a long film"[..], &mut writer)?;
+    /// let mut batch = Batch::new();
+    /// batch.put_content("video:1", writer.finish()?, Expiry::Never);
+    /// store.commit(batch)?;
+    ///
+    /// let reader = store.reader("video:1")?.unwrap();
+    /// assert_eq!(std::io::read_to_string(reader)?, "a long film");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn stream(&self) -> Result<StreamWriter> {
         self.keyspace().upload().map(|upload| StreamWriter(Ok(upload)))
     }

@@ -76,6 +76,16 @@ macro_rules! reads {
             #[blocking(Table<&$($mut)? $blocking, K, V>, dropped = "no effect")]
             impl<K: TableKey, V: DeserializeOwned> Table<&$($mut)? $asynchronous, K, V> {
                 /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
+                ///
+                /// ```
+                /// # let directory = tempfile::tempdir()?;
+                /// # let store = pentad_any::Store::open(directory.path())?;
+                /// # const STOCK: pentad_any::TableDefinition<&str, u64> = pentad_any::TableDefinition::new("stock");
+                /// # let stock = store.table(STOCK);
+                /// stock.put("tea", 3)?;
+                /// assert_eq!(stock.get("tea")?, Some(3));
+                /// # Ok::<(), Box<dyn std::error::Error>>(())
+                /// ```
                 pub async fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
                     let key = self.layout.key(&key);
                     passed(self.place.check_read(&self.layout.table)).await?;
@@ -135,6 +145,22 @@ macro_rules! reads {
             }
 
             /// The rows with keys in `bounds`.
+            ///
+            /// ```
+            /// # let directory = tempfile::tempdir()?;
+            /// # let store = pentad_any::Store::open(directory.path())?;
+            /// use pentad_any::TableDefinition;
+            ///
+            /// const SQUARES: TableDefinition<u64, u64> = TableDefinition::new("squares");
+            ///
+            /// let squares = store.table(SQUARES);
+            /// for number in [9, 10, 11] {
+            ///     squares.put(number, number * number)?;
+            /// }
+            /// let rows = squares.range(9..11).collect::<Result<Vec<_>, _>>()?;
+            /// assert_eq!(rows, [(9, 81), (10, 100)]); // numbers sort by their value
+            /// # Ok::<(), Box<dyn std::error::Error>>(())
+            /// ```
             pub fn range<'k, B: RangeBounds<K::Given<'k>>>(
                 &$($mut)? self,
                 bounds: B,

@@ -15,6 +15,23 @@ with_blocking!(
     #[blocking(Table<&Store, K, V>, dropped = "may apply")]
     impl<K: TableKey, V: Serialize> Table<&AsyncStore, K, V> {
         /// Stores a row, and clears its deadline.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// use pentad_any::TableDefinition;
+        ///
+        /// #[derive(serde::Serialize, serde::Deserialize)]
+        /// struct User {
+        ///     name: String,
+        /// }
+        /// const USERS: TableDefinition<u64, User> = TableDefinition::new("users");
+        ///
+        /// let users = store.table(USERS);
+        /// users.put(1, User { name: "Ada".to_owned() })?;
+        /// assert_eq!(users.get(1)?.unwrap().name, "Ada");
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn put(&self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<Outcome> {
             self.put_expiring(key, value, Expiry::Never).await
         }
@@ -39,6 +56,17 @@ with_blocking!(
         }
 
         /// Deletes a row if it exists.
+        ///
+        /// ```
+        /// # let directory = tempfile::tempdir()?;
+        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// # const STOCK: pentad_any::TableDefinition<&str, u64> = pentad_any::TableDefinition::new("stock");
+        /// # let stock = store.table(STOCK);
+        /// stock.put("tea", 3)?;
+        /// stock.delete("tea")?;
+        /// assert_eq!(stock.get("tea")?, None);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// ```
         pub async fn delete(&self, key: K::Given<'_>) -> Result<Outcome> {
             let mut batch = Batch::new();
             self.in_batch(&mut batch).delete(key);

@@ -25,6 +25,7 @@ impl Store {
     /// let visits = transaction.get("visits")?.unwrap_or_default();
     /// transaction.put("visits", [&visits[..], b"|"].concat());
     /// transaction.commit()?;
+    /// assert_eq!(store.get("visits")?.unwrap(), "|");
     /// # Ok::<(), pentad_any::Error>(())
     /// ```
     ///
