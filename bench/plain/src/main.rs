@@ -20,7 +20,7 @@ use pentad_bench_results::{Goal, Heading, Results, Unit, replace_figures, show, 
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks/plain.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks/store.md");
 /// The stage of Pentad, the stage of its rival, and the number of passes.
 const GROUPS: [([&str; 2], usize); 2] = [(["calls", "simd-r-drive"], 5), (["compaction", "LMDB"], 3)];
 
