@@ -7,7 +7,7 @@ use pentad_testkit::{Process, free_address, until};
 use crate::run::Ran;
 use crate::support::Sandbox;
 
-const RELEASES: [&str; 1] = ["2ee27d15"];
+const RELEASES: [&str; 2] = ["2ee27d15", "c8317cd5"];
 
 fn unpack(release: &str) -> Sandbox {
     let sandbox = Sandbox::new();
@@ -59,6 +59,28 @@ fn released_stores_and_backups_open_whole() {
             check(&sandbox, &restored, &format!("{origin}.jsonl"));
             assert_eq!(done(&sandbox, &restored, &["incr", "counter"]), "41\n");
         }
+    }
+}
+
+#[test]
+fn f37_released_continuous_backups_restore_their_last_and_earlier_commits() {
+    let sandbox = unpack("c8317cd5");
+    let mut backups = vec![("store", "store-continuous".to_owned())];
+    if cfg!(all(unix, feature = "object")) {
+        backups.push(("node", format!("file://{}", sandbox.path("node-continuous").display())));
+    }
+    for (origin, from) in backups {
+        let newest = format!("newest-{origin}");
+        done(&sandbox, &newest, &["restore", &from]);
+        check(&sandbox, &newest, &format!("{origin}.jsonl"));
+
+        // The backup followed 40 increments.
+        let listed: serde_json::Value =
+            serde_json::from_str(&done(&sandbox, &newest, &["--json", "backups", &from])).unwrap();
+        let at = (listed["sequence"].as_u64().unwrap() - 15).to_string();
+        let earlier = format!("earlier-{origin}");
+        done(&sandbox, &earlier, &["restore", &from, "--at", &at]);
+        assert_eq!(done(&sandbox, &earlier, &["get", "counter"]), "25");
     }
 }
 
