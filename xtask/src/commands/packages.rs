@@ -14,6 +14,8 @@ use crate::run::Task;
 use crate::workspace::Workspace;
 
 const LICENCES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
+/// The backend for buckets is empty without its features. The check `build-all` compiles the command without them.
+const FEATURES: &str = "--features=pentad-any/tables,pentad-any/s3,pentad-any/gcs,pentad-any/azure,pentad/s3,pentad/gcs,pentad/azure";
 
 /// Packages all published crates, and checks them together with a project that uses them.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
@@ -40,11 +42,10 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     );
     write(&project.join("Cargo.toml"), &manifest)?;
     write(&project.join("src/main.rs"), &(program + "fn main() {}\n"))?;
-    let check =
-        ["check", "--workspace", "--features=pentad-any/tables", "--target-dir", text(workspace.target())?];
+    let check = ["check", "--workspace", "--target-dir", text(workspace.target())?];
     // A check links nothing, so it can omit Lua's C++.
     let without_lua = format!("--config=target.{}.lua.rustc-link-lib=[]", workspace.host()?);
-    Task::cargo(&[&check[..], &[&without_lua]].concat()).directory(project).run()?;
+    Task::cargo(&[&check[..], &[FEATURES, &without_lua]].concat()).directory(project).run()?;
 
     let mut found = pre_releases(&read(&project.join("Cargo.lock"))?);
     for package in &packages {
