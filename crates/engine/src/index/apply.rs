@@ -89,7 +89,7 @@ impl<E: Entries> Index<E> {
 
     /// Makes the version of `change` the newest of its key. Returns the previous version, unless it is a
     /// tombstone.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn place(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, .. } = *change;
         if before.is_none()

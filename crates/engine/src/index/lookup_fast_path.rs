@@ -49,13 +49,13 @@ impl<E: Entries> Index<E> {
     }
 
     /// Looks up the newest entry of a user key on the fast path.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn newest_plain<'l>(&self, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
         self.newest_plain_with(key, hash, reader, |_| ())
     }
 
     /// Like [`Self::newest_plain`], but calls `on_address` with the address before it reads the entry.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn newest_plain_with<'l>(
         &self,
         key: &[u8],
@@ -69,7 +69,7 @@ impl<E: Entries> Index<E> {
 
     /// Like [`Self::newest_plain_with`], for the only key with this hash. The result is unsure if a hash-only entry
     /// or another key has the hash too.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn only_plain_with<'l>(
         &self,
         hash: u64,
@@ -81,7 +81,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The first candidate of a hash, with its entry prefetched.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn first_reached(&self, hash: u64, reader: &impl LogReader, on_address: impl FnOnce(Address)) -> Probe {
         let first = self.slots.first(hash);
         if let Probe::At(address) = first {
@@ -93,7 +93,7 @@ impl<E: Entries> Index<E> {
 
     /// The fast path of a test for existence, which prefetches no value. Without `key`, the result is the newest
     /// entry of any key with this hash.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn any_plain<'l>(
         &self,
         key: Option<&[u8]>,
@@ -118,7 +118,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Like [`Self::see_newest`], but tries the first candidate of the hash index before it searches.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn see_newest_fast<R>(
         &self,
         space: Space,
@@ -143,7 +143,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The same for a key that may well be absent. Its lookup passes every full line.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn begin_for_write(&self, hash: u64) -> PendingLookup<'_> {
         PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), first: Probe::Unsure }
     }
@@ -158,7 +158,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The same for a caller that needs no value.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn prefetch_key(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
         pending.first = pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started));
         if let Probe::At(address) = pending.first {
@@ -167,7 +167,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The third step: compares the key.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn finish<'l>(
         &self,
         pending: &PendingLookup<'_>,
@@ -178,7 +178,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The third step of [`Self::only_plain_with`].
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn finish_by_hash<'l>(
         &self,
         pending: &PendingLookup<'_>,
@@ -187,13 +187,13 @@ impl<E: Entries> Index<E> {
         self.only_plain_at(pending.first, pending.hash, reader)
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn only_plain_at<'l>(&self, first: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
         let only = if let Probe::At(_) = first { self.only_candidate(hash) } else { first };
         self.plain_with_hash(only, hash, reader)
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn plain_with_hash<'l>(&self, candidate: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
         match candidate {
             Probe::At(address) => match reader.plain(address) {
@@ -206,7 +206,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// The only entry that may have this hash.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn only_candidate(&self, hash: u64) -> Probe {
         let (mut count, mut last) = (0, None);
         self.slots.candidates(hash, |address| (count, last) = (count + 1, Some(address)));
@@ -227,7 +227,7 @@ impl<E: Entries> Index<E> {
         last.filter(|_| count == 1)
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn plain_at<'l>(&self, first: Probe, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
         match first {
             // It was the newest entry of its key when it was found.

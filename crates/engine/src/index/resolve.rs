@@ -55,7 +55,7 @@ pub(crate) struct Resolver<'i, E, L, H> {
 
 impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H> {
     /// The newest version of the next key, regardless of views and including tombstones.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn previous(&mut self, name: &IndexKey<'_>) -> Option<PreviousVersion> {
         let lookup = if self.next < self.later.len() {
             self.next += 1;

@@ -204,7 +204,7 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn fetch(&mut self, address: Address) {
         self.reader.fetch(address);
     }

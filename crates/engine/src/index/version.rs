@@ -78,7 +78,7 @@ impl VersionKind {
     }
 
     /// The same with the time from `now`, which is called only if there is a deadline.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_live(self, now: impl FnOnce() -> Timestamp) -> bool {
         match self {
             Self::Value { deadline } => deadline.is_none_or(|deadline| deadline > now()),

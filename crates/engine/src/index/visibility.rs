@@ -24,7 +24,7 @@ pub(crate) enum Visibility {
 impl View {
     /// Applies the rule to one version. `now` gives the time of the view. It is called only for a version
     /// with a deadline, because a reading of the clock costs as much as a cache miss.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility(
         &self,
         commit_position: CommitPosition,
@@ -44,13 +44,13 @@ impl View {
 
 impl Entry<'_> {
     /// The meaning of this entry for a view. The caller must take `range_deletes` before it looks up the entry.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility(&self, view: View, range_deletes: &RangeTombstoneSet) -> Visibility {
         self.visibility_at(view, range_deletes, || view.time)
     }
 
     /// The same with the time from `now`.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility_at(
         &self,
         view: View,
@@ -70,7 +70,7 @@ impl Entry<'_> {
 impl Version {
     /// The meaning of this version of `key` for a view. The caller must take `range_deletes` before it looks up the
     /// version.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility(
         &self,
         (space, key): (Space, &[u8]),

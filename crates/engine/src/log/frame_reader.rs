@@ -275,7 +275,7 @@ impl<S: Source> FrameReader<S> {
 
     /// The layout and value checksum of the entry at `at`; `None` if it does not end by `limit`. Feeds the
     /// bytes that the body checksum covers to `hasher`.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn entry(
         &mut self,
         at: u64,

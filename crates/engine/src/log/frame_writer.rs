@@ -299,7 +299,7 @@ impl<'a> FrameWriter<'a> {
         self.start + self.buffer.len() as u64 + self.payload_bytes
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn pad_to(&mut self, position: u64) {
         const ZEROS: [u8; 64] = [0; 64];
         let padding = usize::try_from(position - self.position()).expect("padding is short");
@@ -370,7 +370,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// Notes the new bytes for the checksum. Reading them right after they were written would stall.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn queue_for_checksum(&mut self, hasher: &mut crc32fast::Hasher) {
         self.unhashed.push(self.hash_from..self.buffer.len());
         self.hash_from = self.buffer.len();
@@ -389,7 +389,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// Adds an entry to the open frame.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn append(&mut self, frame: &mut OpenFrame, entry: &FrameEntry<'a>) -> EntryPosition {
         frame.header.entries += 1;
         let hasher = &mut frame.hasher;
@@ -436,7 +436,7 @@ impl<'a> FrameWriter<'a> {
 
     /// The same for a plain entry: a value in one piece under a key, without a deadline. Nearly all entries
     /// are plain.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn plain_entry(
         &mut self,
         key: &[u8],

@@ -77,7 +77,7 @@ pub(crate) struct MappedValue<'a> {
 impl<'a> MappedValue<'a> {
     /// The bytes if they match their checksum. If not, the caller takes the general path, which reports the
     /// error.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verified(&self, policy: VerifyReads) -> Option<&'a [u8]> {
         let bytes = self.map.slice(self.start, self.length)?;
         will_read_value(bytes);

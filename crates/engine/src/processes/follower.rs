@@ -170,7 +170,7 @@ impl Follower {
     }
 
     /// A generation with all acknowledged commits. If there is none, the reads of the result fail.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn current(&self) -> Guard<Arc<Generation>> {
         let generation = self.current.load();
         if self.is_current(&generation) { generation } else { self.refresh(generation) }
@@ -181,7 +181,7 @@ impl Follower {
         Some(self.current.load()).filter(|generation| self.is_current(generation))
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn is_current(&self, generation: &Generation) -> bool {
         match &generation.source {
             Source::Head(head, applied) => head.load(Word::Version) == applied.load(Ordering::Acquire),

@@ -50,7 +50,7 @@ pub(crate) enum Current<'a> {
 impl Deref for Current<'_> {
     type Target = OpenStore;
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn deref(&self) -> &OpenStore {
         match self {
             Self::Locked(store) => store,
@@ -65,7 +65,7 @@ pub(crate) struct CurrentState<'a>(pub(crate) Current<'a>);
 impl Deref for CurrentState<'_> {
     type Target = Arc<StoreState>;
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn deref(&self) -> &Arc<StoreState> {
         &self.0.state
     }
@@ -124,7 +124,7 @@ impl Handle {
     }
 
     /// The store with every acknowledged commit.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn current(&self) -> Current<'_> {
         match self {
             Self::Locked(store) => Current::Locked(store),

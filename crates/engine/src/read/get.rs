@@ -64,29 +64,29 @@ impl Found<'_> {
 
 impl<'a> PointReader<'a> {
     /// Reads the published state.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn now(state: &'a StoreState, keyspace: Keyspace) -> Self {
         Self { state, keyspace, view: None }
     }
 
     /// Reads a pinned view.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn at(pinned: &'a PinnedView) -> Self {
         Self { state: &pinned.state, keyspace: pinned.keyspace, view: Some(&pinned.view) }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn get(self, target: Target<'_>) -> Result<Option<Value>> {
         self.read_one(target, |found| found.into_value())
     }
 
     /// Lends the value of `key` to `read`.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn with_value<R>(self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
         self.read_one(Target::Key(key), |found| read(found.bytes()))
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
         let (index, hash, before) = (&self.state.index, target.hash(), self.sequence_for(target));
         let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
@@ -202,7 +202,7 @@ impl<'a> PointReader<'a> {
 
     /// The fast path. Its inlined beginning answers for a plain entry: a value of the store's own keyspace
     /// without a deadline.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
         let (index, hash, before) = (&self.state.index, target.hash(), self.sequence_for(target));
@@ -223,7 +223,7 @@ impl<'a> PointReader<'a> {
         Self::read_any(self.state, self.keyspace, self.view, target, hash, read)
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn newest_plain<'l>(
         self,
         target: Target<'_>,
@@ -241,7 +241,7 @@ impl<'a> PointReader<'a> {
 
     /// The published sequence, for a read by hash without a pinned view. Such a read looks at several slots one
     /// after the other, so the fast path answers only if no commit was published meanwhile.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn sequence_for(self, target: Target<'_>) -> Option<Sequence> {
         (matches!(target, Target::Hash(_)) && self.view.is_none()).then(|| self.state.published.sequence())
     }
@@ -323,7 +323,7 @@ impl<'a> PointReader<'a> {
 
     /// Calls `read` with the newest entry of a target, and with whether the target exists. Each is `None` if the
     /// general path must decide. Returns `None` if the target has no entry.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn with_newest<T>(
         self,
         target: Target<'_>,
@@ -358,7 +358,7 @@ impl<'a> PointReader<'a> {
 
     /// Whether a key exists, by its newest entry; `None` if the general path must decide. The caller must take
     /// `range_deletes` before it looks up the entry.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn key_exists(self, entry: &Entry<'_>, range_deletes: &RangeTombstoneSet) -> Option<bool> {
         if entry.is_damaged {
             return None;
@@ -374,19 +374,19 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn live_value<'e>(self, entry: &Entry<'e>, range_deletes: &RangeTombstoneSet) -> Option<Found<'e>> {
         if self.key_exists(entry, range_deletes)? { self.verified(entry) } else { None }
     }
 
     /// Reports a key without an entry, unless the index was released or lost meanwhile.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn absent<R>(self) -> Result<Option<R>> {
         self.state.lifecycle.check_open().map(|()| None)
     }
 
     /// The view of the read. Its time has no meaning.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn timeless_view(self) -> View {
         if let Some(view) = self.view {
             return *view;
@@ -396,14 +396,14 @@ impl<'a> PointReader<'a> {
     }
 
     /// The value of an entry, if it lies in one piece and passes its checksum.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn verified<'e>(self, entry: &Entry<'e>) -> Option<Found<'e>> {
         let place = entry.value?;
         Some(Found::Borrowed(place, place.verified(self.state.options.verify_reads)?))
     }
 
     /// Asks for all pages of an entry at once, if this thread reads from a disk.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn ask_disk_for(self, address: Address) {
         will_read_entry(|length| {
             let table = self.state.log.segments.now();

@@ -32,7 +32,7 @@ pub(crate) enum Target<'a> {
 }
 
 impl Target<'_> {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn hash(self) -> u64 {
         match self {
             Self::Key(key) | Self::KeyOrHash(key) => key_hash(key),

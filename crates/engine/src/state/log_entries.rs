@@ -137,7 +137,7 @@ struct PinnedReader<'t> {
 }
 
 impl LogReader for PinnedReader<'_> {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.held.table(), address, self.alignment)
     }
@@ -152,12 +152,12 @@ impl LogReader for PinnedReader<'_> {
         reach_in(self.held.table(), address);
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn fetch(&mut self, address: Address) {
         fetch_in(self.held.table(), address);
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn fetch_key(&mut self, address: Address) {
         if let Some(map) = self.held.table().in_slot(address.segment_slot()).and_then(|it| it.kept_map()) {
             map.read_ahead(address.offset(), address.segment_slot());
@@ -196,7 +196,7 @@ impl OneShotReader<'_> {
 }
 
 impl LogReader for OneShotReader<'_> {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         plain_in(self.table(), address, self.alignment)
     }
@@ -236,7 +236,7 @@ impl LogReader for OneShotReader<'_> {
     }
 }
 
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 fn plain_in(table: &Table, address: Address, alignment: u64) -> Option<Entry<'_>> {
     plain_entry(table.in_slot(address.segment_slot())?, address.offset(), alignment)
 }
@@ -262,7 +262,7 @@ const LINES_AHEAD: usize = 3;
 /// The same for a row of a range, with a key of several parts. Its first read verifies the whole value.
 const ROW_LINES_AHEAD: usize = 4;
 
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 fn reach_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.segment_slot()) else { return };
     if let Some(map) = segment.kept_map() {
@@ -271,7 +271,7 @@ fn reach_in(table: &Table, address: Address) {
     }
 }
 
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn fetch_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.segment_slot()) else { return };
     let Some(map) = segment.kept_map() else { return };
@@ -297,7 +297,7 @@ fn with_entry_in<R>(
 }
 
 /// The layout, commit position, key and value of an entry without unusual flags.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_parts(
     segment: &Segment,
     offset: u64,
@@ -322,7 +322,7 @@ pub(crate) fn plain_parts(
 
 /// The key and value of an entry, if it has no unusual flags and is live in the view. The view must have no
 /// range tombstone.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_row<'t>(
     table: &'t Table,
     address: Address,
@@ -337,7 +337,7 @@ pub(crate) fn plain_row<'t>(
 }
 
 /// The entry, if it has no unusual flags.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
     let (plain, commit_position, key, value) = plain_parts(segment, offset, alignment)?;
     let revision = match (plain.revision, commit_position) {

@@ -58,7 +58,7 @@ pub(crate) enum ItemValue<'g> {
 
 impl Item<'_> {
     /// The entry in the form for the log.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn entry(&self) -> FrameEntry<'_> {
         let subject = match &self.key {
             ItemKey::Key(key) => Subject::Key(key),
@@ -82,7 +82,7 @@ impl Item<'_> {
     }
 
     /// The same with its key revision.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn entry_with(&self, revision: Option<KeyRevision>) -> FrameEntry<'_> {
         FrameEntry { revision, ..self.entry() }
     }

@@ -308,7 +308,7 @@ impl StoreMap {
 
     /// The bytes `[start, start + length)`, in place if the map permits it; `None` if they are not all
     /// mapped.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
         let end = start.checked_add(length)?;
         if end > self.map.lent as u64 {

@@ -149,7 +149,7 @@ pub(crate) fn will_read_entry(place: impl FnOnce(usize) -> Option<Range<usize>>)
 }
 
 /// Hints at the read of a value. Page faults would read its pages one by one.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn will_read_value(value: &[u8]) {
     if value.len() > SHORT_BYTES {
         hint(|state| state.value(page_bytes(), value.as_ptr().addr()..value.as_ptr_range().end.addr()));

@@ -66,7 +66,7 @@ impl<T: Pod> SpillVec<T> {
     }
 
     /// Appends items.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn extend_from_slice(&mut self, items: &[T]) {
         if items.len() > self.capacity - self.length {
             self.grow(items.len());

@@ -38,7 +38,7 @@ impl Plain {
     pub(crate) const BYTES: u64 = FIXED as u64;
 
     /// The layout of the entry at `start` of its segment, if the entry is plain.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
         let fixed = fixed.first_chunk::<FIXED>()?;
         let flags = u16_at(fixed, 0);
@@ -77,7 +77,7 @@ impl Plain {
     }
 
     /// The commit of a moved entry, if it is valid. `behind` reads the word after the fixed part.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn sequence(&self, behind: impl FnOnce() -> Option<u64>) -> Option<Sequence> {
         let sequence = match self.commit {
             Commit::Frame => return None,

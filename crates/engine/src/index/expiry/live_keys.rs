@@ -124,7 +124,7 @@ enum Transition {
 
 impl Deltas {
     /// Records that the newest version of a key changed.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn replace(
         &mut self,
         keyspace: Keyspace,

@@ -98,14 +98,14 @@ impl Directory {
     }
 
     /// A page, unless it is only in the checkpoint.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
         let (leaf, block, page) = split_number(number);
         Some(&self.leaves[leaf].get()?[block].get()?[0].pages[page])
     }
 
     /// Calls `read` with a page, wherever it is.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn with_page<T>(&self, number: u64, read: impl FnOnce(AnyPage<'_>) -> T) -> T {
         if self.in_memory(number).is_none()
             && !self.lookups_copy.load(Ordering::Relaxed)
@@ -122,7 +122,7 @@ impl Directory {
     /// # Panics
     ///
     /// If the page does not exist.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn page(&self, number: u64) -> &Page {
         self.in_memory(number).unwrap_or_else(|| self.fetch(number))
     }

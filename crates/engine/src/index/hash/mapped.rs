@@ -75,7 +75,7 @@ impl MappedPages {
     }
 
     /// The page with this number; `None` if its group is lost or has an invalid entry.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn page(&self, number: u64) -> Option<MappedPage<'_>> {
         let page = usize::try_from(number).ok()?;
         let group = page / BLOCK_PAGES;
@@ -113,7 +113,7 @@ impl MappedPages {
 
 impl MappedPage<'_> {
     /// The bytes from the first entry of a line on, the number of its entries, and whether it is closed.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn locate(&self, line: usize) -> (&[u8], usize, bool) {
         let at = self.page * LINES + line;
         let (start, next) = (usize::from(self.group.starts[at]), usize::from(self.group.starts[at + 1]));
@@ -131,7 +131,7 @@ impl MappedPage<'_> {
 
 impl Lines for MappedPage<'_> {
     /// Loads a whole line and masks the surplus, because a loop over the entries would be mispredicted.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn line(&self, line: usize) -> Words {
         let (bytes, count, is_closed) = self.locate(line);
         let bytes = bytes.first_chunk().copied().unwrap_or_else(|| padded(bytes));
@@ -150,7 +150,7 @@ fn padded(bytes: &[u8]) -> [u8; LINE_BYTES] {
 }
 
 impl Lines for AnyPage<'_> {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn line(&self, line: usize) -> Words {
         match self {
             Self::InMemory(page) => page.line(line),

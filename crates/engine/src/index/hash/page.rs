@@ -110,7 +110,7 @@ pub(super) trait Lines {
     }
 
     /// The address of the first entry from a home line on that matches a fingerprint.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn first(&self, home: usize, fingerprint: Fingerprint) -> Option<Address> {
         for distance in 0..LINES {
             let words = self.line(after(home, distance));

@@ -169,7 +169,7 @@ impl SlotTable {
 
     /// The fast path of [`Self::set`]: inserts a key if no entry matches its fingerprint and no split is due. Returns
     /// whether it did.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn insert_if_unmatched(&self, hash: u64, address: Address) -> bool {
         let len = self.len();
         if len >= self.state().split_due_at() {
@@ -265,19 +265,19 @@ impl SlotTable {
     }
 
     /// The fast path: the first address whose fingerprint matches the hash.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first(&self, hash: u64) -> Probe {
         self.first_from(&self.start(hash))
     }
 
     /// Prefetches the home line of a hash, and the next line, into which a full line overflows.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn fetch(&self, hash: u64) {
         self.start_for_write(hash);
     }
 
     /// The same, and starts [`Self::first`].
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn start_for_write(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start_ahead(hash);
         if let Some(page) = started.in_memory {
@@ -287,7 +287,7 @@ impl SlotTable {
     }
 
     /// Starts [`Self::first`], and prefetches the memory that it will read.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn start_ahead(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start(hash);
         if let Some(page) = started.in_memory {
@@ -298,7 +298,7 @@ impl SlotTable {
         started
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn start(&self, hash: u64) -> PendingProbe<'_> {
         let mixed = self.secret.mix(hash);
         let state = self.state();
@@ -307,7 +307,7 @@ impl SlotTable {
     }
 
     /// Finishes a started [`Self::first`].
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_from(&self, started: &PendingProbe<'_>) -> Probe {
         let PendingProbe { mixed, state, place, in_memory } = *started;
         if place.is_rewritten {
@@ -377,7 +377,7 @@ impl SlotTable {
     }
 
     /// Only for the writer, which never sees a split in progress.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Fingerprint) {
         let place = self.state().place(mixed);
         let page = self.directory.page(place.page);
@@ -483,7 +483,7 @@ enum Search {
     },
 }
 
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 fn search(
     page: &Page,
     home: usize,

@@ -170,7 +170,7 @@ impl Merge {
 
 impl Cursor {
     /// The next version, or `None` at the end. After [`Stale`] the cursor is useless.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn next(&mut self, runs: &RunList, keys: &dyn Keys) -> Result<Option<Row>, Stale> {
         let mut is_same_key = true;
         if self.versions.records.is_empty() {
@@ -190,7 +190,7 @@ impl Cursor {
         Ok(Some(Row { address: pointer.address(), is_tombstone, is_same_key, is_uncertain, source, record }))
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn damaged(&self) -> &[Slice] {
         self.merge.as_ref().map_or(&[], |merge| &merge.damaged)
     }

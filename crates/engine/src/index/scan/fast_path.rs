@@ -66,7 +66,7 @@ impl<E: Entries> Index<E> {
 
 impl NewestVersions {
     /// The newest version of the next key. Calls `fetch` with each address some keys earlier.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn next<E: Entries>(&mut self, index: &Index<E>, fetch: impl Fn(Address)) -> Option<Address> {
         if self.given == self.due {
             self.look_ahead(index, fetch);

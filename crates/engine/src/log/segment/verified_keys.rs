@@ -58,7 +58,7 @@ impl Segment {
 
     /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be
     /// valid from there on.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verified_end(&self, offset: u64) -> u64 {
         let Some(verified_keys) = self.verified_keys().filter(|verified_keys| offset < verified_keys.end)
         else {
@@ -73,7 +73,7 @@ impl Segment {
 
     /// [`Self::verify_key`] for a caller that has read the length of the head. The first page proves that
     /// length. `verified_end` is the result of [`Self::verified_end`].
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verify_head(&self, head: Range<u64>, verified_end: u64, alignment: u64) -> bool {
         head.end <= verified_end
             || self

@@ -36,13 +36,13 @@ impl VerifiedValues {
         Self { long, short, headers }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn bitmap_of(&self, part: &Range<u64>) -> &Bitmap {
         if part.end - part.start >= LONG_BYTES { &self.long } else { &self.short }
     }
 
     /// Whether a part was verified: an entry up to the end of its value, or a chunk of a long value.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn contains(&self, part: Range<u64>) -> bool {
         self.bitmap_of(&part).contains(part.start)
     }
@@ -58,7 +58,7 @@ impl VerifiedValues {
     }
 
     /// Prefetches the word that [`Self::contains`] reads for the entry at `offset`.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn prefetch(&self, offset: u64) {
         [&self.long, &self.short].into_iter().filter_map(|bitmap| bitmap.word(offset)).for_each(prefetch);
     }
@@ -89,7 +89,7 @@ impl Bitmap {
         Self { granule_log2: granule.ilog2(), count, words: OnceLock::new() }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(in crate::log) fn contains(&self, offset: u64) -> bool {
         // Relaxed: the bit protects no other memory, because the verified bytes never change.
         self.word(offset).is_some_and(|word| word.load(Ordering::Relaxed) & self.bit(offset) != 0)
@@ -102,12 +102,12 @@ impl Bitmap {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn word(&self, offset: u64) -> Option<&AtomicU64> {
         self.words.get()?.get(usize::try_from((offset >> self.granule_log2) / 64).ok()?)
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn bit(&self, offset: u64) -> u64 {
         1 << ((offset >> self.granule_log2) % 64)
     }

@@ -24,7 +24,7 @@ pub(crate) enum Stop {
 }
 
 /// The next row: its full key, the position of its value, and the value.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn next_row<'t>(
     versions: &mut NewestVersions,
     pinned: &PinnedView,

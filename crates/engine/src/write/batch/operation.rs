@@ -486,7 +486,7 @@ impl Contents {
     }
 
     /// Returns the position of the next bytes.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn make_room(&mut self, length: usize) -> usize {
         if self.buffer.capacity() == 0 {
             self.buffer = Vec::with_capacity(length + SPARE_BYTES);

@@ -12,7 +12,7 @@ use crate::write::item::{Item, ItemValue};
 
 /// The key revision of an item; `None` for the first version of a key and for a tombstone. `earlier` is the last change
 /// of its key in the group, with its revision. `stored` returns the revision of the live version before the group.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 pub(super) fn revision_of(
     item: &Item<'_>,
     plan: &Plan<'_>,

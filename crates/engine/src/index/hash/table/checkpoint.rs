@@ -40,7 +40,7 @@ impl SlotTable {
     pub(super) fn first_mapped(&self, page: u64, home: usize, fingerprint: Fingerprint) -> Option<Address> {
         self.directory.with_page(
             page,
-            #[inline(always)]
+            #[cfg_attr(optimized, inline(always))]
             |page| page.first(home, fingerprint),
         )
     }

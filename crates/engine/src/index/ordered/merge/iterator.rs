@@ -28,7 +28,7 @@ impl Direction {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn order(self, ascending: Ordering) -> Ordering {
         if self == Self::Forward { ascending } else { ascending.reverse() }
     }
@@ -43,13 +43,13 @@ pub(crate) struct Slice {
 
 impl Slice {
     /// The record that comes next. The slice must not be empty.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn front(&self, direction: Direction) -> usize {
         if direction == Direction::Forward { self.records.start } else { self.records.end - 1 }
     }
 
     /// Removes and returns the records that come before a position.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn take_until(&mut self, position: usize, direction: Direction) -> Self {
         let records = match direction {
             Direction::Forward => std::mem::replace(&mut self.records.start, position)..position,
@@ -59,7 +59,7 @@ impl Slice {
     }
 
     /// Removes and returns the versions of the next key. The slice must not be empty.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn take_key(&mut self, sources: &Sources, direction: Direction) -> Self {
         let versions = sources.get(self.source).versions(self.front(direction), &self.records);
         self.take_until(
@@ -86,17 +86,17 @@ struct Rank(u128);
 impl Rank {
     const HEAD: u128 = 0xffff;
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn new(word: u128, head: usize) -> Self {
         Self(word & !Self::HEAD | head as u128)
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn head(self) -> usize {
         (self.0 & Self::HEAD) as usize
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn ties(self, other: Self) -> bool {
         self.0 ^ other.0 <= Self::HEAD
     }
@@ -129,7 +129,7 @@ impl MergingIterator {
     }
 
     /// The stored part of the key of the last [`Self::next`].
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn key(&self) -> &[u8] {
         self.heads[self.order[0].head()].decoder.key()
     }
@@ -139,7 +139,7 @@ impl MergingIterator {
     /// # Errors
     ///
     /// If the order depends on an unavailable long key. The error has its records, and the iterator can continue.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn next(
         &mut self,
         sources: &Sources,
@@ -155,7 +155,7 @@ impl MergingIterator {
         Ok(Some(self.take_key(0, sources)))
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn take_key(&mut self, place: usize, sources: &Sources) -> Slice {
         self.heads[self.order[place].head()].rest.take_key(sources, self.direction)
     }
@@ -193,7 +193,7 @@ impl MergingIterator {
     }
 
     /// Sorts the taken heads in again, by their next keys.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn advance(&mut self, sources: &Sources) {
         while self.taken > 0 {
             self.taken -= 1;

@@ -122,7 +122,7 @@ impl<'a, F: MergeFilter> Output<'a, F> {
     }
 
     /// Adds the versions of a key, and empties `older`.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn add(&mut self, key: &[u8], newest: Slice, older: &mut Vec<Slice>) {
         let Slice { source, records } = &newest;
         let run = &*self.runs[source - 1];
@@ -155,13 +155,13 @@ impl<'a, F: MergeFilter> Output<'a, F> {
     }
 
     /// Whether the merge may remove tombstones and expired values from its runs.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn is_last(&self) -> bool {
         self.scope.moves_history || self.scope.has_oldest
     }
 
     /// The keys of a dropped namespace leave the runs only through this test.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn is_in_live_segment(&mut self, run: &Run, record: usize) -> bool {
         let address = run.pointer(record).address();
         let slot = address.segment_slot();

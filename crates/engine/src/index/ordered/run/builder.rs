@@ -73,14 +73,14 @@ impl RunBuilder {
     }
 
     /// Adds a record whose key may be cut.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn push_stored(&mut self, record: Record<&[u8]>, is_same_key: bool) {
         self.append(record, shared(&self.previous_key, record.0), is_same_key);
         self.previous_key.clear();
         self.previous_key.extend_from_slice(record.0);
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn append(&mut self, (key, address, kind): Record<&[u8]>, shared: usize, is_same_key: bool) {
         let position = self.len % BLOCK;
         let deadline = match kind {

@@ -58,7 +58,7 @@ pub(crate) fn key_word(key: &[u8], depth: usize) -> u64 {
 }
 
 /// Appends the stored part of a key.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 #[expect(clippy::cast_possible_truncation, reason = "the stored part has at most 127 bytes")]
 pub(super) fn encode(key: &[u8], shared: usize, deadline: Option<Timestamp>, out: &mut Vec<u8>) {
     let shared = shared.min(KEY_BYTES_MAX);
@@ -80,7 +80,7 @@ pub(super) struct Coded<'a> {
 }
 
 impl<'a> Coded<'a> {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn suffix(self) -> &'a [u8] {
         self.rest.get(..self.suffix_len).unwrap_or_default()
     }
@@ -96,13 +96,13 @@ pub(super) struct CodedKeys {
 }
 
 impl CodedKeys {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn bytes(&self) -> &[u8] {
         bytemuck::cast_slice(&self.words)
     }
 
     /// The offset of a block, or of the end.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn start(&self, block: usize) -> usize {
         let end = self.bytes().len();
         self.starts
@@ -112,7 +112,7 @@ impl CodedKeys {
     }
 
     /// Reads the key at `offset`, and moves that to the next key.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&self, offset: &mut usize) -> Coded<'_> {
         let Some([shared, length, rest @ ..]) = self.bytes().get(*offset..) else {
             return Coded { shared: 0, suffix_len: 0, rest: &[] };
@@ -122,7 +122,7 @@ impl CodedKeys {
         Coded { shared: usize::from(*shared) & KEY_BYTES_MAX, suffix_len, rest }
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn first_key(&self, block: usize) -> &[u8] {
         self.take(&mut self.start(block)).suffix()
     }
@@ -156,13 +156,13 @@ impl Default for KeyDecoder {
 
 #[expect(clippy::cast_possible_truncation, reason = "both lengths have seven bits")]
 impl KeyDecoder {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn key(&self) -> &[u8] {
         &self.bytes[..self.len.into()]
     }
 
     /// Like [`key_word`], with sixteen bytes.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn double_word(&self, depth: usize) -> u128 {
         let depth = depth.min(KEY_BYTES_MAX);
         let word = self.bytes[depth..].first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes));
@@ -170,7 +170,7 @@ impl KeyDecoder {
         word & !u128::MAX.unbounded_shr(bits)
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn decode(&mut self, keys: &CodedKeys, record: usize) {
         if record < self.next || record / BLOCK != self.next / BLOCK {
             self.next = record / BLOCK * BLOCK;

@@ -63,7 +63,7 @@ impl EntryPointer {
 }
 
 /// The records in `within` that have the key of `record`.
-#[inline(always)]
+#[cfg_attr(optimized, inline(always))]
 pub(super) fn versions(
     record: usize,
     within: &Range<usize>,

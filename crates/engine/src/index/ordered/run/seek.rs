@@ -33,14 +33,14 @@ impl<'k> Target<'k> {
     }
 
     /// Whether `key` lies before this position.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn follows(self, key: &[u8]) -> bool {
         let shared = shared(key, self.key);
         self.follows_byte(key.get(shared), shared)
     }
 
     /// The same for a key that first differs at `depth`, where it has `byte`.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     fn follows_byte(self, byte: Option<&u8>, depth: usize) -> bool {
         match (byte, self.key.get(depth)) {
             (None, None) => self.is_after,

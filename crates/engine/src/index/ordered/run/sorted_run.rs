@@ -52,13 +52,13 @@ impl Run {
         self.pointers.len()
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn pointer(&self, record: usize) -> EntryPointer {
         // Pairs with the store of a relocation: a thread that sees the new address also sees its segment.
         EntryPointer(self.pointers[record].load(Ordering::Acquire))
     }
 
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn kind(&self, record: usize) -> VersionKind {
         match self.pointer(record) {
             pointer if pointer.is_tombstone() => VersionKind::Tombstone,

@@ -26,7 +26,7 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn get(&self, number: usize) -> Source<'_> {
         match &self.buffer {
             Some(buffer) if number == 0 => Source::Buffer(buffer),
@@ -48,7 +48,7 @@ pub(crate) enum Source<'a> {
 }
 
 impl Source<'_> {
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn pointer(self, record: usize) -> EntryPointer {
         match self {
             Self::Buffer(buffer) => buffer.pointer(record),
@@ -65,13 +65,13 @@ impl Source<'_> {
     }
 
     /// The records in `within` that have the key of `record`.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn versions(self, record: usize, within: &Range<usize>) -> Range<usize> {
         versions(record, within, |record| self.pointer(record))
     }
 
     /// Puts the stored part of a key into a decoder that serves only this source.
-    #[inline(always)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode(self, record: usize, decoder: &mut KeyDecoder) {
         match self {
             Self::Buffer(buffer) => decoder.set(buffer.record(record).0),
