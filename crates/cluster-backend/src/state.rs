@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_protocol::wire;
+use pentad_protocol::{Opaque, wire};
 use pentad_server::host::Host;
 use pentad_server::telemetry::Durations;
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ pub(crate) struct Limits {
 pub(crate) struct NodeState {
     pub(crate) host: Arc<Host>,
     pub(crate) me: Arc<LocalNode>,
-    pub(crate) directory: Arc<GroupDirectory>,
+    pub(crate) directory: Opaque<Arc<GroupDirectory>>,
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
     /// Set when the node belongs to a cluster.

@@ -25,6 +25,7 @@ pub mod keyspace;
 mod kv_backend;
 mod limits;
 mod namespace;
+mod opaque;
 pub mod security;
 mod staging;
 mod view;
@@ -51,6 +52,7 @@ pub use wire::{Consistency, Failure, FailureKind};
 pub use {
     failure::{failure_of_request, never_left},
     limits::CALL_BYTES_MAX,
+    opaque::Opaque,
     pentad_keyspace::forward,
     staging::{decode_part, not_alone},
 };

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use pentad_protocol::Opaque;
 use pentad_protocol::wire::complete::{RelayRequest, RelayResponse};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Id};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, unconstrained};
 
@@ -20,15 +21,16 @@ use crate::telemetry::Telemetry;
 
 #[derive(Debug)]
 pub struct Host {
-    pub runtime: Handle,
-    pub peers: Arc<Peers>,
+    pub runtime: Opaque<Handle>,
+    runtime_id: Id,
+    pub peers: Opaque<Arc<Peers>>,
     pub telemetry: Telemetry,
     pub(crate) limits: Limits,
     pub(crate) accounts: Arc<Accounts>,
     /// Holds the memory that belongs to no single connection.
     pub(crate) own_account: Arc<Account>,
-    pub(crate) relays: Relays,
-    failed: watch::Sender<Option<Failure>>,
+    pub(crate) relays: Opaque<Relays>,
+    failed: Opaque<watch::Sender<Option<Failure>>>,
     closing: watch::Sender<bool>,
 }
 
@@ -37,14 +39,15 @@ impl Host {
         let telemetry = Telemetry::default();
         let accounts = Accounts::new(limits.call_bytes, Arc::clone(&telemetry.refusals));
         Arc::new(Self {
-            runtime,
-            peers: Arc::new(peers),
+            runtime_id: runtime.id(),
+            runtime: Opaque::new(runtime),
+            peers: Opaque::new(Arc::new(peers)),
             telemetry,
             limits,
             own_account: accounts.unlisted(),
             accounts,
-            relays: Relays::default(),
-            failed: watch::Sender::default(),
+            relays: Opaque::default(),
+            failed: Opaque::default(),
             closing: watch::Sender::default(),
         })
     }
@@ -52,7 +55,7 @@ impl Host {
     /// Runs `work` on the threads of the server; `None` if the server was shut down first.
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
         // A task of Tokio gets a new budget only when it yields, and a caller that blocks does not yield.
-        if Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id()) {
+        if Handle::try_current().is_ok_and(|current| current.id() == self.runtime_id) {
             return Some(unconstrained(work).await);
         }
         unconstrained(self.runtime.spawn(work.boxed())).await.ok()

@@ -9,6 +9,7 @@ use pentad_engine::{Store, Timestamp};
 use pentad_keyspace::files::BackupFiles;
 use pentad_keyspace::{Backup, Info, async_trait, wait};
 use pentad_local_backend::Directory;
+use pentad_protocol::Opaque;
 use pentad_protocol::wire::complete::{self as wire, call, peer_server::PeerServer, reply};
 use pentad_server::backend::{Backend, CALL_MAX, Generation, Members, Read, Source};
 use pentad_server::error::{Failure, FailureKind, Result, stopped};
@@ -34,20 +35,20 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) struct RaftBackend {
     pub(crate) node: Arc<NodeState>,
-    reads: Arc<Reads>,
-    pub(super) writes: Writes,
-    pub(crate) health: Arc<Health>,
-    pub(crate) membership: Arc<Membership>,
+    reads: Opaque<Arc<Reads>>,
+    pub(super) writes: Opaque<Writes>,
+    pub(crate) health: Opaque<Arc<Health>>,
+    pub(crate) membership: Opaque<Arc<Membership>>,
 }
 
 impl RaftBackend {
     pub(crate) fn start(node: Arc<NodeState>) -> Result<Arc<Self>, Error> {
         let health = Arc::new(Health::new(Arc::clone(&node)));
         Ok(Arc::new(Self {
-            writes: Writes::new(Arc::clone(&node))?,
-            reads: Arc::new(Reads::start(Arc::clone(&node))),
-            membership: Arc::new(Membership::new(Arc::clone(&node), Arc::clone(&health))),
-            health,
+            writes: Opaque::new(Writes::new(Arc::clone(&node))?),
+            reads: Opaque::new(Arc::new(Reads::start(Arc::clone(&node)))),
+            membership: Opaque::new(Arc::new(Membership::new(Arc::clone(&node), Arc::clone(&health)))),
+            health: Opaque::new(health),
             node,
         }))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use pentad_engine::{Compression, Options};
-use pentad_protocol::Failure;
+use pentad_protocol::{Failure, Opaque};
 use pentad_server::host::Host;
 
 use super::builder::NodeBuilder;
@@ -86,7 +86,7 @@ impl NodeBuilder {
         RaftBackend::start(Arc::new(NodeState {
             host,
             me,
-            directory,
+            directory: Opaque::new(directory),
             timing: self.timing,
             limits,
             group: Default::default(),

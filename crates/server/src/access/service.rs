@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pentad_protocol::Opaque;
 use pentad_protocol::keyspace::turn::OwnTurns;
 use pentad_protocol::security::{Identity, Token, TokenRecord};
 use prost::Message as _;
@@ -30,21 +31,21 @@ pub(crate) const NO_TOKEN: &str = "it sent no token";
 pub(crate) struct Service {
     pub(crate) host: Arc<Host>,
     pub(crate) backend: Arc<dyn Backend>,
-    pub(crate) scan_threads: ReadThreads,
+    pub(crate) scan_threads: Opaque<ReadThreads>,
     /// Watches work in short steps, which must not wait behind long scans.
-    pub(crate) watch_threads: Arc<ReadThreads>,
+    pub(crate) watch_threads: Opaque<Arc<ReadThreads>>,
     /// For the transactions that run in this process.
-    pub(crate) own_turns: OwnTurns,
-    rates: Rates,
+    pub(crate) own_turns: Opaque<OwnTurns>,
+    rates: Opaque<Rates>,
 }
 
 impl Service {
     pub(crate) fn new(host: Arc<Host>, backend: Arc<dyn Backend>) -> Arc<Self> {
         Arc::new(Self {
-            rates: Rates::new(host.limits.calls_per_token),
-            scan_threads: ReadThreads::default(),
-            watch_threads: Arc::default(),
-            own_turns: OwnTurns::default(),
+            rates: Opaque::new(Rates::new(host.limits.calls_per_token)),
+            scan_threads: Opaque::default(),
+            watch_threads: Opaque::default(),
+            own_turns: Opaque::default(),
             host,
             backend,
         })

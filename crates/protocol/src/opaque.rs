@@ -1,16 +1,18 @@
-//! [`Opaque`], which spares the compiler the proof that the parts of a client are `Send` and `Sync`.
+//! [`Opaque`], which shortens the builds of the client and the servers.
 
 use std::fmt;
 use std::ops::Deref;
 
 /// A value behind a trait object.
 ///
-/// The compiler proves `Send` and `Sync` field by field, again for each method of `async_trait` that holds a
-/// client. A trait object ends the walk.
-pub(crate) struct Opaque<T>(Box<dyn Deref<Target = T> + Send + Sync>);
+/// The compiler proves `Send` and `Sync` field by field, again for each method of `async_trait` that holds a client
+/// or a server. It stops at a trait object. Each access costs an indirect call, so wrap large types that a request
+/// uses rarely.
+pub struct Opaque<T>(Box<dyn Deref<Target = T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {
-    pub(super) fn new(value: T) -> Self {
+    /// Proves the two traits once.
+    pub fn new(value: T) -> Self {
         Self(Box::new(Box::new(value)))
     }
 }
