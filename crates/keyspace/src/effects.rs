@@ -46,6 +46,8 @@ pub enum Action {
 pub enum Target<'a> {
     /// No particular namespace and no key.
     Store,
+    /// The keys of all namespaces together, as in the size of the store.
+    AllNamespaces,
     /// The existence of the namespace.
     Namespace,
     Key(&'a [u8]),
@@ -134,6 +136,7 @@ impl<'a> Effect<'a> {
             Target::Range(start, end) => Some(Cut::span::<&[u8]>(&(start, end))),
             Target::All => Some(Cut::START..Cut::END),
             Target::Store
+            | Target::AllNamespaces
             | Target::Namespace
             | Target::Keyless
             | Target::KeyCount

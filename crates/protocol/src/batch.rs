@@ -49,8 +49,7 @@ impl Expiry {
 /// the same instant.
 ///
 /// ```
-/// use pentad_protocol::{Batch, Expect};
-///
+/// # use pentad_protocol::{Batch, Expect};
 /// let mut batch = Batch::new();
 /// batch.require("lock", Expect::Absent).put("lock", "me").delete("request");
 /// ```

@@ -44,8 +44,7 @@ macro_rules! ask {
 /// [`Keys::in_view`] change that. Writes are durable on a majority when they return.
 ///
 /// ```no_run
-/// use pentad_protocol::{Batch, Expect};
-///
+/// # use pentad_protocol::{Batch, Expect};
 /// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
 /// let mut sale = Batch::new();
 /// sale.require("stock:tea", Expect::Value("3".into())).put("stock:tea", "2").put("order:1", "tea");
@@ -153,7 +152,8 @@ impl<C: Caller> Keys<C> {
     /// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
     /// keys.make_namespace("orders").await?;
     /// let orders = keys.in_namespace("orders");
-    /// let mut batch = pentad_protocol::Batch::new();
+    /// # use pentad_protocol::Batch;
+    /// let mut batch = Batch::new();
     /// batch.put("17", "tea");
     /// orders.commit(batch).await?;
     /// assert!(keys.get("17").await?.is_none() && orders.get("17").await?.is_some());

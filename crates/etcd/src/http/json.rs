@@ -32,7 +32,7 @@ const UNCHECKED_BYTES_MAX: usize = 32 << 10;
 
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(&include_bytes!("../../generated/descriptors.bin")[..])
-        .expect("the build has made them")
+        .expect("the generator has made them")
 });
 
 fn method_of(path: &str) -> Option<MethodDescriptor> {

@@ -214,7 +214,9 @@ impl Access {
 
     /// Whether figures of the whole store describe only keys that the token covers.
     pub(crate) fn covers_all_keys(&self) -> bool {
-        matches!(self.restriction(), Ok(None))
+        let Self::Limited(bearer) = self else { return true };
+        let figure = Effect::new(Action::Name, "", Target::AllNamespaces);
+        bearer.rights().is_ok_and(|rights| rights.check(&figure).is_ok())
     }
 
     /// Removes the figures of the whole store, unless the token covers all keys.

@@ -12,7 +12,7 @@ use pentad_keyspace::{KeyRange, escape_key};
 use pentad_protocol::security::{Scope, TOKENS, TokenRecord};
 
 /// `Ok` if permitted. Otherwise the missing right, as the end of a sentence that begins with "the token".
-type Verdict = Result<(), String>;
+type Verdict = Result<(), Cow<'static, str>>;
 
 /// The rights of a valid token.
 pub(super) struct Rights {
@@ -48,8 +48,9 @@ impl Rights {
     }
 
     fn check_action(&self, action: Action) -> Verdict {
-        let require =
-            |scope| if self.record.has(scope) { Ok(()) } else { Err(format!("lacks the scope {scope}")) };
+        let require = |scope| {
+            if self.record.has(scope) { Ok(()) } else { Err(format!("lacks the scope {scope}").into()) }
+        };
         match action {
             Action::Name => Ok(()),
             Action::Inspect if self.prepares_writes && !self.record.has(Scope::Read) => require(Scope::Write),
@@ -63,7 +64,8 @@ impl Rights {
     fn check_target(&self, Effect { namespace, target, .. }: Effect<'_>) -> Verdict {
         let covers_all = || self.prefix_for(namespace, b"").is_some_and(|prefix| prefix.is_empty());
         let is_covered = match target {
-            Target::Store => true,
+            Target::AllNamespaces if self.is_restricted() => return Err("lacks the scope admin".into()),
+            Target::Store | Target::AllNamespaces => true,
             Target::Namespace => namespace == CATALOG || self.reaches(namespace),
             Target::Key(start) | Target::Prefix(start) => {
                 self.prefix_for(namespace, start).is_some_and(|prefix| start.starts_with(&prefix))
@@ -80,7 +82,7 @@ impl Rights {
             // Each part was checked when it was staged.
             Target::StagedParts => true,
         };
-        if is_covered { Ok(()) } else { Err(self.not_covered(namespace)) }
+        if is_covered { Ok(()) } else { Err(self.not_covered(namespace).into()) }
     }
 
     /// The prefix that `key` must have; `None` if the token does not reach the namespace.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::direct::DirectKeyspace;
-use pentad_keyspace::effects::{Action, Effect};
+use pentad_keyspace::effects::{Action, Effect, Target};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Capabilities, Commit, Consistency, Info, Items, KeyRange, Keyspace, Lookup, Members,
@@ -181,9 +181,7 @@ impl Keyspace for GuestKeyspace {
     }
 
     async fn stored_bytes(&self) -> Result<u64> {
-        // The size depends on all keys.
-        let action = if self.guest.access.covers_all_keys() { Action::Name } else { Action::Administer };
-        self.guest.access.check(&Effect::on_store(action))?;
+        self.guest.access.check(&Effect::new(Action::Name, "", Target::AllNamespaces))?;
         self.guest.access.count()?;
         self.guest.source("", Consistency::Linearizable).await?.keyspace.stored_bytes().await
     }

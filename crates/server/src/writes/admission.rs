@@ -7,7 +7,7 @@
 
 use std::ops::Bound;
 
-use pentad_keyspace::effects::{Action, Effects, Target};
+use pentad_keyspace::effects::{Effects, Target};
 use pentad_protocol::wire::complete::RequestId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -75,7 +75,7 @@ fn slots_for(write: &dyn Effects) -> u32 {
     let mut operations = 0;
     let mut bytes = 0;
     write.visit(&mut |effect| {
-        operations += usize::from(!matches!(effect.action, Action::Inspect | Action::Read));
+        operations += usize::from(effect.is_write() && !matches!(effect.target, Target::Store));
         bytes += effect.namespace.len() + key_bytes(effect.target) + effect.value_bytes;
     });
     let slots = 1 + operations / OPERATIONS_PER_SLOT + bytes / BYTES_PER_SLOT;
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_batch_and_its_message_take_slots_for_their_operations_and_bytes() {
-        for (puts, value_bytes, slots) in [(1, 10, 1), (40, 10, 3), (1, 200_000, 4), (10_000, 10, 64)] {
+        for (puts, value_bytes, slots) in [(15, 10, 1), (16, 10, 2), (1, 200_000, 4), (10_000, 10, 64)] {
             let mut batch = pentad_keyspace::Batch::new();
             let mut message = pentad_protocol::Batch::new();
             for _ in 0..puts {
