@@ -198,6 +198,8 @@ pub fn visit_commit(wants_previous: bool, keys_max: Option<u64>, visitor: Visito
 
 /// The effects of a batch that the main keyspace commits.
 impl Effects for Batch {
+    // Every served batch is sized by its effects. Inlined, that needs no indirect call for each step.
+    #[inline(always)]
     fn visit(&self, visitor: Visitor<'_>) {
         visit_commit(self.previous, self.keys_max, visitor);
         visit_steps("", &self.steps, visitor);
@@ -233,6 +235,7 @@ impl Drafts<'_> {
 }
 
 /// Lists the effects of steps that begin in `namespace`.
+#[inline(always)]
 pub(crate) fn visit_steps<'a>(mut namespace: &'a str, steps: &'a [Step], visitor: Visitor<'_>) {
     for step in steps {
         let effect = move |action, target| Effect::new(action, namespace, target);
@@ -267,6 +270,7 @@ pub(crate) fn visit_steps<'a>(mut namespace: &'a str, steps: &'a [Step], visitor
 }
 
 /// The bytes that travel with the batch.
+#[inline]
 fn bytes_of(content: &Content) -> &[u8] {
     match content {
         Content::Bytes(bytes) => bytes,

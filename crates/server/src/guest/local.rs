@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use pentad_keyspace::effects::{Action, Effect};
 use pentad_keyspace::turns::{Claim, KeySet, turn_of_thread};
 use pentad_keyspace::{Batch, Error, ErrorKind, KeyRange, Outcome, Result, Step, Turn, Upload};
@@ -32,7 +34,7 @@ impl Guest {
         let is_ensured = std::mem::take(&mut batch.is_ensured);
         let writer = Arc::clone(writer);
         let (mut outcome, last_sequence) =
-            self.run_write(CallKind::Write, async move { writer.commit_batch(batch).await }).await?;
+            self.run_write(CallKind::Write, async move { writer.commit_batch(batch).await }.boxed()).await?;
         if outcome.tail > 0 && !self.access.covers_all_keys() {
             outcome.tail = offset_of_commits(last_sequence);
         }
@@ -45,11 +47,12 @@ impl Guest {
         if self.service.host.is_closing() { Err(stopped()) } else { Ok(()) }
     }
 
-    /// Waits for a commit on the threads of the server, and counts it in the metrics.
+    /// Waits for a commit on the threads of the server, and counts it in the metrics. The commit is boxed, because
+    /// each future around it would copy it.
     pub(super) async fn run_write<T: Send + 'static>(
         &self,
         kind: CallKind,
-        commit: impl Future<Output = Result<T>> + Send + 'static,
+        commit: BoxFuture<'static, Result<T>>,
     ) -> Result<T> {
         let limited = async { tokio::time::timeout(CALL_MAX, commit).await };
         let result = async {

@@ -65,7 +65,7 @@ impl Guest {
             writer.keyspace().namespace(&name, true).await?;
             writer.keyspace().sync().await
         };
-        self.run_write(CallKind::Write, make).await
+        self.run_write(CallKind::Write, make.boxed()).await
     }
 
     pub(super) async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
@@ -94,7 +94,7 @@ impl Guest {
             self.may_prune()?;
             self.admit_write()?;
             let prune = async move { writer.keyspace().prune(before).await };
-            return self.run_write(CallKind::PruneBatches, prune).await;
+            return self.run_write(CallKind::PruneBatches, prune.boxed()).await;
         }
         // A log or another server needs a message.
         let dropped = Keys::new(self).prune(before).await?;

@@ -45,7 +45,7 @@ impl Admission {
     /// those of one client.
     pub async fn admit(
         &self,
-        write: &(dyn Effects + Sync),
+        write: &impl Effects,
         request: Option<&RequestId>,
         patience: impl Future<Output = ()>,
     ) -> Result<Admitted<'_>> {
@@ -71,7 +71,7 @@ impl Admission {
     }
 }
 
-fn slots_for(write: &dyn Effects) -> u32 {
+fn slots_for(write: &impl Effects) -> u32 {
     let mut operations = 0;
     let mut bytes = 0;
     write.visit(&mut |effect| {
