@@ -23,6 +23,7 @@ use crate::log::catalog_file::{self, Loaded};
 use crate::log::frame_reader::{FrameStatus, VerifyDepth};
 use crate::log::segment::Segment;
 use crate::numbers::FrameNumber;
+use crate::planted::{Bug, planted};
 
 /// The state of a store that a reader without the lock has observed.
 #[derive(Clone, Debug)]
@@ -139,7 +140,7 @@ pub(super) fn settle_in_place(
             let copy = piece.ok_or(std::io::ErrorKind::UnexpectedEof)?.to_vec();
             file.write_all_at(&copy, at)?;
         }
-        file.sync_whole()
+        if planted(Bug::NoSyncAfterRecovery) { Ok(()) } else { file.sync_whole() }
     };
     write().map_err(|e| Error::io("write to", path, &e))?;
     let state = &mut recovered.state;

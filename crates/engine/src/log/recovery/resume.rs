@@ -1,7 +1,7 @@
 //! Makes a recovered log writable. These are the only steps of an open that change the disk.
 //!
-//! Order (`docs/format.md` §8): record the new epoch in both catalogs; write undecided frames into a new
-//! segment; sync it; write a catalog that seals the old segment and lists the new one; only then remove
+//! Order (`docs/format.md` §8): record the new epoch in both catalogs; write undecided frames again, in their place
+//! or into a new segment; sync them; write a catalog that seals the old segment and lists the new one; only then remove
 //! files. On a full disk, files that no durable catalog lists go earlier.
 
 use std::collections::BTreeSet;
@@ -84,8 +84,13 @@ pub(crate) fn resume(
         remove_orphans(&context)?;
     }
 
-    if readers >= Readers::Following {
-        settle_in_place(&*context.environment.disk, &context.identity, &mut recovered, replay)?;
+    // A backup may have the undecided frames of a store, and can go on only if they keep their place.
+    if context.identity.log_kind() == LogKind::Commits {
+        match settle_in_place(&*context.environment.disk, &context.identity, &mut recovered, replay) {
+            // A copy-on-write file system needs blocks for that. A new segment can have those of the reserve.
+            Err(error) if error.kind() == ErrorKind::DiskFull && readers < Readers::Following => {}
+            settled => settled?,
+        }
     }
     let closed = recovered.catalog.closed && readers < Readers::Scanning;
     let state = recovered.state;
