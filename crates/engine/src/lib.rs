@@ -68,7 +68,7 @@ pub use api::table::{
     BatchTable, Codec, KeyType, SnapshotTable, Table, TableDefinition, TableKey, TransactionTable,
 };
 pub use api::transaction::{Rows, Transaction};
-pub use backup::{BackupInfo, BackupReport, Backups, RestorePoint, RestoreReport};
+pub use backup::{BackupCheck, BackupInfo, BackupReport, Backups, RestorePoint, RestoreReport};
 pub use check::report::{Damage, TornTail, VerifyReport};
 pub use check::scrub::ScrubStats;
 pub use compression::Compression;

@@ -5,13 +5,13 @@
 //! restores such a prefix.
 //!
 //! Invariants: the log of a record has no hole. A new base begins exactly where its predecessor ends, unless the
-//! store has dropped log that no round has copied.
+//! store has dropped log that no round has copied. No round extends a backup that lacks a file for good.
 
 use std::time::Duration;
 
+use super::markers::Markers;
 use super::report::BackupInfo;
 use super::repository::{Backups, incarnation_of, info};
-use super::transfer::length_at;
 use crate::error::{ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Start, length_of};
 use crate::format::catalog::{Catalog, SegmentRecord};
@@ -33,7 +33,7 @@ pub(super) struct Round {
     pub(super) previous: Option<BackupRecord>,
     /// The records to write, in this order.
     pub(super) records: Vec<BackupRecord>,
-    /// The segments that the repository may lack.
+    /// The segments that the store has, and that the repository must have afterwards.
     pub(super) segments: Vec<SegmentRecord>,
     /// The earlier backup that the store cannot continue.
     pub(super) interrupted: Option<BackupInfo>,
@@ -69,7 +69,8 @@ impl Round {
         let Some((previous, is_newest)) = newest_continuous(backups, &base)? else {
             return Ok(Self::of_new(base));
         };
-        let Some(extended) = extend(&previous, &base) else {
+        let markers = backups.markers()?;
+        let Some(extended) = extend_if_whole(backups, &markers, &previous, &base)? else {
             return Ok(Self { interrupted: Some(info(&previous)), ..Self::of_new(base) });
         };
         let excess_bytes = extended.bytes().saturating_sub(base.bytes().saturating_mul(2) + SLACK_BYTES);
@@ -77,23 +78,33 @@ impl Round {
         // A restore takes the highest number as the newest state, so a backup ends once it has a successor.
         let is_base_due = (excess_bytes > 0 || span >= span_max || !is_newest)
             && extended.catalog.last_frame == base.catalog.last_frame;
-        let is_new = |segment: &&SegmentRecord| previous.catalog.record(segment.id) != Some(*segment);
-        let segments = extended.catalog.segments.iter().filter(is_new).cloned().collect();
+        let segments =
+            extended.catalog.segments.iter().filter_map(|it| same_file(&base, it)).cloned().collect();
         let mut round = Self { previous: Some(previous), segments, ..Self::of_new(extended) };
         if is_base_due {
             // The budget grows with the delay, so that the rounds overtake the compactions.
             let budget_bytes = share_of_round(base.bytes(), interval).saturating_add(excess_bytes);
-            round.prepare_base(backups, base, budget_bytes)?;
+            round.prepare_base(backups, &markers, base, budget_bytes)?;
         }
         Ok(round)
     }
 
+    /// Whether this round copies a base, or a part of one.
+    pub(super) fn copies_base(&self) -> bool {
+        self.previous.is_none() || self.is_preparing_base || self.records.len() > 1
+    }
+
     /// Adds the missing segments of `base` until they exceed the budget. With the last one, it adds the record.
-    fn prepare_base(&mut self, backups: &Backups, base: BackupRecord, budget_bytes: u64) -> Result<()> {
+    fn prepare_base(
+        &mut self,
+        backups: &Backups,
+        markers: &Markers,
+        base: BackupRecord,
+        budget_bytes: u64,
+    ) -> Result<()> {
         let mut bytes = 0;
         for segment in &base.catalog.segments {
-            let stored = length_at(backups.disk(), &backups.segment(segment))?;
-            if stored >= Some(length_of(segment)) || self.segments.contains(segment) {
+            if same_file(&self.records[0], segment).is_some() || backups.has_file(segment, markers)? {
                 continue;
             }
             if bytes >= budget_bytes {
@@ -130,6 +141,32 @@ fn newest_continuous(backups: &Backups, now: &BackupRecord) -> Result<Option<(Ba
     Ok(None)
 }
 
+/// The segment of `record` that has the same file as `segment`.
+fn same_file<'a>(record: &'a BackupRecord, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
+    record
+        .catalog
+        .record(segment.id)
+        .filter(|it| it.nonce == segment.nonce && length_of(it) == length_of(segment))
+}
+
+/// As [`extend`], but `None` also if the result needs a file that neither the repository nor the store has.
+fn extend_if_whole(
+    backups: &Backups,
+    markers: &Markers,
+    previous: &BackupRecord,
+    now: &BackupRecord,
+) -> Result<Option<BackupRecord>> {
+    let Some(extended) = extend(previous, now).filter(|_| !markers.is_abandoned(previous)) else {
+        return Ok(None);
+    };
+    for segment in &extended.catalog.segments {
+        if same_file(now, segment).is_none() && !backups.has_file(segment, markers)? {
+            return Ok(None);
+        }
+    }
+    Ok(Some(extended))
+}
+
 /// `previous` with the later log of `now`; `None` if that log does not continue it.
 fn extend(previous: &BackupRecord, now: &BackupRecord) -> Option<BackupRecord> {
     let (old, new) = (&previous.catalog, &now.catalog);
@@ -138,7 +175,8 @@ fn extend(previous: &BackupRecord, now: &BackupRecord) -> Option<BackupRecord> {
     }
     if (new.epoch, new.last_sequence) == (old.epoch, old.last_sequence) && new.last_frame < old.last_frame {
         // An idle node sends its last snapshot, which can lack frames without a commit.
-        return Some(previous.clone());
+        let last = new.of_kind(SegmentKind::Log).next_back()?;
+        return (old.record(last.id)?.nonce == last.nonce).then(|| previous.clone());
     }
     let mut catalog = Catalog {
         retention_watermark: old.retention_watermark,
@@ -153,8 +191,7 @@ fn extend(previous: &BackupRecord, now: &BackupRecord) -> Option<BackupRecord> {
         Some(same) if length_of(same) >= length_of(last) => {}
         // A recovery drops an empty segment.
         None if length_of(last) == segment_header::LENGTH => catalog.segments.retain(|it| it.id != last.id),
-        // Without a recovery, the numbers of the frames prove that the segment had ended.
-        None if new.epoch == old.epoch => {}
+        // Only a comparison of that segment shows that the store was not set back to a copy.
         Some(_) | None => return None,
     }
     let mut last_frame = last_frame_of(last);

@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use super::markers::Markers;
 use super::repository::{incarnation_of, info};
 use crate::format::backup::BackupRecord;
 use crate::format::catalog::SegmentRecord;
@@ -15,7 +16,12 @@ use crate::numbers::Sequence;
 pub(super) fn reused_sequences(
     earlier: &BackupRecord,
     later: &BackupRecord,
+    markers: &Markers,
 ) -> Option<RangeInclusive<Sequence>> {
+    if markers.is_abandoned(earlier) && !markers.is_abandoned(later) {
+        // The store was set back to a copy of an unknown age.
+        return Some(Sequence(1)..=earlier.catalog.last_sequence);
+    }
     if incarnation_of(earlier) != incarnation_of(later) {
         // Two replicas share no file, so nothing tells where their histories part.
         let end = earlier.catalog.last_sequence;
@@ -31,9 +37,14 @@ pub(super) fn reused_sequences(
         Some(same) => last_commit(same) < last_commit(last),
         None => info(new).first_sequence < old.catalog.last_sequence,
     };
+    if !may_have_lost {
+        // A store that was set back to a copy goes on in the same segment, which can outgrow the abandoned one.
+        let end = earlier.catalog.last_sequence;
+        return later.start.is_some_and(|start| start.sequence < end).then_some(Sequence(1)..=end);
+    }
     let shared = new.catalog.of_kind(SegmentKind::Log).filter(|segment| segment.id <= last.id);
     let last_shared = shared.map(last_commit).max().unwrap_or(Sequence(0));
-    may_have_lost.then_some(last_shared.next()..=old.catalog.last_sequence)
+    Some(last_shared.next()..=old.catalog.last_sequence)
 }
 
 fn last_commit(segment: &SegmentRecord) -> Sequence {

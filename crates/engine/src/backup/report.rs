@@ -69,6 +69,16 @@ pub struct BackupReport {
     pub reused: u64,
 }
 
+/// The result of verifying one backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupCheck {
+    /// The number of the backup.
+    pub number: u64,
+    /// The first damage in each of its files; empty if the backup is sound.
+    pub damage: Vec<Damage>,
+}
+
 /// The result of restoring a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

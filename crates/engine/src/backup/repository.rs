@@ -1,17 +1,18 @@
 //! A repository: the directory that has the backups of one store or cluster.
 //!
 //! Invariants: a segment in `segments` is complete and durable before a record refers to it. Segments without
-//! a record are leftovers. Writers lock the file `repository` exclusively, and readers share that lock.
+//! a record are leftovers. Writers lock the file `repository`. Records change atomically, so readers need not exclude
+//! a new backup. They share a lock on the directory `segments`, which a removal takes after the first lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use super::fork::reused_sequences;
 use super::report::{BackupInfo, RestorePoint};
-use crate::env::{Disk, Lock, LockMode, PathKind, is_incidental, uninterrupted};
+use super::segment_check::CheckError;
+use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{
     BackupFault, BackupRecord, Owner, REPOSITORY_LENGTH, decode_repository, encode_repository, length_of,
@@ -22,6 +23,7 @@ use crate::format::{NUMBERS_END, names};
 use crate::log::catalog_file::{read_file, write_file};
 use crate::log::create::sync_name;
 use crate::log::directory::{Directory, inspect};
+use crate::log::frame_reader::{FileSource, Source as _};
 use crate::numbers::{Sequence, Timestamp};
 use crate::options::Options;
 
@@ -102,6 +104,11 @@ impl Backups {
             }
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
+        let segments = resolved.join(names::BACKED_UP);
+        if disk.kind(&segments).map_err(|e| Error::io("look at", &segments, &e))?.is_none() {
+            disk.create_dir(&segments).map_err(|e| Error::io("create", &segments, &e))?;
+            sync_name(disk, &segments)?;
+        }
         Ok(Self { dir: resolved, owner, options })
     }
 
@@ -112,68 +119,20 @@ impl Backups {
     /// [`ErrorKind::Damaged`] when the record of a backup is unreadable. The other backups can still be
     /// restored.
     pub fn list(&self) -> Result<Vec<BackupInfo>> {
-        let _lock = self.lock(LockMode::Shared)?;
-        self.numbers()?.into_iter().map(|number| Ok(info(&self.record(number)?))).collect()
-    }
-
-    /// Removes all but the newest `count` backups, with the files that only they needed. Returns how many
-    /// were removed. If a restored copy of the store has backups in the same place, `count` applies to the
-    /// original and to the copy separately.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::Locked`] while the repository is in use. [`ErrorKind::Damaged`] when the record of a
-    /// remaining backup is unreadable, because the files that it needs are then unknown.
-    pub fn keep_newest(&self, count: usize) -> Result<usize> {
-        let _lock = self.lock(LockMode::Exclusive)?;
-        let mut kept: BTreeMap<[u8; 16], usize> = BTreeMap::new();
-        let mut removed = Vec::new();
-        for number in self.numbers()?.into_iter().rev() {
-            let is_removed = match self.record(number) {
-                Ok(record) => {
-                    let of_its_history = kept.entry(self.history_id(&record)).or_default();
-                    *of_its_history += 1;
-                    *of_its_history > count
-                }
-                Err(error) if kept.values().sum::<usize>() < count => return Err(error),
-                Err(_) => true,
-            };
-            removed.extend(is_removed.then_some(number));
-        }
-        self.remove(&removed)
-    }
-
-    /// Removes the backups that have ended longer ago than `age`, with the files that only they needed. Returns how
-    /// many were removed. The newest backup always stays, and so does the newest one of each restored copy.
-    ///
-    /// # Errors
-    ///
-    /// As [`Backups::keep_newest`].
-    pub fn keep_younger_than(&self, age: Duration) -> Result<usize> {
-        let _lock = self.lock(LockMode::Exclusive)?;
-        let now_ns = self.options.environment.clock.wall_ns();
-        let mut histories = BTreeSet::new();
-        let mut removed = Vec::new();
-        for number in self.numbers()?.into_iter().rev() {
-            let record = self.record(number)?;
-            let is_newest = histories.insert(self.history_id(&record));
-            if !is_newest && Duration::from_nanos(now_ns.saturating_sub(record.taken_ns)) > age {
-                removed.push(number);
+        let mut backups = Vec::new();
+        for number in self.numbers()? {
+            match self.record(number) {
+                // Another process has just removed it.
+                Err(error) if error.kind() == ErrorKind::StoreNotFound => {}
+                record => backups.push(info(&record?)),
             }
         }
-        self.remove(&removed)
+        Ok(backups)
     }
 
-    /// Removes backups, which are listed newest first, and all unused files. The caller must hold the lock.
-    fn remove(&self, removed: &[u64]) -> Result<usize> {
-        for &number in removed.iter().rev() {
-            let path = self.dir.join(names::backup(number));
-            self.disk().remove_file(&path).map_err(|e| Error::io("remove", &path, &e))?;
-        }
-        // A power cut may restore the removed records, so the segments are removed only after this sync.
-        self.sync(&self.dir)?;
-        self.remove_unused()?;
-        Ok(removed.len())
+    /// Another handle to the same directory.
+    pub(super) fn duplicate(&self) -> Self {
+        Self { dir: self.dir.clone(), owner: self.owner, options: self.options.clone() }
     }
 
     /// The newest backup. A restored copy diverges from the original, so if both have backups here, the
@@ -245,6 +204,7 @@ impl Backups {
     /// Fails if the store may have given `sequence` to two commits. The backup `covering` has one of them.
     fn check_used_once(&self, sequence: Sequence, covering: u64) -> Result<()> {
         let history = self.history_id(&self.record(covering)?);
+        let markers = self.markers()?;
         // Of the backups so far, this one has ended last.
         let mut latest: Option<BackupRecord> = None;
         for number in self.numbers()? {
@@ -254,7 +214,8 @@ impl Backups {
                 Ok(_) | Err(_) => continue,
             };
             if let Some(earlier) = &latest
-                && reused_sequences(earlier, &record).is_some_and(|reused| reused.contains(&sequence))
+                && reused_sequences(earlier, &record, &markers)
+                    .is_some_and(|reused| reused.contains(&sequence))
             {
                 let text = format!(
                     "the store may have lost commits between backups {} and {number} in {}, and used the sequence \
@@ -271,27 +232,15 @@ impl Backups {
         Ok(())
     }
 
-    /// Removes the files in `segments` to which no record refers.
-    fn remove_unused(&self) -> Result<()> {
-        let mut used = BTreeSet::new();
-        for number in self.numbers()? {
-            used.extend(self.record(number)?.catalog.segments.iter().map(names::backed_up));
-        }
-        let dir = self.segments();
-        let names = self.disk().list(&dir).map_err(|e| Error::io("list", &dir, &e))?;
-        for name in names.into_iter().filter_map(|name| name.into_string().ok()) {
-            if names::is_backed_up(&name) && !used.contains(&name) {
-                let path = dir.join(name);
-                self.disk().remove_file(&path).map_err(|e| Error::io("remove", &path, &e))?;
-            }
-        }
-        Ok(())
+    /// The names in a directory.
+    pub(super) fn names_in(&self, dir: &Path) -> Result<BTreeSet<String>> {
+        let names = self.disk().list(dir).map_err(|e| Error::io("list", dir, &e))?;
+        Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
     }
 
     /// The numbers of the backups, ascending.
     pub(super) fn numbers(&self) -> Result<Vec<u64>> {
-        let names = self.disk().list(&self.dir).map_err(|e| Error::io("list", &self.dir, &e))?;
-        let names = names.into_iter().filter_map(|name| name.into_string().ok());
+        let names = self.names_in(&self.dir)?.into_iter();
         let mut numbers: Vec<u64> = names.filter_map(|name| names::parse_backup(&name)).collect();
         numbers.sort_unstable();
         Ok(numbers)
@@ -310,15 +259,12 @@ impl Backups {
     /// The record of a backup.
     pub(super) fn record(&self, number: u64) -> Result<BackupRecord> {
         let path = self.dir.join(names::backup(number));
-        let missing = || {
-            let text = format!("there is no backup {number} in {}", self.dir.display());
-            Error::new(ErrorKind::StoreNotFound, text)
+        // A round may replace the record at any moment, so both reads must use the same open file.
+        let file = match self.disk().open(&path, Access::Read) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(self.no_such_backup(number)),
+            opened => opened.map_err(|e| Error::io("read", &path, &e))?,
         };
-        let head = read_file(self.disk(), &path, BackupRecord::HEAD_BYTES)?.ok_or_else(missing)?;
-        let bytes = match BackupRecord::claimed_length(&head) {
-            Some(claimed) => read_file(self.disk(), &path, claimed)?.ok_or_else(missing)?,
-            None => head,
-        };
+        let bytes = read_record(&*file).map_err(|e| CheckError::of_read(&path, 0, &e))?;
         match BackupRecord::decode(&bytes) {
             Ok(record) if record.number == number => Ok(record),
             Err(BackupFault::Version(version)) => Err(newer(&path, version)),
@@ -328,20 +274,23 @@ impl Backups {
         }
     }
 
+    pub(super) fn no_such_backup(&self, number: u64) -> Error {
+        Error::new(ErrorKind::StoreNotFound, format!("there is no backup {number} in {}", self.dir.display()))
+    }
+
+    /// Completes a backup by writing its record.
+    pub(super) fn write_record(&self, record: &BackupRecord) -> Result<()> {
+        let name = names::backup(record.number);
+        let path = self.dir.join(&name);
+        let temporary = self.dir.join(name + names::UNFINISHED);
+        write_file(self.disk(), &temporary, &record.encode(), true)?;
+        self.disk().rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
+        self.sync(&self.dir)
+    }
+
     /// The directory of the segments.
     pub(super) fn segments(&self) -> PathBuf {
         self.dir.join(names::BACKED_UP)
-    }
-
-    /// The file and the length of the longest prefix of a segment in an earlier backup. `None` if there is
-    /// none, or if a backup has more than this prefix, because that may be the same file.
-    pub(super) fn prefix_of(&self, record: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
-        let dir = self.segments();
-        let listed = self.disk().list(&dir).map_err(|e| Error::io("list", &dir, &e))?;
-        let names = listed.into_iter().filter_map(|name| name.into_string().ok());
-        let lengths = names.filter_map(|name| Some((names::backed_up_length(&name, record)?, name)));
-        let longest = lengths.max().filter(|(length, _)| *length < length_of(record));
-        Ok(longest.map(|(length, name)| (dir.join(name), length)))
     }
 
     /// The path of a segment in a record.
@@ -368,15 +317,47 @@ impl Backups {
             let lock = self.disk().lock(&path, mode).map_err(|e| Error::io("lock", &path, &e))?;
             lock.ok_or_else(|| {
                 let text =
-                    format!("{} is in use by another backup or restoration; wait for it", self.dir.display());
+                    format!("{} is in use by another backup or a removal; wait for it", self.dir.display());
                 Error::new(ErrorKind::Locked, text)
             })
         })
     }
 
+    /// Keeps all files in place until the result is dropped.
+    pub(super) fn prevent_removals(&self) -> Result<Option<Box<dyn Lock>>> {
+        self.options.while_locked(|| self.lock_segments(LockMode::Shared))
+    }
+
+    /// Does not wait. Returns `None` if the directory has no lock; a removal can then make a restore fail.
+    pub(super) fn lock_segments(&self, mode: LockMode) -> Result<Option<Box<dyn Lock>>> {
+        let dir = self.segments();
+        match self.disk().lock_dir(&dir, mode) {
+            Ok(None) => {
+                let user = match mode {
+                    LockMode::Shared => "a removal",
+                    LockMode::Exclusive => "a restore or a verification",
+                };
+                Err(Error::new(
+                    ErrorKind::Locked,
+                    format!("{} is in use by {user}; wait for it", self.dir.display()),
+                ))
+            }
+            Err(e) if matches!(e.kind(), io::ErrorKind::Unsupported | io::ErrorKind::NotFound) => Ok(None),
+            lock => lock.map_err(|e| Error::io("lock", &dir, &e)),
+        }
+    }
+
     pub(super) fn sync(&self, dir: &Path) -> Result<()> {
         uninterrupted(|| self.disk().sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))
     }
+}
+
+/// The bytes that a record claims to have, and one more if the file is longer.
+fn read_record(file: &dyn File) -> io::Result<Vec<u8>> {
+    let mut source = FileSource::new(file, None);
+    let claimed = BackupRecord::claimed_length(source.slice(0, BackupRecord::HEAD_BYTES)?);
+    let length = claimed.unwrap_or(0).saturating_add(1).min(file.length()?);
+    Ok(source.slice(0, length)?.to_vec())
 }
 
 /// A point, for messages.

@@ -1,19 +1,20 @@
 //! Restores a store from a backup.
 //!
 //! Invariants: the store gets its name only after all its bytes were read back from its own files, verified,
-//! and are durable. Until then nothing is at its path. The repository is only read. File names are computed
+//! and are durable. Until then no store is at its path. The repository is only read. File names are computed
 //! from numbers in the record, not taken from it.
 
 use std::ops::ControlFlow;
 use std::path::Path;
 
 use super::cut::Cut;
+use super::destination::Destination;
 use super::report::{RestorePoint, RestoreReport};
 use super::repository::{Backups, describe, info};
 use super::transfer::Transfer;
 use crate::api::maintenance::verify;
 use crate::check::report::{Damage, VerifyReport};
-use crate::env::{LockMode, uninterrupted};
+use crate::env::uninterrupted;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::catalog::{Catalog, SegmentRecord};
@@ -21,31 +22,30 @@ use crate::format::identity::{Features, Identity, IdentityFault, LogKind};
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
 use crate::log::catalog_file::{self, write_file};
-use crate::log::create::{make_lock, remove_known};
-use crate::log::directory::free_parent;
+use crate::log::create::make_lock;
 use crate::log::writer::WriteFailure;
 use crate::numbers::Sequence;
 use crate::progress::{Answer, OnProgress, Progress};
 
 impl Backups {
-    /// Makes a store at `to`, where nothing may exist yet, from backup `number`, or from the newest one. If a
+    /// Makes a store at `to`, a new or an empty directory, from backup `number`, or from the newest one. If a
     /// restored copy of the store has backups in the same place, the number is required.
     ///
     /// The sequences and the batch log of the new store continue those of the backup. It keeps the store id
     /// and gets a new incarnation. All its bytes are verified before it gets its name, and durable when this
-    /// returns.
+    /// returns. New backups go on meanwhile, but none can be removed.
     ///
     /// # Errors
     ///
     /// - [`ErrorKind::Damaged`]: the backup is damaged. Try an earlier one, or save the rest with
     ///   [`Backups::restore_damaged`].
-    /// - [`ErrorKind::InvalidInput`]: `to` exists.
+    /// - [`ErrorKind::InvalidInput`]: `to` exists, and is not an empty directory.
     /// - [`ErrorKind::StoreNotFound`]: there is no such backup.
-    /// - [`ErrorKind::Locked`]: a backup is being taken.
+    /// - [`ErrorKind::Locked`]: backups are being removed, or another restore fills `to`.
     /// - [`ErrorKind::Cancelled`]: `progress` returned [`ControlFlow::Break`](std::ops::ControlFlow::Break).
     /// - Any error that prevents a read or write.
     ///
-    /// Nothing is left at `to` then, unless only the final sync of its parent directory failed.
+    /// Nothing is left at `to` then, unless only a final sync failed.
     pub fn restore<A: Answer>(
         &self,
         number: Option<u64>,
@@ -118,7 +118,7 @@ impl<'a> Restore<'a> {
     }
 
     fn run(&self, number: Option<u64>, to: &Path, progress: &mut OnProgress<'_>) -> Result<RestoreReport> {
-        let _lock = self.backups.lock(LockMode::Shared)?;
+        let _lock = self.backups.prevent_removals()?;
         let number = match (number, self.point) {
             (Some(number), _) => number,
             (None, Some(point)) => self.backups.covering(point)?,
@@ -129,30 +129,19 @@ impl<'a> Restore<'a> {
             let text = format!("backup {number} in {} lacks {}", self.backups.dir.display(), describe(point));
             return Err(Error::new(ErrorKind::NotRetained, text));
         }
-        let disk = self.backups.disk();
-        let parent = free_parent(
-            self.backups.disk(),
-            to,
-            "restore to",
-            (&self.backups.dir, "it is among the backups, which are not written to"),
-        )?;
-        let mut suffix = [0; 8];
-        let random = &self.backups.options.environment.random;
-        random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", to, &e))?;
-        let name = format!("{}{:016x}", names::RESTORING_SIBLING, u64::from_le_bytes(suffix));
-        let sibling = parent.join(name);
-        let made = self.fill(&record, &sibling, progress).and_then(|(sequence, verified)| {
+        let destination = Destination::prepare(self.backups, to)?;
+        let restore = Restore { backups: &destination.backups, ..*self };
+        let made = restore.fill(&record, &destination.staging, progress).and_then(|(sequence, verified)| {
             if !self.accepts_damage && !verified.damage.is_empty() {
                 return Err(self.damaged(&record, &verified.damage));
             }
-            disk.rename(&sibling, to).map_err(|e| Error::io("move the new store to", to, &e))?;
-            uninterrupted(|| disk.sync_dir(&parent))
-                .map_err(|e| Error::io("sync the directory", &parent, &e))?;
+            destination.commit()?;
             Ok((sequence, verified))
         });
-        if made.is_err() {
-            remove_known(disk, &sibling);
-        }
+        let made = made.map_err(|error| match destination.discard() {
+            Ok(()) => error,
+            Err(failed) => Error::new(error.kind(), format!("{error}; {failed}")),
+        });
         let (sequence, VerifyReport { entries, damage, .. }) = made?;
         let moved = |damage: Damage| {
             let file = damage.file.file_name().map_or_else(|| damage.file.clone(), |name| to.join(name));
@@ -174,7 +163,6 @@ impl<'a> Restore<'a> {
         progress: &mut OnProgress<'_>,
     ) -> Result<(Sequence, VerifyReport)> {
         let disk = self.backups.disk();
-        disk.create_dir(dir).map_err(|e| Error::io("create", dir, &e))?;
         make_lock(disk, &dir.join(names::LOCK))?;
         // Every byte is written once and read once.
         let total_bytes = record.bytes().saturating_mul(2);

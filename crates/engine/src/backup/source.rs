@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use super::lend::{BackupPosition, LentBackup};
 use super::point::BackupPoint;
 use super::take::check_outside;
-use crate::env::Access;
+use crate::env::{Access, is_held_at};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
 use crate::format::segment_header::{self, SegmentKind};
@@ -29,6 +29,8 @@ use crate::options::Options;
 /// A directory whose log a continuous backup follows.
 #[derive(Debug)]
 pub struct BackupSource {
+    /// The path that the caller has named. Unlike `dir`, it does not follow a move.
+    path: PathBuf,
     dir: PathBuf,
     options: Options,
     flags: Flags,
@@ -55,6 +57,7 @@ impl BackupSource {
     ///
     /// There is no store, `to` is inside it, or processes cannot share a store on this system.
     pub fn open(dir: &Path, to: &Path, options: &Options) -> Result<Self> {
+        let path = std::path::absolute(dir).map_err(|e| Error::io("resolve", dir, &e))?;
         let (dir, mut options) = find_and_hold(dir, options, false)?;
         options.shared = false;
         check_outside(&*options.environment.disk, &dir, to)?;
@@ -66,15 +69,17 @@ impl BackupSource {
         let logs = catalog.iter().flat_map(|catalog| catalog.of_kind(SegmentKind::Log));
         let held: BTreeSet<SegmentId> = logs.map(|log| log.id).collect();
         held.iter().try_for_each(|segment| flags.raise(Flag::Backup(*segment)))?;
-        Ok(Self { dir, options, flags, held, lent: None, tail: None })
+        Ok(Self { path, dir, options, flags, held, lent: None, tail: None })
     }
 
     /// A backup with every visible commit.
     ///
     /// # Errors
     ///
-    /// The store is gone or damaged, or its writer admits no readers.
+    /// The store is gone or damaged, or its writer admits no readers. [`ErrorKind::StoreNotFound`] if the path leads
+    /// to another directory now; a new source follows that one.
     pub fn lend(&mut self) -> Result<LentBackup> {
+        self.check_in_place()?;
         let (observed, pins) = self.observe()?;
         let Observed { mut catalog, frame, .. } = observed;
         let lent = match frame.or(catalog.closed.then_some(catalog.last_frame)) {
@@ -105,6 +110,16 @@ impl BackupSource {
         self.flags.raise(Flag::Backup(segment))?;
         let earlier = std::mem::replace(&mut self.held, BTreeSet::from([segment]));
         earlier.into_iter().try_for_each(|earlier| self.lower_unless_needed(earlier))
+    }
+
+    fn check_in_place(&self) -> Result<()> {
+        let is_in_place = is_held_at(&*self.options.environment.disk, &self.dir, &self.path);
+        if is_in_place.map_err(|e| Error::io("look at", &self.path, &e))? {
+            return Ok(());
+        }
+        let text =
+            format!("the store that was at {} has been moved, removed or replaced", self.path.display());
+        Err(Error::new(ErrorKind::StoreNotFound, text))
     }
 
     fn lower_unless_needed(&self, segment: SegmentId) -> Result<()> {
@@ -160,7 +175,9 @@ impl BackupSource {
             last_frame: FrameNumber(active.first_frame.0 - 1),
             last_sequence: Sequence(0),
         };
-        let known = self.tail.filter(|tail| tail.segment == active.id && tail.epoch == epoch);
+        let known = self
+            .tail
+            .filter(|tail| tail.segment == active.id && tail.epoch == epoch && tail.end.last_frame <= last);
         let mut tail = known.unwrap_or(Tail { segment: active.id, epoch, end: empty, time: Timestamp(0) });
         let path = self.dir.join(names::segment(active.id, active.kind));
         let io = |e| Error::io("read", &path, &e);

@@ -1,27 +1,31 @@
 //! Takes backups of an open store.
 //!
-//! Order: capture the backup point, write the files, sync their directory, write the record, sync its
-//! directory. Commits continue meanwhile. Compaction waits, because it removes files.
+//! It captures the backup point, and passes the files to an `ArrivingBackup`, as links or as bytes. Commits continue
+//! meanwhile. Compaction waits, because it removes files.
 
 use std::path::Path;
 
+use super::arriving::{ArrivingBackup, of_store};
+use super::continuous::Round;
+use super::file_check::{FileCheck, Reader};
+use super::plan::{Delivery, Part};
 use super::point::BackupPoint;
 use super::report::BackupReport;
-use super::repository::{Backups, info};
-use super::transfer::{Linkable, Sharing, Transfer};
+use super::repository::Backups;
+use super::transfer::{Transfer, length_at};
 use crate::api::store::Store;
 use crate::env::{Disk, LockMode};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
-use crate::format::catalog::SegmentRecord;
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
-use crate::log::catalog_file::write_file;
-use crate::planted::{Bug, planted};
+use crate::numbers::SegmentId;
 use crate::processes::request::Command;
 use crate::progress::{Answer, OnProgress, Progress};
 use crate::state::store_state::StoreState;
-use crate::write::committer::Committer;
+
+/// Each attempt can find one kind of unusable file in the repository: at the end of the log, partial, or reused.
+const ATTEMPTS_MAX: u32 = 4;
 
 /// # Backups
 impl Store {
@@ -29,6 +33,9 @@ impl Store {
     /// of the same store, only new data is added. The backup contains every commit that was visible at the
     /// call, and none partially. It is durable when this returns. Writes continue meanwhile; compaction
     /// waits.
+    ///
+    /// Every byte of the backup is verified, also those that earlier backups have brought. A file that is lost or
+    /// damaged in `to` is copied again.
     ///
     /// If `to` is on the same file system as the store, sealed files are linked and not copied. Such a backup
     /// survives the loss of the store's directory, but not the loss of the disk.
@@ -38,7 +45,7 @@ impl Store {
     /// - [`ErrorKind::InvalidInput`]: `to` is inside the store, or has the backups of another store.
     /// - [`ErrorKind::NotAStore`]: `to` has something else.
     /// - [`ErrorKind::Locked`]: another process uses `to`.
-    /// - [`ErrorKind::Damaged`]: the store was opened with
+    /// - [`ErrorKind::Damaged`]: the store is damaged, contradicts its earlier backups, or was opened with
     ///   [`Options::open_damaged`](crate::Options::open_damaged).
     /// - [`ErrorKind::Cancelled`]: `progress` returned [`ControlFlow::Break`](std::ops::ControlFlow::Break).
     /// - Any error that prevents a read or write.
@@ -49,7 +56,7 @@ impl Store {
         to: impl AsRef<Path>,
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
-        self.backup_noting(to, || (), progress)
+        self.take_backup(to.as_ref(), true, || (), &mut |done| progress(done).flow())
     }
 }
 
@@ -81,6 +88,8 @@ impl Store {
     /// short and must not write to the store. It is not called if the backup fails earlier. The commits of
     /// another process do not wait.
     ///
+    /// A snapshot must be cheap, so this call does not verify the files. Their receiver or a restore does that.
+    ///
     /// # Errors
     ///
     /// As [`Store::backup`].
@@ -90,12 +99,35 @@ impl Store {
         note: impl FnOnce(),
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
+        self.take_backup(to.as_ref(), false, note, &mut |done| progress(done).flow())
+    }
+
+    fn take_backup(
+        &self,
+        to: &Path,
+        verifies: bool,
+        note: impl FnOnce(),
+        progress: &mut OnProgress<'_>,
+    ) -> Result<BackupReport> {
         self.handle.with_files(|store| {
+            let state = &store.state;
             // Not the store's own disk, because a failed sync of a directory elsewhere must not poison the store.
-            let backups = open_outside(&store.state, to.as_ref())?;
+            let backups = open_outside(state, to)?;
             let _lock = backups.lock(LockMode::Exclusive)?;
-            let mut flow = |done| progress(done).flow();
-            take(&store.committer, &backups, note, &mut flow)
+            let _compacting = state.exclude_compaction();
+            let number = backups.next_number()?;
+            let BackupPoint { catalog, active } = BackupPoint::capture(&store.committer, note)?;
+            let taken_ns = state.environment.clock.wall_ns();
+            let record = BackupRecord { number, taken_ns, catalog, start: None };
+            let transfer = Transfer {
+                disk: backups.disk(),
+                progress,
+                done_bytes: 0,
+                total_bytes: record.bytes(),
+                activity: format!("the backup of {}", state.dir.display()),
+            };
+            LocalBackup { backups: &backups, dir: &state.dir, record, active, transfer, may_link: true }
+                .run(verifies)
         })
     }
 }
@@ -123,71 +155,78 @@ pub(super) fn check_outside(disk: &dyn Disk, dir: &Path, to: &Path) -> Result<()
     Ok(())
 }
 
-fn take(
-    committer: &Committer,
-    backups: &Backups,
-    note: impl FnOnce(),
-    progress: &mut OnProgress<'_>,
-) -> Result<BackupReport> {
-    let _compacting = committer.state.exclude_compaction();
-    let number = backups.next_number()?;
-    let BackupPoint { catalog, active } = BackupPoint::capture(committer, note)?;
-    let taken_ns = committer.state.environment.clock.wall_ns();
-    let record = BackupRecord { number, taken_ns, catalog, start: None };
-    let disk = backups.disk();
-    let mut transfer = Transfer {
-        disk,
-        progress,
-        done_bytes: 0,
-        total_bytes: record.bytes(),
-        activity: format!("the backup of {}", committer.state.dir.display()),
-    };
-    let mut report = BackupReport { backup: info(&record), copied: 0, copied_bytes: 0, linked: 0, reused: 0 };
-    for segment in &record.catalog.segments {
-        let from = committer.state.dir.join(names::segment(segment.id, segment.kind));
-        let linkable = match segment.kind {
-            // The active segment is still written to, so the backup must not share its blocks.
-            _ if Some(segment.id) == active => Linkable::Never,
-            SegmentKind::Linked => Linkable::IfLongEnough,
-            SegmentKind::Log if !transfer.disk.truncates_mapped_files() => Linkable::IfLongEnough,
-            SegmentKind::Log | SegmentKind::Stream | SegmentKind::Compacted => Linkable::IfAsLong,
-        };
-        let (to, length) = (backups.segment(segment), length_of(segment));
-        match transfer.share(&from, &to, length, linkable)? {
-            Some(Sharing::Reused) => report.reused += 1,
-            Some(Sharing::Linked) => report.linked += 1,
-            None => {
-                report.copied += 1;
-                report.copied_bytes += copy(backups, &mut transfer, segment, &from)?;
+/// A backup whose store is in this process.
+struct LocalBackup<'a> {
+    backups: &'a Backups,
+    dir: &'a Path,
+    record: BackupRecord,
+    active: Option<SegmentId>,
+    transfer: Transfer<'a>,
+    may_link: bool,
+}
+
+impl LocalBackup<'_> {
+    fn run(mut self, verifies: bool) -> Result<BackupReport> {
+        let mut attempts = 1;
+        loop {
+            let round = Round::of_new(self.record.clone());
+            let mut arriving =
+                ArrivingBackup::new(self.backups.duplicate(), None, round, &self.record.catalog)?;
+            arriving.verifies = verifies;
+            let result = self.deliver(&mut arriving);
+            let is_damaged = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Damaged);
+            if !is_damaged || !arriving.has_rejected_file || attempts == ATTEMPTS_MAX {
+                return result;
             }
+            attempts += 1;
         }
     }
-    if !planted(Bug::BackupRecordFirst) {
-        backups.sync(&backups.segments())?;
-    }
-    write_record(backups, &record)?;
-    Ok(report)
-}
 
-/// Copies the parts of a segment that no backup has. Returns the number of copied bytes.
-fn copy(backups: &Backups, transfer: &mut Transfer<'_>, segment: &SegmentRecord, from: &Path) -> Result<u64> {
-    let (to, length) = (backups.segment(segment), length_of(segment));
-    // The earlier file of a linked segment may be the one that a record log writes to.
-    if segment.kind != SegmentKind::Linked
-        && let Some((earlier, known)) = backups.prefix_of(segment)?
-        && let Some(bytes) = transfer.continue_copy(from, (&earlier, known), &to, length)?
-    {
-        return Ok(bytes);
+    fn deliver(&mut self, arriving: &mut ArrivingBackup) -> Result<BackupReport> {
+        for (number, part) in arriving.plan.parts.clone().iter().enumerate() {
+            let from = self.dir.join(names::segment(part.segment.id, part.segment.kind));
+            if self.link(arriving, part, &from)? {
+                continue;
+            }
+            let mut reader = Reader::open(self.backups.disk(), &from).map_err(of_store)?;
+            let mut at = part.range.start;
+            while at < part.range.end {
+                let piece = reader.piece(at, part.range.end).map_err(of_store)?;
+                arriving.write(number, piece)?;
+                at += piece.len() as u64;
+                self.transfer.advance(piece.len() as u64)?;
+            }
+        }
+        arriving.complete(&mut |bytes| self.transfer.advance(bytes))
     }
-    transfer.copy(from, &to, length)?;
-    Ok(length)
-}
 
-/// Completes the backup by writing its record.
-pub(super) fn write_record(backups: &Backups, record: &BackupRecord) -> Result<()> {
-    let name = names::backup(record.number);
-    let (path, temporary) = (backups.dir.join(&name), backups.dir.join(name + names::UNFINISHED));
-    write_file(backups.disk(), &temporary, &record.encode(), true)?;
-    backups.disk().rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
-    backups.sync(&backups.dir)
+    /// Verifies and links the file of a part. Returns `false` if it must be copied.
+    fn link(&mut self, arriving: &mut ArrivingBackup, part: &Part, from: &Path) -> Result<bool> {
+        let segment = &part.segment;
+        // The active segment is still written to, so the backup must not share its blocks.
+        if !self.may_link || part.delivery == Delivery::Comparison || Some(segment.id) == self.active {
+            return Ok(false);
+        }
+        let disk = self.backups.disk();
+        let may_be_longer = match segment.kind {
+            SegmentKind::Linked => true,
+            SegmentKind::Log => !disk.truncates_mapped_files(),
+            SegmentKind::Stream | SegmentKind::Compacted => false,
+        };
+        let length = length_at(disk, from)?.unwrap_or(0);
+        if length < length_of(segment) || (length > length_of(segment) && !may_be_longer) {
+            return Ok(false);
+        }
+        if arriving.verifies {
+            let check = FileCheck { store: Some(self.dir), ..FileCheck::new(self.backups, &self.record) };
+            check.run(segment, &mut |_| self.transfer.advance(0)).map_err(of_store)?;
+        }
+        if arriving.link(from)? {
+            self.transfer.advance(length_of(segment))?;
+            return Ok(true);
+        }
+        // Each further attempt would read its file twice.
+        self.may_link = !arriving.verifies;
+        Ok(false)
+    }
 }

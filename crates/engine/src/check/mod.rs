@@ -10,5 +10,5 @@ pub(crate) mod indexes;
 pub(crate) mod locked_store;
 pub(crate) mod report;
 pub(crate) mod scrub;
-mod verifier;
+pub(crate) mod verifier;
 pub(crate) mod verify;

@@ -501,7 +501,8 @@ impl<'a> Verifier<'a> {
     }
 }
 
-fn key_of(head: &EntryHead<'_>) -> Option<Bytes> {
+/// The user's key of an entry, if it has one.
+pub(crate) fn key_of(head: &EntryHead<'_>) -> Option<Bytes> {
     match head.subject {
         entry::Subject::Key(key) => Some(Bytes::copy_from_slice(key)),
         entry::Subject::Named(full) => full.get(Keyspace::BYTES..).map(Bytes::copy_from_slice),

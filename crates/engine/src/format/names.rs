@@ -3,6 +3,8 @@
 //! Invariant: a parser accepts only the exact spelling that the store writes, so no foreign file counts as a
 //! segment.
 
+use std::collections::BTreeSet;
+
 use super::backup::length_of;
 use super::catalog::SegmentRecord;
 use crate::format::segment_header::SegmentKind;
@@ -36,6 +38,11 @@ pub(crate) const BACKED_UP: &str = "segments";
 pub(crate) const UNFINISHED: &str = ".new";
 /// The name of the temporary directory in which a store is restored, before a random suffix.
 pub(crate) const RESTORING_SIBLING: &str = ".pentad-restoring-";
+/// The temporary directory inside an existing one, in which a store is restored.
+pub(crate) const RESTORING: &str = ".pentad-restoring";
+/// The suffixes of the markers of a backed-up segment.
+pub(crate) const DAMAGED: &str = ".damaged";
+pub(crate) const ABANDONED: &str = ".abandoned";
 
 /// The file name of a segment.
 pub(crate) fn segment(id: SegmentId, kind: SegmentKind) -> String {
@@ -85,9 +92,28 @@ pub(crate) fn backed_up(record: &SegmentRecord) -> String {
     format!("{:016x}-{nonce:032x}-{:016x}.{}", record.id.0, length_of(record), record.kind.extension())
 }
 
+/// The name of a segment while it is copied. It has no length, so that a later backup finds it after the segment grew.
+pub(crate) fn partial(record: &SegmentRecord) -> String {
+    backed_up(&SegmentRecord { sealed: None, ..record.clone() }) + UNFINISHED
+}
+
+/// The name and the length of the longest copy of a segment among `names`.
+pub(crate) fn longest_copy<'a>(
+    names: &'a BTreeSet<String>,
+    record: &SegmentRecord,
+) -> Option<(&'a str, u64)> {
+    let with_its_id = names.range(format!("{:016x}", record.id.0)..format!("{:016x}", record.id.next().0));
+    with_its_id.rev().find_map(|name| Some((name.as_str(), backed_up_length(name, record)?)))
+}
+
+/// The backed-up segment that a marker names; `None` if the file is not a marker.
+pub(crate) fn parse_marker(name: &str) -> Option<&str> {
+    name.strip_suffix(DAMAGED).or_else(|| name.strip_suffix(ABANDONED)).filter(|file| is_backed_up(file))
+}
+
 /// How many bytes of this segment the backed-up file `name` has; `None` if it belongs to another segment or
 /// is unfinished.
-pub(crate) fn backed_up_length(name: &str, record: &SegmentRecord) -> Option<u64> {
+fn backed_up_length(name: &str, record: &SegmentRecord) -> Option<u64> {
     let own = backed_up(record);
     let (beginning, (length, end)) = (own.get(..50)?, name.get(50..)?.split_once('.')?);
     let is_own = name.starts_with(beginning) && end == record.kind.extension() && length.len() == 16;

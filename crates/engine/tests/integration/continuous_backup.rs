@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Rng, SimClock, SimDisk, SimRandom};
-use pentad_engine::replica::LentBackup;
+use pentad_engine::replica::{ArrivingBackup, LentBackup};
 use pentad_engine::{
     BackupInfo, Backups, Batch, ErrorKind, Options, RestorePoint, Result, Retention, Sequence, Store,
     Timestamp,
 };
 
-const SECOND_NS: u64 = 1_000_000_000;
-const INTERVAL: Duration = Duration::from_secs(10);
-const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const SECOND_NS: u64 = 1_000_000_000;
+pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
 /// The value and the deadline of each key, by namespace.
-type State = BTreeMap<String, BTreeMap<Vec<u8>, (Vec<u8>, Option<Timestamp>)>>;
+pub(crate) type State = BTreeMap<String, BTreeMap<Vec<u8>, (Vec<u8>, Option<Timestamp>)>>;
 
-fn state_of(store: &Store) -> State {
+pub(crate) fn state_of(store: &Store) -> State {
     let entries = |keyspace: Store| {
         let entry = |row: Result<(bytes::Bytes, pentad_engine::Value)>| {
             let (key, value) = row.unwrap();
@@ -42,14 +42,14 @@ fn forgetful() -> Options {
         .auto_compact(false)
 }
 
-fn simulated(disk: &SimDisk, clock: &SimClock, seed: u64) -> Options {
+pub(crate) fn simulated(disk: &SimDisk, clock: &SimClock, seed: u64) -> Options {
     let (disk, clock, random) =
         (Arc::new(disk.clone()), Arc::new(clock.clone()), Arc::new(SimRandom::new(seed)));
     forgetful().environment(Environment { disk, clock, random, background: false })
 }
 
 /// Makes exactly one commit, of any kind.
-fn commit(store: &Store, random: &mut Rng) {
+pub(crate) fn commit(store: &Store, random: &mut Rng) {
     let before = store.sequence();
     let keyspace = if random.chance(300) { store.namespace("shop").unwrap() } else { store.clone() };
     let key = format!("{}:{}", random.below(3), random.below(8));
@@ -72,17 +72,23 @@ fn commit(store: &Store, random: &mut Rng) {
     assert_eq!(store.sequence(), before.next());
 }
 
-/// Copies a round. Returns the backup that it could not continue.
-fn round(lent: &LentBackup, to: &Path, options: &Options, span_max: Duration) -> Result<Option<BackupInfo>> {
-    let owner = lent.position().incarnation;
-    let mut arriving = Backups::receive_round(to, owner, &[], lent.record(), options, span_max, INTERVAL)?;
+/// Writes the missing parts, in pieces that end inside the frames.
+pub(crate) fn copy_parts(lent: &LentBackup, arriving: &mut ArrivingBackup) -> Result<()> {
     let parts = Vec::from_iter(arriving.missing().cloned());
     lent.unpin_except(&parts)?;
     for (number, part) in parts.iter().enumerate() {
         let mut bytes = vec![0; usize::try_from(part.end - part.start).unwrap()];
         lent.read(&part.name, part.start, &mut bytes)?;
-        arriving.write(number, &bytes)?;
+        bytes.chunks(3_001).try_for_each(|piece| arriving.write(number, piece))?;
     }
+    Ok(())
+}
+
+/// Copies a round. Returns the backup that it could not continue.
+fn round(lent: &LentBackup, to: &Path, options: &Options, span_max: Duration) -> Result<Option<BackupInfo>> {
+    let owner = lent.position().incarnation;
+    let mut arriving = Backups::receive_round(to, owner, &[], lent.record(), options, span_max, INTERVAL)?;
+    copy_parts(lent, &mut arriving)?;
     let interrupted = arriving.interrupted();
     arriving.finish().map(|_| interrupted)
 }
@@ -281,8 +287,7 @@ fn f37_a_sequence_that_was_lost_and_used_again_needs_the_number_of_its_backup() 
         served_round(&store, &options, DAY).unwrap();
         put_up_to(&store, 1, "kept");
         let kept = state_of(&store);
-        // The recovery moves its last commit to a new segment, so the backups cannot tell whether it has survived.
-        put_up_to(&store, 2, "moved");
+        put_up_to(&store, 2, "recovered");
         let after_loss = disk.crash(1);
         put_up_to(&store, 6, "lost");
         served_round(&store, &options, DAY).unwrap();

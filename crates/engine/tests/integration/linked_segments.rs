@@ -8,9 +8,11 @@ use bytes::Bytes;
 use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{Fault, Op, Rng, SimClock, SimDisk, SimRandom};
 use pentad_engine::{
-    Alignment, Batch, Compression, Durability, ErrorKind, Expect, Options, RecordLog, RecordLogOptions,
-    Retention, Sequence, Store, VerifyReads,
+    Alignment, Backups, Batch, Compression, Durability, ErrorKind, Expect, Options, RecordLog,
+    RecordLogOptions, Retention, Sequence, Store, VerifyReads,
 };
+
+use crate::continuous_backup::{DAY, INTERVAL, copy_parts};
 
 const SEGMENT_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: u64 = 8 << 10;
@@ -265,4 +267,38 @@ fn backups_link_the_segment_that_the_log_still_writes_to() {
         let again = options.open_backups(format!("/backups-{number}")).unwrap();
         again.restore(None, format!("/again-{number}"), &mut |_| ()).unwrap();
     }
+}
+
+/// Backups of a replica took its linked segments unread, although only the log has the checksums of their values.
+#[test]
+fn f38_a_damaged_linked_value_fails_every_kind_of_backup() {
+    let mut replica = Replica::loaded(36);
+    let options = options(&replica.disk);
+    let round = |store: &Store, to: &str| {
+        store.lend_backup(|lent| {
+            let mut arriving =
+                Backups::receive_round(to.as_ref(), [7; 16], &[], lent.record(), &options, DAY, INTERVAL)?;
+            copy_parts(&lent, &mut arriving)?;
+            arriving.finish()
+        })?
+    };
+    for number in 36..40 {
+        let report = round(&replica.store, "/rounds").unwrap();
+        assert!(number == 36 || report.copied_bytes < 2 * VALUE_BYTES, "{report:?}");
+        replica.put(number, VALUE_BYTES);
+    }
+    let (path, at) = replica.place_of(&value(39, VALUE_BYTES));
+    assert_eq!(path.extension().unwrap(), "linked");
+    replica.disk.edit(path, |bytes| bytes[at] ^= 1);
+    let store = &replica.store;
+    for result in [
+        round(store, "/rounds"),
+        round(store, "/rounds"),
+        round(store, "/base"),
+        store.backup("/local", &mut |_| ()),
+    ] {
+        let error = result.unwrap_err();
+        assert!(error.kind() == ErrorKind::Damaged && error.to_string().contains("\"39\""), "{error}");
+    }
+    assert_eq!(options.open_backups("/rounds").unwrap().verify(None, &mut |_| ()).unwrap()[0].damage, []);
 }

@@ -7,6 +7,7 @@
 mod api;
 mod background;
 mod backup;
+mod backup_faults;
 mod busy_recovery;
 mod cluster_backup;
 mod continuous_backup;

@@ -140,6 +140,24 @@ pub trait Disk: Debug + Send + Sync + 'static {
     }
 }
 
+/// Whether `path` leads to the directory that `disk` [holds](Disk::hold) as `dir`. True if it has no descriptor.
+#[cfg(unix)]
+pub(crate) fn is_held_at(disk: &dyn Disk, dir: &Path, path: &Path) -> io::Result<bool> {
+    let Some(descriptor) = disk.descriptor(dir) else { return Ok(true) };
+    let held = rustix::fs::fstat(descriptor)?;
+    match rustix::fs::stat(path) {
+        Ok(found) => Ok(found.st_dev == held.st_dev && found.st_ino == held.st_ino),
+        Err(rustix::io::Errno::NOENT) => Ok(false),
+        Err(e) => Err(e.into()),
+    }
+}
+
+/// Windows does not move a directory that is in use.
+#[cfg(not(unix))]
+pub(crate) fn is_held_at(_disk: &dyn Disk, _dir: &Path, _path: &Path) -> io::Result<bool> {
+    Ok(true)
+}
+
 /// An open file. All methods can be called from several threads.
 pub trait File: Debug + Send + Sync {
     /// Reads from `offset` into `buffer`. Returns the number of bytes, 0 at the end. The read may be short or

@@ -22,4 +22,4 @@ mod f20_linked;
 mod f20_record_log;
 mod f25_backup;
 mod f27_directory;
-mod seeds;
+pub(crate) mod seeds;

@@ -347,8 +347,9 @@ fn f34_a_value_that_goes_bad_after_a_read_gets_no_fresh_checksum() {
     ];
     assert_eq!(errors.map(|error| error.map(|it| it.kind())), [Some(ErrorKind::Damaged); 3]);
     assert_eq!(store.compact().unwrap().damaged_segments, 1);
-    // A backup, and so the snapshot of a node, keeps the old checksums.
-    store.backup("/backups", &mut |_| ()).unwrap();
+    assert_eq!(store.backup("/backups", &mut |_| ()).unwrap_err().kind(), ErrorKind::Damaged);
+    // The snapshot of a node keeps the old checksums.
+    store.backup_noting("/backups", || (), &mut |_| ()).unwrap();
     let backups = fixture.options.open_backups("/backups").unwrap();
     assert_eq!(backups.restore(None, "/restored", &mut |_| ()).unwrap_err().kind(), ErrorKind::Damaged);
 }

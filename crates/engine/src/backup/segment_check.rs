@@ -1,0 +1,278 @@
+//! `SegmentCheck`: verifies the bytes of a segment in their order, as they are copied or read again.
+//!
+//! It reads nothing itself, so it costs a bucket no request. It keeps at most one frame in memory.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::check::report::Damage;
+use crate::check::verifier::key_of;
+use crate::error::{Error, Result, escape_key};
+use crate::format::backup::{BackupRecord, length_of};
+use crate::format::bytes::length_u64;
+use crate::format::catalog::SegmentRecord;
+use crate::format::entry::{LinkedPlace, Place};
+use crate::format::frame::{self, FrameHeader};
+use crate::format::identity::Identity;
+use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
+use crate::format::{CHUNK_BYTES, checksum};
+use crate::log::frame_reader::{FrameReader, FrameStatus, Source, VerifyDepth};
+use crate::numbers::FrameNumber;
+
+/// Why a check did not pass.
+#[derive(Debug)]
+pub(super) enum CheckError {
+    Damage(Box<Damage>),
+    /// The bytes could not be read, and may be sound.
+    Other(Error),
+}
+
+pub(super) type CheckResult<T = ()> = Result<T, CheckError>;
+
+impl CheckError {
+    pub(super) fn at(file: &Path, offset: u64, what: impl Into<String>) -> Self {
+        let file = file.to_owned();
+        Self::Damage(Box::new(Damage { file, offset, sequence: None, key: None, what: what.into() }))
+    }
+
+    pub(super) fn of_value(file: &Path, offset: u64, key: Option<Bytes>) -> Self {
+        let name = key.as_deref().map_or_else(|| "a hash-only or system entry".to_owned(), escape_key);
+        let what = format!("the value of {name} fails its checksum");
+        Self::Damage(Box::new(Damage { file: file.to_owned(), offset, sequence: None, key, what }))
+    }
+
+    /// Tells lost bytes from an outage.
+    pub(super) fn of_read(file: &Path, offset: u64, error: &io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::NotFound => Self::at(file, offset, "the file is missing"),
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                Self::at(file, offset, error.to_string())
+            }
+            _ => Self::Other(Error::io("read", file, error)),
+        }
+    }
+}
+
+impl From<Error> for CheckError {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<CheckError> for Error {
+    fn from(error: CheckError) -> Self {
+        match error {
+            CheckError::Damage(damage) => error_of(&damage),
+            CheckError::Other(error) => error,
+        }
+    }
+}
+
+pub(super) fn error_of(damage: &Damage) -> Error {
+    Error::damaged(&damage.file, damage.offset, &damage.what)
+}
+
+/// The damage that a check has found, if any.
+pub(super) fn damage_in<T>(result: CheckResult<T>) -> Result<Option<Damage>> {
+    match result {
+        Ok(_) => Ok(None),
+        Err(CheckError::Damage(damage)) => Ok(Some(*damage)),
+        Err(CheckError::Other(error)) => Err(error),
+    }
+}
+
+/// A value in a linked segment. Only its entry in the log has its checksum.
+#[derive(Debug)]
+pub(super) struct LinkedValue {
+    pub(super) place: LinkedPlace,
+    pub(super) key: Option<Bytes>,
+}
+
+/// The verification of one segment.
+#[derive(Debug)]
+pub(super) struct SegmentCheck {
+    pub(super) path: PathBuf,
+    pub(super) segment: SegmentRecord,
+    identity: Identity,
+    /// All bytes before this offset have passed.
+    verified: u64,
+    /// The following bytes, which are not yet a whole frame or chunk.
+    pending: Vec<u8>,
+    /// `None` before the first frame of a check that begins inside the segment.
+    last_frame: Option<FrameNumber>,
+    /// The checksums and lengths of the chunks of a stream.
+    chunks: Vec<(u32, u64)>,
+    /// If set, collects the values that the entries have in linked segments.
+    pub(super) linked_values: Option<Vec<LinkedValue>>,
+}
+
+impl SegmentCheck {
+    /// A check of a segment of `record` from `start` on, which is 0 or the start of a frame.
+    pub(super) fn new(
+        record: &BackupRecord,
+        segment: &SegmentRecord,
+        path: PathBuf,
+        start: u64,
+    ) -> Result<Self> {
+        let identity = Identity::decode(&record.catalog.identity).map_err(|_| {
+            Error::newer_format(format!("{} belongs to a store of an unknown format", path.display()))
+        })?;
+        Ok(Self {
+            path,
+            segment: segment.clone(),
+            identity,
+            verified: start,
+            pending: Vec::new(),
+            last_frame: (start == 0).then(|| FrameNumber(segment.first_frame.0.saturating_sub(1))),
+            chunks: Vec::new(),
+            linked_values: None,
+        })
+    }
+
+    /// The offset of the next byte.
+    pub(super) fn position(&self) -> u64 {
+        self.verified + length_u64(self.pending.len())
+    }
+
+    /// The bytes up to the end of the segment.
+    pub(super) fn remaining_bytes(&self) -> u64 {
+        length_of(&self.segment).saturating_sub(self.position())
+    }
+
+    /// Takes the next bytes. The segment is sound if the call with its last byte passes.
+    pub(super) fn feed(&mut self, bytes: &[u8]) -> CheckResult {
+        let mut pending = std::mem::take(&mut self.pending);
+        pending.extend_from_slice(bytes);
+        let mut used = 0;
+        while used < pending.len() {
+            let Some(length) = self.verify_next(&pending[used..])? else { break };
+            used += length;
+            self.verified += length_u64(length);
+        }
+        pending.drain(..used);
+        self.pending = pending;
+        if self.remaining_bytes() > 0 {
+            return Ok(());
+        }
+        let expected = self.segment.sealed.unwrap_or_default().last_frame;
+        let has_other_end =
+            self.segment.kind.has_frames() && self.last_frame.is_some_and(|last| last != expected);
+        if has_other_end || !self.pending.is_empty() {
+            return Err(self.damage(format!("the segment does not end with frame {expected}")));
+        }
+        Ok(())
+    }
+
+    /// Verifies the header, frame or chunk at the start of `bytes`. Returns its length; `None` if it is incomplete.
+    fn verify_next(&mut self, bytes: &[u8]) -> CheckResult<Option<usize>> {
+        match self.segment.kind {
+            _ if self.verified == 0 => self.verify_header(bytes),
+            SegmentKind::Log | SegmentKind::Compacted => self.verify_frame(bytes),
+            SegmentKind::Stream => self.verify_stream(bytes),
+            SegmentKind::Linked => Ok(Some(bytes.len())),
+        }
+    }
+
+    fn verify_header(&self, bytes: &[u8]) -> CheckResult<Option<usize>> {
+        let Some(bytes) = bytes.get(..segment_header::BYTES) else { return Ok(None) };
+        match SegmentHeader::decode(bytes) {
+            Some(header) if self.segment.has_header(&header, self.identity.store_id) => Ok(Some(bytes.len())),
+            Some(_) => Err(self.damage("the file belongs to another store or another segment")),
+            None => Err(self.damage("the segment's header fails its checksum")),
+        }
+    }
+
+    fn verify_frame(&mut self, bytes: &[u8]) -> CheckResult<Option<usize>> {
+        if bytes.len() < frame::BYTES {
+            return Ok(None);
+        }
+        let start = self.verified;
+        let Some((header, _)) = FrameHeader::decode(bytes, self.segment.nonce, start) else {
+            return Err(self.damage("the header of a frame fails its checksum"));
+        };
+        let Some(bytes) = first(bytes, header.frame_length()) else { return Ok(None) };
+        if self.last_frame.is_some_and(|last| header.number != last.next()) {
+            return Err(self.damage(format!("frame {} is out of order", header.number)));
+        }
+        self.last_frame = Some(header.number);
+        let mut frames = FrameReader {
+            source: FrameBytes { start, bytes },
+            nonce: self.segment.nonce,
+            alignment: self.identity.alignment.bytes(),
+            end: start + header.frame_length(),
+        };
+        let io = |e| Error::io("read", &self.path, &e);
+        match frames.verify(start, VerifyDepth::Payloads).map_err(io)? {
+            FrameStatus::Valid(_) => {}
+            FrameStatus::BadPayloads(_, starts) => {
+                let mut key = None;
+                let visited = frames.entries(start, &header, &mut |head, layout| {
+                    if layout.start == starts[0] {
+                        key = key_of(head);
+                    }
+                });
+                visited.map_err(io)?;
+                return Err(CheckError::of_value(&self.path, starts[0], key));
+            }
+            FrameStatus::NoFrame | FrameStatus::BadBody(_) => {
+                let fault = frames.body_fault(start, &header).map_err(io)?;
+                return Err(self.damage(format!("the keys of frame {} {fault}", header.number)));
+            }
+        }
+        if let Some(values) = &mut self.linked_values {
+            let visited = frames.entries(start, &header, &mut |head, _| {
+                if let Place::Linked(place) = head.place {
+                    values.push(LinkedValue { place, key: key_of(head) });
+                }
+            });
+            visited.map_err(io)?;
+        }
+        Ok(Some(bytes.len()))
+    }
+
+    fn verify_stream(&mut self, bytes: &[u8]) -> CheckResult<Option<usize>> {
+        let value_end = segment_header::LENGTH + self.segment.payload_length;
+        if self.verified < value_end {
+            let length = CHUNK_BYTES.min(value_end - self.verified);
+            let Some(chunk) = first(bytes, length) else { return Ok(None) };
+            self.chunks.push((checksum::plain(chunk), length));
+            return Ok(Some(chunk.len()));
+        }
+        let Some(trailer) = first(bytes, length_of(&self.segment) - value_end) else { return Ok(None) };
+        let table = Vec::from_iter(self.chunks.iter().flat_map(|(sum, _)| sum.to_le_bytes()));
+        let whole = checksum::combine(self.chunks.iter().copied());
+        if !trailer.ends_with(&table) || whole != self.segment.payload_checksum {
+            return Err(CheckError::at(
+                &self.path,
+                segment_header::LENGTH,
+                "a streamed value fails its checksum",
+            ));
+        }
+        Ok(Some(trailer.len()))
+    }
+
+    fn damage(&self, what: impl Into<String>) -> CheckError {
+        CheckError::at(&self.path, self.verified, what)
+    }
+}
+
+/// The first `length` bytes, if there are that many.
+fn first(bytes: &[u8], length: u64) -> Option<&[u8]> {
+    bytes.get(..usize::try_from(length).ok()?)
+}
+
+/// One frame in memory, and its offset in the segment.
+struct FrameBytes<'a> {
+    start: u64,
+    bytes: &'a [u8],
+}
+
+impl Source for FrameBytes<'_> {
+    fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
+        let from = usize::try_from(offset - self.start).map_err(io::Error::other)?;
+        let rest = self.bytes.get(from..).unwrap_or_default();
+        Ok(first(rest, length).unwrap_or(rest))
+    }
+}

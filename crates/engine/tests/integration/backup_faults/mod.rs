@@ -1,0 +1,8 @@
+//! F38: a backup that reports success can be restored, whatever has happened to its store or its target.
+
+mod fixture;
+mod random;
+#[cfg(target_os = "linux")]
+mod real_disk;
+mod source;
+mod target;

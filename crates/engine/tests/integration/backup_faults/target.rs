@@ -1,0 +1,148 @@
+//! Targets that lose or change files, fail, or are full; and the removal of backups.
+
+use std::io;
+use std::time::Duration;
+
+use pentad_engine::ErrorKind;
+use pentad_engine::env::Disk as _;
+use pentad_engine::env::sim::{Fault, Op};
+
+use super::fixture::{BACKUPS, Fixture, Way};
+use crate::continuous_backup::SECOND_NS;
+
+const SEGMENTS: &str = "/backups/segments";
+
+/// Rounds looked only at their new files, and so reported success for a backup that had lost an old one.
+#[test]
+fn f38_a_lost_or_short_file_is_copied_again_or_ends_its_backup() {
+    for fixture in Fixture::each(4_096) {
+        fixture.fill(12, "value");
+        fixture.back_up().unwrap();
+        let files = fixture.files(SEGMENTS);
+        fixture.disk.remove_file(&files[0]).unwrap();
+        fixture.disk.truncate(&files[1], 200);
+        fixture.check(fixture.attempt(|| ()).unwrap());
+        fixture.restore(1).unwrap();
+
+        fixture.fill(12, "other");
+        fixture.store.compact().unwrap();
+        fixture.disk.remove_file(&files[0]).unwrap();
+        let report = fixture.attempt(|| ()).unwrap();
+        assert!(report.backup.number > 1);
+        fixture.check(report);
+    }
+}
+
+/// Backups reused a file because of its name and its length, so one changed byte spoiled all later ones.
+#[test]
+fn f38_damage_in_the_target_is_found_and_not_inherited() {
+    for fixture in [4_096, 1 << 20].into_iter().flat_map(Fixture::each) {
+        fixture.fill(80, "value");
+        fixture.back_up().unwrap();
+        let file = fixture.damage(BACKUPS, "value");
+        let before = fixture.disk.operations();
+        let damage = fixture.backups().verify(Some(1), &mut |_| ()).unwrap().remove(0).damage;
+        assert_eq!(fixture.disk.operations(), before, "a verification only reads");
+        assert_eq!((&damage[0].file, damage[0].key.as_deref()), (&file, Some(&b"key0"[..])));
+        if fixture.way == Way::Continuous {
+            assert_eq!(fixture.scrub()[0], damage[0]);
+        }
+        fixture.fill(1, "other");
+        fixture.check(fixture.back_up().unwrap());
+        fixture.backups().keep_newest(1).unwrap();
+        assert_eq!(fixture.scrub(), []);
+        assert_eq!(fixture.files(BACKUPS).len(), fixture.files(SEGMENTS).len() + 2, "a marker has stayed");
+    }
+}
+
+/// A removal trusted the newest backup, and deleted the only one that could be restored.
+#[test]
+fn f38_an_old_backup_goes_only_for_a_sound_one() {
+    let fixture = Fixture::new(Way::Received, 4_096);
+    for word in ["first", "second"] {
+        fixture.fill(5, word);
+        fixture.back_up().unwrap();
+    }
+    fixture.damage(BACKUPS, "second");
+    fixture.clock.advance(SECOND_NS);
+    assert_eq!(fixture.backups().keep_newest(1).unwrap_err().kind(), ErrorKind::Damaged);
+    assert_eq!(fixture.backups().keep_younger_than(Duration::ZERO).unwrap_err().kind(), ErrorKind::Damaged);
+    fixture.restore(1).unwrap();
+    let report = fixture.back_up().unwrap();
+    assert_eq!(fixture.backups().keep_newest(1).unwrap(), 2);
+    fixture.check(report);
+}
+
+/// The age of a backup counted from its last write, although the store had that state until a moment ago.
+#[test]
+fn f38_the_state_of_a_quiet_store_is_kept_for_the_whole_time() {
+    let age = Duration::from_secs(10);
+    for fixture in Fixture::each(4_096) {
+        fixture.fill(5, "wanted");
+        fixture.back_up().unwrap();
+        fixture.clock.advance(100_000 * SECOND_NS);
+        fixture.fill(10, "wrong");
+        fixture.store.compact().unwrap();
+        fixture.back_up().unwrap();
+        assert_eq!(fixture.backups().keep_younger_than(age).unwrap(), 0);
+        fixture.clock.advance(11 * SECOND_NS);
+        assert_eq!(fixture.backups().keep_younger_than(age).unwrap(), 1);
+    }
+}
+
+/// No call removed a chosen backup, so one damaged record kept a full target full.
+#[test]
+fn f38_a_full_target_is_freed_by_the_removal_of_chosen_backups() {
+    let fixture = Fixture::new(Way::Received, 4_096);
+    for _ in 0..4 {
+        fixture.back_up().unwrap();
+        fixture.fill(12, "value");
+        fixture.store.compact().unwrap();
+    }
+    let full = fixture.attempt(|| fixture.disk.set_capacity(Some(fixture.disk.used_bytes())));
+    assert_eq!(full.unwrap_err().kind(), ErrorKind::DiskFull);
+    fixture.flip("/backups/00000004.backup".as_ref(), 100);
+    let backups = fixture.backups();
+    assert_eq!(backups.remove(&[2, 9]).unwrap_err().kind(), ErrorKind::StoreNotFound);
+    assert_eq!(backups.remove(&[2]).unwrap_err().kind(), ErrorKind::Damaged);
+    assert_eq!(backups.remove(&[2, 4]).unwrap(), 2);
+    let report = fixture.back_up().unwrap();
+    fixture.disk.set_capacity(None);
+    fixture.restore(3).unwrap();
+    fixture.check(report);
+}
+
+/// Each attempt began its file anew, so a target that often failed never got a long one.
+#[test]
+fn f38_a_failed_base_goes_on_inside_a_growing_file() {
+    let fixture = Fixture::new(Way::Continuous, 1 << 20);
+    fixture.fill(200, "value");
+    let report = (0..8).find_map(|_| {
+        fixture.fill(1, "more");
+        fixture.attempt(|| fixture.disk.inject(Fault::error(Op::Write, 20, io::ErrorKind::TimedOut))).ok()
+    });
+    fixture.disk.take_faults();
+    assert!(report.is_some_and(|report| report.copied_bytes < 100_000), "{report:?}");
+    fixture.check(report.unwrap());
+    assert_eq!(fixture.files(SEGMENTS).len(), 1);
+}
+
+/// Only a success removed leftovers, so each failed base added files that the store had compacted since.
+#[test]
+fn f38_failed_bases_leave_no_pile() {
+    for fixture in Fixture::each(4_096) {
+        for _ in 0..6 {
+            fixture.fill(30, "value");
+            fixture.clock.advance(100_000 * SECOND_NS);
+            fixture.store.compact().unwrap();
+            fixture.fill(30, "value");
+            fixture
+                .attempt(|| fixture.disk.inject(Fault::error(Op::Rename, 4, io::ErrorKind::TimedOut)))
+                .unwrap_err();
+            assert!(fixture.files(SEGMENTS).len() <= 4, "{:?}", fixture.files(SEGMENTS));
+        }
+        let report = fixture.back_up().unwrap();
+        assert_eq!(report.reused, 3);
+        fixture.check(report);
+    }
+}
