@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cache::ChunkCache;
+use super::folder::Folder;
 use super::index::{Chunk, Index, length_of};
 use super::objects::Objects;
 use crate::error::{Error, ErrorKind, Result};
@@ -168,6 +169,60 @@ impl Archive {
     }
 }
 
+/// The calls with which backups survive lost objects and failed uploads.
+///
+/// After a check, a file seems to end before its first lost chunk, so that its writer copies the rest again. The index
+/// still names all chunks, because an operator may bring the lost one back.
+#[doc(hidden)]
+impl Archive {
+    /// Drops the unpublished changes, and checks the newest state with one listing. Returns the newly found losses.
+    /// No file may be open.
+    pub fn reload(&self) -> Result<Vec<Error>> {
+        let State { objects, index, cache } = &mut *self.state();
+        if let Some(cache) = cache {
+            *cache = ChunkCache::default();
+        }
+        objects.reload(index)
+    }
+
+    /// The same check for the present state.
+    pub(crate) fn check(&self) -> Result<Vec<Error>> {
+        let State { objects, index, .. } = &mut *self.state();
+        objects.check(index)
+    }
+
+    /// Fails unless this program may write, and the service supports conditional puts.
+    pub fn check_writable(&self) -> Result<()> {
+        self.state().objects.check_writable()
+    }
+
+    /// Whether failed attempts have left more useless bytes than useful ones.
+    pub fn are_leftovers_piling_up(&self) -> bool {
+        self.state().objects.are_leftovers_piling_up()
+    }
+
+    /// Deletes the uploads of failed attempts. Nothing may have changed since [`Archive::reload`].
+    pub fn remove_leftovers(&self) -> Result<()> {
+        let State { objects, index, .. } = &mut *self.state();
+        objects.remove_leftovers(index)
+    }
+
+    pub(crate) fn forget_leftovers(&self) {
+        self.state().objects.forget_leftovers();
+    }
+
+    /// [`Archive::remove_unused`] for a full bucket. It spares nothing for running restores.
+    pub fn remove_unused_now(&self) -> Result<()> {
+        self.state().objects.remove_unused(Duration::ZERO)
+    }
+
+    /// The files whose names begin with `prefix`, as read-only objects.
+    pub(crate) fn folder(&self, prefix: &str) -> Location {
+        let state = self.state();
+        Folder::locate(&state.objects, &state.index, prefix)
+    }
+}
+
 impl ArchiveFile {
     /// Gives the file another name, in place of another file with this name.
     ///
@@ -184,7 +239,29 @@ impl ArchiveFile {
 
     /// The length in bytes.
     pub fn length(&self) -> u64 {
+        self.first_loss().unwrap_or_else(|| self.written_length())
+    }
+
+    fn written_length(&self) -> u64 {
         length_of(&self.archive.state().index.files[self.number]) + self.tail.len() as u64
+    }
+
+    /// The offset of the first chunk that is known to be lost.
+    pub(crate) fn first_loss(&self) -> Option<u64> {
+        let state = self.archive.state();
+        state.index.files[self.number]
+            .iter()
+            .find(|chunk| state.objects.is_lost(chunk))
+            .map(|chunk| chunk.start)
+    }
+
+    /// Appends at `offset`, in place of any further bytes.
+    #[doc(hidden)]
+    pub fn append_at(&mut self, bytes: &[u8], offset: u64) -> Result<usize> {
+        if offset != self.written_length() {
+            self.truncate(offset)?;
+        }
+        self.append(bytes)
     }
 
     /// Reads some bytes from `offset` on, and returns their number; 0 at the end.
@@ -200,7 +277,10 @@ impl ArchiveFile {
             Some(chunk) => {
                 let cached = match self.cached.take().filter(|(cached, _)| *cached == chunk) {
                     Some(cached) => cached,
-                    None => (chunk.clone(), state.chunk(&chunk)?),
+                    None => match state.chunk(&chunk) {
+                        Err(_) if state.objects.is_lost(&chunk) => return Ok(0),
+                        bytes => (chunk.clone(), bytes?),
+                    },
                 };
                 (chunk.start, &self.cached.insert(cached).1[..])
             }

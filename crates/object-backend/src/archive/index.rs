@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 
 const HEAD: &str = "Pentad archive, format 1\n";
 
+/// Precedes the hash in the name of a chunk. Older programs fill these places with random digits.
+const HASH_TAG: &str = "5eed0c0de5";
+
 /// A part of a file, in an object of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Chunk {
@@ -21,6 +24,33 @@ pub(super) struct Chunk {
     /// Its range in the file.
     pub(super) start: u64,
     pub(super) end: u64,
+}
+
+impl Chunk {
+    /// The chunk that has `bytes` from `start` on. Equal bytes have the same name within a generation.
+    pub(super) fn of(generation: u64, start: u64, bytes: &[u8]) -> Self {
+        Self {
+            name: format!("{generation:012}-{}", tagged_hash(bytes)),
+            start,
+            end: start + bytes.len() as u64,
+        }
+    }
+
+    pub(super) fn length(&self) -> u64 {
+        self.end - self.start
+    }
+
+    /// Whether the name has the hash of other bytes.
+    pub(super) fn contradicts(&self, bytes: &[u8]) -> bool {
+        self.name
+            .split_once('-')
+            .is_some_and(|(_, hash)| hash.starts_with(HASH_TAG) && hash != tagged_hash(bytes))
+    }
+}
+
+/// 32 hexadecimal digits: the tag, and the upper 88 bits of XXH3.
+fn tagged_hash(bytes: &[u8]) -> String {
+    format!("{HASH_TAG}{:022x}", xxhash_rust::xxh3::xxh3_128(bytes) >> 40)
 }
 
 /// All files.
@@ -44,6 +74,11 @@ impl Index {
             names.entry(*file).or_default().push(name);
         }
         names.into_iter().map(|(file, names)| (names, &self.files[file][..]))
+    }
+
+    /// The chunks of these files.
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.named().flat_map(|(_, chunks)| chunks)
     }
 
     pub(super) fn encode(&self) -> String {

@@ -3,8 +3,11 @@
 //! Invariants: a writer that has read generation n names its chunks with n + 1, and creates the index
 //! n + 1 last, only if it does not exist. So one of several writers wins. The winner removes only
 //! unused chunks up to its own generation, and never those of a writer that can still win.
+//!
+//! A chunk is named by its hash. So a writer reuses the *leftovers* of a failed attempt at the same generation, and a
+//! check notices a chunk that has changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -17,13 +20,42 @@ use crate::background::Threads;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
+/// The chunk that tests conditional puts. No index has generation 0, so every cleanup removes it.
+const PROBE: &str = "000000000000-00000000000000000000000000000000";
+
 /// The objects of an archive. All methods block.
 #[derive(Debug)]
 pub(super) struct Objects {
-    location: Location,
+    pub(super) location: Location,
     threads: Threads,
     /// The generation that was read or published last; 0 in a new archive.
     generation: u64,
+    attempt: Attempt,
+    /// `None` before the first check.
+    losses: Option<Losses>,
+}
+
+/// The work on the next generation.
+#[derive(Debug, Default)]
+struct Attempt {
+    /// The lengths of the chunks that earlier attempts have uploaded, and that this one has not used.
+    leftovers: BTreeMap<String, u64>,
+    reused_bytes: u64,
+    uploaded_bytes: u64,
+}
+
+/// The chunks that are missing or have changed.
+#[derive(Debug, Default)]
+struct Losses {
+    names: BTreeSet<String>,
+    /// The first loss since the last check. The writer may have built on that chunk.
+    unchecked: Option<Error>,
+}
+
+struct ListedChunk {
+    generation: u64,
+    length: u64,
+    modified: SystemTime,
 }
 
 /// The objects that exist.
@@ -31,8 +63,7 @@ pub(super) struct Objects {
 struct Listing {
     /// The generation of each index, and its time by the clock of the object store.
     indexes: BTreeMap<u64, SystemTime>,
-    /// The generation and the length of each chunk.
-    chunks: BTreeMap<String, (u64, u64)>,
+    chunks: BTreeMap<String, ListedChunk>,
     /// One object that is not part of an archive.
     foreign: Option<Path>,
 }
@@ -40,6 +71,19 @@ struct Listing {
 impl Listing {
     fn newest(&self) -> u64 {
         self.indexes.last_key_value().map_or(0, |(generation, _)| *generation)
+    }
+
+    fn has(&self, chunk: &Chunk) -> bool {
+        self.chunks.get(&chunk.name).is_some_and(|listed| listed.length == chunk.length())
+    }
+
+    /// Whether somebody has written the chunk after an index that names it.
+    fn is_overwritten(&self, chunk: &Chunk) -> bool {
+        let Some(listed) = self.chunks.get(&chunk.name) else { return false };
+        self.indexes
+            .range(listed.generation..)
+            .next()
+            .is_some_and(|(_, published)| listed.modified > *published)
     }
 
     /// The generation that was the newest one `age` before the generation `own` appeared.
@@ -52,59 +96,157 @@ impl Listing {
 impl Objects {
     /// Reads the newest index.
     pub(super) fn open(location: Location) -> Result<(Self, Index)> {
-        let mut objects = Self { threads: Threads::start(&location.name)?, location, generation: 0 };
-        let listing = objects.list()?;
-        objects.generation = listing.newest();
-        let index = match (objects.generation, listing.foreign) {
+        let threads = Threads::start(&location.name)?;
+        let mut objects =
+            Self { location, threads, generation: 0, attempt: Attempt::default(), losses: None };
+        let index = objects.load(&objects.list()?)?;
+        Ok((objects, index))
+    }
+
+    /// Replaces `index` with the newest one, and checks it.
+    pub(super) fn reload(&mut self, index: &mut Index) -> Result<Vec<Error>> {
+        let listing = self.list()?;
+        *index = self.load(&listing)?;
+        self.find_losses(index, &listing)
+    }
+
+    fn load(&mut self, listing: &Listing) -> Result<Index> {
+        let index = match (listing.newest(), &listing.foreign) {
             (0, None) => Index::default(),
             (0, Some(other)) => {
                 let text = format!(
                     "{} contains other objects, such as {other}; nothing was changed",
-                    objects.location.name
+                    self.location.name
                 );
                 return Err(Error::new(ErrorKind::NotAStore, text));
             }
             (generation, _) => {
-                let path = objects.index_path(generation);
-                let index = Index::decode(&objects.get(&path)?);
-                index.ok_or_else(|| objects.damaged(&path, "fails its checksum, or has a newer format"))?
+                let path = self.index_path(generation);
+                let index = Index::decode(&self.get(&path)?);
+                index.ok_or_else(|| self.damaged(&path, "fails its checksum, or has a newer format"))?
             }
         };
-        Ok((objects, index))
+        self.advance_to(listing.newest());
+        for (name, listed) in &listing.chunks {
+            if listed.generation == self.generation + 1 {
+                self.attempt.leftovers.insert(name.clone(), listed.length);
+            }
+        }
+        Ok(index)
+    }
+
+    fn advance_to(&mut self, generation: u64) {
+        self.generation = generation;
+        self.attempt = Attempt::default();
+    }
+
+    /// Finds the chunks that are missing or overwritten, and returns the new findings.
+    pub(super) fn check(&mut self, index: &Index) -> Result<Vec<Error>> {
+        self.find_losses(index, &self.list()?)
+    }
+
+    fn find_losses(&mut self, index: &Index, listing: &Listing) -> Result<Vec<Error>> {
+        let mut found = Vec::from_iter(self.losses.get_or_insert_default().unchecked.clone());
+        for chunk in index.chunks() {
+            let was_lost = self.is_lost(chunk);
+            // An operator may have brought a lost chunk back.
+            let is_in_doubt =
+                if listing.has(chunk) { was_lost || listing.is_overwritten(chunk) } else { !was_lost };
+            if !is_in_doubt {
+                continue;
+            }
+            // A listing is no snapshot, so only a read proves the loss.
+            match self.get_chunk(chunk) {
+                Ok(_) => _ = self.losses.get_or_insert_default().names.remove(&chunk.name),
+                Err(error) if error.kind() != ErrorKind::Damaged => return Err(error),
+                Err(_) if was_lost => {}
+                Err(error) => found.push(error),
+            }
+        }
+        self.losses.get_or_insert_default().unchecked = None;
+        Ok(found)
+    }
+
+    pub(super) fn is_lost(&self, chunk: &Chunk) -> bool {
+        self.losses.as_ref().is_some_and(|losses| losses.names.contains(&chunk.name))
+    }
+
+    /// Fails unless this program may write, and the service refuses to create an object twice.
+    pub(super) fn check_writable(&self) -> Result<()> {
+        let path = self.chunk_path(PROBE);
+        // The cleanup of another writer may remove the object between two puts.
+        for _ in 0..3 {
+            let put = self.location.objects.put_opts(&path, "probe".into(), PutMode::Create.into());
+            match self.threads.background.wait(put) {
+                Ok(_) => {}
+                Err(object_store::Error::AlreadyExists { .. }) => return Ok(()),
+                Err(error) => return Err(self.failed("write to", &error)),
+            }
+        }
+        let text = format!(
+            "cannot write to {}: the service ignores conditional puts (If-None-Match), so two runs could destroy \
+             each other's backups; use another service",
+            self.location.name
+        );
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    }
+
+    /// Whether this attempt has added chunks, although most of the earlier ones were of no use to it.
+    pub(super) fn are_leftovers_piling_up(&self) -> bool {
+        let Attempt { leftovers, reused_bytes, uploaded_bytes } = &self.attempt;
+        *uploaded_bytes > 0 && leftovers.values().sum::<u64>() > reused_bytes + uploaded_bytes
+    }
+
+    /// Uploads all later chunks, because a leftover may be damaged.
+    pub(super) fn forget_leftovers(&mut self) {
+        self.attempt.leftovers.clear();
     }
 
     /// Stores the bytes of a file from `start` on.
-    pub(super) fn put_chunk(&self, start: u64, bytes: Bytes) -> Result<Chunk> {
-        let mut random = [0; 16];
-        getrandom::fill(&mut random)
-            .map_err(|error| Error::new(ErrorKind::Internal, format!("cannot generate a name: {error}")))?;
-        let name = format!("{:012}-{:032x}", self.generation + 1, u128::from_le_bytes(random));
-        let end = start + bytes.len() as u64;
-        self.request("write to", self.location.objects.put(&self.chunk_path(&name), bytes.into()))?;
-        Ok(Chunk { name, start, end })
+    pub(super) fn put_chunk(&mut self, start: u64, bytes: Bytes) -> Result<Chunk> {
+        let chunk = Chunk::of(self.generation + 1, start, &bytes);
+        let leftover = self.attempt.leftovers.remove(&chunk.name);
+        if leftover == Some(chunk.length()) && !self.is_lost(&chunk) {
+            self.attempt.reused_bytes += chunk.length();
+            return Ok(chunk);
+        }
+        self.request("write to", self.location.objects.put(&self.chunk_path(&chunk.name), bytes.into()))?;
+        self.attempt.uploaded_bytes += chunk.length();
+        if let Some(losses) = &mut self.losses {
+            losses.names.remove(&chunk.name);
+        }
+        Ok(chunk)
     }
 
-    pub(super) fn get_chunk(&self, chunk: &Chunk) -> Result<Bytes> {
+    /// After a check, this also compares the hash and records a loss. Without one, a salvage gets the changed bytes.
+    pub(super) fn get_chunk(&mut self, chunk: &Chunk) -> Result<Bytes> {
         let path = self.chunk_path(&chunk.name);
-        let bytes = self.get(&path)?;
-        if bytes.len() as u64 != chunk.end - chunk.start {
-            return Err(self.damaged(&path, "does not have the length in the index"));
+        let error = match self.get(&path) {
+            Ok(bytes) if bytes.len() as u64 != chunk.length() => {
+                self.damaged(&path, "does not have the length in the index")
+            }
+            Ok(bytes) if self.losses.is_some() && chunk.contradicts(&bytes) => {
+                self.damaged(&path, "fails its checksum")
+            }
+            Err(error) if error.kind() == ErrorKind::Damaged => error,
+            answer => return answer,
+        };
+        if let Some(losses) = &mut self.losses {
+            let is_new = losses.names.insert(chunk.name.clone());
+            if is_new {
+                losses.unchecked.get_or_insert_with(|| error.clone());
+            }
         }
-        Ok(bytes)
+        Err(error)
     }
 
     /// Makes `index` the next generation.
     pub(super) fn publish(&mut self, index: &Index) -> Result<()> {
         let listing = self.list()?;
-        let is_there = |chunk: &Chunk| {
-            listing.chunks.get(&chunk.name).is_some_and(|(_, length)| *length == chunk.end - chunk.start)
-        };
-        if let Some(chunk) = index.named().flat_map(|(_, chunks)| chunks).find(|chunk| !is_there(chunk)) {
+        if let Some(chunk) = index.chunks().find(|chunk| !listing.has(chunk) && !self.is_lost(chunk)) {
             // The winner of this generation may have removed it.
             self.check_newest(self.generation)?;
-            return Err(
-                self.damaged(&self.chunk_path(&chunk.name), "is missing or truncated; use a new prefix")
-            );
+            return Err(self.damaged(&self.chunk_path(&chunk.name), "is missing or truncated"));
         }
         if listing.newest() != self.generation {
             return Err(self.fenced());
@@ -112,19 +254,19 @@ impl Objects {
         let generation = self.create_index(index)?;
         // Others may have created this generation and removed it again since the listing.
         self.check_newest(generation)?;
-        self.generation = generation;
+        self.advance_to(generation);
         Ok(())
     }
 
     /// The same with two requests, however many objects the archive has.
     pub(super) fn publish_unlisted(&mut self, index: &Index) -> Result<()> {
-        if self.generation == 0 {
+        if self.generation == 0 || self.attempt.reused_bytes > 0 {
             return self.publish(index);
         }
         let generation = self.create_index(index)?;
         // Others may have created this generation and removed it again. They would have removed its predecessor too.
         match self.threads.background.wait(self.location.objects.head(&self.index_path(self.generation))) {
-            Ok(_) => self.generation = generation,
+            Ok(_) => self.advance_to(generation),
             Err(object_store::Error::NotFound { .. }) => return Err(self.fenced()),
             Err(error) => return Err(self.failed("read", &error)),
         }
@@ -133,6 +275,9 @@ impl Objects {
 
     /// Creates the next generation, and returns its number.
     fn create_index(&self, index: &Index) -> Result<u64> {
+        if let Some(loss) = self.losses.as_ref().and_then(|losses| losses.unchecked.clone()) {
+            return Err(loss);
+        }
         let generation = self.generation + 1;
         let (path, text) = (self.index_path(generation), Bytes::from(index.encode()));
         let put = self.location.objects.put_opts(&path, text.clone().into(), PutMode::Create.into());
@@ -158,12 +303,23 @@ impl Objects {
         let index =
             Index::decode(&self.get(&path)?).ok_or_else(|| self.damaged(&path, "fails its checksum"))?;
         let Listing { indexes, mut chunks, .. } = listing;
-        chunks.retain(|_, (generation, _)| *generation <= oldest);
+        chunks.retain(|_, listed| listed.generation <= oldest);
         for chunk in index.files.iter().flatten() {
             chunks.remove(&chunk.name);
         }
         let old = indexes.range(..oldest - 1).map(|(generation, _)| self.index_path(*generation));
-        let paths = Vec::from_iter(old.chain(chunks.keys().map(|name| self.chunk_path(name))).map(Ok));
+        self.delete(old.chain(chunks.keys().map(|name| self.chunk_path(name))))
+    }
+
+    /// Publishes the unchanged `index` again, so that no writer can use the leftovers. Then removes them.
+    pub(super) fn remove_leftovers(&mut self, index: &Index) -> Result<()> {
+        let leftovers = self.attempt.leftovers.clone();
+        self.publish(index)?;
+        self.delete(leftovers.keys().map(|name| self.chunk_path(name)))
+    }
+
+    fn delete(&self, paths: impl Iterator<Item = Path>) -> Result<()> {
+        let paths = Vec::from_iter(paths.map(Ok));
         let deleting =
             async { self.location.objects.delete_stream(stream::iter(paths).boxed()).collect().await };
         let results: Vec<_> = self.threads.background.wait(deleting);
@@ -190,7 +346,12 @@ impl Objects {
                     listing.indexes.insert(generation, object.last_modified.into());
                 }
                 Some(generation) if name.len() == 12 + 1 + 32 && object.location == self.chunk_path(name) => {
-                    listing.chunks.insert(name.to_owned(), (generation, object.size));
+                    let listed = ListedChunk {
+                        generation,
+                        length: object.size,
+                        modified: object.last_modified.into(),
+                    };
+                    listing.chunks.insert(name.to_owned(), listed);
                 }
                 _ => listing.foreign = Some(object.location),
             }
@@ -213,7 +374,7 @@ impl Objects {
         self.location.prefix.clone().join("index").join(format!("{generation:012}"))
     }
 
-    fn chunk_path(&self, name: &str) -> Path {
+    pub(super) fn chunk_path(&self, name: &str) -> Path {
         self.location.prefix.clone().join("chunks").join(name)
     }
 

@@ -3,7 +3,8 @@
 //! Backup n consists of the file `bucket/n`, its record, and a file `bucket/n/NAME` for each object. Tables never
 //! change and have unique names, so backups share them.
 //!
-//! Invariants: a backup only reads the store. A restore writes the marker last, after it has verified the copy.
+//! Invariants: a backup only reads the store, and is verified before it is published. A restore writes the marker
+//! last, after it has verified the copy.
 
 use std::collections::HashMap;
 
@@ -124,39 +125,46 @@ impl Backups {
     }
 
     /// Adds a backup of the store at `url`, as of its last durable commit. The writer can continue meanwhile.
+    /// The call reads the whole backup back, and copies damaged or lost files again.
     ///
     /// # Errors
     ///
     /// [`ErrorKind::InvalidInput`] if the earlier backups are of another store, and the errors of
     /// [`ObjectOptions::open_snapshot`] and [`Archive::publish`].
     pub fn take(&self, url: impl AsRef<str>) -> Result<Backup> {
-        match self.try_take(url.as_ref()) {
-            // The writer may have deleted objects during the first attempt.
-            Err(error) if error.kind() == ErrorKind::Damaged => self.try_take(url.as_ref()),
+        self.archive.check_writable()?;
+        match self.try_take(url.as_ref(), true) {
+            // The writer may have deleted objects during the first attempt, or a shared table is damaged.
+            Err(error) if error.kind() == ErrorKind::Damaged => {
+                self.archive.forget_leftovers();
+                self.try_take(url.as_ref(), false)
+            }
             taken => taken,
         }
     }
 
-    fn try_take(&self, url: &str) -> Result<Backup> {
+    fn try_take(&self, url: &str, may_share: bool) -> Result<Backup> {
         let from = Location::of_url(url, &self.options, false)?;
         let source = format!("{} {}", from.objects, from.prefix);
-        let newest = self.numbers().pop().map(|number| self.record(number)).transpose()?;
-        if newest.as_ref().is_some_and(|newest| newest.source != source) {
+        let newest = self.newest_readable()?;
+        self.archive.check()?;
+        if newest.is_some_and(|newest| newest.source != source) {
             return Err(self.refusal("holds the backups of another store; name another place"));
         }
         let threads = Threads::start(&from.name)?;
         let (paths, backup) = threads.background.wait(survey(&from))?;
-        let number = newest.map_or(1, |newest| newest.number + 1);
+        let number = self.numbers().pop().map_or(1, |newest| newest + 1);
         let mut backup = Backup { number, source, taken_ns: (self.options.clock)(), ..backup };
         // A failed call may have left files with this number.
-        self.remove(number);
+        self.unlink(number);
         let earlier = self.files_of(number - 1);
         for path in paths {
             let name = path.prefix_match(&from.prefix).into_iter().flatten().collect::<Path>().to_string();
             let file = format!("{ROOT}{number}/{name}");
-            let shared = earlier.get(&name).filter(|_| name.starts_with("compacted/"));
+            let shared = earlier.get(&name).filter(|_| may_share && name.starts_with("compacted/"));
+            let shared = shared.and_then(|shared| self.archive.file(shared));
             backup.objects += 1;
-            if let Some(shared) = shared.and_then(|shared| self.archive.file(shared)) {
+            if let Some(shared) = shared.filter(|shared| shared.first_loss().is_none()) {
                 shared.link(&file)?;
                 backup.bytes += shared.length();
                 continue;
@@ -172,9 +180,58 @@ impl Backups {
         }
         backup.bytes += backup.copied_bytes;
         self.write(&format!("{ROOT}{number}"), &backup.to_bytes())
-            .and_then(|()| self.archive.publish())
-            .inspect_err(|_| self.remove(number))?;
+            .and_then(|()| self.verify_files(&backup))
+            .and_then(|_| self.archive.publish())
+            .inspect_err(|_| self.unlink(number))?;
         Ok(backup)
+    }
+
+    /// A damaged record must not prevent new backups. A list or a verification reports it.
+    fn newest_readable(&self) -> Result<Option<Backup>> {
+        for number in self.numbers().into_iter().rev() {
+            match self.record(number) {
+                Err(error) if error.kind() == ErrorKind::Damaged => {}
+                record => return record.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the backup `number`, and checks every checksum. Writes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Damaged`] if the backup cannot be restored, and [`ErrorKind::InvalidInput`] if it does not exist.
+    pub fn verify(&self, number: u64) -> Result<Verified> {
+        self.archive.check()?;
+        self.verify_files(&self.record(self.find(Some(number))?)?)
+    }
+
+    fn verify_files(&self, backup: &Backup) -> Result<Verified> {
+        for (name, file) in self.files_of(backup.number) {
+            if self.archive.file(&file).is_some_and(|file| file.first_loss().is_some()) {
+                return Err(damaged(format!("an object of {file} is missing, or fails its checksum")));
+            }
+            if name.starts_with("manifest/")
+                && crc32fast::hash(&self.read(&file)?) != backup.manifest_checksum
+            {
+                return Err(damaged(format!("{file} does not match its checksum")));
+            }
+        }
+        let folder = self.archive.folder(&format!("{ROOT}{}/", backup.number));
+        Threads::start(&folder.name)?.background.wait(verify(&folder))
+    }
+
+    /// Removes these backups, even a damaged one or the last one.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if one does not exist, and the errors of [`Backups::keep_newest`].
+    pub fn remove(&self, numbers: &[u64]) -> Result<()> {
+        for number in numbers {
+            self.find(Some(*number))?;
+        }
+        self.remove_all(numbers)
     }
 
     /// Removes all but the newest `count` backups, and the leftovers of killed runs. Returns the number of removed
@@ -186,18 +243,23 @@ impl Backups {
     pub fn keep_newest(&self, count: usize) -> Result<usize> {
         let mut old = self.numbers();
         old.truncate(old.len().saturating_sub(count));
+        self.remove_all(&old)?;
+        Ok(old.len())
+    }
+
+    fn remove_all(&self, old: &[u64]) -> Result<()> {
         if !old.is_empty() {
+            self.archive.check()?;
             let names = self.archive.names().into_iter();
             let files = Vec::from_iter(names.filter_map(|name| Some((self.archive.file(&name)?, name))));
-            old.iter().for_each(|number| self.remove(*number));
+            old.iter().for_each(|number| self.unlink(*number));
             if let Err(error) = self.archive.publish() {
                 // The next call must find these backups again.
                 files.iter().try_for_each(|(file, name)| file.link(name))?;
                 return Err(error);
             }
         }
-        self.archive.remove_unused()?;
-        Ok(old.len())
+        self.archive.remove_unused()
     }
 
     /// Makes a store at the empty location `url` from the backup `number`, or from the newest one.
@@ -207,8 +269,7 @@ impl Backups {
     /// [`ErrorKind::InvalidInput`] if there is no such backup, or if the location has objects. After other errors, such
     /// as [`ErrorKind::Damaged`], the location can have objects, but does not open as a store.
     pub fn restore(&self, number: Option<u64>, url: impl AsRef<str>) -> Result<(Backup, Verified)> {
-        let found = self.numbers().into_iter().rfind(|found| number.is_none_or(|number| number == *found));
-        let backup = self.record(found.ok_or_else(|| self.refusal("has no such backup"))?)?;
+        let backup = self.record(self.find(number)?)?;
         let to = Location::of_url(url.as_ref(), &self.options, true)?;
         let (threads, doing) = (Threads::start(&to.name)?, format!("cannot restore to {}", to.name));
         let failed = |error| Error::object(&doing, &error);
@@ -244,7 +305,13 @@ impl Backups {
         Error::new(ErrorKind::InvalidInput, format!("{} {cause}", self.location.name))
     }
 
-    fn numbers(&self) -> Vec<u64> {
+    fn find(&self, number: Option<u64>) -> Result<u64> {
+        let found = self.numbers().into_iter().rfind(|found| number.is_none_or(|number| number == *found));
+        found.ok_or_else(|| self.refusal("has no such backup"))
+    }
+
+    /// The numbers of the backups in ascending order, including those with a damaged record.
+    pub fn numbers(&self) -> Vec<u64> {
         let names = self.archive.names();
         let mut numbers: Vec<_> =
             names.iter().filter_map(|name| name.strip_prefix(ROOT)?.parse().ok()).collect();
@@ -263,7 +330,7 @@ impl Backups {
         files.filter_map(|file| Some((file.strip_prefix(&folder)?.to_owned(), file))).collect()
     }
 
-    fn remove(&self, number: u64) {
+    fn unlink(&self, number: u64) {
         for file in self.files_of(number).into_values().chain([format!("{ROOT}{number}")]) {
             self.archive.remove(&file);
         }
