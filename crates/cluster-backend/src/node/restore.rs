@@ -1,13 +1,15 @@
 //! Creates the first node of a new cluster from a backup.
 //!
 //! Invariants: the backup is only read. The directory appears at its path after everything in it is verified
-//! and durable; until then it has a temporary name beside it. The new cluster has an id of its own, and its
-//! first node an id that the old cluster never used.
+//! and durable; until then it has a temporary name beside it. An empty directory may be a mount point, so it is
+//! filled from a temporary one inside it. No node starts while that exists. The new cluster has an id of its own, and
+//! its first node an id that the old cluster never used.
 
 use std::fs;
 use std::path::Path;
 
 use pentad_engine::Store;
+use pentad_engine::env::is_incidental;
 
 use super::directory::IDENTITY;
 use super::handle::Node;
@@ -26,7 +28,7 @@ const STORE: &str = "store-0001";
 const ID_MIN: u64 = 2;
 
 impl Node {
-    /// Creates the first node of a new cluster in the directory `to`, which must not exist yet. `fill`
+    /// Creates the first node of a new cluster in the directory `to`, which must be missing or empty. `fill`
     /// creates the store of the node at the path that it gets, for example with
     /// [`Backups::restore`](pentad_engine::Backups::restore). The store may come from a cluster or from
     /// anywhere else.
@@ -45,14 +47,17 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// The error of `fill`; [`ErrorKind::InvalidInput`] if `to` exists; other kinds if a file cannot be
-    /// written. After an error `to` does not exist.
+    /// The error of `fill`; [`ErrorKind::InvalidInput`] if `to` has files; other kinds if a file cannot be
+    /// written. After an error `to` is as before.
     pub fn restore<T, E: From<Error>>(
         to: impl AsRef<Path>,
         fill: impl FnOnce(&Path) -> Result<T, E>,
     ) -> Result<T, E> {
         super::directory::check_platform()?;
         let to = DiskPath::new(to.as_ref());
+        if to.is_dir() && to.list()?.iter().all(|name| is_incidental(name)) {
+            return fill_volume(&to, fill);
+        }
         let sibling = free_sibling(&to)?;
         let made = make(&sibling, fill).and_then(|made| {
             sibling.rename(&to).map_err(|error| to.failed("name", &error))?;
@@ -64,6 +69,28 @@ impl Node {
         }
         made
     }
+}
+
+/// Creates the node in an empty directory, which stays in its place.
+fn fill_volume<T, E: From<Error>>(to: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
+    let inner = to.join(format!("{UNFINISHED}{:016x}", random::number()?));
+    let mut moved = Vec::new();
+    let made = make(&inner, fill).and_then(|made| {
+        // If another restore was faster, the move of the directory fails.
+        for name in ["groups", IDENTITY] {
+            inner.join(name).rename(&to.join(name)).map_err(|error| to.failed("fill", &error))?;
+            moved.push(to.join(name));
+            to.sync_dir()?;
+        }
+        inner.remove().map_err(|error| inner.failed("remove", &error))?;
+        to.sync_dir()?;
+        Ok(made)
+    });
+    if made.is_err() {
+        moved.iter().rev().for_each(DiskPath::discard);
+        inner.discard();
+    }
+    made
 }
 
 fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
