@@ -88,3 +88,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps refusing connections: {{ $labels.reason }}"
           description: The log of the node names the address of a client, and the cause.
+      - alert: PentadBackupBehind
+        expr: pentad_backup_lag_seconds > 600
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: The backup of {{ $labels.instance }} is more than ten minutes behind.
+          description: The status page and the log say why. Raise this limit if --backup-interval is above five minutes.
+      - alert: PentadBackupFailures
+        expr: increase(pentad_backup_failures_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: The backup of {{ $labels.instance }} has failed, or has found damage.
+          description: The log of the node has the cause. After damage, run `pentad backups --verify`.
+      - alert: PentadBackupNotRunning
+        expr: max by (job) (pentad_backup_is_active) == 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: No node of {{ $labels.job }} keeps the backup.
+          description: Only the leader does, so give every node the setting `backup`.

@@ -1,17 +1,53 @@
 //! Backups of a store in any place, and restores. `pentad backup` and `pentad restore` use the same files.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `single` | takes one backup |
+//! | `continuous`, `rounds` | the thread of a continuous backup, and its work |
+//! | `source`, `cluster` | get the files of a store in this process, in another one, or behind a server |
+//! | `target`, `mount` | the directory or the bucket that takes these files |
+//! | `repository` | lists, verifies, removes and restores backups |
+//! | `of_bucket` | the same for a store in a bucket, whose backups have another form |
+//! | `options`, `report`, `asynchronous` | the other public types |
 
+#[cfg(feature = "directory")]
+pub(crate) mod asynchronous;
 #[cfg(all(feature = "cluster", feature = "directory"))]
-#[doc(hidden)]
-pub mod cluster;
+mod cluster;
+#[cfg(feature = "directory")]
+pub(crate) mod continuous;
+#[cfg(all(feature = "directory", feature = "object"))]
+mod mount;
+#[cfg(all(feature = "directory", feature = "object"))]
+mod of_bucket;
+#[cfg(feature = "directory")]
+pub(crate) mod options;
+#[cfg(feature = "directory")]
+pub(crate) mod report;
+#[cfg(feature = "directory")]
+pub(crate) mod repository;
+#[cfg(feature = "directory")]
+mod rounds;
+#[cfg(feature = "directory")]
+pub(crate) mod single;
+#[cfg(feature = "directory")]
+mod source;
+#[cfg(feature = "directory")]
+mod target;
 
 use std::ffi::OsStr;
 #[cfg(any(feature = "cluster", feature = "object"))]
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pentad_keyspace::{Address, Backup, Error, ErrorKind, Result};
 
 use crate::blocking::unblock;
 use crate::{AsyncStore, Options, Store};
+
+const NOT_IN_A_CLUSTER: &str =
+    "backups are kept in a directory or a bucket, not at a pentad:// URL; see `pentad copy`";
+const NO_RESTORE_TO_A_CLUSTER: &str = "a running cluster takes no restore; use `pentad restore --cluster`";
 
 /// The part of a store that takes its backups, and maintains it.
 #[derive(Clone)]
@@ -40,74 +76,80 @@ fn unsupported(text: &str) -> Error {
 }
 
 impl Store {
-    /// Adds a backup of the whole store, with all namespaces, to the directory `to`. Others may write meanwhile, and
-    /// later backups copy only new data. The backups of a bucket may also go to the URL of a bucket.
+    /// Adds a backup of the whole store, with all namespaces, to the directory or the bucket `to`. Others may write
+    /// meanwhile. Later backups copy only new data, and every backup is verified.
     ///
     /// A client of a cluster needs a token with the scope `admin`.
     pub fn backup(&self, to: impl AsRef<OsStr>) -> Result<Backup> {
-        match (&self.0.origin, Address::resolve(to)?) {
+        match (&self.0.origin, Address::resolve(&to)?) {
             (Origin::Keyspace, Address::Directory(to)) => self.keyspace().take_backup(&to),
-            #[cfg(all(feature = "cluster", feature = "directory"))]
-            (Origin::Cluster { client, .. }, Address::Directory(to)) => {
-                let (options, mut progress) =
-                    (Default::default(), |_, _| std::ops::ControlFlow::Continue(()));
-                // The error names the last member if all of them fail.
-                let taking = cluster::take(client, &to, &options, &mut progress, &|_| {});
-                let taken = pentad_keyspace::wait(client.drive(taking))?.backup;
-                Ok(Backup::new(taken.number, taken.sequence.0, taken.bytes))
+            (_, Address::Cluster(_)) => Err(unsupported(NOT_IN_A_CLUSTER)),
+            #[cfg(feature = "directory")]
+            _ => {
+                let taken = self.backup_with(to, &crate::BackupOptions::new())?.backup;
+                Ok(Backup::new(taken.number, taken.sequence, taken.bytes))
             }
-            #[cfg(all(feature = "cluster", not(feature = "directory")))]
-            (Origin::Cluster { .. }, Address::Directory(_)) => {
-                Err(unsupported("backups need the feature `directory` of pentad-any"))
-            }
-            #[cfg(feature = "object")]
-            (Origin::Bucket(bucket), to @ (Address::Directory(_) | Address::Bucket(_))) => {
+            #[cfg(all(feature = "object", not(feature = "directory")))]
+            (Origin::Bucket(bucket), to) => {
                 // The backup reads the objects, so they must have all commits.
                 self.sync()?;
                 let taken =
-                    bucket.0.clone().create(true).open_backups(url_of(to)?)?.take(lasting(&bucket.1)?)?;
+                    bucket.0.clone().create(true).open_backups(url_of(&to)?)?.take(lasting(&bucket.1)?)?;
                 Ok(Backup::new(taken.number, taken.sequence, taken.bytes))
             }
-            _ => {
-                Err(unsupported("this backup must go to a directory; `pentad backup` also writes to buckets"))
-            }
+            #[cfg(not(feature = "directory"))]
+            _ => Err(unsupported("backups need the feature `directory` of pentad-any")),
         }
+    }
+
+    /// When this store was last restored from a backup; `None` if it never was. A restored store uses the sequences of
+    /// its lost commits again, so save this time with any sequence that you keep.
+    ///
+    /// Only a directory reports it. Other places fail with [`ErrorKind::Unsupported`].
+    pub fn restored_at(&self) -> Result<Option<SystemTime>> {
+        self.0.restored_at()
     }
 
     /// Makes a new store at the address `to` from the newest backup in `from`, verifies it, and opens it.
     ///
     /// The backup of a directory or a cluster becomes a directory, and the backup of a bucket becomes a bucket.
-    /// `pentad restore` also takes older backups, and makes the first node of a new cluster.
+    /// `Backups::restore` also reaches older states, and `pentad restore` makes the first node of a new cluster.
     pub fn restore(from: impl AsRef<OsStr>, to: impl AsRef<OsStr>) -> Result<Self> {
         Self::restore_with(from, to, &Options::new())
     }
 
     /// The same with settings.
     pub fn restore_with(from: impl AsRef<OsStr>, to: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
-        match (Address::resolve(from)?, Address::resolve(&to)?) {
-            #[cfg(feature = "directory")]
-            (Address::Directory(from), Address::Directory(path)) => {
-                let restored =
-                    pentad_engine::Backups::open(from).and_then(|it| it.restore(None, path, &mut |_| ()));
-                restored.map(drop).map_err(pentad_local_backend::keyspace_error)
-            }
-            #[cfg(feature = "object")]
-            (from, Address::Bucket(url)) => Ok(_ = options
-                .bucket
-                .clone()
-                .create(false)
-                .open_backups(url_of(from)?)?
-                .restore(None, lasting(&url)?)?),
-            (_, Address::Cluster(_)) => Err::<(), _>(unsupported(
-                "a running cluster takes no restore; use `pentad restore --cluster`",
-            )),
-            _ => Err(unsupported("this program cannot restore between these places; use `pentad restore`")),
-        }?;
-        Self::open_with(to, options)
+        #[cfg(feature = "directory")]
+        return crate::Backups::at(from).options(options.clone()).restore(crate::RestorePoint::newest(), to);
+        #[cfg(not(feature = "directory"))]
+        {
+            match (Address::resolve(from)?, Address::resolve(&to)?) {
+                #[cfg(feature = "object")]
+                (from, Address::Bucket(url)) => {
+                    let backups = options.bucket.clone().create(false).open_backups(url_of(&from)?)?;
+                    backups.restore(None, lasting(&url)?).map(drop).map_err(Error::from)
+                }
+                (_, Address::Cluster(_)) => Err::<(), _>(unsupported(NO_RESTORE_TO_A_CLUSTER)),
+                _ => {
+                    Err(unsupported("this program cannot restore between these places; use `pentad restore`"))
+                }
+            }?;
+            Self::open_with(to, options)
+        }
     }
 }
 
 impl AsyncStore {
+    /// See [`Store::restored_at`].
+    pub fn restored_at(&self) -> Result<Option<SystemTime>> {
+        let files = self
+            .keyspace()
+            .files()
+            .ok_or_else(|| unsupported("only a directory reports its last restore"))?;
+        Ok(files.restored_at().map(|nanoseconds| UNIX_EPOCH + Duration::from_nanos(nanoseconds)))
+    }
+
     /// [`Store::backup`] on another thread. Dropping the future does not stop the backup.
     pub async fn backup(&self, to: impl AsRef<OsStr>) -> Result<Backup> {
         let (store, to) = (self.to_blocking(), to.as_ref().to_owned());
@@ -142,13 +184,23 @@ pub(crate) fn lasting(url: &str) -> Result<&str> {
 }
 
 #[cfg(feature = "object")]
-fn url_of(backups: Address) -> Result<String> {
+fn url_of(backups: &Address) -> Result<String> {
     let url = match backups {
-        Address::Bucket(url) => Some(lasting(&url)?.to_owned()),
-        Address::Directory(path) => {
-            url::Url::from_file_path(std::path::absolute(path)?).ok().map(String::from)
-        }
+        Address::Bucket(url) => Some(lasting(url)?.to_owned()),
+        Address::Directory(path) => url::Url::from_file_path(real_path(path)?).ok().map(String::from),
         Address::Cluster(_) => None,
     };
-    url.ok_or_else(|| Error::new(ErrorKind::InvalidInput, "backups are in a directory or in a bucket"))
+    url.ok_or_else(|| Error::new(ErrorKind::InvalidInput, NOT_IN_A_CLUSTER))
+}
+
+/// The path without links. Its last parts need not exist.
+#[cfg(any(feature = "directory", feature = "object"))]
+fn real_path(path: &std::path::Path) -> Result<std::path::PathBuf> {
+    let path = std::path::absolute(path)?;
+    let resolve = |start: &std::path::Path| {
+        let mut real = start.canonicalize().ok()?;
+        real.extend(path.strip_prefix(start).ok()?);
+        Some(real)
+    };
+    Ok(path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone()))
 }

@@ -35,3 +35,6 @@ mod store {}
 
 #[doc = include_str!("../../../docs/reference/settings.md")]
 mod settings {}
+
+#[doc = include_str!("../../../docs/operations/backups.md")]
+mod backups {}

@@ -51,9 +51,20 @@ mod table;
 mod transaction;
 mod watch;
 
-#[cfg(all(feature = "cluster", feature = "directory"))]
+#[cfg(feature = "directory")]
+pub use backup::{
+    asynchronous::{AsyncBackups, AsyncContinuousBackup},
+    continuous::ContinuousBackup,
+    options::{BackupOptions, RestorePoint},
+    report::{BackupCheck, BackupInfo, BackupReport, BackupStatus},
+    repository::Backups,
+};
+#[cfg(feature = "directory")]
 #[doc(hidden)]
-pub use backup::cluster as cluster_backup;
+pub use backup::{
+    report::{BackupEvent, Restored},
+    single::BackupSubject,
+};
 pub use database::Database;
 #[doc(hidden)]
 pub use open::OpenMode;

@@ -88,9 +88,9 @@ pub struct Options {
     #[cfg(feature = "directory")]
     size_bound: Option<crate::SizeBound>,
     #[cfg(feature = "directory")]
-    directory: crate::LocalOptions,
+    pub(crate) directory: crate::LocalOptions,
     #[cfg(feature = "cluster")]
-    cluster: crate::ClientBuilder,
+    pub(crate) cluster: crate::ClientBuilder,
     #[cfg(feature = "object")]
     pub(crate) bucket: crate::ObjectOptions,
 }
@@ -313,7 +313,7 @@ impl AsyncStore {
 }
 
 #[cfg(any(test, not(all(feature = "directory", feature = "cluster", feature = "object"))))]
-fn not_built_in(address: &Address) -> crate::Error {
+pub(crate) fn not_built_in(address: &Address) -> crate::Error {
     let needs = |place, feature| {
         let text =
             format!("this program cannot open {place}; build it with the feature `{feature}` of pentad-any");

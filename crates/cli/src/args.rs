@@ -162,7 +162,7 @@ pub(crate) enum Verb {
     /// Add a backup of the store to a directory of backups
     #[command(after_help = help::BACKUP)]
     Backup(BackupArgs),
-    /// List the backups in a directory
+    /// List, verify or remove the backups in a directory
     #[command(after_help = help::BACKUPS)]
     Backups(BackupsArgs),
     /// Create a store from a backup, and verify all of it

@@ -40,7 +40,7 @@ fn run(mut arguments: Arguments) -> Result<()> {
         Verb::Tables => verbs::keys::tables::run(global),
         Verb::Namespaces(arguments) => verbs::keys::namespaces::run(global, arguments),
         Verb::Backup(arguments) => verbs::maintenance::backup::take(global, arguments),
-        Verb::Backups(arguments) => verbs::maintenance::backup::list(global, arguments),
+        Verb::Backups(arguments) => verbs::maintenance::backups::run(global, arguments),
         Verb::Restore(arguments) => verbs::maintenance::restore::run(global, arguments),
         Verb::Serve(arguments) => verbs::node::serve::run(global, arguments),
         Verb::Cluster(arguments) => verbs::cluster::run(global, arguments),

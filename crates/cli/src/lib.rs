@@ -30,7 +30,6 @@ mod payload;
 mod place;
 mod progress;
 mod real_path;
-mod repository;
 mod session;
 mod settings;
 mod spill_buffer;

@@ -79,6 +79,22 @@ pub trait BackupFiles: Send + Sync {
     fn read(&self, segment: &str, at: u64, buffer: &mut [u8]) -> Result<()>;
 }
 
+/// The progress of a continuous backup, for [`Files::hold_log`].
+#[derive(Clone, Debug)]
+pub struct LogHold {
+    pub backup: String,
+    pub copied_segment: u64,
+}
+
+/// A backup whose files still belong to their store.
+pub struct LentFiles {
+    pub files: Arc<dyn BackupFiles>,
+    /// The id of the cluster, or the incarnation of a plain store.
+    pub owner: Bytes,
+    /// The ids that the cluster had before its recoveries.
+    pub former_owners: Vec<Bytes>,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct DiskSpace {
     /// Includes the reserve of the store.

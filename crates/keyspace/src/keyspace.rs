@@ -329,6 +329,20 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         Err(Error::new(ErrorKind::Unsupported, text))
     }
 
+    /// Lends the files of a backup of this moment, and blocks meanwhile. A continuous backup passes its `hold`.
+    #[doc(hidden)]
+    fn lend_files(&self, hold: Option<crate::files::LogHold>) -> Result<crate::files::LentFiles> {
+        let Some(files) = self.files() else {
+            let text = format!("for a backup of {}, open it by its address with pentad-any", self.place());
+            return Err(Error::new(ErrorKind::Unsupported, text));
+        };
+        if let Some(hold) = hold {
+            files.hold_log(&hold.backup, hold.copied_segment);
+        }
+        let owner = files.incarnation().to_vec().into();
+        Ok(crate::files::LentFiles { files: files.lend_backup()?, owner, former_owners: Vec::new() })
+    }
+
     /// Whether a commit honours [`Batch::request`]. A server needs that, because its clients repeat writes. An
     /// implementation that says yes must also answer eventual reads with a state that is no older than its last read.
     fn applies_requests_once(&self) -> bool {

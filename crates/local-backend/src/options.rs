@@ -48,6 +48,12 @@ impl Default for Limits {
 }
 
 impl LocalOptions {
+    /// The settings of the engine.
+    #[doc(hidden)]
+    pub fn engine_options(&self) -> &Options {
+        &self.engine
+    }
+
     /// The engine's defaults, and no limits beyond those of the contract.
     pub fn new() -> Self {
         Self::default()

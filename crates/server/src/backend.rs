@@ -231,6 +231,11 @@ pub trait Backend: Send + Sync + 'static {
         self.backup().await
     }
 
+    /// The ids that the cluster had before its recoveries.
+    fn former_ids(&self) -> Result<Vec<Bytes>> {
+        Ok(Vec::new())
+    }
+
     fn take_backup(self: Arc<Self>, to: &Path) -> Result<Backup> {
         self.current()?.keyspace.take_backup(to).map_err(failure_of)
     }

@@ -58,6 +58,12 @@ impl Server {
         &self.0.owner
     }
 
+    /// Shows a continuous backup in the metrics and on the status page. The first monitor stays.
+    #[doc(hidden)]
+    pub fn show_backup(&self, monitor: Box<dyn crate::telemetry::BackupMonitor>) {
+        self.0.owner.service.host.telemetry.backup.get_or_init(|| monitor);
+    }
+
     /// Serves clients of another protocol on `address` until the server ends. Returns the address that it listens on.
     ///
     /// # Errors

@@ -1,88 +1,147 @@
-//! Copies one replica of a cluster to a directory of backups. The command and Python use this too.
+//! Gets the files of a backup from one node of a cluster, or from a server.
 //!
 //! Invariant: the replica from which the newest backup came is asked first. Replicas have equal contents but
 //! different files, so only that replica can send an incremental backup.
 
-use std::ops::ControlFlow;
-use std::path::Path;
+use std::pin::pin;
 use std::time::Duration;
 
 use pentad_client::wire::latest::{BackupRequest, Role};
 use pentad_client::{BackupStream, Client, Failure, FailureKind};
-use pentad_engine::replica::ArrivingBackup;
-use pentad_engine::{BackupReport, Backups, Options};
-use pentad_keyspace::{Error, ErrorKind};
+use pentad_engine::BackupReport;
+use pentad_engine::replica::{ArrivingBackup, BackupPosition};
+use pentad_keyspace::files::{LogHold, Observer};
+use pentad_keyspace::{Error, ErrorKind, Result, wait_for};
+use pentad_local_backend::keyspace_error;
+
+use super::source::{Loan, Sender, Source, cancelled};
+use super::target::Target;
 
 /// How long a node may take to begin: its snapshot waits for a compaction.
-pub const BEGIN_MAX: Duration = Duration::from_secs(300);
+const BEGIN_MAX: Duration = Duration::from_secs(300);
 /// How long to wait for the next bytes.
 const NEXT_MAX: Duration = Duration::from_secs(60);
+/// How often a wait asks whether to go on.
+const CANCEL_CHECK: Duration = Duration::from_millis(100);
 
-/// Gets the bytes that have arrived, and their total.
-type Progress<'p> = &'p mut dyn FnMut(u64, u64) -> ControlFlow<()>;
-
-/// The reason why there is no new backup.
-#[derive(Debug)]
-pub enum BackupError {
-    Remote(Failure),
-    Local(pentad_engine::Error),
-    Cancelled,
-}
-
-impl From<Failure> for BackupError {
-    fn from(failure: Failure) -> Self {
-        Self::Remote(failure)
-    }
-}
-
-impl From<BackupError> for Error {
-    fn from(error: BackupError) -> Self {
-        match error {
-            BackupError::Remote(failure) => failure.into(),
-            BackupError::Local(error) => pentad_local_backend::keyspace_error(error),
-            BackupError::Cancelled => Self::new(ErrorKind::Other, "the backup was cancelled"),
-        }
-    }
-}
-
-/// Takes a backup, and tells `skipped` of each member that fails. The future needs Tokio, and blocks for the disk.
-pub async fn take(
+/// Takes a single backup, and adds a warning for each member that fails.
+pub(super) fn take(
     client: &Client,
-    to: &Path,
-    options: &Options,
-    progress: Progress<'_>,
-    skipped: &dyn Fn(&Failure),
-) -> Result<BackupReport, BackupError> {
-    let mut last = Failure::new(FailureKind::Unavailable, "no member of the cluster answers");
-    let members = in_order(client, newest_replica(to, options)).await?;
-    let former = client.cluster().former_ids().await;
-    for address in members {
-        match fetch(client, &address, &former, to, options, progress).await {
+    target: &dyn Target,
+    progress: Observer<'_>,
+    warnings: &mut Vec<Error>,
+) -> Result<BackupReport> {
+    let mut last = unanswered();
+    for node in Node::all(client, target, progress)? {
+        match node.lend(None, progress).and_then(|loan| loan.save(target, progress)) {
             // Another node may succeed. A local failure would recur with every node.
-            Err(BackupError::Remote(failure)) if failure.kind() != FailureKind::InvalidInput => {
-                last = Failure { message: format!("{address}: {}", failure.message), ..failure };
-                skipped(&last);
+            Err(error) if error.cause::<Failure>().is_some() && error.kind() != ErrorKind::InvalidInput => {
+                warnings.push(error.clone().context(format!("no backup of the replica at {}", node.address)));
+                last = error.context(&node.address);
             }
             taken => return taken,
         }
     }
-    Err(last.into())
+    Err(last)
 }
 
-/// The incarnation of the replica from which the newest backup in `to` came.
-pub fn newest_replica(to: &Path, options: &Options) -> Option<[u8; 16]> {
-    let backups = options.open_backups(to).and_then(|backups| backups.list()).ok()?;
-    Some(backups.last()?.incarnation)
+fn unanswered() -> Error {
+    Failure::new(FailureKind::Unavailable, "no member of the cluster answers").into()
+}
+
+/// The source of a continuous backup. It stays with one node, because only its log continues the backup.
+pub(super) struct ClusterSource {
+    connect: Box<dyn Fn() -> Result<Client> + Send>,
+    hold: LogHold,
+    /// `None` after a failure.
+    node: Option<Node>,
+}
+
+impl ClusterSource {
+    pub(super) fn new(hold: LogHold, connect: impl Fn() -> Result<Client> + Send + 'static) -> Self {
+        Self { connect: Box::new(connect), hold, node: None }
+    }
+}
+
+impl Source for ClusterSource {
+    fn lend(&mut self, target: &dyn Target, progress: Observer<'_>) -> Result<Loan> {
+        let node = match self.node.take() {
+            Some(node) => node,
+            None => {
+                self.hold.copied_segment = 0;
+                Node::all(&(self.connect)()?, target, progress)?.into_iter().next().ok_or_else(unanswered)?
+            }
+        };
+        let loan = node.lend(Some(&self.hold), progress)?;
+        self.node = Some(node);
+        Ok(loan)
+    }
+
+    fn release_before(&mut self, saved: BackupPosition) -> Result<()> {
+        self.hold.copied_segment = saved.segment;
+        Ok(())
+    }
+
+    fn delays_compaction(&self) -> bool {
+        true
+    }
+}
+
+struct Node {
+    client: Client,
+    address: String,
+    /// The ids that its cluster had before its recoveries.
+    former_ids: Vec<[u8; 16]>,
+}
+
+impl Node {
+    /// The nodes that answer, the best source first.
+    fn all(client: &Client, target: &dyn Target, progress: Observer<'_>) -> Result<Vec<Self>> {
+        // The backup itself reports the errors of the target.
+        let backups = target.backups().ok().and_then(|backups| backups.list().ok()).unwrap_or_default();
+        let newest = backups.last().map(|backup| backup.incarnation);
+        wait_while(client, &mut || progress(0, 0).is_continue(), async {
+            let addresses = in_order(client, newest).await?;
+            let former_ids = client.cluster().former_ids().await;
+            let node = |address| Self { client: client.clone(), address, former_ids: former_ids.clone() };
+            Ok(addresses.into_iter().map(node).collect())
+        })
+    }
+
+    fn lend(&self, hold: Option<&LogHold>, progress: Observer<'_>) -> Result<Loan> {
+        let client = self.client.with_deadline(BEGIN_MAX);
+        let stream = wait_while(&client, &mut || progress(0, 0).is_continue(), async {
+            match hold {
+                Some(hold) => {
+                    client.cluster().backup_round_from(&self.address, &hold.backup, hold.copied_segment).await
+                }
+                None => client.cluster().backup_from(&self.address).await,
+            }
+        })?;
+        let unnamed = |_| Failure::new(FailureKind::Mismatch, "the node did not report its cluster id");
+        Ok(Loan {
+            record: stream.record().to_vec(),
+            owner: stream.cluster_id()[..].try_into().map_err(unnamed)?,
+            former_owners: self.former_ids.clone(),
+            sender: Box::new(Transfer { client, stream }),
+        })
+    }
 }
 
 /// The members that answer: first the one with the replica `newest`, last the leader, which has the most other work.
-pub async fn in_order(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<String>, Failure> {
+async fn in_order(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<String>, Failure> {
     let members = client.cluster().members().await?.members;
     let mut answering = Vec::new();
+    let mut last_failure = None;
     for member in members.into_iter().filter(|member| member.reachable) {
-        if let Ok(status) = client.cluster().full_status_of(&member.address).await {
-            answering.push((member.address, status));
+        match client.cluster().full_status_of(&member.address).await {
+            Ok(status) => answering.push((member.address, status)),
+            Err(failure) => last_failure = Some(failure),
         }
+    }
+    // A refused token must not look like an outage.
+    if let Some(failure) = last_failure.filter(|_| answering.is_empty()) {
+        return Err(failure);
     }
     answering.sort_by_key(|(_, status)| {
         let is_known = newest.is_some_and(|newest| status.replica == newest[..]);
@@ -91,47 +150,44 @@ pub async fn in_order(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<S
     Ok(answering.into_iter().map(|(address, _)| address).collect())
 }
 
-/// Copies the replica at `address`. `former` has the ids that its cluster had before its recoveries.
-async fn fetch(
-    client: &Client,
-    address: &str,
-    former: &[[u8; 16]],
-    to: &Path,
-    options: &Options,
-    progress: Progress<'_>,
-) -> Result<BackupReport, BackupError> {
-    let sent = client.with_deadline(BEGIN_MAX).cluster().backup_from(address).await?;
-    let begun = Backups::receive_after_recovery(to, cluster_id(&sent)?, former, sent.record(), options);
-    transfer(sent, begun.map_err(BackupError::Local)?, progress).await
+struct Transfer {
+    client: Client,
+    stream: BackupStream,
 }
 
-/// The cluster to which a backup belongs.
-#[expect(clippy::result_large_err, reason = "this is the error of every call of the client")]
-pub fn cluster_id(sent: &BackupStream) -> Result<[u8; 16], Failure> {
-    let unnamed = |_| Failure::new(FailureKind::Mismatch, "the node did not report its cluster id");
-    sent.cluster_id()[..].try_into().map_err(unnamed)
-}
-
-/// Fetches the missing parts, and completes the backup.
-pub async fn transfer(
-    mut sent: BackupStream,
-    mut arriving: ArrivingBackup,
-    progress: Progress<'_>,
-) -> Result<BackupReport, BackupError> {
-    let (mut done, total) = (0, arriving.missing().map(|part| part.end - part.start).sum());
-    sent.ask(arriving.missing().map(|part| BackupRequest {
-        segment: part.name.clone(),
-        start: part.start,
-        end: part.end,
-    }));
-    while progress(done, total).is_continue() {
-        let next = tokio::time::timeout(NEXT_MAX, sent.next()).await;
-        let late = |_| Failure::new(FailureKind::TimedOut, "the node stopped sending data");
-        let Some((part, bytes)) = next.map_err(late)?? else {
-            return arriving.finish().map_err(BackupError::Local);
-        };
-        arriving.write(part, &bytes).map_err(BackupError::Local)?;
-        done += bytes.len() as u64;
+impl Sender for Transfer {
+    fn send(self: Box<Self>, arriving: &mut ArrivingBackup, progress: Observer<'_>) -> Result<()> {
+        let Self { client, mut stream } = *self;
+        let total = arriving.missing().map(|part| part.end - part.start).sum();
+        let mut done = 0;
+        stream.ask(arriving.missing().map(|part| BackupRequest {
+            segment: part.name.clone(),
+            start: part.start,
+            end: part.end,
+        }));
+        loop {
+            let next = wait_while(&client, &mut || progress(done, total).is_continue(), async {
+                let late = |_| Failure::new(FailureKind::TimedOut, "the node stopped sending data");
+                tokio::time::timeout(NEXT_MAX, stream.next()).await.map_err(late)?
+            })?;
+            let Some((part, bytes)) = next else { return Ok(()) };
+            arriving.write(part, &bytes).map_err(keyspace_error)?;
+            done += bytes.len() as u64;
+        }
     }
-    Err(BackupError::Cancelled)
+}
+
+/// Runs a call of the client on this thread.
+fn wait_while<T>(
+    client: &Client,
+    goes_on: &mut dyn FnMut() -> bool,
+    call: impl Future<Output = Result<T, Failure>>,
+) -> Result<T> {
+    let mut call = pin!(client.drive(call));
+    while goes_on() {
+        if let Some(answer) = wait_for(&mut call, CANCEL_CHECK) {
+            return Ok(answer?);
+        }
+    }
+    Err(cancelled())
 }

@@ -168,6 +168,24 @@ async fn backups(store: AsyncStore, is_bucket: bool) -> Result<()> {
     assert!(restored.namespace("long").await?.get("long").await?.unwrap().starts_with(&long_value()));
     restored.close().await?;
     assert_eq!(AsyncStore::restore(&backups, &to).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+
+    let saved = pentad_any::AsyncBackups::at(&backups);
+    saved.remove(&[1]).await?;
+    assert_eq!(saved.list().await?.len(), 1);
+    assert_eq!(saved.verify().await?[0].damage, [""; 0]);
+    let started = store.backup_continuously(&backups, &Default::default()).await;
+    if is_bucket {
+        assert_eq!(started.unwrap_err().kind(), ErrorKind::Unsupported);
+        return Ok(());
+    }
+    let good = store.put("key", "good").await?.sequence.unwrap();
+    store.put("key", "wrong").await?;
+    started?.stop().await?;
+    let earlier =
+        saved.restore(pentad_any::RestorePoint::sequence(good), directory.path().join("earlier")).await?;
+    assert_eq!(earlier.namespace("backups").await?.get("key").await?.unwrap(), "good");
+    assert!(earlier.restored_at()?.is_some());
+    earlier.close().await?;
     Ok(())
 }
 

@@ -8,6 +8,7 @@
 //! | `applications.rs` | transactions under contention and injected errors |
 //! | `turns.rs` | transactions beside clients that are dead, idle or very busy |
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
+//! | `backups.rs` | continuous backups, and targets that lose, change and refuse objects |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
@@ -17,6 +18,7 @@
 
 mod applications;
 mod asynchronous;
+mod backups;
 mod between;
 mod codecs;
 mod conformance;

@@ -137,6 +137,8 @@ pub(crate) struct ServeArgs {
     #[arg(long, conflicts_with = "insecure")]
     pub(crate) no_tokens: bool,
     #[command(flatten)]
+    pub(crate) backup: super::backup::ServeBackupArgs,
+    #[command(flatten)]
     pub(crate) limits: LimitArgs,
     /// The format of the log on standard error
     #[arg(long, value_enum, value_name = "FORM", default_value_t = LogFormat::Text)]

@@ -192,7 +192,8 @@ first, which sends only new data.
 TO can be s3://BUCKET/PREFIX (also gs://, az://), in a build with the feature s3, gcs or azure. Credentials come from the environment.
 
 --follow runs until a signal, and then copies once more. In each interval it copies the new commits, and prints the last one and the lag.
-An idle store causes no request to TO. If TO or the store fails, it reports the lag and tries again; writes go on. It reports a gap if
+It checks TO every five minutes, and copies lost files again. A refusal at the start, such as for a wrong key, ends the command.
+After any other failure it reports the lag and tries again; writes go on. It reports a gap if
 the store has dropped commits meanwhile.
   pentad --store data.pentad backup s3://bucket/backups --follow --keep-for 7d
 
@@ -201,18 +202,22 @@ loss of the store's directory, but not of the disk.
 
 With --json, one object: {\"number\", \"sequence\", \"oldest\" (the first commit that it can list), \"taken\" (RFC 3339), \"files\",
 \"bytes\", \"copied\", \"copied_bytes\", \"linked\", \"reused\", \"given_up\"}. With --follow, one for each copy: the fields of `backups`, and
-\"copied_bytes\", \"lag_seconds\", \"gap_after\" (the last commit before a new gap, or null).";
+\"copied_bytes\", \"lag_seconds\", \"gap_after\" (the last commit before a new gap, or null). A problem prints {\"error\" or \"warning\",
+\"lag_seconds\", \"last_sequence\"}.";
 
 pub(super) const BACKUPS: &str = "\
 Shows one backup on each line, oldest first: number, time (UTC), last commit, files, bytes. A file that several backups share counts for
 each of them. A backup of --follow also shows the commits and the times that `restore --at` takes; any other has only its last
 commit. Gaps go to standard error.
 
-With --json, one object for each backup: {\"number\", \"sequence\", \"oldest\", \"taken\", \"files\", \"bytes\"}, and unless it is the
-backup of a bucket, {\"continuous\", \"first_sequence\", \"first_time\", \"last_time\"}.";
+--verify reads every byte of the backups, writes nothing, and ends with exit code 3 if one is damaged. --remove also works on a
+full disk, and also deletes the last backup.
+
+With --json, one object for each backup: {\"number\", \"sequence\", \"oldest\", \"taken\", \"files\", \"bytes\", \"continuous\",
+\"first_sequence\", \"first_time\", \"last_time\"}; with --verify {\"number\", \"damage\"}; with --remove {\"removed\"}.";
 
 pub(super) const RESTORE: &str = "\
-Creates the store that --store names; it must not exist. It appears when every byte is verified and durable. Its sequences continue those of
+Creates the store that --store names, in a new or empty directory. It appears when every byte is verified and durable. Its sequences continue those of
 the original. FROM is only read.
 
 --at restores exactly the state after a commit or at a time. `pentad backups` shows the possible ones; any other is refused with exit code 2.
@@ -221,7 +226,7 @@ The backup of a bucket needs an empty URL as --store. After a failure, delete th
 
 A damaged backup is refused with exit code 3, and no store is created; try an earlier one with --number. --damaged
 restores it anyway, lists the damage, and exits with 3; `pentad repair` then copies the intact data. Ctrl-C removes the
-unfinished store. After a kill, a directory remains beside it whose name begins with .pentad-restoring-; you can delete
+unfinished store. After a kill, a directory remains beside or inside it whose name begins with .pentad-restoring-; you can delete
 it.
 
 --cluster creates the directory of a node from the backup of a cluster or of a store. Start it, and let the other nodes join:

@@ -1,38 +1,10 @@
 //! Rejects bucket URLs in a build without object storage, and explains how to enable it.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use pentad_engine::Options;
-
-use crate::args::{BackupArgs, Global, RestoreArgs};
+use crate::args::Global;
 use crate::error::{Failure, Result};
 use crate::session::Access;
-
-/// Backups in a bucket. This build has none.
-pub(crate) enum Mount {}
-
-impl Mount {
-    pub(crate) fn open(url: &str, _create: bool) -> Result<Self> {
-        Err(refusal(url))
-    }
-
-    pub(crate) fn attach(&self, _: Options) -> Options {
-        match *self {}
-    }
-
-    pub(crate) fn make_continuous(&self) {
-        match *self {}
-    }
-
-    pub(crate) fn publish_round(&self) -> Result<()> {
-        match *self {}
-    }
-
-    pub(crate) fn publish(&self) -> Result<()> {
-        match *self {}
-    }
-}
 
 pub(crate) fn open_options(url: &str, _: Access) -> Result<pentad_any::Options> {
     Err(refusal(url))
@@ -48,22 +20,6 @@ pub(crate) fn verify(_: &Global, url: &str) -> Result<()> {
 
 pub(crate) fn compact(_: &Global, url: &str, _prune: bool) -> Result<()> {
     Err(refusal(url))
-}
-
-pub(crate) fn backup(_: &Global, url: &str, _: &BackupArgs) -> Result<()> {
-    Err(refusal(url))
-}
-
-pub(crate) fn restore(_: &Global, url: &str, _: &RestoreArgs) -> Result<()> {
-    Err(refusal(url))
-}
-
-pub(crate) fn has_backups(_: &Path) -> Result<bool> {
-    Ok(false)
-}
-
-pub(crate) fn list_backups(_: &Global, _: &Path) -> Result<()> {
-    Err(refusal("file:"))
 }
 
 /// Names only the scheme, because the rest of a URL can hold a secret.

@@ -79,7 +79,7 @@ pub(crate) fn compact(global: &Global, url: &str, prune: bool) -> Result<()> {
     print(global, &object, &line)
 }
 
-pub(super) fn print(global: &Global, object: &Value, line: &str) -> Result<()> {
+fn print(global: &Global, object: &Value, line: &str) -> Result<()> {
     let mut output = Output::new();
     if global.json { output.json(object) } else { output.line(line) }?;
     output.finish()

@@ -64,24 +64,24 @@ impl Follower {
     }
 }
 
-fn run(sandbox: &Sandbox, store: &str, line: &str) -> Ran {
+pub(crate) fn run(sandbox: &Sandbox, store: &str, line: &str) -> Ran {
     sandbox.pentad_on(store, &Vec::from_iter(line.split(' '))).output().unwrap().into()
 }
 
-fn done(sandbox: &Sandbox, store: &str, line: &str) -> Ran {
+pub(crate) fn done(sandbox: &Sandbox, store: &str, line: &str) -> Ran {
     let ran = run(sandbox, store, line);
     assert_eq!(ran.code, 0, "{store}: {line}: {}", ran.errors);
     ran
 }
 
 /// Returns the server and its URL.
-fn serve(sandbox: &Sandbox, store: &str, more: &[&str]) -> (Process, String) {
+pub(crate) fn serve(sandbox: &Sandbox, store: &str, more: &[&str]) -> (Process, String) {
     let mut command = sandbox.pentad_on(store, &["serve", "--insecure", "--listen", "127.0.0.1:0"]);
     let (process, address) = Process::serve(command.args(more).stderr(Stdio::null()));
     (process, format!("pentad://{address}"))
 }
 
-fn sequence(sandbox: &Sandbox, store: &str) -> u64 {
+pub(crate) fn sequence(sandbox: &Sandbox, store: &str) -> u64 {
     done(sandbox, store, "stats --json").json()[0]["sequence"].as_u64().unwrap()
 }
 
@@ -143,6 +143,9 @@ fn f37_a_follower_reports_a_failing_target_catches_up_and_removes_old_backups() 
     let compacted = sandbox.done(&["compact", "--prune"]);
     assert!(compacted.text().contains("a continuous backup keeps the log"), "{}", compacted.all());
     until("the lag is reported", || follower.errors().contains("the backup ends with commit 1, and is "));
+    // A failing backup once printed no JSON, and so looked like an idle store.
+    let failed = follower.rounds().into_iter().find(|round| round["error"].is_string()).unwrap();
+    assert!(failed["last_sequence"] == 1 && failed["lag_seconds"].as_f64() > Some(0.0), "{failed}");
     swap();
     follower.wait_for(2);
     assert!(!follower.errors().contains("gap"), "{}", follower.errors());

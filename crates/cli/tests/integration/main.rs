@@ -31,6 +31,8 @@ mod object;
 mod process;
 mod refusals;
 mod repair;
+#[cfg(target_os = "linux")]
+mod restorable;
 mod run;
 mod tables;
 mod transfer;

@@ -8,7 +8,7 @@ use futures_util::TryFutureExt as _;
 use pentad_client::wire::complete::{self as wire, call, peer_server::PeerServer, reply};
 use pentad_engine::{Store, Timestamp};
 use pentad_keyspace::files::BackupFiles;
-use pentad_keyspace::{Backup, Info, async_trait, wait};
+use pentad_keyspace::{Backup, Bytes, Info, async_trait, wait};
 use pentad_local_backend::Directory;
 use pentad_server::backend::{Backend, CALL_MAX, Generation, Members, Read, Source};
 use pentad_server::error::{Failure, FailureKind, Result, stopped};
@@ -188,10 +188,18 @@ impl Backend for RaftBackend {
         self.current()?.lend_backup().await
     }
 
+    fn former_ids(&self) -> Result<Vec<Bytes>> {
+        Ok(self.node.group()?.former_clusters())
+    }
+
     fn take_backup(self: Arc<Self>, to: &Path) -> Result<Backup> {
         let node = Arc::clone(&self.node);
         let files = wait(node.host.run(async move { self.backup().await })).ok_or_else(stopped)??;
-        Ok(backup::store(&*files, &node, to)?)
+        match backup::store(&*files, &node, to) {
+            // An attempt marks the damaged files of the target, and the next one copies them again.
+            Err(error) if error.kind() == ErrorKind::Damaged => Ok(backup::store(&*files, &node, to)?),
+            stored => Ok(stored?),
+        }
     }
 
     /// The last snapshot has links to the old segments, so they still take their space.

@@ -13,6 +13,7 @@ use pentad_client::wire::complete::call;
 use pentad_client::{Failure, Keys};
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::direct::DirectKeyspace;
+use pentad_keyspace::files::{LentFiles, LogHold};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Capabilities, Commit, Consistency, Error, Info, Items, KeyRange, Keyspace, Lookup,
@@ -224,6 +225,23 @@ impl Keyspace for GuestKeyspace {
     fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
         self.guest.access.check_scope(Some(Scope::Admin))?;
         Ok(Arc::clone(&self.guest.service.backend).take_backup(to)?)
+    }
+
+    fn lend_files(&self, hold: Option<LogHold>) -> Result<LentFiles> {
+        self.guest.access.check_scope(Some(Scope::Admin))?;
+        let backend = Arc::clone(&self.guest.service.backend);
+        let lending = self.guest.service.host.run(async move {
+            let files = match hold {
+                Some(hold) => backend.backup_round(&hold.backup, hold.copied_segment).await?,
+                None => backend.backup().await?,
+            };
+            Ok(LentFiles {
+                files,
+                owner: backend.identity().cluster_id,
+                former_owners: backend.former_ids()?,
+            })
+        });
+        pentad_keyspace::wait(lending).ok_or_else(crate::error::stopped)?
     }
 
     fn direct(&self) -> Option<&dyn DirectKeyspace> {

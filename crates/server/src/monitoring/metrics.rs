@@ -15,6 +15,7 @@ pub(super) fn text(Service { host, backend, .. }: &Service) -> String {
     calls(&mut out, host);
     refusals(&mut out, host);
     certificates(&mut out, host);
+    backup(&mut out, host);
     let telemetry = &host.telemetry;
     let connections = host.accounts.count();
     out.gauge("pentad_connections", "Open connections of clients and other nodes.", connections);
@@ -91,6 +92,27 @@ fn certificates(out: &mut Exposition, host: &Host) {
         out.gauges("pentad_certificate_is_accepted", "Whether clients accept the certificate of the node.");
     if credentials.is_some() {
         family.sample(&[], u8::from(host.certificate_fault().is_none()));
+    }
+}
+
+/// A server without a backup has no samples of these.
+fn backup(out: &mut Exposition, host: &Host) {
+    let state = host.telemetry.backup.get().map(|monitor| monitor.state());
+    let mut family = out.gauges("pentad_backup_is_active", "Whether this node keeps the continuous backup.");
+    if let Some(state) = &state {
+        family.sample(&[], u8::from(state.is_active));
+    }
+    let mut family =
+        out.gauges("pentad_backup_lag_seconds", "The backup has every commit that is older than this.");
+    if let Some(state) = state.as_ref().filter(|state| state.is_active) {
+        family.sample(&[], state.lag.as_secs_f64());
+    }
+    let mut family = out.counters(
+        "pentad_backup_failures_total",
+        "Failed rounds and cleanups of the backup, and findings of damage.",
+    );
+    if let Some(state) = &state {
+        family.sample(&[], state.failures);
     }
 }
 

@@ -33,6 +33,7 @@ pub(super) fn render(data: &PageData, nonce: &str) -> String {
     members(&mut page, data);
     calls(&mut page, data);
     node(&mut page, data);
+    backup(&mut page, data);
     events(&mut page, data);
     page.raw("<p class=\"note\">As of <time>")
         .text(&time(data.now))
@@ -171,6 +172,28 @@ fn node(page: &mut Markup, data: &PageData) {
     page.raw("</dl>\n");
     for warning in &stats.warnings {
         page.raw("<p class=\"ill\">").text(warning).raw("</p>\n");
+    }
+    page.raw("</section>\n");
+}
+
+fn backup(page: &mut Markup, data: &PageData) {
+    let Some(backup) = &data.backup else { return };
+    page.raw("<section>\n<h2>Backup</h2>\n");
+    if !backup.is_active {
+        page.raw("<p>This node keeps the backup only while it leads.</p>\n</section>\n");
+        return;
+    }
+    page.raw("<dl>\n");
+    for (name, value) in [
+        ("Last commit", backup.sequence.map_or_else(|| "none yet".to_owned(), count)),
+        ("Lag", format!("{} s", count(backup.lag.as_secs()))),
+        ("Failures", count(backup.failures)),
+    ] {
+        page.raw("<div><dt>").text(name).raw("<dd>").text(&value).raw("</div>\n");
+    }
+    page.raw("</dl>\n");
+    if let Some(error) = &backup.error {
+        page.raw("<p class=\"ill\">The backup fails: ").text(error).raw("</p>\n");
     }
     page.raw("</section>\n");
 }

@@ -9,7 +9,7 @@ use pentad_keyspace::files::Report;
 
 use crate::access::Service;
 use crate::backend::Place;
-use crate::telemetry::{CallRate, Event, Process};
+use crate::telemetry::{BackupState, CallRate, Event, Process};
 
 /// The state of the node and its cluster at one moment.
 #[derive(Debug)]
@@ -29,6 +29,7 @@ pub(super) struct PageData {
     pub(super) stats: Option<Report>,
     pub(super) disk_free_bytes: Option<u64>,
     pub(super) disk_kept_bytes: Option<u64>,
+    pub(super) backup: Option<BackupState>,
     pub(super) process: Process,
     pub(super) events: Vec<Event>,
 }
@@ -74,6 +75,7 @@ impl PageData {
             stats: service.backend.current().ok().and_then(|source| Some(source.keyspace.files()?.report())),
             disk_free_bytes: service.backend.status().disk_free_bytes,
             disk_kept_bytes: service.backend.reserved_bytes(),
+            backup: telemetry.backup.get().map(|monitor| monitor.state()),
             process: Process::now(),
             events: telemetry.events.newest(),
         }

@@ -13,6 +13,7 @@ use super::refusals::Refusals;
 /// Counters and events since the start of the node.
 #[derive(Debug, Default)]
 pub struct Telemetry {
+    pub(crate) backup: std::sync::OnceLock<Box<dyn super::BackupMonitor>>,
     pub(crate) calls: Calls,
     pub(crate) recent: Recent,
     pub events: Events,

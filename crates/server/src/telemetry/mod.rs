@@ -9,9 +9,11 @@
 //! | `events` | the newest events; each is logged once |
 //! | `recent` | rates and percentiles of the last minute |
 //! | `process` | memory, processor time and open files of the process |
+//! | `backup` | the state of a continuous backup |
 //! | `exposition` | the text format of Prometheus |
 //! | `counters` | combines all of the above, and counts open change streams |
 
+mod backup;
 mod calls;
 mod counters;
 mod durations;
@@ -22,6 +24,7 @@ mod recent;
 mod refusals;
 mod warnings;
 
+pub use backup::{BackupMonitor, BackupState};
 pub(crate) use calls::{CALLS, Timer, name_of};
 pub(crate) use counters::OpenGuard;
 pub use counters::Telemetry;

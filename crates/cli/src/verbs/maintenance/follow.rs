@@ -1,188 +1,124 @@
-//! `backup --follow`: extends a continuous backup in rounds, until a signal ends it.
-//!
-//! Invariants: a round reports a state only after it is durable in the target. An unchanged store causes no access to
-//! the target. After the first round, no failure of the store or the target ends the command.
+//! `backup --follow`: runs a continuous backup until a signal ends it, and prints its reports.
 
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
-use pentad_engine::replica::BackupPosition;
+use pentad_any::{BackupEvent, BackupOptions, BackupStatus, ContinuousBackup, LocalOptions, Options};
+use pentad_keyspace::{Address, Error};
 use serde_json::json;
 
-use super::backup::{gap_line, object, remove_old};
-use super::follow_source::{Saved, Source};
-use crate::args::{BackupArgs, Global};
+use super::backup::{gap_line, object, refusal, rfc3339};
+use crate::args::Global;
 use crate::error::{Failure, Result};
 use crate::interrupt;
+use crate::node_directory::store_to_read;
 use crate::output::{Output, warn};
-use crate::repository::Repository;
 use crate::text::human;
-use crate::text::time::rfc3339;
 
-const INTERVAL: Duration = Duration::from_secs(10);
-/// A backup gets a successor after a day, so that old states can go.
-const SPAN_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// With `--keep-for`, a backup gets a successor after this part of that time.
-const SPANS_PER_AGE: u32 = 4;
-/// Old backups and unused files go after this many rounds, or after this time.
-const CLEANUP_ROUNDS: u32 = 360;
-const CLEANUP_PERIOD: Duration = Duration::from_secs(3_600);
-/// The longest pause that a slow round causes.
-const REST_MAX: Duration = Duration::from_secs(30);
-/// How often a waiting command looks for a signal.
+/// How often the command looks for a signal.
 const SIGNAL_CHECK: Duration = Duration::from_millis(50);
 
 /// Follows the store that the arguments name.
-pub(super) fn run(global: &Global, arguments: &BackupArgs) -> Result<()> {
-    interrupt::watch()?;
-    let interval = arguments.interval.unwrap_or(INTERVAL);
-    let mut follower = Follower {
-        global,
-        arguments,
-        interval,
-        span_max: arguments.keep_for.map_or(SPAN_MAX, |age| SPAN_MAX.min(age / SPANS_PER_AGE)),
-        source: Source::of(global, &arguments.to)?,
-        target: None,
-        saved: None,
-        is_preparing_base: false,
-        complete_at: Instant::now(),
-        last_cleanup: None,
+pub(super) fn run(global: &Global, to: &Path, options: BackupOptions) -> Result<()> {
+    let address = match global.endpoints() {
+        Some(endpoints) => Address::Cluster(endpoints.to_vec()),
+        None => Address::Directory(directory(global)?.to_owned()),
     };
-    loop {
-        let (begun, is_last) = (Instant::now(), interrupt::requested());
-        let round = follower.round(begun);
-        let rest = if global.endpoints().is_some() {
-            rest_of_server(begun.elapsed(), round.is_ok())
-        } else {
-            Duration::ZERO
-        };
-        let period = interval.max(begun.elapsed() + rest);
-        match round {
-            Ok(()) if is_last => return Ok(()),
-            Ok(()) => {}
-            Err(failure) if is_last => return Err(failure.after(follower.lag())),
-            Err(failure) if follower.saved.is_none() && is_of_the_arguments(&failure) => return Err(failure),
-            Err(failure) => warn(&format!("{}: {failure}", follower.lag())),
-        }
-        while !interrupt::requested() && begun.elapsed() < period {
-            std::thread::sleep(SIGNAL_CHECK.min(period.saturating_sub(begun.elapsed())));
-        }
+    interrupt::watch()?;
+    let is_json = global.json;
+    let options = options.on_event(move |event| print_event(event, is_json));
+    let of_store =
+        Options::new().directory(LocalOptions::new().engine(global.options())).cluster(global.client());
+    let backup = ContinuousBackup::beside(address, &of_store, to.as_os_str(), &options).map_err(refusal)?;
+    while !interrupt::requested() {
+        std::thread::sleep(SIGNAL_CHECK);
     }
+    backup.stop().map_err(|error| {
+        let status = backup.status();
+        if is_json {
+            print_problem("error", &error, &status);
+        }
+        refusal(error).after(lag_line(&status))
+    })
 }
 
-/// A server compacts nothing during a round, so slow rounds must not follow each other without a pause.
-fn rest_of_server(round: Duration, has_succeeded: bool) -> Duration {
-    REST_MAX.min(if has_succeeded { round / 4 } else { round })
-}
-
-/// Whether another attempt would fail in the same way.
-fn is_of_the_arguments(failure: &Failure) -> bool {
-    match failure {
-        Failure::Usage(_) | Failure::Refused(_) | Failure::NoStore(_) => true,
-        Failure::Remote(failure) => failure.kind() == pentad_client::FailureKind::InvalidInput,
-        _ => false,
+fn directory(global: &Global) -> Result<&Path> {
+    if global.bucket()?.is_some() {
+        let text = "--follow is for a directory or a cluster; a store on object storage takes single backups";
+        return Err(Failure::Usage(text.to_owned()));
     }
+    let path = global.store()?;
+    if store_to_read(path)? != path {
+        let text = format!("{} belongs to a node; follow its cluster with --endpoints", path.display());
+        return Err(Failure::Refused(text));
+    }
+    Ok(path)
 }
 
-struct Follower<'a> {
-    global: &'a Global,
-    arguments: &'a BackupArgs,
-    interval: Duration,
-    span_max: Duration,
-    source: Source<'a>,
-    /// `None` after a failure, which may leave unpublished changes.
-    target: Option<Repository<'a>>,
-    /// The end of the last durable round.
-    saved: Option<BackupPosition>,
-    is_preparing_base: bool,
-    /// The target has every commit from before this moment.
-    complete_at: Instant,
-    /// The moment of the last cleanup, and the rounds since then.
-    last_cleanup: Option<(Instant, u32)>,
-}
-
-impl Follower<'_> {
-    /// Copies the new log, if there is any.
-    fn round(&mut self, begun: Instant) -> Result<()> {
-        // The target opens first, because a server compacts nothing while it lends its files.
-        let target = match self.target.take() {
-            Some(target) => target,
-            None => Repository::continuous(self.global, &self.arguments.to)?,
-        };
-        let lent = match self.source.lend(&target, self.saved) {
-            Ok(lent) if self.is_preparing_base || !self.has_saved(lent.position()) => lent,
-            unchanged => {
-                self.target = Some(target);
-                return unchanged.map(|_| self.complete_at = begun);
+fn print_event(event: BackupEvent, is_json: bool) {
+    match event {
+        BackupEvent::Copied { backup, copied_bytes, lag, interrupted } => {
+            if let Some(earlier) = &interrupted {
+                warn(&format!(
+                    "{}; the store no longer has the log between them",
+                    gap_line(earlier, &backup)
+                ));
             }
-        };
-        let position = lent.position();
-        let saved = self.source.copy(lent, &target, self.span_max, self.interval)?;
-        target.publish_round()?;
-        let lag = std::mem::replace(&mut self.complete_at, begun).elapsed();
-        self.saved = Some(position);
-        self.is_preparing_base = saved.is_preparing_base;
-        self.report(&saved, lag);
-        self.source.release_before(position)?;
-        if !self.is_cleanup_due() {
-            self.target = Some(target);
-        } else if let Err(failure) = self.clean_up(&target) {
-            warn(&format!("old backups and unused files stay until the next attempt: {failure}"));
+            if is_json {
+                let mut object = object(&backup);
+                object.insert("copied_bytes".to_owned(), copied_bytes.into());
+                object.insert("lag_seconds".to_owned(), json!(lag.as_secs_f64()));
+                object.insert("gap_after".to_owned(), json!(interrupted.map(|it| it.sequence)));
+                print(|output| output.json(&object.into()));
+            } else {
+                let line = format!(
+                    "backup {}: up to commit {} at {}, {} copied, lag {}",
+                    backup.number,
+                    backup.sequence,
+                    rfc3339(backup.last_time),
+                    human::bytes(copied_bytes),
+                    human::duration(lag),
+                );
+                print(|output| output.line(&line));
+            }
         }
-        Ok(())
-    }
-
-    fn has_saved(&self, position: BackupPosition) -> bool {
-        self.saved.is_some_and(|saved| position.has_same_state_as(&saved))
-    }
-
-    /// Counts a round.
-    fn is_cleanup_due(&mut self) -> bool {
-        let Some((moment, rounds)) = &mut self.last_cleanup else { return !self.is_preparing_base };
-        *rounds += 1;
-        let is_late = moment.elapsed() >= CLEANUP_PERIOD.min(self.span_max);
-        !self.is_preparing_base && (*rounds >= CLEANUP_ROUNDS || is_late)
-    }
-
-    fn clean_up(&mut self, target: &Repository<'_>) -> Result<()> {
-        self.last_cleanup = Some((Instant::now(), 0));
-        remove_old(target, self.arguments)?;
-        target.publish()
-    }
-
-    /// Reports a round. `lag` is the longest time for which one of its commits was missing in the target.
-    fn report(&self, saved: &Saved, lag: Duration) {
-        let (backup, copied_bytes) = (&saved.report.backup, saved.report.copied_bytes);
-        if let Some(earlier) = &saved.interrupted {
-            warn(&format!("{}; the store no longer has the log between them", gap_line(earlier, backup)));
+        BackupEvent::Failed(error, status) => {
+            if is_json {
+                print_problem("error", &error, &status);
+            }
+            warn(&format!("{}: {}", lag_line(&status), refusal(error)));
         }
-        let mut output = Output::new();
-        let written = if self.global.json {
-            let mut object = object(backup);
-            object.insert("copied_bytes".to_owned(), copied_bytes.into());
-            object.insert("lag_seconds".to_owned(), json!(lag.as_secs_f64()));
-            object.insert("gap_after".to_owned(), json!(saved.interrupted.map(|it| it.sequence.0)));
-            output.json(&object.into())
-        } else {
-            output.line(&format!(
-                "backup {}: up to commit {} at {}, {} copied, lag {}",
-                backup.number,
-                backup.sequence,
-                rfc3339(backup.last_time),
-                human::bytes(copied_bytes),
-                human::duration(lag),
-            ))
-        };
-        // The backup matters more than its report.
-        if let Err(failure) = written.and_then(|()| output.finish()) {
-            warn(&format!("the backup goes on without its report: {failure}"));
+        BackupEvent::Warning(warning, status) => {
+            if is_json {
+                print_problem("warning", &warning, &status);
+            }
+            warn(&warning.to_string());
         }
     }
+}
 
-    fn lag(&self) -> String {
-        let time = human::duration(self.complete_at.elapsed());
-        match self.saved {
-            Some(saved) => format!("the backup ends with commit {}, and is {time} behind", saved.sequence),
-            None => format!("the backup has copied nothing in {time}"),
-        }
+/// The object has no field `sequence`, so that no monitor takes it for a success.
+fn print_problem(field: &str, problem: &Error, status: &BackupStatus) {
+    let object = json!({
+        field: problem.to_string(),
+        "lag_seconds": status.lag.as_secs_f64(),
+        "last_sequence": status.sequence,
+    });
+    print(|output| output.json(&object));
+}
+
+/// The backup matters more than its report.
+fn print(write: impl FnOnce(&mut Output) -> Result<()>) {
+    let mut output = Output::new();
+    if let Err(failure) = write(&mut output).and_then(|()| output.finish()) {
+        warn(&format!("the backup goes on without its report: {failure}"));
+    }
+}
+
+pub(crate) fn lag_line(status: &BackupStatus) -> String {
+    let time = human::duration(status.lag);
+    match status.sequence {
+        Some(sequence) => format!("the backup ends with commit {sequence}, and is {time} behind"),
+        None => format!("the backup has copied nothing in {time}"),
     }
 }

@@ -1,10 +1,10 @@
 //! The verbs that inspect, check, compact, back up and repair a whole store.
 
 pub(crate) mod backup;
+pub(crate) mod backups;
 pub(crate) mod bound;
 pub(crate) mod compact;
-mod follow;
-mod follow_source;
+pub(crate) mod follow;
 pub(crate) mod repair;
 pub(crate) mod restore;
 mod space;

@@ -1,47 +1,48 @@
 //! `restore`: makes a new store from a backup.
 
-use std::path::Path;
 use std::time::Instant;
 
+use pentad_any::{Backups, RestorePoint, Restored};
 use pentad_cluster_backend::Node;
-use pentad_engine::{ErrorKind, RestoreReport};
+use pentad_keyspace::{Address, Error, ErrorKind};
 use serde_json::{Value, json};
 
-use super::backup::{object, refusal};
+use super::backup::{object, options_for, refusal, rfc3339};
 use super::verify::{damage_line, damage_object};
 use crate::args::{Global, RestoreArgs};
-use crate::bucket;
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::node_directory::check_writable;
 use crate::output::{Output, warn};
 use crate::progress::Progress;
-use crate::repository::Repository;
 use crate::text::human;
-use crate::text::time::rfc3339;
 
 /// Makes the store. Fails if the backup is damaged.
 pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
-    if let Some(url) = global.bucket()? {
-        return bucket::restore(global, &url, arguments);
-    }
-    let path = global.store()?;
-    check_writable(path)?;
-    if bucket::has_backups(&arguments.from)? {
-        let text = "these are the backups of a bucket, so --store must be a URL, such as file:///DIRECTORY; \
-                    `pentad copy` moves the store on from there";
-        return Err(Failure::Refused(text.to_owned()));
-    }
+    let bucket = global.bucket()?;
+    let backups =
+        Backups::at(&arguments.from).options(options_for(global, &arguments.from, bucket.as_deref())?);
+    let place = match &bucket {
+        Some(url) => {
+            check_bucket(arguments, &backups)?;
+            url.clone()
+        }
+        None => {
+            check_directory(global, &backups)?;
+            interrupt::watch()?;
+            global.store()?.display().to_string()
+        }
+    };
     let begun = Instant::now();
-    interrupt::watch()?;
-    let backups = Repository::at(global, &arguments.from, false)?.backups().map_err(refusal)?;
     let progress = Progress::new("restoring", Some(0));
-    let mut on_progress = |done: pentad_engine::Progress| {
-        progress.set(done.done_bytes, done.total_bytes);
+    let mut on_progress = |done, total| {
+        progress.set(done, total);
         interrupt::flow()
     };
-    let failure = |error: pentad_engine::Error| match error.kind() {
-        ErrorKind::Cancelled => Failure::Interrupted.after(format!("{} was not created", path.display())),
+    let failure = |error: Error| match error.kind() {
+        ErrorKind::Other if interrupt::requested() => {
+            Failure::Interrupted.after(format!("{place} was not created"))
+        }
         ErrorKind::Damaged => Failure::Damage(error.to_string()),
         ErrorKind::NotRetained => Failure::Refused(format!(
             "{error}; `pentad backups {}` shows the commits and times that can be restored",
@@ -49,22 +50,24 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
         )),
         _ => refusal(error),
     };
-    let mut restore = |store: &Path| {
-        let restored = match arguments.at {
-            Some(point) => backups.restore_at(arguments.number, point, store, &mut on_progress),
-            None if arguments.damaged => backups.restore_damaged(arguments.number, store, &mut on_progress),
-            None => backups.restore(arguments.number, store, &mut on_progress),
-        };
-        restored.map_err(failure)
+    let point =
+        if arguments.damaged { RestorePoint::even_if_damaged() } else { arguments.at.unwrap_or_default() };
+    let point = arguments.number.into_iter().fold(point, RestorePoint::in_backup);
+    let mut restore = |to: Address| backups.restore_observed(point, &to, &mut on_progress).map_err(failure);
+    let report = match bucket {
+        Some(url) => restore(Address::Bucket(url)),
+        None if arguments.cluster => {
+            Node::restore(global.store()?, |store| restore(Address::Directory(store.into())))
+        }
+        None => restore(Address::Directory(global.store()?.into())),
     };
-    let report = if arguments.cluster { Node::restore(path, restore) } else { restore(path) };
     progress.clear();
     let report = report?;
-    let RestoreReport { backup, sequence, entries, damage, .. } = &report;
+    let Restored { backup, sequence, entries, damage } = &report;
     let mut output = Output::new();
     if global.json {
         let mut object = object(backup);
-        object.insert("sequence".to_owned(), sequence.0.into());
+        object.insert("sequence".to_owned(), (*sequence).into());
         object.insert("entries".to_owned(), (*entries).into());
         object.insert("seconds".to_owned(), json!(begun.elapsed().as_secs_f64()));
         let damage = damage.iter().map(|damage| Value::from(damage_object(damage)));
@@ -75,12 +78,11 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
             output.line(&damage_line("damaged", damage))?;
         }
         output.line(&format!(
-            "restored: backup {}, up to commit {}, {} ({}) in {}, {}",
+            "restored: backup {}, up to commit {}, {} ({}) in {place}, {}",
             backup.number,
             sequence,
             human::counted(*entries, "entry", "entries"),
             human::bytes(backup.bytes),
-            path.display(),
             human::duration(begun.elapsed()),
         ))?;
     }
@@ -96,9 +98,32 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
     match damage.len() as u64 {
         0 => Ok(()),
         places => Err(Failure::Damage(format!(
-            "{} is damaged in {}; `pentad repair` copies the rest into a new store",
-            path.display(),
+            "{place} is damaged in {}; `pentad repair` copies the rest into a new store",
             human::counted(places, "region", "regions")
         ))),
     }
+}
+
+fn check_directory(global: &Global, backups: &Backups) -> Result<()> {
+    check_writable(global.store()?)?;
+    if backups.are_of_bucket()? {
+        let text = "these are the backups of a bucket, so --store must be a URL, such as file:///DIRECTORY; \
+                    `pentad copy` moves the store on from there";
+        return Err(Failure::Refused(text.to_owned()));
+    }
+    Ok(())
+}
+
+fn check_bucket(arguments: &RestoreArgs, backups: &Backups) -> Result<()> {
+    if arguments.cluster || arguments.damaged || arguments.at.is_some() {
+        let text = "--at, --cluster and --damaged are not available for a store on object storage";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    if !backups.are_of_bucket()? {
+        return Err(Failure::Refused(format!(
+            "there are no backups of a bucket at {}; for other backups --store must name a directory",
+            arguments.from.display()
+        )));
+    }
+    Ok(())
 }

@@ -14,6 +14,7 @@ use pentad_redis::Redis;
 use pentad_server::{BucketRole, Security, Server, ServerBuilder};
 use serde_json::json;
 
+use super::backup::{self, ServerBackup};
 use crate::args::{Global, ServeArgs};
 use crate::error::{Failure, Result};
 use crate::node_directory::{check_writable, is_plain_store};
@@ -71,6 +72,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
             let address = server.serve_protocol(address, DEngine::default()).await.map_err(refused)?;
             tracing::info!(%address, "clients of d-engine are served");
         }
+        let mut backup = ServerBackup::start(global, arguments, &server, store.as_ref())?;
         log::flush();
         print_address(global, &server)?;
         notify_manager("READY=1");
@@ -80,7 +82,14 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         };
         tracing::info!("the node is shutting down");
         notify_manager("STOPPING=1");
+        // A node lends its files only while it runs. A store also does after its last write.
+        if let Some(backup) = backup.take_if(|_| store.is_none()) {
+            backup.stop().await;
+        }
         server.shutdown().await;
+        if let Some(backup) = backup {
+            backup.stop().await;
+        }
         let closed = store.as_ref().map_or(Ok(()), Store::close);
         ended.and(closed.map_err(Failure::from))
     })
@@ -198,6 +207,7 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
         let for_directories = [
             ("--retention", arguments.limits.retention.is_some()),
             ("--size-max", size_bound.is_some()),
+            ("--backup", arguments.backup.backup.is_some()),
             ("--etcd", arguments.etcd.is_some()),
             ("--d-engine", arguments.d_engine.is_some()),
         ];
@@ -209,6 +219,9 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
         return Ok(Data::Bucket(url));
     }
     let path = global.store()?;
+    if let Some(to) = &arguments.backup.backup {
+        backup::check(global, to)?;
+    }
     let read_only = [("--read-only", arguments.read_only)];
     if !arguments.standalone && !is_plain_store(path)? {
         return refuse(&read_only, "is for the server of a bucket; a node takes --learner")

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use pentad_engine::{Batch, Durability, Expiry, Options, Store, Timestamp};
-use pentad_testkit::{Random, until};
+use pentad_testkit::{Process, Random, until};
 
 use super::bucket::shell;
 use super::server::{SECRET_KEY, Server};
@@ -134,7 +134,7 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
         return;
     };
     let shell = shell(&server, SECRET_KEY);
-    let [follow] = recipe("Before the worst day");
+    let [_, follow] = recipe("Before the worst day");
     let [log, copy_at, backups, restore_at, copy] = recipe("A wrong delete");
     let [delete, compact] = recipe("A full disk");
     let [restore, follow_again] = recipe("A lost machine");
@@ -210,4 +210,47 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
     for point in [in_the_gap.to_string(), text(*time)] {
         shell.ends(&format!("--store gap restore URL/backups --at {point}"), 2, "no backup in");
     }
+}
+
+#[test]
+fn f38_the_recipes_work_with_the_backup_of_a_server() {
+    let Some(server) = Server::start("f38_the_recipes_work_with_the_backup_of_a_server") else { return };
+    let [serve, follow] = recipe("Before the worst day");
+    let [_, _, backups, restore_at, copy] = recipe("A wrong delete");
+    let [restore, _] = recipe("A lost machine");
+    let serve = format!("{serve} --listen 127.0.0.1:0 --backup-interval 50ms");
+    let mistyped = shell(&server, "mistyped");
+    mistyped.ends(&serve, 3, "403");
+    mistyped.ends(&follow, 3, "403");
+
+    let shell = shell(&server, SECRET_KEY);
+    let (mut machine, address) = Process::serve(&mut shell.command(&serve));
+    let client = |line: &str| shell.done(&format!("--endpoints {address} {line}"));
+    let wait_for_backup = || {
+        let sequence = client("stats --json").json()[0]["sequence"].clone();
+        until("the backup has the commit", || {
+            shell
+                .run(&format!("{backups} --json"))
+                .json()
+                .pop()
+                .filter(|backup| backup["sequence"] == sequence)
+        })
+    };
+    client("put order:1 tea");
+    client("--namespace shop put order:2 coffee");
+    let good = wait_for_backup();
+    let before = contents(&shell, STORE);
+    client("del --prefix order:");
+    client("compact --prune");
+    wait_for_backup();
+    shell.done(&restore_at.replace("2026-11-21T04:00:00Z", good["last_time"].as_str().unwrap()));
+    shell.done(&copy);
+    assert!(contents(&shell, STORE) == before);
+
+    wait_for_backup();
+    machine.kill();
+    std::fs::remove_dir_all(shell.both.sandbox.path(STORE)).unwrap();
+    shell.done(&format!("{backups} --verify"));
+    shell.done(&restore);
+    assert!(contents(&shell, STORE) == before);
 }

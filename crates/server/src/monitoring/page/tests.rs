@@ -33,6 +33,7 @@ fn data() -> PageData {
         stats: None,
         disk_free_bytes: None,
         disk_kept_bytes: None,
+        backup: None,
         process: Process::default(),
         events: vec![Event { at: SystemTime::UNIX_EPOCH, severity: Severity::Warning, text: EVIL.into() }],
     }

@@ -3,7 +3,7 @@
 //! The same code therefore takes, lists, removes and restores backups in directories and buckets. Paths below
 //! the URL map to the archive, and all others to the real disk.
 //!
-//! Invariant: the changes of the engine become durable together, in [`Mount::publish`]. That call also
+//! Invariant: the changes of the engine become durable together, in [`Target::publish`]. That call also
 //! detects a second writer. So locks and syncs of directories are no-ops here.
 
 use std::collections::BTreeSet;
@@ -14,17 +14,144 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pentad_engine::Options;
 use pentad_engine::env::{Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk};
+use pentad_keyspace::{self as keyspace, Error, Result};
 use pentad_object_backend::{self as object, Archive, ArchiveFile};
 
-use super::open::options;
-use crate::error::{Failure, Result};
-use crate::output::warn;
+use super::lasting;
+use super::target::{Purpose, Target};
+use crate::Options;
+
+/// The file that names the owner of the backups. The engine does not write it again.
+const HEADER: &str = "repository";
+/// The engine records a finding by creating or removing a file with one of these suffixes.
+const MARKERS: [&str; 3] = [".damaged", ".abandoned", ".new"];
+
+/// Backups in a bucket.
+pub(super) struct BucketTarget {
+    path: PathBuf,
+    options: pentad_engine::Options,
+    archive: Archive,
+    /// The markers of the published state.
+    markers: Vec<String>,
+    has_stale_leftovers: bool,
+}
+
+impl BucketTarget {
+    pub(super) fn open(url: &str, options: &Options, purpose: Purpose) -> Result<Self> {
+        let opened = options.bucket.clone().create(purpose != Purpose::Existing).open_archive(lasting(url)?);
+        let archive = opened.map_err(|error| match error.kind() {
+            object::ErrorKind::StoreNotFound => {
+                Error::new(keyspace::ErrorKind::StoreNotFound, format!("there are no backups at {url}"))
+            }
+            _ => classify(error),
+        })?;
+        if purpose == Purpose::Continuous {
+            archive.make_continuous();
+        }
+        let mount = Mount { root: url.into(), archive: archive.clone(), local: Arc::new(RealDisk) };
+        let environment = Environment { disk: Arc::new(mount), ..Environment::real() };
+        let options = options.directory.engine_options().clone().environment(environment);
+        Ok(Self {
+            path: url.into(),
+            options,
+            markers: markers(&archive),
+            archive,
+            has_stale_leftovers: false,
+        })
+    }
+}
+
+fn markers(archive: &Archive) -> Vec<String> {
+    archive.names().into_iter().filter(|name| MARKERS.iter().any(|suffix| name.ends_with(suffix))).collect()
+}
+
+impl Target for BucketTarget {
+    fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn options(&self) -> &pentad_engine::Options {
+        &self.options
+    }
+
+    fn reload(&mut self) -> Result<Vec<String>> {
+        self.has_stale_leftovers |= self.archive.are_leftovers_piling_up();
+        let losses = self.archive.reload().map_err(classify)?;
+        self.markers = markers(&self.archive);
+        Ok(losses.iter().map(ToString::to_string).collect())
+    }
+
+    fn prepare_writes(&mut self) -> Result<()> {
+        if self.archive.file(HEADER).is_some_and(|header| header.length() == 0) {
+            let text = format!(
+                "{} has lost the object with its header; bring it back, or use a new prefix",
+                self.path.display()
+            );
+            return Err(Error::new(keyspace::ErrorKind::Damaged, text));
+        }
+        self.archive.check_writable().map_err(classify)?;
+        if self.has_stale_leftovers {
+            self.archive.remove_leftovers().map_err(classify)?;
+            self.has_stale_leftovers = false;
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self) -> Result<()> {
+        self.archive.publish().map_err(classify)?;
+        self.markers = markers(&self.archive);
+        Ok(())
+    }
+
+    fn publish_round(&mut self) -> Result<()> {
+        self.archive.publish_unlisted().map_err(classify)?;
+        self.markers = markers(&self.archive);
+        Ok(())
+    }
+
+    fn publish_markers(&mut self) -> Result<()> {
+        if markers(&self.archive) == self.markers {
+            return Ok(());
+        }
+        match self.publish() {
+            // A lost object needs no marker, because the next reload reports it.
+            Err(error) if error.kind() == keyspace::ErrorKind::Damaged => Ok(()),
+            published => published,
+        }
+    }
+
+    fn remove_unused(&self) -> Result<()> {
+        self.archive.remove_unused().map_err(classify)
+    }
+
+    fn remove_unused_now(&self) -> Result<()> {
+        self.archive.remove_unused_now().map_err(classify)
+    }
+}
+
+/// Tells a full bucket and a refusal from an outage. For listings, the object store keeps only the text of an answer.
+pub(super) fn classify(error: object::Error) -> Error {
+    let text = error.to_string();
+    let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    let kind = match error.kind() {
+        object::ErrorKind::Fenced => keyspace::ErrorKind::Locked,
+        kind if kind != object::ErrorKind::Unavailable => return error.into(),
+        _ if says(&["QuotaExceeded", "507 Insufficient", "No space left", "quota exceeded"]) => {
+            keyspace::ErrorKind::DiskFull
+        }
+        _ if says(&["401 Unauthorized", "403 Forbidden", "Permission denied"]) => {
+            keyspace::ErrorKind::PermissionDenied
+        }
+        _ if says(&["400 Bad Request", "404 Not Found", "501 Not Implemented"]) => keyspace::ErrorKind::Io,
+        _ => return error.into(),
+    };
+    Error::wrap(kind, error)
+}
 
 /// The local disk, with an archive mounted at the path that equals its URL.
 #[derive(Clone, Debug)]
-pub(crate) struct Mount {
+struct Mount {
     root: PathBuf,
     archive: Archive,
     /// The disk for all other paths.
@@ -32,40 +159,6 @@ pub(crate) struct Mount {
 }
 
 impl Mount {
-    /// Opens the archive at `url`.
-    pub(crate) fn open(url: &str, create: bool) -> Result<Self> {
-        let archive = options(url)?.create(create).open_archive(url).map_err(|error| match error.kind() {
-            object::ErrorKind::StoreNotFound => Failure::Refused(format!("there are no backups at {url}")),
-            object::ErrorKind::NotAStore => Failure::Refused(error.to_string()),
-            _ => error.into(),
-        })?;
-        Ok(Self { root: url.into(), archive, local: Arc::new(RealDisk) })
-    }
-
-    /// Makes the engine use this disk.
-    pub(crate) fn attach(&self, options: Options) -> Options {
-        options.environment(Environment { disk: Arc::new(self.clone()), ..Environment::real() })
-    }
-
-    /// Makes the changes durable, and frees the space of removed files.
-    pub(crate) fn publish(&self) -> Result<()> {
-        self.archive.publish()?;
-        if let Err(error) = self.archive.remove_unused() {
-            warn(&format!("unused objects stay until the next backup: {error}"));
-        }
-        Ok(())
-    }
-
-    /// Prepares for the rounds of a continuous backup.
-    pub(crate) fn make_continuous(&self) {
-        self.archive.make_continuous();
-    }
-
-    /// Makes the changes durable, without a listing.
-    pub(crate) fn publish_round(&self) -> Result<()> {
-        Ok(self.archive.publish_unlisted()?)
-    }
-
     /// The name of `path` in the archive; `None` if it is on the real disk.
     fn name(&self, path: &Path) -> Option<String> {
         Some(path.strip_prefix(&self.root).ok()?.to_str()?.replace(std::path::MAIN_SEPARATOR, "/"))
@@ -88,7 +181,11 @@ impl Disk for Mount {
     }
 
     fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        self.local.lock_dir(dir, mode)
+        if self.name(dir).is_some() {
+            Err(ErrorKind::Unsupported.into())
+        } else {
+            self.local.lock_dir(dir, mode)
+        }
     }
 
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
@@ -186,13 +283,7 @@ impl File for MountedFile {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        let mut file = self.file();
-        // A backup continues a segment after the last byte that another backup needs. Further bytes
-        // belong to a removed backup.
-        if offset != file.length() {
-            file.truncate(offset)?;
-        }
-        Ok(file.append(buffer)?)
+        Ok(self.file().append_at(buffer, offset).map_err(classify)?)
     }
 
     fn allocate(&self, _: u64) -> io::Result<()> {
@@ -208,7 +299,7 @@ impl File for MountedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        Ok(self.file().flush()?)
+        Ok(self.file().flush().map_err(classify)?)
     }
 
     fn map(&self, _: u64) -> io::Result<Map> {

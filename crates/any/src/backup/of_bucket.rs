@@ -1,0 +1,125 @@
+//! The backups of a store that lives in a bucket. They are copies of its objects, and have one state each.
+
+use pentad_keyspace::files::Observer;
+use pentad_keyspace::{Address, ErrorKind, Result};
+use pentad_object_backend::{self as object, Backup, Backups};
+
+use super::mount::classify;
+use super::options::Keep;
+use super::report::time_of;
+use super::source::cancelled;
+use super::{lasting, unsupported, url_of};
+use crate::{BackupCheck, BackupInfo, BackupOptions, BackupReport, Options, RestorePoint, Restored};
+
+pub(super) fn take(url: &str, to: &Address, options: &BackupOptions) -> Result<BackupReport> {
+    let url = lasting(url)?;
+    let backups = options.of_target().bucket.create(true).open_backups(url_of(to)?)?;
+    let mut removed = 0;
+    let taken = match backups.take(url) {
+        Err(full) if classify(full.clone()).kind() == ErrorKind::DiskFull => {
+            let Some(newest) = backups.numbers().pop() else { return Err(full.into()) };
+            backups.verify(newest).map_err(|error| classify(error).context(full))?;
+            removed = remove_old(&backups, options.keep)?;
+            backups.take(url)?
+        }
+        taken => taken?,
+    };
+    let mut warnings = Vec::new();
+    match remove_old(&backups, options.keep) {
+        Err(error) if options.keep == Keep::All => {
+            warnings.push(error.context("unused objects stay until the next backup"))
+        }
+        count => removed += count?,
+    }
+    let Backup { objects, copied, copied_bytes, .. } = taken;
+    Ok(BackupReport {
+        backup: info(&taken),
+        copied,
+        copied_bytes,
+        linked: 0,
+        reused: objects - copied,
+        removed,
+        warnings,
+    })
+}
+
+/// The caller has verified the newest backup.
+fn remove_old(backups: &Backups, keep: Keep) -> Result<usize> {
+    let count = match keep {
+        Keep::All => usize::MAX,
+        Keep::Newest(count) => count,
+        Keep::For(age) => {
+            let is_young = |backup: &&Backup| time_of(backup.taken_ns).elapsed().unwrap_or_default() <= age;
+            // The store may have had the state of one older backup until a moment ago.
+            backups.list()?.iter().filter(is_young).count() + 1
+        }
+    };
+    Ok(backups.keep_newest(count)?)
+}
+
+/// The backups at `place`, if they are those of a bucket.
+pub(super) fn find(place: &Address, options: &Options) -> Result<Option<Backups>> {
+    // The open would list every file below any directory.
+    if matches!(place, Address::Directory(path) if !path.join("chunks").is_dir()) {
+        return Ok(None);
+    }
+    match options.bucket.clone().create(false).open_backups(url_of(place)?) {
+        Err(error)
+            if matches!(error.kind(), object::ErrorKind::StoreNotFound | object::ErrorKind::NotAStore) =>
+        {
+            Ok(None)
+        }
+        Ok(backups) if backups.is_empty() && matches!(place, Address::Bucket(_)) => Ok(None),
+        opened => Ok(Some(opened?)),
+    }
+}
+
+pub(super) fn verify(
+    backups: &Backups,
+    number: Option<u64>,
+    progress: Observer<'_>,
+) -> Result<Vec<BackupCheck>> {
+    let mut checks = Vec::new();
+    for number in number.map_or_else(|| backups.numbers(), |number| vec![number]) {
+        if progress(0, 0).is_break() {
+            return Err(cancelled());
+        }
+        let damage = match backups.verify(number) {
+            Ok(_) => Vec::new(),
+            Err(error) if error.kind() == object::ErrorKind::Damaged => vec![error.to_string()],
+            Err(error) => return Err(error.into()),
+        };
+        checks.push(BackupCheck { number, damage });
+    }
+    Ok(checks)
+}
+
+pub(super) fn restore(from: &Address, options: &Options, point: RestorePoint, url: &str) -> Result<Restored> {
+    if point.at.is_some() {
+        return Err(unsupported("the backup of a bucket has only one state; choose it by its number"));
+    }
+    let backups = options.bucket.clone().create(false).open_backups(url_of(from)?)?;
+    let (backup, verified) = backups.restore(point.number, lasting(url)?)?;
+    Ok(Restored {
+        backup: info(&backup),
+        sequence: backup.sequence,
+        entries: verified.entries,
+        damage: Vec::new(),
+    })
+}
+
+pub(super) fn info(backup: &Backup) -> BackupInfo {
+    let taken = time_of(backup.taken_ns);
+    BackupInfo {
+        number: backup.number,
+        sequence: backup.sequence,
+        oldest: backup.oldest,
+        taken,
+        files: backup.objects,
+        bytes: backup.bytes,
+        is_continuous: false,
+        first_sequence: backup.sequence,
+        first_time: taken,
+        last_time: taken,
+    }
+}

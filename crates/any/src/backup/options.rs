@@ -1,0 +1,155 @@
+//! The settings of a backup, and the choice of a state to restore.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use pentad_engine::{self as engine, Sequence, Timestamp};
+use pentad_keyspace::{Error, ErrorKind, Result};
+
+use crate::{BackupEvent, Options};
+
+/// The settings of [`Store::backup_with`](crate::Store::backup_with) and
+/// [`Store::backup_continuously`](crate::Store::backup_continuously). By default all backups stay.
+#[derive(Clone)]
+#[must_use = "options do nothing until a backup is taken with them"]
+pub struct BackupOptions {
+    pub(super) keep: Keep,
+    pub(super) interval: Duration,
+    pub(super) target: Option<Options>,
+    pub(super) on_event: Arc<dyn Fn(BackupEvent) + Send + Sync>,
+    pub(super) is_active: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// The backups that stay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Keep {
+    All,
+    Newest(usize),
+    For(Duration),
+}
+
+impl BackupOptions {
+    /// A node keeps its log for an hour after each round, so the interval must be well below that.
+    #[doc(hidden)]
+    pub const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(30 * 60);
+
+    /// The default settings.
+    pub fn new() -> Self {
+        Self {
+            keep: Keep::All,
+            interval: Duration::from_secs(10),
+            target: None,
+            on_event: Arc::new(drop),
+            is_active: Arc::new(|| true),
+        }
+    }
+
+    /// Removes all but the newest `count` backups, which must be at least 1. Replaces [`Self::keep_for`].
+    pub fn keep(mut self, count: usize) -> Self {
+        self.keep = Keep::Newest(count);
+        self
+    }
+
+    /// Removes a backup once its successor is older than `age`. Replaces [`Self::keep`].
+    pub fn keep_for(mut self, age: Duration) -> Self {
+        self.keep = Keep::For(age);
+        self
+    }
+
+    /// The time between two rounds of a continuous backup, from 10 ms to 30 minutes. The default is ten seconds.
+    pub fn interval(mut self, interval: Duration) -> Self {
+        self.interval = interval;
+        self
+    }
+
+    /// The settings for reaching the backups, such as the credentials of their bucket. By default these come from the
+    /// environment. A store in a bucket uses one set for both sides, by default its own.
+    pub fn target(mut self, options: Options) -> Self {
+        self.target = Some(options);
+        self
+    }
+
+    /// Calls `report` on the thread of a continuous backup.
+    #[doc(hidden)]
+    pub fn on_event(mut self, report: impl Fn(BackupEvent) + Send + Sync + 'static) -> Self {
+        self.on_event = Arc::new(report);
+        self
+    }
+
+    /// Pauses a continuous backup while it is the task of another node.
+    #[doc(hidden)]
+    pub fn only_while(mut self, is_active: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        self.is_active = Arc::new(is_active);
+        self
+    }
+
+    pub(super) fn of_target(&self) -> Options {
+        self.target.clone().unwrap_or_default()
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        let text = match self.keep {
+            Keep::Newest(0) => "`keep` must be at least 1",
+            Keep::For(Duration::ZERO) => "`keep_for` must be above 0",
+            _ if !Self::INTERVALS.contains(&self.interval) => "the interval must be from 10ms to 30m",
+            _ => return Ok(()),
+        };
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    }
+}
+
+impl Default for BackupOptions {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl fmt::Debug for BackupOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BackupOptions")
+            .field("keep", &self.keep)
+            .field("interval", &self.interval)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A state of a store, for [`Backups::restore`](crate::Backups::restore).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct RestorePoint {
+    pub(super) number: Option<u64>,
+    pub(super) at: Option<engine::RestorePoint>,
+    pub(super) accepts_damage: bool,
+}
+
+impl RestorePoint {
+    /// The newest state.
+    pub fn newest() -> Self {
+        Self::default()
+    }
+
+    /// The state right after this commit.
+    pub fn sequence(sequence: u64) -> Self {
+        Self { at: Some(engine::RestorePoint::Sequence(Sequence(sequence))), ..Self::default() }
+    }
+
+    /// The state with every commit up to this time. A backup covers no time after its last write.
+    pub fn time(time: SystemTime) -> Self {
+        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let time = Timestamp(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX));
+        Self { at: Some(engine::RestorePoint::Time(time)), ..Self::default() }
+    }
+
+    /// Looks for the state only in the backup with this number.
+    pub fn in_backup(self, number: u64) -> Self {
+        Self { number: Some(number), ..self }
+    }
+
+    /// The newest state, even if it is damaged.
+    #[doc(hidden)]
+    pub fn even_if_damaged() -> Self {
+        Self { accepts_damage: true, ..Self::default() }
+    }
+}

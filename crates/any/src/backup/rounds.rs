@@ -1,0 +1,348 @@
+//! `Rounds`: the work of a continuous backup. A round may check the target, copies the new log, and may clean up.
+//!
+//! Invariants: a state is reported only after it is durable in the target. After any failure or finding, the next round
+//! copies even an unchanged store, and the engine then replaces the files that the target has lost.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use pentad_engine as engine;
+use pentad_engine::replica::{BackupPosition, BackupScrub};
+use pentad_keyspace::{Address, Error, ErrorKind, Result};
+use pentad_local_backend::keyspace_error;
+
+use super::continuous::Shared;
+use super::options::Keep;
+use super::report::{damage_warning, describe};
+use super::source::{Loan, Source};
+use super::target::{self, ATTEMPTS_MAX, Purpose, Target};
+use crate::{BackupEvent, BackupInfo, BackupOptions};
+
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+/// A backup gets a successor after a day, or after this part of the time for which backups stay.
+const SPANS_PER_AGE: u32 = 4;
+/// Old backups and unused files go after this many rounds, or after this time.
+const CLEANUP_ROUNDS: u32 = 360;
+const CLEANUP_PERIOD: Duration = Duration::from_secs(3_600);
+/// How often the target is checked for lost files, and a part of it is read again.
+const CHECK_PERIOD: Duration = Duration::from_secs(300);
+/// The reread of all backups takes at most this long, and begins at most once a day.
+const REREAD_PERIOD: Duration = DAY.saturating_mul(7);
+/// A check rereads multiples of the longest object in a bucket.
+const REREAD_BYTES: u64 = 8 << 20;
+/// The longest pause that a slow round causes.
+const REST_MAX: Duration = Duration::from_secs(30);
+/// How often a node looks whether the backup has become its task.
+const STANDBY_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) struct Rounds {
+    source: Box<dyn Source>,
+    to: Address,
+    options: BackupOptions,
+    shared: Arc<Shared>,
+    /// Ends the wait of the call that has started the backup.
+    start: Option<Sender<()>>,
+    /// `None` until it has opened.
+    target: Option<Box<dyn Target>>,
+    /// Whether the target may have unpublished changes, or those of another writer.
+    needs_reload: bool,
+    /// The last durable round; `None` if the target may no longer have it.
+    saved: Option<Saved>,
+    is_preparing_base: bool,
+    is_on_standby: bool,
+    last_cleanup: Option<Instant>,
+    rounds_since_cleanup: u32,
+    last_check: Instant,
+    scrub: BackupScrub,
+    pass_begun: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+struct Saved {
+    position: BackupPosition,
+    backup: engine::BackupInfo,
+}
+
+impl Rounds {
+    pub(super) fn new(
+        source: Box<dyn Source>,
+        to: Address,
+        options: BackupOptions,
+        shared: Arc<Shared>,
+        start: Sender<()>,
+    ) -> Self {
+        Self {
+            source,
+            to,
+            options,
+            shared,
+            start: Some(start),
+            target: None,
+            needs_reload: true,
+            saved: None,
+            is_preparing_base: false,
+            is_on_standby: false,
+            last_cleanup: None,
+            rounds_since_cleanup: 0,
+            last_check: Instant::now(),
+            scrub: BackupScrub::default(),
+            pass_begun: None,
+        }
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        self.start.is_some()
+    }
+
+    pub(super) fn accept_start(&mut self) {
+        if let Some(start) = self.start.take() {
+            // The caller waits for this, so the channel is open.
+            _ = start.send(());
+        }
+    }
+
+    /// The time until the next round.
+    pub(super) fn pause_after(&self, round: Duration, has_succeeded: bool) -> Duration {
+        let pause = self.options.interval.saturating_sub(round);
+        if self.is_on_standby {
+            pause.min(STANDBY_PAUSE)
+        } else if self.source.delays_compaction() {
+            pause.max(REST_MAX.min(if has_succeeded { round / 4 } else { round }))
+        } else {
+            pause
+        }
+    }
+
+    /// The round of an interval.
+    pub(super) fn run(&mut self) -> Result<()> {
+        self.attempt(false)
+    }
+
+    /// A round that always checks the target, and mends it at once.
+    pub(super) fn flush(&mut self) -> Result<()> {
+        for _ in 1..ATTEMPTS_MAX {
+            match self.attempt(true) {
+                Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::DiskFull) => {
+                    self.report_failure(&error)
+                }
+                result => return result,
+            }
+        }
+        self.attempt(true)
+    }
+
+    fn attempt(&mut self, must_check: bool) -> Result<()> {
+        self.is_on_standby = !is_wanted(&self.shared, &self.options);
+        if self.is_on_standby {
+            return self.stand_by();
+        }
+        // The target opens first, because a server compacts nothing while it lends its files.
+        let mut target = self.target.take().map_or_else(|| self.open_target(), Ok)?;
+        let result = self.round(&mut *target, must_check);
+        if let Err(error) = &result {
+            self.saved = None;
+            self.needs_reload = true;
+            if error.kind() == ErrorKind::DiskFull {
+                self.free_space(&mut *target);
+            }
+        }
+        self.target = Some(target);
+        result
+    }
+
+    fn open_target(&self) -> Result<Box<dyn Target>> {
+        target::open(&self.to, &self.options.of_target(), Purpose::Continuous)
+    }
+
+    fn stand_by(&mut self) -> Result<()> {
+        self.target = None;
+        self.saved = None;
+        self.needs_reload = true;
+        self.shared.update(|progress| {
+            progress.complete_at = Instant::now();
+            progress.status.sequence = None;
+            progress.status.last_error = None;
+        });
+        // A wrong key must show now, and not when this node takes over.
+        if self.is_starting() { self.open_target()?.prepare_writes() } else { Ok(()) }
+    }
+
+    fn round(&mut self, target: &mut dyn Target, must_check: bool) -> Result<()> {
+        let is_check_due = self.last_check.elapsed() >= CHECK_PERIOD.min(self.span_max());
+        if self.needs_reload || must_check || is_check_due {
+            self.reload(target)?;
+        }
+        if self.needs_reload {
+            target.prepare_writes()?;
+            self.needs_reload = false;
+        }
+        if (must_check || is_check_due)
+            && let Some(saved) = self.saved
+        {
+            let bytes = if is_check_due { self.plan_reread() } else { 0 };
+            self.check(target, saved, bytes)?;
+        }
+        let has_copied = self.copy(target)?;
+        if has_copied && self.is_cleanup_due() {
+            self.clean_up(target)?;
+        }
+        Ok(())
+    }
+
+    fn reload(&mut self, target: &mut dyn Target) -> Result<()> {
+        let losses = target.reload()?;
+        self.report_findings(&losses);
+        Ok(())
+    }
+
+    /// Begins a check, and returns the bytes that it reads again.
+    fn plan_reread(&mut self) -> u64 {
+        let waited = std::mem::replace(&mut self.last_check, Instant::now()).elapsed();
+        if self.scrub.is_between_passes() {
+            if self.pass_begun.is_some_and(|begun| begun.elapsed() < DAY) {
+                return 0;
+            }
+            self.pass_begun = Some(self.last_check);
+        }
+        let seconds = waited.min(CHECK_PERIOD + self.options.interval).as_secs();
+        let share = self.scrub.pass_bytes().saturating_mul(seconds) / REREAD_PERIOD.as_secs();
+        share.max(1).next_multiple_of(REREAD_BYTES)
+    }
+
+    /// Looks whether the target still has the last round, and rereads some `bytes` of all backups.
+    fn check(&mut self, target: &mut dyn Target, saved: Saved, bytes: u64) -> Result<()> {
+        let backups = target.backups()?;
+        // The step reports a record that cannot be read.
+        if !backups.list().is_ok_and(|listed| listed.contains(&saved.backup)) {
+            self.saved = None;
+        }
+        match self.scrub.step(&backups, bytes) {
+            Ok(damage) if damage.is_empty() => return Ok(()),
+            Ok(damage) => self.report_findings(&Vec::from_iter(damage.iter().map(describe))),
+            Err(error) => {
+                self.saved = None;
+                self.warn(keyspace_error(error).context("the backups cannot be read again"));
+            }
+        }
+        target.publish_markers()?;
+        self.reload(target)
+    }
+
+    /// Copies the new log, and returns whether there was any.
+    fn copy(&mut self, target: &mut dyn Target) -> Result<bool> {
+        let begun = Instant::now();
+        let shared = Arc::clone(&self.shared);
+        let options = self.options.clone();
+        let mut progress = |_, _| {
+            if is_wanted(&shared, &options) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        let Loan { record, owner, former_owners, sender } = self.source.lend(target, &mut progress)?;
+        let position = BackupPosition::of_record(&record).map_err(keyspace_error)?;
+        if !self.is_preparing_base
+            && self.saved.is_some_and(|saved| position.has_same_state_as(&saved.position))
+        {
+            shared.update(|progress| progress.complete_at = begun);
+            return Ok(false);
+        }
+        let arriving = engine::Backups::receive_round(
+            target.path(),
+            owner,
+            &former_owners,
+            &record,
+            target.options(),
+            self.span_max(),
+            options.interval,
+        );
+        let mut arriving = target.keep_findings(arriving.map_err(keyspace_error))?;
+        self.accept_start();
+        let interrupted = arriving.interrupted().map(BackupInfo::of_engine);
+        self.is_preparing_base = arriving.is_preparing_base();
+        let sent = sender.send(&mut arriving, &mut progress);
+        let report = target.keep_findings(sent.and_then(|()| arriving.finish().map_err(keyspace_error)))?;
+        target.publish_round()?;
+        self.saved = Some(Saved { position, backup: report.backup });
+        self.rounds_since_cleanup += 1;
+
+        let backup = BackupInfo::of_engine(report.backup);
+        let lag = shared.status().lag;
+        shared.update(|progress| {
+            progress.complete_at = begun;
+            progress.status.sequence = Some(backup.sequence);
+            progress.status.last_error = None;
+            progress.status.gaps += u64::from(interrupted.is_some());
+        });
+        (options.on_event)(BackupEvent::Copied {
+            backup,
+            copied_bytes: report.copied_bytes,
+            lag,
+            interrupted,
+        });
+        self.source.release_before(position)?;
+        Ok(true)
+    }
+
+    fn span_max(&self) -> Duration {
+        match self.options.keep {
+            Keep::For(age) => DAY.min(age / SPANS_PER_AGE),
+            Keep::All | Keep::Newest(_) => DAY,
+        }
+    }
+
+    /// A cleanup would remove the parts of an unfinished base.
+    fn is_cleanup_due(&self) -> bool {
+        let is_late =
+            self.last_cleanup.is_none_or(|last| last.elapsed() >= CLEANUP_PERIOD.min(self.span_max()));
+        !self.is_preparing_base && (is_late || self.rounds_since_cleanup >= CLEANUP_ROUNDS)
+    }
+
+    /// Fails only for damage, because that may concern the newest backup.
+    fn clean_up(&mut self, target: &mut dyn Target) -> Result<()> {
+        self.last_cleanup = Some(Instant::now());
+        self.rounds_since_cleanup = 0;
+        let cleaned = match target.remove_old(self.options.keep).and_then(|_| target.publish()) {
+            Err(error) if error.kind() == ErrorKind::Damaged => return Err(error),
+            published => published.and_then(|()| target.remove_unused()),
+        };
+        if let Err(error) = cleaned {
+            self.needs_reload = true;
+            self.warn(error.context("old backups and unused files stay until the next attempt"));
+        }
+        Ok(())
+    }
+
+    fn free_space(&mut self, target: &mut dyn Target) {
+        if let Err(error) = self.reload(target).and_then(|()| target.free_space(self.options.keep)) {
+            self.warn(error.context("the old backups of the full target stay"));
+        }
+    }
+
+    fn report_findings(&mut self, findings: &[String]) {
+        if let Some(warning) = damage_warning(findings) {
+            self.saved = None;
+            self.warn(warning);
+        }
+    }
+
+    fn warn(&self, warning: Error) {
+        let status = self.shared.update(|progress| {
+            progress.status.failures += 1;
+            progress.status.last_warning = Some(warning.clone());
+        });
+        (self.options.on_event)(BackupEvent::Warning(warning, status));
+    }
+
+    pub(super) fn report_failure(&self, error: &Error) {
+        let status = self.shared.update(|progress| {
+            progress.status.failures += 1;
+            progress.status.last_error = Some(error.clone());
+        });
+        (self.options.on_event)(BackupEvent::Failed(error.clone(), status));
+    }
+}
+
+/// Whether the backup still has its handle, and is the task of this node.
+fn is_wanted(shared: &Shared, options: &BackupOptions) -> bool {
+    !shared.is_dropped() && (options.is_active)()
+}
