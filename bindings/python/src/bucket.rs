@@ -8,10 +8,9 @@ use crate::open::Settings;
 /// The options that the keywords ask for.
 #[cfg(feature = "object")]
 pub(crate) fn options(settings: &Settings) -> PyResult<Options> {
-    use pentad_any::bucket::{ObjectOptions, Retention};
+    use pentad_any::bucket::Retention;
 
-    let machine = std::env::var_os("PENTAD_MACHINE_CREDENTIALS").is_some_and(|value| value == "1");
-    let mut options = ObjectOptions::new().machine_credentials(machine).create(settings.create);
+    let mut options = of_environment().create(settings.create);
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }
@@ -21,9 +20,26 @@ pub(crate) fn options(settings: &Settings) -> PyResult<Options> {
     Ok(Options::new().bucket(options))
 }
 
-/// Refuses every bucket. The message omits the URL, because it may contain a secret.
+/// The options for backups in a bucket, or of one.
+#[cfg(feature = "object")]
+pub(crate) fn for_backups() -> PyResult<Options> {
+    Ok(Options::new().bucket(of_environment()))
+}
+
+#[cfg(feature = "object")]
+fn of_environment() -> pentad_any::ObjectOptions {
+    let machine = std::env::var_os("PENTAD_MACHINE_CREDENTIALS").is_some_and(|value| value == "1");
+    pentad_any::ObjectOptions::new().machine_credentials(machine)
+}
+
 #[cfg(not(feature = "object"))]
 pub(crate) fn options(_: &Settings) -> PyResult<Options> {
+    for_backups()
+}
+
+/// Refuses every bucket. The message omits the URL, because it may contain a secret.
+#[cfg(not(feature = "object"))]
+pub(crate) fn for_backups() -> PyResult<Options> {
     Err(crate::errors::UnsupportedError::new_err(
         "this address is a URL, and the package was built without object storage; add it with `pip install \
          ./bindings/python --config-settings=maturin.build-args=--features=s3` (or gcs, azure, or object \

@@ -6,8 +6,9 @@
 //! detaches by itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use pentad_any::ContinuousBackup;
 use pentad_client::Client;
 use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Batch, Keyspace, Outcome};
@@ -21,7 +22,7 @@ use crate::errors::{
 };
 use crate::origin::Origin;
 use crate::process::fork::PerProcess;
-use crate::process::interrupt::wait;
+use crate::process::interrupt::{wait, wait_on_thread};
 use crate::process::reopened::{self, Reopened};
 use crate::process::wakeups;
 
@@ -72,6 +73,7 @@ struct Root {
     /// Keeps the store of an inherited or unpickled handle open.
     reopened: PerProcess<Mutex<Option<Arc<Reopened>>>>,
     snapshots: PerProcess<Snapshots>,
+    backups: PerProcess<Mutex<Vec<Arc<ContinuousBackup>>>>,
 }
 
 /// A store or one of its namespaces.
@@ -90,6 +92,7 @@ impl Handle {
             is_original: PerProcess::with(true),
             reopened: PerProcess::with(Mutex::default()),
             snapshots: PerProcess::with(Snapshots::default()),
+            backups: PerProcess::with(Mutex::default()),
             ..Root::default()
         };
         Self { root: Arc::new(root), name: String::new(), open: PerProcess::with(open.into()) }
@@ -219,6 +222,11 @@ impl Handle {
         Ok(Self { root: Arc::clone(&self.root), name: name.to_owned(), open: PerProcess::with(open.into()) })
     }
 
+    /// The continuous backups that this process runs for the store.
+    pub(crate) fn backups(&self) -> MutexGuard<'_, Vec<Arc<ContinuousBackup>>> {
+        self.root.backups.get().lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn close(&self) -> PyResult<()> {
         // A namespace stays open as long as its store.
         if !self.name.is_empty() {
@@ -226,8 +234,16 @@ impl Handle {
         }
         self.root.is_closed.store(true, Ordering::Relaxed);
         wakeups::waker(wakeups::ALL).wake();
+        let backups = std::mem::take(&mut *self.backups());
+        let mut stopped = Ok(());
+        for backup in backups {
+            let stop = move || {
+                backup.stop().map_err(|error| error.context("the last round of the backup has failed"))
+            };
+            stopped = stopped.and(wait_on_thread(stop));
+        }
         self.hold(None);
-        let closed = self.root.origin.as_ref().map_or(Ok(()), reopened::close_idle);
+        let closed = self.root.origin.as_ref().map_or(Ok(()), reopened::close_idle).and(stopped);
         match self.open.get().get() {
             Some(open) if self.is_original() => open.keyspace.close().map_err(of_keyspace).and(closed),
             _ => closed,

@@ -51,6 +51,14 @@ pub(crate) struct BackupInfo {
     pub(crate) taken: SystemTime,
     /// Bytes of its files, including the files that it shares with other backups.
     pub(crate) size: u64,
+    /// Whether it has every state from `first_sequence` to `sequence`. A single backup has one state.
+    pub(crate) continuous: bool,
+    /// The first commit that it can restore.
+    pub(crate) first_sequence: u64,
+    /// The first time that it can restore.
+    pub(crate) first_time: SystemTime,
+    /// The last such time.
+    pub(crate) last_time: SystemTime,
 }
 
 #[pymethods]
@@ -60,9 +68,18 @@ impl BackupInfo {
     }
 }
 
-impl From<pentad_engine::BackupInfo> for BackupInfo {
-    fn from(info: pentad_engine::BackupInfo) -> Self {
-        let taken = time_of(info.taken.0);
-        Self { number: info.number, sequence: info.sequence.0, taken, size: info.bytes }
+impl From<pentad_any::BackupInfo> for BackupInfo {
+    fn from(info: pentad_any::BackupInfo) -> Self {
+        Self {
+            number: info.number,
+            sequence: info.sequence,
+            taken: info.taken,
+            size: info.bytes,
+            continuous: info.is_continuous,
+            first_sequence: info.first_sequence,
+            // A `datetime` drops the nanoseconds, and would then be just before the backup.
+            first_time: info.last_time.min(info.first_time + Duration::from_nanos(999)),
+            last_time: info.last_time,
+        }
     }
 }

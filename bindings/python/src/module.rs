@@ -6,7 +6,9 @@ mod _pentad {
     use pyo3::prelude::*;
 
     #[pymodule_export]
-    use crate::backup::files::{backups, restore};
+    use crate::backup::continuous::ContinuousBackup;
+    #[pymodule_export]
+    use crate::backup::files::{backups, remove_backups, restore, verify_backups};
     #[pymodule_export]
     use crate::batch::Batch;
     #[pymodule_export]

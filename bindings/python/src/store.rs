@@ -14,12 +14,14 @@ use pyo3::types::{PyBytes, PyDict, PySlice, PyTuple};
 
 use crate::arguments::{Key, TimeToLive, Value, expect_of, expiry_of, range_of_slice};
 use crate::array;
+use crate::backup::continuous::ContinuousBackup;
 use crate::backup::files::describe;
+use crate::backup::options::{Seconds, options_of, subject_of};
 use crate::batch::Batch;
 use crate::errors::of_engine;
 use crate::handle::{Handle, Place};
 use crate::info::BackupInfo;
-use crate::process::interrupt::{Reporter, run_long, wait};
+use crate::process::interrupt::{run_long, run_observed, wait};
 use crate::reader::Reader;
 use crate::snapshot::Snapshot;
 use crate::source::Source;
@@ -322,18 +324,44 @@ impl Store {
         Ok(self.write(py, |batch| batch.drop_namespace(name))?.deleted > 0)
     }
 
-    /// Takes a backup into the directory `to`, while others write. Later backups in that directory are
-    /// incremental. `progress` is called with the bytes done and the total. `pentad.restore` creates a store
-    /// from a backup.
-    #[pyo3(signature = (to, *, progress=None))]
-    fn backup(&self, py: Python<'_>, to: PathBuf, progress: Option<Py<PyAny>>) -> PyResult<BackupInfo> {
-        if let Place::Cluster(client) = self.handle.place()? {
-            let mut reporter = Reporter::new(progress);
-            let taken = py.detach(|| crate::backup::cluster::take(client, &to, &mut reporter));
-            return reporter.raised().map_or(taken, Err);
+    /// Takes a verified backup into the directory or the bucket `to`, while others write. Later backups there are
+    /// incremental. `keep` then removes all but that many backups, and `keep_for` those whose successor is older than
+    /// that. `progress` is called with the bytes done and the total. `pentad.restore` creates a store from a backup.
+    #[pyo3(signature = (to, *, keep=None, keep_for=None, progress=None))]
+    fn backup(
+        &self,
+        py: Python<'_>,
+        to: PathBuf,
+        keep: Option<usize>,
+        keep_for: Option<Seconds>,
+        progress: Option<Py<PyAny>>,
+    ) -> PyResult<BackupInfo> {
+        let options = options_of(&to, keep, keep_for)?;
+        let subject = subject_of(&self.handle)?;
+        let report = run_observed(py, progress, |observer| subject.take(to.as_os_str(), &options, observer))?;
+        for warning in report.warnings {
+            py.import("warnings")?.call_method1("warn", (warning.to_string(),))?;
         }
-        let store = self.handle.directory()?;
-        Ok(run_long(py, progress, |on_progress| store.backup(to, on_progress))?.backup.into())
+        Ok(report.backup.into())
+    }
+
+    /// Starts a thread that copies the store to the directory or the bucket `to`, and then its new commits in each
+    /// `interval`, by default ten seconds. `pentad.restore` then reaches every commit and time since. The backup runs
+    /// until you stop it or close the store. Start it in only one process.
+    #[pyo3(signature = (to, *, keep=None, keep_for=None, interval=None))]
+    fn backup_continuously(
+        &self,
+        py: Python<'_>,
+        to: PathBuf,
+        keep: Option<usize>,
+        keep_for: Option<Seconds>,
+        interval: Option<Seconds>,
+    ) -> PyResult<ContinuousBackup> {
+        let mut options = options_of(&to, keep, keep_for)?;
+        if let Some(interval) = interval {
+            options = options.interval(interval.0);
+        }
+        ContinuousBackup::start(py, &self.handle, to, options)
     }
 
     /// Makes every commit so far durable, in a store that was opened with `durability="os"`.

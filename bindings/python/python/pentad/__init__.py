@@ -46,6 +46,7 @@ from pentad._pentad import (
     BackupInfo,
     Batch,
     Change,
+    ContinuousBackup,
     EntryInfo,
     Range,
     Reader,
@@ -60,7 +61,9 @@ from pentad._pentad import (
     connect,
     in_memory,
     open,  # noqa: A004 - as `io.open`, `gzip.open` and `dbm.open`
+    remove_backups,
     restore,
+    verify_backups,
 )
 
 __all__ = [
@@ -72,6 +75,7 @@ __all__ = [
     "ClosedError",
     "ConditionError",
     "ConflictError",
+    "ContinuousBackup",
     "DamagedError",
     "DiskFullError",
     "EntryInfo",
@@ -106,7 +110,9 @@ __all__ = [
     "connect",
     "in_memory",
     "open",
+    "remove_backups",
     "restore",
+    "verify_backups",
 ]
 
 Mapping.register(Reader)

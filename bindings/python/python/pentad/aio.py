@@ -22,9 +22,24 @@ from pentad._async_watch import Watch
 if TYPE_CHECKING:
     from typing_extensions import Buffer
 
-    from pentad._pentad import _Key
+    from pentad._pentad import _Key, _Path, _Seconds
 
-__all__ = ["Range", "Reader", "Snapshot", "Store", "Transaction", "Watch", "connect", "in_memory", "open"]
+__all__ = [
+    "ContinuousBackup",
+    "Range",
+    "Reader",
+    "Snapshot",
+    "Store",
+    "Transaction",
+    "Watch",
+    "backups",
+    "connect",
+    "in_memory",
+    "open",
+    "remove_backups",
+    "restore",
+    "verify_backups",
+]
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -259,6 +274,49 @@ class Transaction(_Lookups[pentad.Transaction]):
         return _Rows(self, lambda: self.blocking.prefix(prefix, reverse=reverse))
 
 
+class ContinuousBackup(_Wrapper[pentad.ContinuousBackup]):
+    """A running backup. It ends with ``stop``, with its ``async with`` block, or with its store."""
+
+    flush = _awaitable(pentad.ContinuousBackup.flush)
+    stop = _awaitable(pentad.ContinuousBackup.stop)
+
+    @property
+    def sequence(self) -> int | None:
+        """See ``pentad.ContinuousBackup.sequence``."""
+        return self.blocking.sequence
+
+    @property
+    def lag(self) -> float:
+        """See ``pentad.ContinuousBackup.lag``."""
+        return self.blocking.lag
+
+    @property
+    def last_error(self) -> pentad.Error | None:
+        """See ``pentad.ContinuousBackup.last_error``."""
+        return self.blocking.last_error
+
+    @property
+    def last_warning(self) -> str | None:
+        """See ``pentad.ContinuousBackup.last_warning``."""
+        return self.blocking.last_warning
+
+    @property
+    def failures(self) -> int:
+        """See ``pentad.ContinuousBackup.failures``."""
+        return self.blocking.failures
+
+    @property
+    def gaps(self) -> int:
+        """See ``pentad.ContinuousBackup.gaps``."""
+        return self.blocking.gaps
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
+
+
 class Store(Reader[pentad.Store]):
     """A store whose calls are coroutines. ``Store(pentad.open(...))`` wraps an open store, and needs no loop."""
 
@@ -328,6 +386,13 @@ class Store(Reader[pentad.Store]):
         """The store as it was after the commit ``sequence``."""
         return Snapshot(await self._run(lambda: self.blocking.at(sequence)))
 
+    async def backup_continuously(
+        self, to: _Path, *, keep: int | None = None, keep_for: _Seconds | None = None, interval: _Seconds | None = None
+    ) -> ContinuousBackup:
+        """See ``pentad.Store.backup_continuously``."""
+        start = partial(self.blocking.backup_continuously, to, keep=keep, keep_for=keep_for, interval=interval)
+        return ContinuousBackup(await self._run(start))
+
     async def namespace(self, name: str, /) -> Store:
         """A separate keyspace in the same store, created if it does not exist."""
         return Store(await self._run(lambda: self.blocking.namespace(name)))
@@ -350,3 +415,17 @@ def _opener(function: Callable[_P, pentad.Store]) -> Callable[_P, Coroutine[Any,
 open = _opener(pentad.open)  # noqa: A001 - as `pentad.open`
 connect = _opener(pentad.connect)
 in_memory = _opener(pentad.in_memory)
+
+
+def _in_executor(function: Callable[_P, _T]) -> Callable[_P, Coroutine[Any, Any, _T]]:
+    @wraps(function)
+    async def call(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+        return await asyncio.to_thread(function, *args, **kwargs)
+
+    return call
+
+
+backups = _in_executor(pentad.backups)
+remove_backups = _in_executor(pentad.remove_backups)
+restore = _in_executor(pentad.restore)
+verify_backups = _in_executor(pentad.verify_backups)

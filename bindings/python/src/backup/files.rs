@@ -1,13 +1,19 @@
-//! Lists and restores backups. These functions need no open store.
+//! Lists, verifies, removes and restores backups. These functions need no open store.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use pentad_engine::{Backups, Damage};
+use pentad_any::{Address, Backups, RestorePoint};
+use pentad_engine::Damage;
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use pyo3::types::{PyDateTime, PyDelta};
 
-use crate::errors::of_engine;
+use super::options::reaching;
+use crate::errors::of_keyspace;
 use crate::info::BackupInfo;
-use crate::process::interrupt::run_long;
+use crate::process::interrupt::{run_observed, wait_on_thread};
 
 /// Describes one finding of damage.
 pub(crate) fn describe(damage: &Damage) -> String {
@@ -16,26 +22,75 @@ pub(crate) fn describe(damage: &Damage) -> String {
     format!("{} at offset {}{key}: {}", damage.file.display(), damage.offset, damage.what)
 }
 
-/// The backups in a directory, oldest first.
+fn backups_at(path: &Path) -> PyResult<Backups> {
+    Ok(Backups::at(path).options(reaching(path)?))
+}
+
+/// The backups in a directory or a bucket, oldest first.
 #[pyfunction]
 #[pyo3(signature = (path, /))]
 pub(crate) fn backups(py: Python<'_>, path: PathBuf) -> PyResult<Vec<BackupInfo>> {
-    let listed = py.detach(|| Backups::open(path)?.list()).map_err(of_engine)?;
+    let backups = backups_at(&path)?;
+    let listed = py.detach(|| wait_on_thread(move || backups.list()))?;
     Ok(listed.into_iter().map(BackupInfo::from).collect())
 }
 
-/// Restores the newest backup in the directory `backups`, or the one with this `number`, to the new path
-/// `to`. Every byte is verified. `progress` is called with the bytes done and the total.
+/// Reads all backups, or the one with this `number`, and checks every checksum. Returns the findings for each
+/// damaged backup, by its number. So the result is empty if all are sound.
 #[pyfunction]
-#[pyo3(signature = (backups, to, *, number=None, progress=None))]
+#[pyo3(signature = (path, /, *, number=None, progress=None))]
+pub(crate) fn verify_backups(
+    py: Python<'_>,
+    path: PathBuf,
+    number: Option<u64>,
+    progress: Option<Py<PyAny>>,
+) -> PyResult<BTreeMap<u64, Vec<String>>> {
+    let backups = backups_at(&path)?;
+    let checks = run_observed(py, progress, |observer| backups.verify_observed(number, observer))?;
+    let damaged = checks.into_iter().filter(|check| !check.damage.is_empty());
+    Ok(damaged.map(|check| (check.number, check.damage)).collect())
+}
+
+/// Removes the backups with these numbers, even the last one.
+#[pyfunction]
+#[pyo3(signature = (path, numbers, /))]
+pub(crate) fn remove_backups(py: Python<'_>, path: PathBuf, numbers: Vec<u64>) -> PyResult<()> {
+    let backups = backups_at(&path)?;
+    py.detach(|| wait_on_thread(move || backups.remove(&numbers)))
+}
+
+/// Restores the newest of the `backups`, or the one with this `number`, to the new or empty place `to`. Returns that
+/// backup. Every byte is verified. `progress` is called with the bytes done and the total.
+///
+/// `at` chooses a state of a continuous backup: the sequence of a commit, a `datetime` with a time zone, or a
+/// `timedelta` for the state of that long ago.
+#[pyfunction]
+#[pyo3(signature = (backups, to, *, number=None, at=None, progress=None))]
 pub(crate) fn restore(
     py: Python<'_>,
     backups: PathBuf,
     to: PathBuf,
     number: Option<u64>,
+    at: Option<Bound<'_, PyAny>>,
     progress: Option<Py<PyAny>>,
 ) -> PyResult<BackupInfo> {
-    let report =
-        run_long(py, progress, |on_progress| Backups::open(backups)?.restore(number, to, on_progress))?;
-    Ok(report.backup.into())
+    let backups = backups_at(&backups)?;
+    let to = Address::resolve(to).map_err(of_keyspace)?;
+    let point = at.as_ref().map(point_of).transpose()?.unwrap_or_default();
+    let point = number.into_iter().fold(point, RestorePoint::in_backup);
+    Ok(run_observed(py, progress, |observer| backups.restore_observed(point, &to, observer))?.backup.into())
+}
+
+fn point_of(at: &Bound<'_, PyAny>) -> PyResult<RestorePoint> {
+    if at.is_instance_of::<PyDelta>() {
+        let time = SystemTime::now().checked_sub(at.extract()?);
+        return Ok(RestorePoint::time(time.unwrap_or(SystemTime::UNIX_EPOCH)));
+    }
+    if !at.is_instance_of::<PyDateTime>() {
+        return Ok(RestorePoint::sequence(at.extract()?));
+    }
+    if at.call_method0("utcoffset")?.is_none() {
+        return Err(PyValueError::new_err("`at` needs a time zone; use .astimezone() for a local time"));
+    }
+    Ok(RestorePoint::time(at.extract()?))
 }

@@ -1,4 +1,5 @@
-//! Takes backups of a cluster, and lists and restores backups.
+//! Backups. `pentad-any` does the work.
 
-pub(crate) mod cluster;
+pub(crate) mod continuous;
 pub(crate) mod files;
+pub(crate) mod options;

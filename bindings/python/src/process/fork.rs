@@ -112,7 +112,7 @@ impl<T: Send + Default> PerProcess<T> {
 
 fn forked() -> PyErr {
     ForkedError::new_err(
-        "this snapshot, transaction, watch or iterator began before the process was forked, and belongs to \
+        "this snapshot, transaction, watch, backup or iterator began before the process was forked, and belongs to \
          the parent; begin another one in the child",
     )
 }

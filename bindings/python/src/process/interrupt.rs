@@ -8,10 +8,11 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use pentad_engine::Progress;
+use pentad_keyspace::files::Observer;
 use pentad_keyspace::{Error, on_thread, wait_for};
 use pyo3::prelude::*;
 
-use crate::errors::{of_engine, of_keyspace};
+use crate::errors::of_keyspace;
 
 /// How often a long call checks for signals.
 pub(crate) const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -88,8 +89,9 @@ impl Reporter {
         let called = Python::attach(|py| {
             py.check_signals()?;
             match &self.function {
-                Some(function) => function.call1(py, (done_bytes, total_bytes)).map(drop),
-                None => Ok(()),
+                Some(function) if total_bytes > 0 => function.call1(py, (done_bytes, total_bytes)).map(drop),
+                // Callers divide by the total.
+                _ => Ok(()),
             }
         });
         match called {
@@ -113,11 +115,22 @@ pub(crate) fn run_long<T: Send>(
     function: Option<Py<PyAny>>,
     run: impl FnOnce(&mut dyn FnMut(Progress) -> ControlFlow<()>) -> pentad_engine::Result<T> + Send,
 ) -> PyResult<T> {
+    run_observed(py, function, |observer| {
+        run(&mut |progress| observer(progress.done_bytes, progress.total_bytes))
+            .map_err(pentad_local_backend::keyspace_error)
+    })
+}
+
+/// The same for an operation of `pentad-any`.
+pub(crate) fn run_observed<T: Send>(
+    py: Python<'_>,
+    function: Option<Py<PyAny>>,
+    run: impl FnOnce(Observer<'_>) -> Result<T, Error> + Send,
+) -> PyResult<T> {
     let mut reporter = Reporter::new(function);
-    let result =
-        py.detach(|| run(&mut |progress| reporter.report(progress.done_bytes, progress.total_bytes)));
+    let result = py.detach(|| run(&mut |done, total| reporter.report(done, total)));
     match reporter.raised() {
         Some(raised) => Err(raised),
-        None => result.map_err(of_engine),
+        None => result.map_err(of_keyspace),
     }
 }
