@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_client::keyspace::turn::OwnTurns;
-use pentad_client::security::{Identity, Token, TokenRecord};
+use pentad_protocol::keyspace::turn::OwnTurns;
+use pentad_protocol::security::{Identity, Token, TokenRecord};
 use prost::Message as _;
 use tonic::{Code, Status};
 
@@ -91,7 +91,7 @@ impl Service {
             self.backend.refresh(LOOKUP_MAX).await?;
         }
         Access::Limited(bearer.clone())
-            .check_scope(None)
+            .check_valid()
             .map_err(|failure| refuse(Code::Unauthenticated, failure))?;
         Ok(Access::Limited(bearer.limited_by(&self.rates)))
     }

@@ -25,7 +25,7 @@ mod refusals;
 mod warnings;
 
 pub use backup::{BackupMonitor, BackupState};
-pub(crate) use calls::{CALLS, Timer, name_of};
+pub(crate) use calls::{CALLS, CallKind, Timer, name_of};
 pub(crate) use counters::OpenGuard;
 pub use counters::Telemetry;
 pub use durations::{Counted, Durations};
