@@ -63,7 +63,7 @@ fn f25_removed_backups_free_their_objects_and_damaged_ones_make_no_store() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn f37_a_directory_in_use_is_backed_up_and_an_idle_one_causes_no_request() {
+fn f37_a_directory_in_use_is_backed_up_and_an_idle_one_causes_no_write() {
     use crate::follow::Follower;
 
     let shell = Shell::new();
