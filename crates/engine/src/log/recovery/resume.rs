@@ -228,7 +228,7 @@ fn replace_segment(
         let truncate = || {
             let file = writer.context.environment.disk.open(&old.path, Access::Write)?;
             file.trim(if readers == Readers::Excluded { tail.durable_end } else { tail.end })?;
-            file.sync_whole()
+            if planted(Bug::NoSyncAfterRecovery) { Ok(()) } else { file.sync_whole() }
         };
         truncate().map_err(|e| Error::io("truncate", &old.path, &e))?;
     }

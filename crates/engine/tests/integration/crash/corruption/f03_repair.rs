@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use pentad_engine::env::sim::SimDisk;
+use pentad_engine::env::sim::{Fault, Op, SimDisk};
 use pentad_engine::{Durability, ErrorKind, RepairReport, Sequence, Store, key_hash, repair};
 
 use crate::harness::history::History;
@@ -385,6 +385,8 @@ fn f03_without_any_catalog_a_killed_store_is_read_to_its_end() {
     world.commit(&Request::put(Durability::Os, "unsynced", b"3")).unwrap();
     world.cut(Cut::Kill);
     let killed = world.disk.image();
+    // The write after the two catalogs finds the disk full, so recovery moves the frames into a new segment.
+    world.disk.inject(Fault::error(Op::Write, 3, std::io::ErrorKind::StorageFull));
     world.open().unwrap();
     commit(&mut world, vec![put(b"c", b"after the kill")]);
     // Beside a reader, recovery does not truncate the old segment, so it still has the rewritten frames too.
