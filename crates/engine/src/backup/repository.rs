@@ -264,7 +264,7 @@ impl Backups {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(self.no_such_backup(number)),
             opened => opened.map_err(|e| Error::io("read", &path, &e))?,
         };
-        let bytes = read_record(&*file).map_err(|e| CheckError::of_read(&path, 0, &e))?;
+        let bytes = read_record(&*file).map_err(|e| CheckError::of_read(&path, 0, &e).into_error())?;
         match BackupRecord::decode(&bytes) {
             Ok(record) if record.number == number => Ok(record),
             Err(BackupFault::Version(version)) => Err(newer(&path, version)),

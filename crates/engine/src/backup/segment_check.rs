@@ -43,6 +43,14 @@ impl CheckError {
         Self::Damage(Box::new(Damage { file: file.to_owned(), offset, sequence: None, key, what }))
     }
 
+    /// Not a `From`, because programs infer the error type of their closures from the lack of one.
+    pub(super) fn into_error(self) -> Error {
+        match self {
+            Self::Damage(damage) => error_of(&damage),
+            Self::Other(error) => error,
+        }
+    }
+
     /// Tells lost bytes from an outage.
     pub(super) fn of_read(file: &Path, offset: u64, error: &io::Error) -> Self {
         match error.kind() {
@@ -58,15 +66,6 @@ impl CheckError {
 impl From<Error> for CheckError {
     fn from(error: Error) -> Self {
         Self::Other(error)
-    }
-}
-
-impl From<CheckError> for Error {
-    fn from(error: CheckError) -> Self {
-        match error {
-            CheckError::Damage(damage) => error_of(&damage),
-            CheckError::Other(error) => error,
-        }
     }
 }
 

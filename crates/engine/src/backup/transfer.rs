@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use super::file_check::Reader;
+use super::segment_check::CheckError;
 use crate::env::{Access, Disk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
@@ -40,11 +41,11 @@ impl Transfer<'_> {
     fn copy_into(&mut self, from: &Path, temporary: &Path, length: u64) -> Result<()> {
         let writing = |e| Error::io("write", temporary, &e);
         remove_if_present(self.disk, temporary)?;
-        let mut source = Reader::open(self.disk, from)?;
+        let mut source = Reader::open(self.disk, from).map_err(CheckError::into_error)?;
         let target = self.disk.open(temporary, Access::CreateNew).map_err(writing)?;
         let mut at = 0;
         while at < length {
-            let piece = source.piece(at, length)?;
+            let piece = source.piece(at, length).map_err(CheckError::into_error)?;
             target.write_all_at(piece, at).map_err(writing)?;
             at += piece.len() as u64;
             self.advance(piece.len() as u64)?;
