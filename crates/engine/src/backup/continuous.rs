@@ -103,8 +103,13 @@ impl Round {
         budget_bytes: u64,
     ) -> Result<()> {
         let mut bytes = 0;
+        let mut prepared = Vec::new();
         for segment in &base.catalog.segments {
-            if same_file(&self.records[0], segment).is_some() || backups.has_file(segment, markers)? {
+            if same_file(&self.records[0], segment).is_some() {
+                continue;
+            }
+            if backups.has_file(segment, markers)? {
+                prepared.push(segment);
                 continue;
             }
             if bytes >= budget_bytes {
@@ -113,6 +118,13 @@ impl Round {
             }
             bytes += length_of(segment);
             self.segments.push(segment.clone());
+        }
+        // The rest of the budget rereads the files that earlier rounds have copied. The scrub takes the others.
+        for segment in prepared {
+            bytes += length_of(segment);
+            if bytes <= budget_bytes {
+                self.segments.push(segment.clone());
+            }
         }
         self.records.push(base);
         Ok(())

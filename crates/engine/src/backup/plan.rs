@@ -73,8 +73,8 @@ impl Plan {
                 if is_log {
                     last_reused_log = Some(segment);
                 }
-                // The rounds of a continuous backup leave this to its scrub.
-                if round.previous.is_none() {
+                // The scrub of a continuous backup reads the files of its record, but no leftover.
+                if planner.previous_of(segment).is_none_or(|it| length_of(it) != length_of(segment)) {
                     plan.reread.push(segment.clone());
                 }
                 continue;

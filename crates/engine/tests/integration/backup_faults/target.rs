@@ -55,6 +55,19 @@ fn f38_damage_in_the_target_is_found_and_not_inherited() {
     }
 }
 
+/// A round reused the file of a failed round unread. No record named that file, so no scrub had read it either.
+#[test]
+fn f38_a_leftover_is_read_before_a_round_uses_it() {
+    let fixture = Fixture::new(Way::Continuous, 4_096);
+    fixture.back_up().unwrap();
+    fixture.fill(20, "value");
+    fixture
+        .attempt(|| fixture.disk.inject(Fault::error(Op::Rename, 4, io::ErrorKind::TimedOut)))
+        .unwrap_err();
+    fixture.damage(BACKUPS, "key5");
+    fixture.check(fixture.back_up().unwrap());
+}
+
 /// A removal trusted the newest backup, and deleted the only one that could be restored.
 #[test]
 fn f38_an_old_backup_goes_only_for_a_sound_one() {
