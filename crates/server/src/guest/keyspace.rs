@@ -10,6 +10,7 @@ use bytes::Bytes;
 use pentad_keyspace::budget::yielding;
 use pentad_keyspace::direct::DirectKeyspace;
 use pentad_keyspace::effects::{Action, Effect, Target};
+use pentad_keyspace::files::{LentFiles, LogHold};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Capabilities, Commit, Consistency, Info, Items, KeyRange, Keyspace, Lookup, Members,
@@ -216,6 +217,23 @@ impl Keyspace for GuestKeyspace {
     fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
         self.guest.access.check(&Effect::on_store(Action::Administer))?;
         Ok(Arc::clone(&self.guest.service.backend).take_backup(to)?)
+    }
+
+    fn lend_files(&self, hold: Option<LogHold>) -> Result<LentFiles> {
+        self.guest.access.check(&Effect::on_store(Action::Administer))?;
+        let backend = Arc::clone(&self.guest.service.backend);
+        let lending = self.guest.service.host.run(async move {
+            let files = match hold {
+                Some(hold) => backend.backup_round(&hold.backup, hold.copied_segment).await?,
+                None => backend.backup().await?,
+            };
+            Ok(LentFiles {
+                files,
+                owner: backend.identity().cluster_id,
+                former_owners: backend.former_ids()?,
+            })
+        });
+        pentad_keyspace::wait(lending).ok_or_else(crate::error::stopped)?
     }
 
     fn direct(&self) -> Option<&dyn DirectKeyspace> {
