@@ -1,6 +1,6 @@
 //! `BackupSource`: lends backups of a directory that another process writes, for a continuous backup.
 //!
-//! It builds no index. It reads the catalog, and the headers of the frames since its last call.
+//! It usually builds no index. It reads the catalog, and the headers of the frames since its last call.
 //!
 //! Invariants: a file of a lent backup stays pinned until that backup unpins it or is dropped. The log is held from
 //! the last durable round on; before the first one, all of it is.
@@ -13,6 +13,7 @@ use super::point::BackupPoint;
 use super::take::check_outside;
 use crate::env::{Access, is_held_at};
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::backup::length_of;
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{UNIT, names};
@@ -83,11 +84,11 @@ impl BackupSource {
         let (observed, pins) = self.observe()?;
         let Observed { mut catalog, frame, .. } = observed;
         let lent = match frame.or(catalog.closed.then_some(catalog.last_frame)) {
-            Some(last) => {
+            Some(last) if !lacks_linked_lengths(&catalog) => {
                 self.seal(&mut catalog, last)?;
                 LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pins)
             }
-            None => self.lend_after_crash()?,
+            Some(_) | None => self.lend_by_opening()?,
         };
         let position = lent.position();
         self.flags.raise(Flag::Backup(SegmentId(position.segment)))?;
@@ -141,8 +142,8 @@ impl BackupSource {
         Ok((log, pins))
     }
 
-    /// Only recovery can tell where the log of a killed writer ends.
-    fn lend_after_crash(&self) -> Result<LentBackup> {
+    /// Only recovery can tell where the log of a killed writer ends, and where the linked segments of a replica end.
+    fn lend_by_opening(&self) -> Result<LentBackup> {
         let pinned = PinnedStore::open(&self.dir, &self.options)?;
         let mut catalog = BackupPoint::capture(&pinned.store.committer, || ())?.catalog;
         // The capture has the present time, but a new writer may already have commits before it.
@@ -197,6 +198,11 @@ impl BackupSource {
         }
         Ok(tail)
     }
+}
+
+/// A store lists a linked segment before its first value, and never records a later length. A restore does.
+fn lacks_linked_lengths(catalog: &Catalog) -> bool {
+    catalog.of_kind(SegmentKind::Linked).any(|linked| length_of(linked) == segment_header::LENGTH)
 }
 
 fn open_flags(dir: &Path, options: &Options) -> Result<Flags> {

@@ -10,6 +10,7 @@
     reason = "the images are ordinary files of the source tree, not a store's"
 )]
 
+mod backups;
 mod compressed;
 mod histories;
 mod linked;
