@@ -67,6 +67,7 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("LinkedSegmentCut", "linked", 1),
     ("NamespaceNumberReused", "namespaces", 1),
     ("NamespaceSweptTooEarly", "namespaces", 4),
+    ("NoSyncAfterRecovery", "linked", 0),
     ("ObsoleteRemovedEarly", "busy", 0),
     ("PartLosesTombstones", "without_checkpoints", 7),
     ("PhantomMissed", "transactions", 0),
