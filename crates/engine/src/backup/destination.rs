@@ -5,6 +5,7 @@
 //!
 //! Invariant: until then no program takes the destination for a store. Neither does it look empty while it has files.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,8 @@ pub(super) struct Destination {
     pub(super) staging: PathBuf,
     to: PathBuf,
     existed: bool,
+    /// Whether files have begun to move up. Until then, any file beside the staging directory is someone else's.
+    has_moved_files: Cell<bool>,
     _lock: Option<Box<dyn Lock>>,
 }
 
@@ -47,7 +50,14 @@ impl Destination {
         let random = &backups.options.environment.random;
         random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", to, &e))?;
         let staging = parent.join(format!("{}{:016x}", names::RESTORING_SIBLING, u64::from_le_bytes(suffix)));
-        Ok(Self { backups: backups.duplicate(), staging, to: to.to_owned(), existed: false, _lock: None })
+        Ok(Self {
+            backups: backups.duplicate(),
+            staging,
+            to: to.to_owned(),
+            existed: false,
+            has_moved_files: Cell::new(false),
+            _lock: None,
+        })
     }
 
     fn existing(backups: &Backups, path: &Path) -> Result<Self> {
@@ -73,8 +83,14 @@ impl Destination {
                 "another restore has begun there; empty the directory if it has ended",
             ));
         }
-        let destination =
-            Self { backups, staging: to.join(names::RESTORING), to, existed: true, _lock: lock };
+        let destination = Self {
+            backups,
+            staging: to.join(names::RESTORING),
+            to,
+            existed: true,
+            has_moved_files: Cell::new(is_interrupted),
+            _lock: lock,
+        };
         if is_interrupted {
             destination.discard()?;
         }
@@ -96,6 +112,7 @@ impl Destination {
             return Err(refusal(&self.to, "another program has written there meanwhile"));
         }
         self.backups.sync(&self.to)?;
+        self.has_moved_files.set(true);
         for name in self.backups.names_in(&self.staging)?.iter().filter(|name| *name != names::IDENTITY) {
             rename(&self.staging.join(name), &self.to.join(name))?;
         }
@@ -114,7 +131,7 @@ impl Destination {
         if disk.kind(&self.staging).map_err(|e| Error::io("inspect", &self.staging, &e))?.is_none() {
             return Ok(());
         }
-        if self.existed {
+        if self.has_moved_files.replace(false) {
             let found = contents(&self.backups, &self.to)?;
             if found.iter().all(is_of_restore) {
                 for name in found.iter().filter(|name| *name != names::RESTORING) {

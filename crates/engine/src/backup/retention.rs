@@ -15,15 +15,16 @@ use super::transfer::remove_if_present;
 use crate::env::LockMode;
 use crate::error::{ErrorKind, Result};
 use crate::format::backup::BackupRecord;
-use crate::format::catalog::Catalog;
+use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::names;
+use crate::format::segment_header::SegmentKind;
 
 impl Backups {
     /// Removes all but the newest `count` backups, with the files that only they needed. Returns how many
     /// were removed. If a restored copy of the store has backups in the same place, `count` applies to the
     /// original and to the copy separately.
     ///
-    /// It first verifies those files of the newest backup that the removed ones do not share.
+    /// It first verifies those files of the newest backup that a removed one can be restored without.
     ///
     /// # Errors
     ///
@@ -62,17 +63,27 @@ impl Backups {
     pub fn keep_younger_than(&self, age: Duration) -> Result<usize> {
         let _lock = self.lock(LockMode::Exclusive)?;
         let now_ns = self.options.environment.clock.wall_ns();
+        let is_expired = |end_ns: u64| Duration::from_nanos(now_ns.saturating_sub(end_ns)) > age;
         let mut successor_starts = BTreeMap::new();
         let mut removed = BTreeSet::new();
         for number in self.numbers()?.into_iter().rev() {
-            let record = self.record(number)?;
+            let record = match self.record(number) {
+                // Its history is unknown, so each later history may have its successor.
+                Err(error)
+                    if error.kind() == ErrorKind::Damaged
+                        && successor_starts.values().max().copied().is_some_and(is_expired) =>
+                {
+                    removed.insert(number);
+                    continue;
+                }
+                record => record?,
+            };
             // Store time can be ahead of the wall clock.
             let start_ns = info(&record).first_time.0.min(record.taken_ns);
             let Some(successor_ns) = successor_starts.insert(self.history_id(&record), start_ns) else {
                 continue;
             };
-            let end_ns = record.taken_ns.max(successor_ns);
-            if Duration::from_nanos(now_ns.saturating_sub(end_ns)) > age {
+            if is_expired(record.taken_ns.max(successor_ns)) {
                 removed.insert(number);
             }
         }
@@ -122,6 +133,8 @@ impl Backups {
         if removed.is_empty() {
             return Ok(());
         }
+        // The reads are in vain while a restore runs. They hold no lock, because a restore must not wait for them.
+        drop(self.lock_segments(LockMode::Exclusive)?);
         let mut histories: BTreeMap<[u8; 16], Vec<BackupRecord>> = BTreeMap::new();
         for number in self.numbers()? {
             match self.record(number) {
@@ -136,7 +149,7 @@ impl Backups {
                 records.iter().partition(|record| removed.contains(&record.number));
             let Some(newest) = kept.last().filter(|_| !old.is_empty()) else { continue };
             for segment in &newest.catalog.segments {
-                let is_shared = old.iter().all(|old| old.catalog.record(segment.id) == Some(segment));
+                let is_shared = old.iter().all(|old| is_in_every_state(old, segment));
                 if is_shared && self.has_file(segment, &markers)? {
                     continue;
                 }
@@ -191,5 +204,19 @@ impl Backups {
             }
         }
         Ok(files)
+    }
+}
+
+/// Whether every restore of `record` needs all of `segment`. An early state needs no later log.
+fn is_in_every_state(record: &BackupRecord, segment: &SegmentRecord) -> bool {
+    if record.catalog.record(segment.id) != Some(segment) {
+        return false;
+    }
+    let Some(start) = record.start else { return true };
+    match segment.kind {
+        SegmentKind::Log => segment.sealed.unwrap_or_default().last_frame <= start.frame,
+        SegmentKind::Compacted | SegmentKind::Stream => segment.id < start.next_segment,
+        // It may have grown since the start.
+        SegmentKind::Linked => false,
     }
 }

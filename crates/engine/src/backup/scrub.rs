@@ -40,7 +40,7 @@ impl BackupScrub {
     ///
     /// # Errors
     ///
-    /// A file cannot be read or marked. The next step goes on with the next file.
+    /// A file cannot be read or marked. The next step skips an unreadable file, and repeats an unmarked one.
     pub fn step(&mut self, backups: &Backups, bytes_max: u64) -> Result<Vec<Damage>> {
         if self.queue.is_empty() && bytes_max > 0 {
             self.begin_pass(backups)?;
@@ -61,7 +61,11 @@ impl BackupScrub {
             budget = budget.saturating_sub(length_of(segment).saturating_sub(start).max(FILE_BYTES_MIN));
             if let Some(damage) = damage_in(result)? {
                 self.note(damage.clone());
-                backups.mark(Marker::Damaged, &damage.file)?;
+                if let Err(error) = backups.mark(Marker::Damaged, &damage.file) {
+                    // Without a marker the rounds go on building on this file.
+                    self.queue.push((number, id));
+                    return Err(error);
+                }
             }
         }
         Ok(std::mem::take(&mut self.found))

@@ -77,3 +77,33 @@ fn f38_a_restore_fills_an_empty_volume_also_after_an_interruption() {
     assert_eq!(fs::metadata(&volume).unwrap().ino(), inode);
     assert!(volume.join("lost+found").exists() && !staging.exists());
 }
+
+/// Someone moved the files of a store into the volume during a restore. The restore gave up, and removed them.
+#[test]
+fn f38_a_failed_restore_removes_only_its_own_files() {
+    let root = tempfile::tempdir().unwrap();
+    let (_store, backups) = backed_up(root.path());
+    let volume = root.path().join("volume");
+    fs::create_dir(&volume).unwrap();
+    let foreign = volume.join("0000000000000001.log");
+    let refused = backups.restore(None, &volume, &mut |_| fs::write(&foreign, "the only copy").unwrap());
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::InvalidInput);
+    assert_eq!(fs::read(&foreign).unwrap(), b"the only copy");
+    assert_eq!(fs::read_dir(&volume).unwrap().count(), 1);
+}
+
+/// During a long restore, each removal read the newest backup before it found the lock taken.
+#[test]
+fn f38_a_removal_reads_no_segment_during_a_restore() {
+    let root = tempfile::tempdir().unwrap();
+    let at = |name: &str| root.path().join(name);
+    let (store, backups) = backed_up(root.path());
+    store.put("later", "1").unwrap();
+    store.backup(at("backups"), &mut |_| ()).unwrap();
+    // A removal that reads the newest backup reports this loss.
+    let files = fs::read_dir(at("backups/segments")).unwrap().map(|entry| entry.unwrap().path());
+    fs::remove_file(files.max().unwrap()).unwrap();
+    let mut meanwhile = |_| assert_eq!(backups.keep_newest(1).unwrap_err().kind(), ErrorKind::Locked);
+    backups.restore(Some(1), at("restored"), &mut meanwhile).unwrap();
+    assert_eq!(backups.keep_newest(1).unwrap_err().kind(), ErrorKind::Damaged);
+}

@@ -3,9 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use pentad_engine::ErrorKind;
 use pentad_engine::env::Disk as _;
 use pentad_engine::env::sim::{Fault, Op};
+use pentad_engine::replica::BackupScrub;
+use pentad_engine::{ErrorKind, RestorePoint};
 
 use super::fixture::{BACKUPS, Fixture, Way};
 use crate::continuous_backup::SECOND_NS;
@@ -158,4 +159,54 @@ fn f38_failed_bases_leave_no_pile() {
         assert_eq!(report.reused, 3);
         fixture.check(report);
     }
+}
+
+/// A removal did not read the files that both backups shared. But the old one restored its early states without them.
+#[test]
+fn f38_a_continuous_backup_stays_if_only_its_early_states_are_sound() {
+    let fixture = Fixture::new(Way::Continuous, 4_096);
+    fixture.fill(12, "early");
+    let early = RestorePoint::Sequence(fixture.back_up().unwrap().backup.sequence);
+    fixture.clock.advance(100_000 * SECOND_NS);
+    for word in ["value", "rusty", "other"] {
+        fixture.fill(12, word);
+    }
+    assert_eq!(fixture.back_up().unwrap().backup.number, 2);
+    fixture.damage(BACKUPS, "rusty");
+    assert_eq!(fixture.backups().keep_newest(1).unwrap_err().kind(), ErrorKind::Damaged);
+    fixture.backups().restore_at(None, early, "/early", &mut |_| ()).unwrap();
+    fixture.check(fixture.back_up().unwrap());
+    assert_eq!(fixture.backups().keep_newest(1).unwrap(), 1);
+}
+
+/// One damaged record made every later removal by age fail, so the target grew until it was full.
+#[test]
+fn f38_a_damaged_record_goes_when_its_time_is_over() {
+    let age = Duration::from_secs(10);
+    let fixture = Fixture::new(Way::Continuous, 4_096);
+    fixture.fill(5, "value");
+    fixture.back_up().unwrap();
+    fixture.flip("/backups/00000001.backup".as_ref(), 100);
+    fixture.clock.advance(11 * SECOND_NS);
+    assert_eq!(fixture.backups().keep_younger_than(age).unwrap_err().kind(), ErrorKind::Damaged);
+    fixture.fill(5, "other");
+    let report = fixture.back_up().unwrap();
+    assert_eq!(fixture.backups().keep_younger_than(age).unwrap_err().kind(), ErrorKind::Damaged);
+    fixture.clock.advance(11 * SECOND_NS);
+    assert_eq!(fixture.backups().keep_younger_than(age).unwrap(), 1);
+    fixture.check(report);
+}
+
+/// The target refused a marker, and the scrub went on. Rounds then built on the damaged file until the next pass.
+#[test]
+fn f38_a_scrub_returns_to_a_file_that_it_could_not_mark() {
+    let fixture = Fixture::new(Way::Continuous, 4_096);
+    fixture.fill(60, "value");
+    fixture.back_up().unwrap();
+    fixture.damage(BACKUPS, "value");
+    let mut scrub = BackupScrub::default();
+    fixture.disk.inject(Fault::error(Op::Create, 1, io::ErrorKind::StorageFull));
+    assert_eq!(scrub.step(&fixture.backups(), u64::MAX).unwrap_err().kind(), ErrorKind::DiskFull);
+    assert_eq!(scrub.step(&fixture.backups(), 64 << 10).unwrap().len(), 1);
+    fixture.check(fixture.back_up().unwrap());
 }
