@@ -50,6 +50,8 @@ pub(super) struct Rounds {
     needs_reload: bool,
     /// The last durable round; `None` if the target may no longer have it.
     saved: Option<Saved>,
+    /// The backup of that round. Unlike `saved`, it outlasts a failure.
+    last_backup: Option<engine::BackupInfo>,
     is_preparing_base: bool,
     is_on_standby: bool,
     last_cleanup: Option<Instant>,
@@ -82,6 +84,7 @@ impl Rounds {
             target: None,
             needs_reload: true,
             saved: None,
+            last_backup: None,
             is_preparing_base: false,
             is_on_standby: false,
             last_cleanup: None,
@@ -158,6 +161,7 @@ impl Rounds {
 
     fn stand_by(&mut self) -> Result<()> {
         self.target = None;
+        self.last_backup = None;
         self.saved = None;
         self.needs_reload = true;
         self.shared.update(|progress| {
@@ -213,7 +217,15 @@ impl Rounds {
 
     /// Looks whether the target still has the last round, and rereads some `bytes` of all backups.
     fn check(&mut self, target: &mut dyn Target, saved: Saved, bytes: u64) -> Result<()> {
-        let backups = target.backups()?;
+        let backups = match target.backups() {
+            // The round then begins a new backup.
+            Err(error) if error.kind() == ErrorKind::StoreNotFound => {
+                self.warn(error);
+                self.saved = None;
+                return Ok(());
+            }
+            backups => backups?,
+        };
         // The step reports a record that cannot be read.
         if !backups.list().is_ok_and(|listed| listed.contains(&saved.backup)) {
             self.saved = None;
@@ -279,8 +291,33 @@ impl Rounds {
             lag,
             interrupted,
         });
+        if let Some(earlier) = self.last_backup.replace(report.backup) {
+            self.warn_if_gone(target, &earlier, &report.backup);
+        }
         self.source.release_before(position)?;
         Ok(true)
+    }
+
+    /// An emptied target looks like a new one, so only this thread knows that the `earlier` backup was there.
+    fn warn_if_gone(&self, target: &dyn Target, earlier: &engine::BackupInfo, newest: &engine::BackupInfo) {
+        let is_earlier = |backup: &engine::BackupInfo| {
+            backup.number == earlier.number && backup.first_sequence == earlier.first_sequence
+        };
+        if is_earlier(newest) {
+            return;
+        }
+        // The next check reports a record that cannot be read.
+        let Some(listed) = target.backups().ok().and_then(|backups| backups.list().ok()) else { return };
+        if !listed.iter().any(is_earlier) {
+            let text = format!(
+                "the backup of the commits {} to {} is gone from {}, and a new one has begun; was it removed, or its \
+                 disk unmounted?",
+                earlier.first_sequence.0,
+                earlier.sequence.0,
+                target.path().display()
+            );
+            self.warn(Error::new(ErrorKind::Damaged, text));
+        }
     }
 
     fn span_max(&self) -> Duration {

@@ -54,3 +54,24 @@ fn f38_the_backup_of_a_program_follows_its_store_through_a_move() {
     backup.stop().unwrap();
     assert_eq!(Store::restore(path("backups"), path("new")).unwrap().get("key").unwrap().unwrap(), "1");
 }
+
+/// After the removal of its target, a backup began again in silence, although all earlier states were lost.
+#[test]
+fn f38_a_backup_warns_when_its_target_was_emptied() {
+    let dir = tempfile::tempdir().unwrap();
+    let to = dir.path().join("backups");
+    let store = Store::in_memory().unwrap();
+    let backup = store.backup_continuously(&to, &on_demand()).unwrap();
+    backup.flush().unwrap();
+    // A single backup gives the continuous one a successor, which is no loss.
+    store.backup(&to).unwrap();
+    store.put("key", "1").unwrap();
+    backup.flush().unwrap();
+    assert_eq!(backup.status().failures, 0);
+
+    fs::remove_dir_all(&to).unwrap();
+    store.put("key", "2").unwrap();
+    backup.stop().unwrap();
+    let warning = backup.status().last_warning.unwrap();
+    assert!(warning.to_string().contains("commits 1 to 1 is gone"), "{warning}");
+}
