@@ -189,9 +189,15 @@ impl EmbeddedSource {
 impl Source for EmbeddedSource {
     fn lend(&mut self, target: &dyn Target, progress: Observer<'_>) -> Result<Loan> {
         let incarnation = self.keyspace.files().map(|files| files.incarnation());
+        let sequence = crate::store::directory(&*self.keyspace).map(|directory| directory.store().sequence());
+        // A copy of the store has the same incarnation, but does not get its commits.
+        let is_current = |loan: &Loan| {
+            BackupPosition::of_record(&loan.record).is_ok_and(|position| Some(position.sequence) >= sequence)
+        };
         if let Some(beside) = &mut self.beside
             && let Ok(loan) = beside.lend(target, progress)
             && Some(loan.owner) == incarnation
+            && is_current(&loan)
         {
             return Ok(loan);
         }

@@ -75,3 +75,23 @@ fn f38_a_backup_warns_when_its_target_was_emptied() {
     let warning = backup.status().last_warning.unwrap();
     assert!(warning.to_string().contains("commits 1 to 1 is gone"), "{warning}");
 }
+
+/// A copy had taken the path of the open store. The backup followed that copy, and reported success.
+#[cfg(unix)]
+#[test]
+fn f38_the_backup_of_a_program_does_not_follow_a_copy_of_its_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name| dir.path().join(name);
+    Store::open(path("data")).unwrap().close().unwrap();
+    fs::create_dir(path("copy")).unwrap();
+    for file in fs::read_dir(path("data")).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), path("copy").join(file.file_name())).unwrap();
+    }
+    let store = Store::open(path("data")).unwrap();
+    fs::rename(path("data"), path("moved")).unwrap();
+    fs::rename(path("copy"), path("data")).unwrap();
+    let backup = store.backup_continuously(path("backups"), &on_demand()).unwrap();
+    store.put("key", "1").unwrap();
+    backup.stop().unwrap();
+    assert_eq!(Store::restore(path("backups"), path("new")).unwrap().get("key").unwrap().unwrap(), "1");
+}
