@@ -164,14 +164,17 @@ impl ContinuousBackup {
         let progress = Progress { status: BackupStatus::default(), complete_at: Instant::now() };
         let shared = Arc::new(Shared { progress: Mutex::new(progress), is_dropped: AtomicBool::new(false) });
         let (requests, received) = mpsc::channel();
-        let (accept, accepted) = mpsc::channel();
+        // Without a buffer, the thread learns whether this call has taken its answer.
+        let (accept, accepted) = mpsc::sync_channel(0);
         let rounds = Rounds::new(source, to, options.clone(), Arc::clone(&shared), accept);
         let thread =
             thread::Builder::new().name("pentad-backup".to_owned()).spawn(move || run(rounds, &received))?;
         let backup = Self { shared, requests, thread: Mutex::new(Some(thread)) };
-        if accepted.recv().is_err() {
-            // The thread has ended with the refusal.
-            backup.stop()?;
+        match accepted.recv_timeout(options.start_wait_max) {
+            Ok(answer) => answer?,
+            Err(RecvTimeoutError::Timeout) => {}
+            // The stop reports the panic of the thread.
+            Err(RecvTimeoutError::Disconnected) => backup.stop()?,
         }
         Ok(backup)
     }
@@ -223,10 +226,12 @@ fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
             Ok(Request::Flush(_)) => rounds.flush(),
             Err(RecvTimeoutError::Timeout) => rounds.run(),
         };
-        match &result {
-            Err(error) if rounds.is_starting() && !may_pass(error) => return result,
-            Err(error) => rounds.report_failure(error),
-            Ok(()) => {}
+        if let Err(error) = &result {
+            let has_start_failed = if may_pass(error) { false } else { rounds.refuse_start(error) };
+            if has_start_failed {
+                return result;
+            }
+            rounds.report_failure(error);
         }
         rounds.accept_start();
         pause = rounds.pause_after(begun.elapsed(), result.is_ok());

@@ -17,6 +17,7 @@ use crate::{BackupEvent, Options};
 pub struct BackupOptions {
     pub(super) keep: Keep,
     pub(super) interval: Duration,
+    pub(super) start_wait_max: Duration,
     pub(super) target: Option<Options>,
     pub(super) on_event: Arc<dyn Fn(BackupEvent) + Send + Sync>,
     pub(super) is_active: Arc<dyn Fn() -> bool + Send + Sync>,
@@ -40,6 +41,7 @@ impl BackupOptions {
         Self {
             keep: Keep::All,
             interval: Duration::from_secs(10),
+            start_wait_max: Duration::MAX,
             target: None,
             on_event: Arc::new(drop),
             is_active: Arc::new(|| true),
@@ -82,6 +84,13 @@ impl BackupOptions {
     #[doc(hidden)]
     pub fn only_while(mut self, is_active: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         self.is_active = Arc::new(is_active);
+        self
+    }
+
+    /// Limits the wait for the first round of a continuous backup. A later refusal shows only in its status.
+    #[doc(hidden)]
+    pub fn start_wait_max(mut self, limit: Duration) -> Self {
+        self.start_wait_max = limit;
         self
     }
 

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use pentad_engine as engine;
@@ -43,7 +43,7 @@ pub(super) struct Rounds {
     options: BackupOptions,
     shared: Arc<Shared>,
     /// Ends the wait of the call that has started the backup.
-    start: Option<Sender<()>>,
+    start: Option<SyncSender<Result<()>>>,
     /// `None` until it has opened.
     target: Option<Box<dyn Target>>,
     /// Whether the target may have unpublished changes, or those of another writer.
@@ -73,7 +73,7 @@ impl Rounds {
         to: Address,
         options: BackupOptions,
         shared: Arc<Shared>,
-        start: Sender<()>,
+        start: SyncSender<Result<()>>,
     ) -> Self {
         Self {
             source,
@@ -95,15 +95,21 @@ impl Rounds {
         }
     }
 
-    pub(super) fn is_starting(&self) -> bool {
+    fn is_starting(&self) -> bool {
         self.start.is_some()
     }
 
     pub(super) fn accept_start(&mut self) {
         if let Some(start) = self.start.take() {
-            // The caller waits for this, so the channel is open.
-            _ = start.send(());
+            // The caller may have stopped waiting.
+            drop(start.send(Ok(())));
         }
+    }
+
+    /// Fails the call that starts the backup. Returns false if that call has already returned.
+    pub(super) fn refuse_start(&mut self, error: &Error) -> bool {
+        let Some(start) = self.start.take() else { return false };
+        start.send(Err(error.clone())).is_ok()
     }
 
     /// The time until the next round.

@@ -7,6 +7,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use pentad_testkit::{Process, free_address, until};
+use rustix::fs::{CWD, Mode, mkfifoat};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::follow::{Follower, done, run, sequence, serve};
 use crate::support::Sandbox;
@@ -135,4 +137,24 @@ fn f38_one_node_keeps_the_backup_and_another_takes_over() {
         done(&sandbox, value, "restore disk/backups");
         assert_eq!(done(&sandbox, value, "get a").text(), value);
     }
+}
+
+/// A round that hung in its target kept the files of its node, which then never stopped. Nor did a server start.
+#[test]
+fn f38_a_server_stops_and_starts_while_its_target_hangs() {
+    let sandbox = Sandbox::new();
+    fs::create_dir(sandbox.path("disk")).unwrap();
+    let mut node = Served::start(&sandbox, "node", &["--new-cluster", "--backup-interval=50ms"]);
+    done(&sandbox, &node.url, "put a 1");
+    wait_for_backup(&sandbox, &node.url);
+    // The open of a pipe without a writer never returns.
+    mkfifoat(CWD, sandbox.path("pipe"), Mode::RWXU).unwrap();
+    fs::rename(sandbox.path("pipe"), sandbox.path("disk/backups/repository")).unwrap();
+    done(&sandbox, &node.url, "put a 2");
+    until("the lag grows", || node.metric("pentad_backup_lag_seconds") > Some(1.0));
+    kill_process(Pid::from_child(&node.process), Signal::TERM).unwrap();
+
+    let other = Served::start(&sandbox, "store", &["--standalone"]);
+    assert!(other.metric("pentad_backup_lag_seconds") > Some(1.0));
+    assert!(until("the node has stopped", || node.process.try_wait().unwrap()).success());
 }

@@ -21,6 +21,7 @@ use pentad_protocol::keyspace::{calls, write};
 
 use super::handle::Guest;
 use super::many::LOCAL_STEP;
+use super::revocable_files::RevocableFiles;
 use super::view::{GuestView, ROWS_PER_CHECK};
 use super::watch::GuestWatch;
 use crate::backend::CALL_MAX;
@@ -222,13 +223,14 @@ impl Keyspace for GuestKeyspace {
     fn lend_files(&self, hold: Option<LogHold>) -> Result<LentFiles> {
         self.guest.access.check(&Effect::on_store(Action::Administer))?;
         let backend = Arc::clone(&self.guest.service.backend);
+        let closing = self.guest.service.host.closing();
         let lending = self.guest.service.host.run(async move {
             let files = match hold {
                 Some(hold) => backend.backup_round(&hold.backup, hold.copied_segment).await?,
                 None => backend.backup().await?,
             };
             Ok(LentFiles {
-                files,
+                files: Arc::new(RevocableFiles::new(files, closing)),
                 owner: backend.identity().cluster_id,
                 former_owners: backend.former_ids()?,
             })

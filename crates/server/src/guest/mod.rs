@@ -11,6 +11,7 @@
 //! | `many` | reads many values within the memory budget |
 //! | `held_views`, `cursor` | the views that the server holds for a remote client, and the reads on them |
 //! | `held_turns` | ends the turns of a remote client with its stream |
+//! | `revocable_files` | takes the files of the store back from a backup that hangs |
 
 mod calls;
 mod cursor;
@@ -22,6 +23,7 @@ mod keyspace;
 mod local;
 mod many;
 mod reads;
+mod revocable_files;
 mod store_calls;
 #[cfg(test)]
 mod tests;

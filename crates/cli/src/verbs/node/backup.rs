@@ -21,6 +21,8 @@ use crate::real_path::real_path;
 use crate::verbs::maintenance::backup::{gap_line, options_for, refusal};
 use crate::verbs::maintenance::follow::lag_line;
 
+/// How long a start waits for a refusal of the target.
+const START_MAX: Duration = Duration::from_secs(10);
 /// How long a shutdown waits for the last round.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
@@ -52,7 +54,10 @@ impl ServerBackup {
     ) -> Result<Option<Arc<Self>>> {
         let arguments = &arguments.backup;
         let Some(to) = &arguments.backup else { return Ok(None) };
-        let mut options = BackupOptions::new().target(options_for(global, to, None)?).on_event(log);
+        let mut options = BackupOptions::new()
+            .target(options_for(global, to, None)?)
+            .start_wait_max(START_MAX)
+            .on_event(log);
         options = arguments.backup_keep_for.into_iter().fold(options, BackupOptions::keep_for);
         options = arguments.backup_interval.into_iter().fold(options, BackupOptions::interval);
         let subject = match store {
