@@ -90,6 +90,8 @@ fn hold_for(to: &OsStr) -> LogHold {
 /// A running backup, from [`Store::backup_continuously`]. It keeps the store open, as a clone would.
 ///
 /// Call [`Self::stop`] before you close the store. A drop ends the backup without a last round, and waits for its thread.
+/// The start, a flush, the stop and a drop all wait for a target that hangs: by default 30 seconds for each request to a
+/// bucket, and without a limit for a directory.
 #[derive(Debug)]
 #[must_use = "the backup ends when it is dropped"]
 pub struct ContinuousBackup {
