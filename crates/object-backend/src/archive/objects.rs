@@ -387,7 +387,10 @@ impl Objects {
     }
 
     fn fenced(&self) -> Error {
-        let text = format!("another program has written to {} meanwhile; try again", self.location.name);
+        let text = format!(
+            "another program has written to {} meanwhile, or removed objects; try again",
+            self.location.name
+        );
         Error::new(ErrorKind::Fenced, text)
     }
 }
