@@ -45,7 +45,7 @@ macro_rules! ask {
 ///
 /// ```no_run
 /// # use pentad_protocol::{Batch, Expect};
-/// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
+/// # async fn example(keys: pentad_protocol::Keys<&impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
 /// let mut sale = Batch::new();
 /// sale.require("stock:tea", Expect::Value("3".into())).put("stock:tea", "2").put("order:1", "tea");
 /// assert!(keys.commit(sale).await?.applied);
@@ -121,7 +121,7 @@ impl<C: Caller> Keys<C> {
     /// The present state, for [`Keys::in_view`].
     ///
     /// ```no_run
-    /// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
+    /// # async fn example(keys: pentad_protocol::Keys<&impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
     /// let snapshot = keys.in_view(keys.view().await?);
     /// let (debit, credit) = (snapshot.get("debit").await?, snapshot.get("credit").await?);
     /// # Ok(())
@@ -149,7 +149,7 @@ impl<C: Caller> Keys<C> {
     /// its extent remain those of the whole store.
     ///
     /// ```no_run
-    /// # async fn example(keys: pentad_protocol::Keys<impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
+    /// # async fn example(keys: pentad_protocol::Keys<&impl pentad_protocol::Caller>) -> Result<(), pentad_protocol::Failure> {
     /// keys.make_namespace("orders").await?;
     /// let orders = keys.in_namespace("orders");
     /// # use pentad_protocol::Batch;
