@@ -61,7 +61,7 @@ fn calls(out: &mut Exposition, host: &Host) {
 fn refusals(out: &mut Exposition, host: &Host) {
     for (name, help, reasons) in [
         (
-            "pentad_protocols_refused_total",
+            "pentad_clients_refused_total",
             "Requests that were refused for their token or their size, by reason.",
             &Reason::OF_CLIENTS[..],
         ),
