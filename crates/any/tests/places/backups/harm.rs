@@ -120,7 +120,7 @@ fn f38_no_success_in_a_harmed_bucket_fails_to_restore() {
     }
 }
 
-/// Nothing read the target, so an object could rot until the day of the restore.
+/// Nothing read the target, so damage in an object stayed hidden until the day of the restore.
 #[test]
 fn f38_the_reread_finds_an_object_that_has_changed_in_silence() {
     let mut case = Case::new(1);
