@@ -105,10 +105,6 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
 #[must_use = "options do nothing until a store is opened with them"]
 pub struct Options {
     is_read_only: bool,
-    #[cfg_attr(
-        not(any(feature = "directory", feature = "object")),
-        expect(dead_code, reason = "a server always syncs")
-    )]
     durability: Durability,
     #[cfg(feature = "directory")]
     is_shared: Option<bool>,
