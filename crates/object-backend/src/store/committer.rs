@@ -50,6 +50,8 @@ pub(super) struct Committer {
     pub(super) filter: KeyFilter,
     pub(super) clock: Clock,
     pub(super) durability: Durability,
+    /// Whether some rows were written after the last flush.
+    pub(super) has_unflushed_rows: bool,
     pub(super) retention: Retention,
     pub(super) state: State,
     pub(super) published: watch::Sender<Published>,
@@ -172,6 +174,12 @@ impl Committer {
 
     /// Writes a group, and sets the result of each of its commits.
     async fn write(&mut self, group: &mut [Pending]) -> Result<()> {
+        let durability = group.iter().map(|pending| match pending.batch.durability {
+            keyspace::Durability::Default => self.durability,
+            keyspace::Durability::Durable => Durability::Disk,
+            keyspace::Durability::Deferred => Durability::Memory,
+        });
+        let durability = durability.max().unwrap_or(self.durability);
         let now_ns = self.clock.now_ns();
         loop {
             let rows = self.begin()?;
@@ -180,6 +188,10 @@ impl Committer {
                 continue;
             }
             if writer.written == 0 {
+                // A durable commit makes the earlier ones durable, even if it changes nothing.
+                if durability == Durability::Disk && self.has_unflushed_rows {
+                    self.sync().await?;
+                }
                 return Ok(());
             }
             let steps: usize = group.iter().map(|pending| pending.batch.steps.len()).sum();
@@ -187,14 +199,8 @@ impl Committer {
             // More commits than the group adds, so that a log beyond its window becomes shorter.
             writer.retain(self.retention, 2 * group.len() as u64 + 32).await?;
             let state = writer.seal()?;
-            let durability = group.iter().map(|pending| match pending.batch.durability {
-                keyspace::Durability::Default => self.durability,
-                keyspace::Durability::Durable => Durability::Disk,
-                keyspace::Durability::Deferred => Durability::Memory,
-            });
-            let durability = durability.max();
             let write = InFlight::of(group.iter().flat_map(|pending| &pending.batch.steps));
-            return self.settle_as(write, rows, state, durability.unwrap_or(self.durability)).await;
+            return self.settle_as(write, rows, state, durability).await;
         }
     }
 
@@ -246,6 +252,7 @@ impl Committer {
                 if let Some(handle) = handle.filter(|_| state.sequence > self.state.sequence) {
                     self.acknowledged_seq = handle.seqnum();
                 }
+                self.has_unflushed_rows = durability != Durability::Disk;
                 self.state = state;
                 self.published.send_replace(Published {
                     rows: Source::Snapshot(rows),
@@ -405,7 +412,9 @@ impl Committer {
         self.maintenance.watchdog.call(&doing, self.db.flush()).await.map_err(|error| {
             self.failed = Some(error.clone());
             error.with_unknown_outcome()
-        })
+        })?;
+        self.has_unflushed_rows = false;
+        Ok(())
     }
 }
 

@@ -129,6 +129,7 @@ async fn writing_side(
         filter: KeyFilter::new(state),
         clock: clock.clone(),
         durability: options.durability,
+        has_unflushed_rows: false,
         retention: Retention::default(),
         state,
         published: publisher,

@@ -114,6 +114,19 @@ fn soft_commits_are_seen_at_once_and_durable_after_a_sync() {
     assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("100"));
 }
 
+/// A group that changed no row skipped its flush.
+#[test]
+fn f01_an_empty_durable_commit_makes_soft_commits_durable() {
+    let stores = Stores::in_memory();
+    let place = stores.new_place();
+    let writer = stores.open_with(&stores.options().durability(Durability::Memory), &place);
+    put(&writer, "k", "soft").unwrap();
+    let mut flush = Batch::new();
+    flush.durability(Durability::Disk);
+    writer.store().commit(flush).unwrap();
+    assert_eq!(get(&stores.open(&place), "k").as_deref(), Some("soft"));
+}
+
 #[test]
 fn a_snapshot_beside_the_writer_stays_at_its_commit() {
     let stores = Stores::in_a_directory();
