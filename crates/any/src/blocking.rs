@@ -5,14 +5,14 @@
 macro_rules! with_blocking {
     (
         #[blocking($blocking:ty, dropped = $dropped:tt)]
-        impl$(<$($parameter:ident: $bound:path),*>)? $type:ident$(<$($argument:ty),*>)? {$(
+        impl<$($parameter:ident: $bound:path),*> $type:ty {$(
             $(#[$attribute:meta])*
             pub async fn $name:ident$(<$($lifetime:lifetime)? $($generic:ident: $generic_bound:path)?>)?(
                 &$($receiver:ident)+ $(, $input:ident: $input_type:ty)* $(,)?
             ) -> $output:ty $body:block
         )*}
     ) => {
-        impl$(<$($parameter: $bound),*>)? $type$(<$($argument),*>)? {$(
+        impl<$($parameter: $bound),*> $type {$(
             $(#[$attribute])*
             #[doc = ""]
             #[doc = with_blocking!(@dropped $dropped)]
@@ -21,7 +21,7 @@ macro_rules! with_blocking {
             ) -> $output $body
         )*}
 
-        impl$(<$($parameter: $bound),*>)? $blocking {$(
+        impl<$($parameter: $bound),*> $blocking {$(
             $(#[$attribute])*
             pub fn $name$(<$($lifetime)? $($generic: $generic_bound)?>)?(
                 &$($receiver)+ $(, $input: $input_type)*
@@ -29,6 +29,9 @@ macro_rules! with_blocking {
                 pentad_keyspace::wait(with_blocking!(@self $($receiver)+).inner().$name($($input),*))
             }
         )*}
+    };
+    (#$attribute:tt impl $type:ty { $($methods:tt)* }) => {
+        with_blocking!(#$attribute impl<> $type { $($methods)* });
     };
     (@self mut $receiver:ident) => { $receiver };
     (@self $receiver:ident) => { $receiver };

@@ -75,12 +75,13 @@ pub use store::{AsyncStore, Stats, Store};
 pub use stream::{AsyncStreamWriter, AsyncValueReader, StreamWriter};
 #[cfg(feature = "tables")]
 pub use table::{
-    BatchTables, PageRequest, Table, TableChange, TableEvent, TableInfo, TablePage, TableRange, TableWatch,
+    BatchTables, PageRequest, Table, TableChange, TableEvent, TableInfo, TablePage, TableRange, TableValue,
+    TableWatch,
 };
 #[cfg(feature = "tables")]
 #[doc(hidden)]
-pub use table::{recorded_key_type, tables_in};
-pub use transaction::{AsyncTransaction, Transaction};
+pub use table::{OwnedValueSuchAsString, recorded_key_type, tables_in};
+pub use transaction::{AsyncTransaction, AsyncTransactionReader, Transaction, TransactionReader};
 pub use watch::{AsyncWatch, Watch};
 
 #[cfg(feature = "cluster")]

@@ -55,7 +55,8 @@ impl Store {
     #[cfg(feature = "directory")]
     pub fn in_memory() -> Result<Self> {
         let backend = pentad_local_backend::LocalBackend::in_memory();
-        Ok(Self::new(backend.map_err(pentad_local_backend::keyspace_error)?.keyspace()))
+        let keyspace = backend.map_err(pentad_local_backend::keyspace_error)?.keyspace();
+        Ok(AsyncStore::opened(keyspace, true).to_blocking())
     }
 }
 
@@ -279,7 +280,8 @@ impl Options {
                     OpenMode::Read | OpenMode::ReadOnce => options.open_read_only(path),
                     OpenMode::Damaged => options.open_damaged(path),
                 };
-                Ok(AsyncStore::new(backend.map_err(pentad_local_backend::keyspace_error)?.keyspace()))
+                let backend = backend.map_err(pentad_local_backend::keyspace_error)?;
+                Ok(AsyncStore::opened(backend.keyspace(), backend.store().is_only_writer()))
             }
             #[cfg(feature = "cluster")]
             Address::Cluster(nodes) => {
@@ -296,11 +298,12 @@ impl Options {
             }
             #[cfg(feature = "object")]
             Address::Bucket(url) => {
-                let mut store = AsyncStore::new(match mode {
+                let keyspace = match mode {
                     OpenMode::Write => self.of_bucket()?.open(url)?.keyspace(),
                     OpenMode::Read => self.bucket.open_reader(url)?.keyspace(),
                     OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?.keyspace(),
-                });
+                };
+                let mut store = AsyncStore::opened(keyspace, mode == OpenMode::Write);
                 store.origin = crate::backup::Origin::Bucket((self.bucket.clone(), url.clone()).into());
                 Ok(store)
             }

@@ -56,8 +56,8 @@ pub struct Store(pub(crate) AsyncStore);
 /// map on your thread, so a read may wait for a page of the disk. If other processes write the directory, a read
 /// first catches up with them.
 ///
-/// Dropping the last handle of a directory or a bucket closes it, and that blocks. Snapshots, streams and
-/// transactions can be that handle, so await [`AsyncStore::close`] first.
+/// Dropping the last handle of a directory or a bucket closes it, and that blocks. Snapshots, ranges and
+/// transactions count as handles, so await [`AsyncStore::close`] first.
 #[derive(Clone, Debug)]
 pub struct AsyncStore {
     pub(crate) interfaces: Interfaces,
@@ -75,6 +75,9 @@ pub(crate) struct Shared {
     watches: OpenWatches,
     #[cfg(feature = "tables")]
     pub(crate) catalog: crate::table::Catalog,
+    /// The limit that the options have set for a directory or a bucket.
+    #[cfg(feature = "tables")]
+    pub(crate) key_bytes_max: Option<usize>,
 }
 
 /// The directory behind a keyspace. A call through the trait would allocate its future.
@@ -93,6 +96,18 @@ impl AsyncStore {
             shared: Arc::default(),
             may_block: false,
         }
+    }
+
+    /// Wraps a directory or a bucket that was opened for this handle.
+    #[cfg(any(feature = "directory", feature = "object"))]
+    pub(crate) fn opened(keyspace: Arc<dyn Keyspace>, is_only_writer: bool) -> Self {
+        let shared = Shared {
+            watches: OpenWatches::new(is_only_writer),
+            #[cfg(feature = "tables")]
+            key_bytes_max: Some(keyspace.capabilities().key_bytes_max),
+            ..Shared::default()
+        };
+        Self { shared: Arc::new(shared), ..Self::new(keyspace) }
     }
 
     /// The same store with methods that block.
@@ -195,7 +210,7 @@ impl Store {
     }
 
     /// Closes a directory or a bucket for all clones and namespaces, and reports errors. Without this call, the store
-    /// closes with its last clone.
+    /// closes with its last clone, snapshot, range or transaction.
     ///
     /// In every place, the open watches end with [`ErrorKind::Closed`]. A server keeps running, and its client can
     /// still make calls.

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `reads`, `writes`, `page`, `watch` | the calls of a table |
 //! | `listing` | the list of tables, and their drop |
-//! | `layout` | the bytes of the rows of an open table |
+//! | `layout`, `value` | the bytes of the rows of an open table, and the types of its values |
 //! | `catalog`, `key_types` | the recorded key types, and which other types can read them |
 //! | `checks` | how stores, snapshots, transactions and batches consult the catalog |
 
@@ -15,6 +15,7 @@ mod layout;
 mod listing;
 mod page;
 mod reads;
+mod value;
 mod watch;
 mod writes;
 
@@ -27,13 +28,19 @@ use self::layout::Layout;
 pub use self::listing::{TableInfo, recorded_key_type, tables_in};
 pub use self::page::{PageRequest, TablePage};
 pub use self::reads::TableRange;
+pub use self::value::{OwnedValueSuchAsString, TableValue};
 pub use self::watch::{TableChange, TableEvent, TableWatch};
-use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, Snapshot, Store, Transaction};
+use crate::{
+    AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Snapshot, Store, Transaction,
+    TransactionReader,
+};
 
 /// A table in a store, a snapshot, a transaction or a batch.
 ///
 /// The first put records the type of its keys. While the table has rows, calls with another type fail with
 /// [`WrongType`](crate::ErrorKind::WrongType). For the writes of a transaction or a batch, the commit fails.
+///
+/// Reads need a value type that is `DeserializeOwned`. So use `String` for a `&str`, and write it with `put_ref`.
 ///
 /// ```
 /// use pentad_any::{Store, TableDefinition};
@@ -64,6 +71,11 @@ impl<P, K, V> Table<P, K, V> {
     }
 }
 
+/// A definition whose name [`Table::named`] replaces.
+fn unnamed<K, V>() -> TableDefinition<K, V> {
+    TableDefinition::new("unnamed")
+}
+
 macro_rules! within {
     ($($part:ident),+ => $rest:ty) => {
         impl<P, A: TableKey, $($part,)+ V> Table<P, (A, $($part),+), V> {
@@ -90,6 +102,12 @@ macro_rules! tables_of {
             ) -> Table<&$($mut)? Self, K, V> {
                 Table { place: self, layout: Layout::new(definition) }
             }
+
+            /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other codecs.
+            /// Fails if the name is empty or has a NUL.
+            pub fn table_named<K: TableKey, V>(&$($mut)? self, name: &str) -> Result<Table<&$($mut)? Self, K, V>> {
+                self.table(unnamed()).named(name)
+            }
         }
 
         impl $blocking {
@@ -114,6 +132,12 @@ macro_rules! tables_of {
             ) -> Table<&$($mut)? Self, K, V> {
                 Table { place: self, layout: Layout::new(definition) }
             }
+
+            /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other codecs.
+            /// Fails if the name is empty or has a NUL.
+            pub fn table_named<K: TableKey, V>(&$($mut)? self, name: &str) -> Result<Table<&$($mut)? Self, K, V>> {
+                self.table(unnamed()).named(name)
+            }
         }
 
         impl<K: TableKey, V> Table<&$($mut)? $blocking, K, V> {
@@ -128,10 +152,47 @@ tables_of!(AsyncStore, Store);
 tables_of!(AsyncSnapshot, Snapshot);
 tables_of!(AsyncTransaction, Transaction, mut);
 
+macro_rules! tables_of_reader {
+    ($reader:ident, $transaction:ty) => {
+        impl $reader<'_> {
+            /// A typed table, for reading. Several tables can be open at once.
+            pub fn table<K: TableKey, V>(self, definition: TableDefinition<K, V>) -> Table<Self, K, V> {
+                Table { place: self, layout: Layout::new(definition) }
+            }
+
+            /// A table whose name is known only at run time; see [`Store::table_named`].
+            pub fn table_named<K: TableKey, V>(self, name: &str) -> Result<Table<Self, K, V>> {
+                self.table(unnamed()).named(name)
+            }
+        }
+
+        impl<K, V> Table<&mut $transaction, K, V> {
+            /// Reads through a shared reference; see [`Transaction::read`].
+            pub fn read(&self) -> Table<$reader<'_>, K, V> {
+                Table { place: self.place.read(), layout: self.layout.clone() }
+            }
+        }
+    };
+}
+
+tables_of_reader!(AsyncTransactionReader, AsyncTransaction);
+tables_of_reader!(TransactionReader, Transaction);
+
+impl<K, V> Table<TransactionReader<'_>, K, V> {
+    fn inner(&self) -> Table<AsyncTransactionReader<'_>, K, V> {
+        Table { place: self.place.inner(), layout: self.layout.clone() }
+    }
+}
+
 /// Gives a [`Batch`] the method `table`.
 pub trait BatchTables {
     /// A table whose writes go into the batch.
     fn table<K: TableKey, V>(&mut self, definition: TableDefinition<K, V>) -> Table<&mut Batch, K, V>;
+
+    /// A table whose name is known only at run time; see [`Store::table_named`].
+    fn table_named<K: TableKey, V>(&mut self, name: &str) -> Result<Table<&mut Batch, K, V>> {
+        self.table(unnamed()).named(name)
+    }
 }
 
 impl BatchTables for Batch {

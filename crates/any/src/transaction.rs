@@ -1,6 +1,7 @@
 //! Transactions, and the loop that repeats them after a conflict.
 
 mod exclusive;
+mod reader;
 
 use std::future::poll_fn;
 use std::ops::RangeBounds;
@@ -15,15 +16,17 @@ use pentad_keyspace::{
 
 pub(crate) use self::exclusive::Holders;
 use self::exclusive::Holding;
+pub use self::reader::{AsyncTransactionReader, TransactionReader};
 use crate::blocking::with_blocking;
 use crate::range::Source;
 use crate::store::Shared;
-use crate::{AsyncRange, AsyncStore, Store};
+use crate::{AsyncRange, AsyncStore, Range, Store};
 
 /// A running transaction. It reads one snapshot and its own writes, and commits only if its reads still hold.
 /// Dropping it discards its writes. After a failed read it does not commit, even if the caller has ignored the error.
 ///
 /// [`Store::transact`] repeats it after a conflict, and [`Store::begin_write`] prevents conflicts.
+/// [`Transaction::read`] reads it through `&self`.
 ///
 /// ```
 /// let store = pentad_any::Store::in_memory()?;
@@ -198,7 +201,7 @@ with_blocking!(
     impl AsyncTransaction {
         /// The value of `key`.
         pub async fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-            self.core.get(key).await
+            self.core.get_shared(key).await
         }
 
         /// The values of `keys`, in their order. This saves round trips to a cluster.
@@ -211,8 +214,8 @@ with_blocking!(
             Ok(self.core.info(key).await?.is_some())
         }
 
-        /// The number of keys in `bounds`. It reads no value, but passes all writes of the transaction. The commit depends
-        /// on the whole range.
+        /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys. The call passes each key of the range,
+        /// but reads no value. The commit depends on the whole range.
         pub async fn count<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> Result<u64> {
             self.core.count(KeyRange::new(bounds)).await
         }
@@ -270,8 +273,8 @@ impl AsyncTransaction {
         self.rows(KeyRange::ALL)
     }
 
-    pub(crate) fn rows(&mut self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::Transaction(Box::new(self.core.rows(Scan::new(range)))))
+    pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
+        AsyncRange::new(Source::Transaction(Box::new(self.core.rows_shared(Scan::new(range)))))
     }
 
     /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in part.
@@ -343,28 +346,25 @@ impl Transaction {
     ///
     /// In [`Store::transact`] the commit depends on the part that was read. In a [`Store::transaction`] it depends
     /// on the whole range.
-    pub fn range<K: AsRef<[u8]>, B: RangeBounds<K>>(
-        &mut self,
-        bounds: B,
-    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<K, B> {
+    pub fn range<K: AsRef<[u8]>, B: RangeBounds<K>>(&mut self, bounds: B) -> Range {
         self.inner().range(bounds).into_blocking()
     }
 
     /// The rows whose keys start with `prefix`; see [`Transaction::range`].
-    pub fn prefix<P: AsRef<[u8]>>(
-        &mut self,
-        prefix: P,
-    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<P> {
+    pub fn prefix<P: AsRef<[u8]>>(&mut self, prefix: P) -> Range {
         self.inner().prefix(prefix).into_blocking()
     }
 
     /// All rows; see [`Transaction::range`].
-    pub fn iter(&mut self) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + use<> {
+    pub fn iter(&mut self) -> Range {
         self.inner().iter().into_blocking()
     }
 
     /// Commits all writes, or none. Fails with [`ErrorKind::Conflict`] if a key that was read has changed or
     /// expired, or a key was added to a range that was read.
+    ///
+    /// A durable commit also makes all earlier commits durable. Without writes, it does so after
+    /// [`Store::begin_write`], or if you have set [`Durability::Durable`]. Any other transaction without writes is a read.
     pub fn commit(mut self) -> Result<Outcome> {
         self.holding = None;
         self.commit_blocking()
@@ -427,7 +427,7 @@ macro_rules! buffered {
                 self
             }
 
-            /// The same for the keys that start with `prefix`.
+            /// The same for the keys that start with `prefix`. They include rows of tables; see [`Store::delete_prefix`].
             pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
                 self.delete_range(KeyRange::prefix(prefix))
             }

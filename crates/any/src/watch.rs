@@ -17,6 +17,9 @@ pub(crate) use self::closing::OpenWatches;
 ///
 /// It leaves out [`Event::Progress`], which only a cluster sends. If it cannot go on, an error is its last item.
 ///
+/// If you drop the last handle of a store that nobody else can write, the watch reports the remaining commits, and
+/// ends with [`Closed`](crate::ErrorKind::Closed).
+///
 /// ```
 /// use pentad_any::{Event, Store, WatchFilter};
 ///

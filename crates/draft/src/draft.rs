@@ -1,12 +1,14 @@
 //! `Draft`: the reads and the writes of a transaction in one namespace.
 
+use std::task::{Context, Poll, Waker, ready};
+
 use pentad_turns::Span;
 
 use crate::log::{HeldValue, Write};
 use crate::merge::{Item, Merge, Source};
 use crate::reads::{Dependency, Reads};
 use crate::spans::{End, prefix_span};
-use crate::writes::{Memory, Writes};
+use crate::writes::{CountChange, Memory, Writes};
 
 /// The reads and the writes of a transaction in one namespace.
 #[derive(Debug)]
@@ -15,8 +17,16 @@ pub struct Draft<V, E, S: Source> {
     pub reads: Reads,
     /// The buffered writes.
     pub writes: Writes<V, E>,
-    /// The prefix and the range of the last pop. The next pop needs no seek, unless another call has written there.
-    queue: Option<Box<(Vec<u8>, Merge<S>)>>,
+    queue: Option<Box<Queue<S>>>,
+}
+
+/// The range of the last pop. The next pop of the same prefix continues it.
+#[derive(Debug)]
+struct Queue<S: Source> {
+    prefix: Vec<u8>,
+    rows: Merge<S>,
+    /// Whether another call has written in the prefix.
+    is_outdated: bool,
 }
 
 impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
@@ -28,7 +38,9 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
     /// Buffers a write.
     #[inline]
     pub fn write(&mut self, key: &[u8], write: Write<'_, V, E>) {
-        self.queue.take_if(|queue| key.starts_with(&queue.0));
+        if let Some(queue) = &mut self.queue {
+            queue.is_outdated |= key.starts_with(&queue.prefix);
+        }
         self.writes.push(key, write);
     }
 
@@ -44,19 +56,52 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
         Merge::new(open(&span), self.reads.add_range(span, dependency), self.writes.overlay())
     }
 
-    /// Deletes and returns the row at one end of a prefix. The source must never wait.
-    pub fn pop(&mut self, prefix: &[u8], end: End, open: impl FnOnce(&Span) -> S) -> Option<Item<S>> {
-        let mut queue = match self.queue.take() {
-            Some(queue) if queue.0.iter().eq(prefix) => queue,
-            _ => Box::new((prefix.to_vec(), self.rows(prefix_span(prefix), Dependency::PartRead, open))),
+    /// Makes the commit depend on all of `span`, and returns how the writes change its number of rows.
+    pub fn count(&mut self, span: &Span) -> CountChange {
+        self.reads.add_range(span.clone(), Dependency::WholeRange);
+        self.writes.count_change(span)
+    }
+
+    /// Deletes and returns the row at one end of a prefix.
+    #[inline]
+    pub fn poll_pop(
+        &mut self,
+        prefix: &[u8],
+        end: End,
+        open: impl FnOnce(&Span) -> S,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Item<S>>> {
+        let queue = match &mut self.queue {
+            Some(queue) if !queue.is_outdated && queue.prefix.iter().eq(prefix) => queue,
+            _ => self.begin_queue(prefix, open),
         };
-        let item = queue.1.next_from(end);
-        // An error drops the range, so the next pop meets the same row.
-        if let Some(Ok(row)) = &item {
-            self.writes.push(S::key(row), Write::Delete);
-            self.queue = Some(queue);
+        let item = ready!(queue.rows.poll_next(end, context));
+        match &item {
+            Some(Ok(row)) => self.writes.push(S::key(row), Write::Delete),
+            // The next pop must meet the same row.
+            Some(Err(_)) => self.queue = None,
+            None => {}
         }
-        item
+        Poll::Ready(item)
+    }
+
+    fn begin_queue(&mut self, prefix: &[u8], open: impl FnOnce(&Span) -> S) -> &mut Queue<S> {
+        let outdated = self.queue.take().filter(|queue| queue.prefix == prefix);
+        let rows = self.rows(prefix_span(prefix), Dependency::PartRead, |span| {
+            let Some(queue) = outdated else { return open(span) };
+            let mut source = queue.rows.into_source();
+            source.restart(span);
+            source
+        });
+        self.queue.insert(Box::new(Queue { prefix: prefix.to_vec(), rows, is_outdated: false }))
+    }
+
+    /// [`Draft::poll_pop`] for a source that never waits.
+    pub fn pop(&mut self, prefix: &[u8], end: End, open: impl FnOnce(&Span) -> S) -> Option<Item<S>> {
+        match self.poll_pop(prefix, end, open, &mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(item) => item,
+            Poll::Pending => unreachable!("the source never waits"),
+        }
     }
 
     /// Removes all writes. The reads stay.

@@ -30,6 +30,6 @@ pub use self::{
     log::{Change, Entry, HeldValue, Log, Value, Write},
     merge::{Merge, Source},
     reads::{Dependency, Keys, Reads},
-    spans::{End, prefix_span},
-    writes::{Memory, Writes},
+    spans::{End, encloses, intersection, prefix_span},
+    writes::{CountChange, Memory, Writes},
 };

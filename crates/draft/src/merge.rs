@@ -13,7 +13,7 @@ use bytes::Bytes;
 use pentad_turns::{Cut, Span};
 
 use crate::reads::{Dependency, RangeRead};
-use crate::spans::{End, Spans};
+use crate::spans::{End, Spans, intersection};
 use crate::writes::Overlay;
 
 /// After this many rows of one gap, a seek is cheaper than further rows.
@@ -37,6 +37,9 @@ pub trait Source {
 
     /// Moves one end past `gap`, which that end has reached.
     fn seek_past(&mut self, gap: &Span, end: End);
+
+    /// Begins again with the rows of `span`, which is empty or a part of the first span.
+    fn restart(&mut self, span: &Span);
 }
 
 pub(crate) type Item<S> = Result<<S as Source>::Row, <S as Source>::Error>;
@@ -53,6 +56,8 @@ struct OwnWrites<S: Source> {
     overlay: Overlay,
     /// The gaps when the range began.
     gaps: Spans,
+    /// The keys of the last restart.
+    restarted: Option<Span>,
     /// Neither end has returned the puts in this span.
     unread_puts: Span,
     is_source_exhausted: bool,
@@ -96,12 +101,36 @@ impl<S: Source> Merge<S> {
             Box::new(OwnWrites {
                 overlay,
                 gaps,
+                restarted: None,
                 unread_puts: read.span.clone(),
                 is_source_exhausted: false,
                 cursors,
             })
         });
         Self { source, read, own }
+    }
+
+    /// Begins again with the rows that the range has in `span`, and with the same writes.
+    pub fn restart(&mut self, span: Span) {
+        let span = intersection(span, &self.read.span);
+        self.source.restart(&span);
+        if let Some(own) = &mut self.own {
+            own.restarted = Some(span.clone());
+            own.unread_puts = span.clone();
+            own.is_source_exhausted = false;
+            own.cursors = [Cursor::new(), Cursor::new()];
+        }
+        self.read.restart(span);
+    }
+
+    /// The keys between the last rows of the two ends.
+    pub fn remaining(&self) -> Span {
+        self.read.remaining()
+    }
+
+    /// Ends the range. Another one can restart its source.
+    pub fn into_source(self) -> S {
+        self.source
     }
 
     /// Changes how much of the range the commit depends on.
@@ -173,7 +202,7 @@ impl<S: Source> OwnWrites<S> {
     fn begin(&mut self, source: &mut S, span: &Span, end: End) {
         self.fetch_put(end);
         let cursor = &mut self.cursors[end as usize];
-        let start = end.cut(span);
+        let start = end.cut(self.restarted.as_ref().unwrap_or(span));
         cursor.has_begun = true;
         cursor.gap = self.gaps.ahead_of(start, end);
         if let Some(gap) = cursor.gap.as_ref().filter(|gap| gap.start <= *start && *start <= gap.end) {
@@ -218,11 +247,15 @@ impl<S: Source> OwnWrites<S> {
         }
         if let Some(mut crossed) = cursor.crossed.take() {
             if !cursor.has_found_row {
-                extend(&mut crossed, end.cut(span));
+                extend(&mut crossed, end.cut(self.restarted.as_ref().unwrap_or(span)));
             }
             // The gap reaches up to the row, so a delete of that row joins it.
             if let Some(row) = &cursor.stored {
                 extend(&mut crossed, end.cut(&Cut::around(S::key(row).clone())));
+            }
+            // Only a range that restarts comes this way again.
+            if self.restarted.is_some() {
+                self.gaps.insert(crossed.clone());
             }
             self.overlay.gaps().insert(crossed);
         }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use pentad_turns::{Cut, Span, merge};
 
 use crate::key_index::KeyIndex;
+use crate::spans::End;
 
 /// From this many ranges on, the record merges the closed ones.
 const UNMERGED_RANGES_MAX: usize = 64;
@@ -69,6 +70,33 @@ pub(crate) struct Progress {
     /// The last key that each end has returned.
     pub(crate) last_keys: [Option<Vec<u8>>; 2],
     pub(crate) is_finished: bool,
+    restarts: Option<Box<Restarts>>,
+}
+
+/// The state of a range that has restarted.
+#[derive(Debug)]
+struct Restarts {
+    /// The keys of the last restart.
+    span: Span,
+    /// The parts that were read before it.
+    earlier_parts: Vec<Span>,
+    /// Their number after the last merge.
+    merged_parts: usize,
+}
+
+impl Progress {
+    /// Adds the parts of `span` that were read since the last restart.
+    fn add_parts_of(&self, span: &Span, parts: &mut Vec<Span>) {
+        if self.is_finished {
+            return parts.push(span.clone());
+        }
+        parts.extend(self.last_key(End::Front).map(|key| span.start.clone()..Cut::after(key)));
+        parts.extend(self.last_key(End::Back).map(|key| Cut::before(key)..span.end.clone()));
+    }
+
+    fn last_key(&self, end: End) -> Option<Bytes> {
+        self.last_keys[end as usize].as_deref().map(Bytes::copy_from_slice)
+    }
 }
 
 impl RangeRead {
@@ -79,12 +107,40 @@ impl RangeRead {
 
     fn add_parts_to(&self, spans: &mut Vec<Span>) {
         let progress = self.progress();
-        if progress.is_finished || progress.dependency == Dependency::WholeRange {
-            return spans.push(self.span.clone());
+        if progress.dependency == Dependency::WholeRange {
+            spans.push(self.span.clone());
+        } else if let Some(restarts) = &progress.restarts {
+            spans.extend_from_slice(&restarts.earlier_parts);
+            progress.add_parts_of(&restarts.span, spans);
+        } else {
+            progress.add_parts_of(&self.span, spans);
         }
-        let [front, back] = progress.last_keys.clone();
-        spans.extend(front.map(|key| self.span.start.clone()..Cut::after(key.into())));
-        spans.extend(back.map(|key| Cut::before(key.into())..self.span.end.clone()));
+    }
+
+    /// Keeps the parts that were read, and moves both ends to those of `span`.
+    pub(crate) fn restart(&self, span: Span) {
+        let mut progress = self.progress();
+        let mut restarts = progress.restarts.take().unwrap_or_else(|| {
+            Box::new(Restarts { span: self.span.clone(), earlier_parts: Vec::new(), merged_parts: 0 })
+        });
+        progress.add_parts_of(&restarts.span, &mut restarts.earlier_parts);
+        if restarts.earlier_parts.len() >= 2 * restarts.merged_parts + UNMERGED_RANGES_MAX {
+            merge(&mut restarts.earlier_parts);
+            restarts.merged_parts = restarts.earlier_parts.len();
+        }
+        restarts.span = span;
+        progress.restarts = Some(restarts);
+        progress.last_keys = [None, None];
+        progress.is_finished = false;
+    }
+
+    /// The keys between the last rows of the two ends.
+    pub(crate) fn remaining(&self) -> Span {
+        let progress = self.progress();
+        let span = progress.restarts.as_ref().map_or(&self.span, |restarts| &restarts.span);
+        let start = progress.last_key(End::Front).map_or_else(|| span.start.clone(), Cut::after);
+        let end = progress.last_key(End::Back).map_or_else(|| span.end.clone(), Cut::before);
+        start..end
     }
 }
 
@@ -112,7 +168,8 @@ impl Reads {
         if self.ranges.len() >= self.next_merge + UNMERGED_RANGES_MAX {
             self.merge_closed_ranges();
         }
-        let progress = Mutex::new(Progress { dependency, last_keys: [None, None], is_finished: false });
+        let progress =
+            Mutex::new(Progress { dependency, last_keys: [None, None], is_finished: false, restarts: None });
         let range = Arc::new(RangeRead { span, progress });
         if dependency != Dependency::None {
             self.ranges.push(Arc::clone(&range));
@@ -132,7 +189,12 @@ impl Reads {
 
     /// Whether the transaction has read nothing.
     pub fn is_empty(&self) -> bool {
-        self.keys.ends.is_empty() && self.ranges.is_empty() && self.closed_parts.is_empty()
+        self.keys.ends.is_empty() && !self.has_ranges()
+    }
+
+    /// Whether the transaction has read a range.
+    pub fn has_ranges(&self) -> bool {
+        !self.ranges.is_empty() || !self.closed_parts.is_empty()
     }
 
     /// The single keys.
@@ -156,5 +218,23 @@ impl Reads {
             self.ranges()
         };
         self.keys.iter().map(|key| Cut::around(Bytes::copy_from_slice(key))).chain(ranges)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f24_restarts_at_the_same_keys_take_bounded_memory() {
+        let span = |number: u8| Cut::around(vec![number].into());
+        let mut reads = Reads::default();
+        let range = reads.add_range(Cut::START..Cut::END, Dependency::PartRead);
+        for number in (0..3).cycle().take(10_000) {
+            range.restart(span(number));
+            range.progress().is_finished = true;
+        }
+        assert!(range.progress().restarts.as_ref().unwrap().earlier_parts.capacity() < 200);
+        assert_eq!(reads.ranges(), [0, 1, 2].map(span));
     }
 }

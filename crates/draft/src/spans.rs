@@ -22,8 +22,9 @@ impl End {
         if is_reverse { Self::Back } else { Self::Front }
     }
 
+    /// The other end.
     #[inline]
-    pub(crate) fn opposite(self) -> Self {
+    pub fn opposite(self) -> Self {
         Self::of(self == Self::Front)
     }
 
@@ -40,6 +41,12 @@ impl End {
     #[inline]
     pub(crate) fn meets_first(self, cut: &Cut, key: &[u8]) -> bool {
         cut.is_before(key) == (self == Self::Front)
+    }
+
+    /// Whether `key` lies outside of `span`, on the side of this end.
+    #[inline]
+    pub fn excludes(self, span: &Span, key: &[u8]) -> bool {
+        !self.meets_first(self.cut(span), key)
     }
 
     /// Moves this end of `rest` past `passed`.
@@ -59,6 +66,22 @@ pub fn prefix_span(prefix: &[u8]) -> Span {
     let mut start = Bytes::from([prefix, &prefix[..last], &[prefix[last] + 1]].concat());
     let end = start.split_off(prefix.len());
     Cut::before(start)..Cut::before(end)
+}
+
+/// The keys that both spans have.
+pub fn intersection(mut span: Span, other: &Span) -> Span {
+    if span.start < other.start {
+        span.start = other.start.clone();
+    }
+    if span.end > other.end {
+        span.end = other.end.clone();
+    }
+    span
+}
+
+/// Whether `inner` lies within `outer`.
+pub fn encloses(outer: &Span, inner: &Span) -> bool {
+    outer.start <= inner.start && inner.end <= outer.end
 }
 
 /// Spans that do not touch, as their ends by their starts. A clone takes constant time.
@@ -90,6 +113,13 @@ impl Spans {
                 Some(start.clone()..end.clone())
             }),
         }
+    }
+
+    /// The parts of the spans that lie within `outer`, ascending.
+    pub(crate) fn within(&self, outer: &Span) -> impl Iterator<Item = Span> {
+        let first = self.ahead_of(&outer.start, End::Front);
+        let spans = std::iter::successors(first, |span| self.ahead_of(&span.end, End::Front));
+        spans.map(|span| intersection(span, outer)).take_while(|span| !span.is_empty())
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {

@@ -53,6 +53,10 @@ impl Source for Stored {
     fn seek_past(&mut self, gap: &Span, end: End) {
         self.keys.retain(|key| end.meets_first(end.opposite().cut(gap), key));
     }
+
+    fn restart(&mut self, span: &Span) {
+        *self = open(span);
+    }
 }
 
 const ROWS: u64 = 200;

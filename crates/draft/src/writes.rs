@@ -72,6 +72,24 @@ impl Sorted {
     }
 }
 
+/// The keys of the first entries of the log. A count needs the deleted ones too, and no values.
+#[derive(Debug, Default)]
+struct CountedKeys {
+    entries: usize,
+    keys: BTreeSet<Bytes>,
+}
+
+/// How the writes change the number of rows in a span.
+#[derive(Debug, Default)]
+pub struct CountChange {
+    /// The number of keys that the transaction has put.
+    pub puts: u64,
+    /// The stored rows of these spans do not count.
+    pub deleted_ranges: Vec<Span>,
+    /// Nor do the stored rows of these further keys.
+    pub replaced_keys: Vec<Bytes>,
+}
+
 /// The buffered writes of a transaction in one namespace.
 #[derive(Debug)]
 pub struct Writes<V, E> {
@@ -80,6 +98,7 @@ pub struct Writes<V, E> {
     hashed_entries: usize,
     unhashed_bytes: usize,
     sorted: Option<Box<Sorted>>,
+    counted: Option<Box<CountedKeys>>,
     deleted_ranges: Spans,
     value_bytes: usize,
     /// The bytes of the log that belong to replaced writes.
@@ -95,6 +114,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
             hashed_entries: 0,
             unhashed_bytes: 0,
             sorted: None,
+            counted: None,
             deleted_ranges: Spans::default(),
             value_bytes: 0,
             garbage_bytes: 0,
@@ -136,6 +156,9 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
             let at = self.index.find(&key, |at| self.log.key(at)).expect("a sorted entry is hashed");
             self.index.remove(&key, at);
             self.cancel(at);
+            if let Some(counted) = &mut self.counted {
+                counted.keys.remove(&key);
+            }
         }
     }
 
@@ -151,6 +174,33 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
             None if self.deleted_ranges.is_empty() => None,
             None => self.deleted_ranges.contains(key).then_some(Write::Delete),
         }
+    }
+
+    /// Passes only the writes in `span`, and those since the last call.
+    pub(crate) fn count_change(&mut self, span: &Span) -> CountChange {
+        let mut change = CountChange::default();
+        if span.is_empty() || self.is_empty() {
+            return change;
+        }
+        self.hash();
+        let log = &self.log;
+        let counted = self.counted.get_or_insert_default();
+        let new_entries = (counted.entries..self.hashed_entries).filter(|at| log.write(*at).is_some());
+        counted.keys.extend(new_entries.map(|at| Bytes::copy_from_slice(log.key(at))));
+        counted.entries = self.hashed_entries;
+
+        change.deleted_ranges.extend(self.deleted_ranges.within(span));
+        for key in counted.keys.range::<[u8], _>(Cut::borrowed_bounds(span)) {
+            match self.index.find(key, |at| log.key(at)).and_then(|at| log.write(at)) {
+                Some(Write::Put(..)) => change.puts += 1,
+                Some(Write::Delete) => {}
+                Some(Write::SetExpiry(_)) | None => continue,
+            }
+            if change.deleted_ranges.is_empty() || !self.deleted_ranges.contains(key) {
+                change.replaced_keys.push(key.clone());
+            }
+        }
+        change
     }
 
     /// The bytes of the values that the commit will write.
@@ -234,6 +284,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         if let Some(sorted) = &mut self.sorted {
             sorted.entries = (0..sorted.entries).filter_map(|at| old.write(at)).count();
         }
+        self.counted = None;
         self.index = KeyIndex::default();
         self.hashed_entries = 0;
         self.garbage_bytes = 0;

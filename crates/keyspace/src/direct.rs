@@ -33,6 +33,9 @@ pub trait DirectRows: Send {
     fn next_from(&mut self, end: End) -> Option<Result<Row>>;
 
     fn seek_past(&mut self, gap: &Span, end: End);
+
+    /// `span` is a part of the first span, so it needs no further rights.
+    fn restart(&mut self, span: &Span);
 }
 
 /// A keyspace that commits drafts. A change or an expiry of their reads is a conflict.

@@ -35,6 +35,21 @@ impl KeyRange {
         Self { start, end }
     }
 
+    /// [`Cut::span`] without copies of the keys.
+    pub(crate) fn into_span(self) -> Span {
+        let start = match self.start {
+            Bound::Included(key) => Cut::before(key),
+            Bound::Excluded(key) => Cut::after(key),
+            Bound::Unbounded => Cut::START,
+        };
+        let end = match self.end {
+            Bound::Included(key) => Cut::after(key),
+            Bound::Excluded(key) => Cut::before(key),
+            Bound::Unbounded => Cut::END,
+        };
+        start..end
+    }
+
     /// One key.
     pub fn only(key: Bytes) -> Self {
         Self { start: Bound::Included(key.clone()), end: Bound::Included(key) }

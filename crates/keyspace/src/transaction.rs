@@ -6,8 +6,11 @@
 mod commit;
 mod part;
 mod rows;
+mod scans;
+mod stored_rows;
 mod turn;
 
+use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -16,10 +19,9 @@ use pentad_turns::{Cut, KeySet, Retries, Span};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;
-use self::rows::StoredRows;
 use crate::batch::{Durability, Expiry, Step};
 use crate::error::{Error, ErrorKind, Result, escape_key};
-use crate::keyspace::{At, Consistency, Keyspace, Turn};
+use crate::keyspace::{At, Capabilities, Consistency, Keyspace, Turn};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 
@@ -62,6 +64,8 @@ pub struct Transaction {
     has_renewals: bool,
     /// Puts into the catalog of tables. No turn covers them.
     catalog_steps: Vec<Step>,
+    /// The beginning of a written key that no store takes, for the error of the commit.
+    long_key: Option<String>,
 }
 
 #[derive(Debug)]
@@ -120,6 +124,7 @@ impl Transaction {
             turn: None,
             has_renewals: false,
             catalog_steps: Vec::new(),
+            long_key: None,
         }
     }
 
@@ -236,22 +241,31 @@ impl Transaction {
     ///
     /// As [`View::get`].
     pub async fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        self.get_shared(key).await
+    }
+
+    /// For `pentad-any`: [`Transaction::get`] through a shared reference.
+    #[doc(hidden)]
+    pub async fn get_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.check_running()?;
         let key = key.as_ref();
-        let part = self.part_mut();
-        if let Some(value) = own_value(part.draft(), key) {
-            return Ok(value);
+        let part = self.part();
+        {
+            let mut draft = part.lock();
+            if let Some(value) = own_value(&mut draft, key) {
+                return Ok(value);
+            }
+            if let Some(view) = part.view.direct() {
+                draft.reads.add_key(key);
+                drop(draft);
+                return self.checked(view.value(key));
+            }
         }
-        if let Some(view) = part.view.direct() {
-            let value = view.value(key);
-            part.draft().reads.add_key(key);
-            return self.checked(value);
-        }
-        if part.infos.contains_key(key) {
+        if part.infos().contains_key(key) {
             return self.checked(self.view().get(Lookup::Key(key)).await);
         }
         let (value, info) = self.checked(self.view().entry(Lookup::Key(key)).await)?.unzip();
-        self.part_mut().add_read(Bytes::copy_from_slice(key), info);
+        self.part().add_read(Bytes::copy_from_slice(key), info);
         Ok(value)
     }
 
@@ -264,13 +278,21 @@ impl Transaction {
         &mut self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Bytes>>> {
+        self.get_many_shared(keys).await
+    }
+
+    /// For `pentad-any`: [`Transaction::get_many`] through a shared reference.
+    #[doc(hidden)]
+    pub async fn get_many_shared<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<Option<Bytes>>> {
         self.check_running()?;
         let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
-        let draft = self.part_mut().draft();
-        let written = Vec::from_iter(keys.iter().map(|key| own_value(draft, key)));
+        let written = Vec::from_iter(keys.iter().map(|key| own_value(&mut self.part().lock(), key)));
         let others = keys.into_iter().zip(&written).filter_map(|(key, own)| own.is_none().then_some(key));
         let others = Vec::from_iter(others);
-        let stored = self.part_mut().read_values(others).await;
+        let stored = self.part().read_values(others).await;
         let mut stored = self.checked(stored)?.into_iter();
         Ok(written.into_iter().map(|own| own.unwrap_or_else(|| stored.next().flatten())).collect())
     }
@@ -295,9 +317,15 @@ impl Transaction {
     ///
     /// As [`View::info`].
     pub async fn info(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
+        self.info_shared(key).await
+    }
+
+    /// For `pentad-any`: [`Transaction::info`] through a shared reference.
+    #[doc(hidden)]
+    pub async fn info_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
         self.check_running()?;
         let key = key.as_ref();
-        let expiry = match self.part_mut().draft().writes.get(key) {
+        let expiry = match self.part().lock().writes.get(key) {
             Some(Write::Delete) => return Ok(None),
             Some(Write::Put(value, expiry)) => {
                 return Ok(Some(Pending { stored: None, length: value.length() as u64, expiry }));
@@ -305,16 +333,16 @@ impl Transaction {
             Some(Write::SetExpiry(expiry)) => Some(expiry),
             None => None,
         };
-        if !self.part().infos.contains_key(key) {
+        if !self.part().infos().contains_key(key) {
             let info = self.checked(self.view().info(Lookup::Key(key)).await)?;
-            self.part_mut().add_read(Bytes::copy_from_slice(key), info);
+            self.part().add_read(Bytes::copy_from_slice(key), info);
         }
         let pending = |info: Info| Pending {
             stored: Some(info),
             length: info.length,
             expiry: expiry.unwrap_or(info.deadline.into()),
         };
-        Ok(self.part().infos[key].map(pending))
+        Ok(self.part().infos()[key].map(pending))
     }
 
     /// For the front ends: [`Pending::expiry`] alone, which is cheaper in a directory. An absent key never expires.
@@ -339,10 +367,10 @@ impl Transaction {
     /// As [`View::info`].
     pub async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
         self.check_running()?;
-        let part = self.part_mut();
+        let part = self.part();
         let unread = keys
             .iter()
-            .filter(|key| !part.infos.contains_key(*key) && part.draft().writes.get(key).is_none());
+            .filter(|key| !part.infos().contains_key(*key) && part.lock().writes.get(key).is_none());
         let unread = Vec::from_iter(unread.map(|key| Bytes::copy_from_slice(key)));
         let read = part.read_infos(unread).await;
         self.checked(read)
@@ -351,15 +379,20 @@ impl Transaction {
     /// The rows of the view, merged with the transaction's own writes. The commit depends on the whole range,
     /// however many rows are read, except after [`Transaction::with_partial_ranges`].
     pub fn rows(&mut self, scan: Scan) -> Rows {
+        self.rows_shared(scan)
+    }
+
+    /// For `pentad-any`: [`Transaction::rows`] through a shared reference.
+    #[doc(hidden)]
+    pub fn rows_shared(&self, scan: Scan) -> Rows {
         self.rows_with(scan, self.dependency)
     }
 
     /// For `pentad-any`: the number of rows in `range`. The commit depends on the whole range.
     #[doc(hidden)]
-    pub async fn count(&mut self, range: KeyRange) -> Result<u64> {
+    pub async fn count(&self, range: KeyRange) -> Result<u64> {
         self.check_running()?;
-        drop(self.rows_with(Scan::keys(range.clone()), Dependency::WholeRange));
-        let count = self.part_mut().count(range).await;
+        let count = self.part().count(range).await;
         self.checked(count)
     }
 
@@ -375,17 +408,19 @@ impl Transaction {
     }
 
     fn rows_with(&self, scan: Scan, dependency: Dependency) -> Rows {
-        self.rows_of(Cut::span(&scan.range), &scan, dependency)
+        self.rows_of(scan.range.into_span(), &Scan { range: KeyRange::ALL, ..scan }, dependency)
     }
 
     /// The rows of `span`, with the options of `scan`.
     fn rows_of(&self, span: Span, scan: &Scan, dependency: Dependency) -> Rows {
-        let merge = self.check_running().map(|()| {
-            let mut draft = self.part().lock();
-            let is_short = dependency == Dependency::PartRead || !draft.writes.is_empty();
-            draft.rows(span, dependency, |span| StoredRows::open(self.view(), span, scan, is_short))
-        });
-        Rows { merge, failure: Arc::clone(&self.failure), is_reverse: scan.reverse, rows_left: scan.limit }
+        let Scan { reverse: is_reverse, limit, .. } = *scan;
+        if let Err(error) = self.check_running() {
+            let failure = Arc::new(error.into());
+            return Rows { merge: None, loan: None, failure, is_reverse, limit, rows_left: limit };
+        }
+        let (merge, loan) = self.part().rows(span, scan, dependency);
+        let failure = Arc::clone(&self.failure);
+        Rows { merge: Some(merge), loan, failure, is_reverse, limit, rows_left: limit }
     }
 
     /// The first row of a scan. The commit depends only on the keys up to that row.
@@ -408,21 +443,17 @@ impl Transaction {
 
     /// For the front ends: [`Transaction::first`] for a prefix.
     #[doc(hidden)]
-    pub async fn first_of_prefix(&mut self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
+    pub async fn first_of_prefix(&self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
         let scan = Scan { reverse, limit: 1, ..Scan::new(KeyRange::ALL) };
         self.rows_of(prefix_span(prefix), &scan, Dependency::PartRead).next().await.transpose()
     }
 
-    /// For the front ends: [`Transaction::pop`] for a prefix. In a directory, a series of pops shares one range.
+    /// For the front ends: [`Transaction::pop`] for a prefix. A series of pops shares one range.
     #[doc(hidden)]
     pub async fn pop_of_prefix(&mut self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
         self.check_running()?;
-        if let Some(row) = self.part_mut().pop_directly(prefix, End::of(reverse)) {
-            return self.checked(row);
-        }
-        // Boxed, so that a direct pop does not move a large future.
-        let row = Box::pin(self.first_of_prefix(prefix, reverse)).await?;
-        Ok(row.inspect(|row| _ = self.delete(&row.key)))
+        let row = poll_fn(|context| self.part_mut().poll_pop(prefix, End::of(reverse), context)).await;
+        self.checked(row.transpose())
     }
 
     /// For the front ends: [`Transaction::put`] with a copy of `value`. A short value needs no allocation.
@@ -471,6 +502,9 @@ impl Transaction {
     }
 
     fn write(&mut self, key: &[u8], write: Write<'_, Bytes, Expiry>) -> &mut Self {
+        if key.len() > Capabilities::default().key_bytes_max {
+            self.long_key = Some(escape_key(key));
+        }
         self.part_mut().draft().write(key, write);
         self
     }

@@ -210,8 +210,7 @@ impl AsyncStore {
     /// Like [`AsyncStore::watch`], with previous values, or past commits that are no longer retained.
     pub async fn watch_with(&self, request: WatchRequest) -> Result<AsyncWatch> {
         let opening = self.shared.snapshots.watch(self.keyspace(), request);
-        let is_directory = self.keyspace().files().is_some();
-        if is_directory { opening.await } else { self.shared.watches.add(opening).await }.map(AsyncWatch::new)
+        self.shared.watches.add(self.keyspace(), opening).await.map(AsyncWatch::new)
     }
 }
 

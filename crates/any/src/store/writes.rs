@@ -201,6 +201,9 @@ with_blocking!(
 
         /// Deletes the keys that start with `prefix`, and returns their number.
         ///
+        /// The rows of a typed table are keys that start with its name. So `delete_prefix("user")` also empties the
+        /// table `users`. To keep them apart, put the tables or the plain keys into a [namespace](Store::namespace).
+        ///
         /// ```
         /// # let directory = tempfile::tempdir()?;
         /// # let store = pentad_any::Store::open(directory.path())?;

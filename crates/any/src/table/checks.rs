@@ -15,7 +15,7 @@ use pentad_keyspace::{At, Batch, Bytes, Items, KeyRange, Keyspace, Outcome, Resu
 use super::catalog::{Access, wrong_type};
 use super::key_types::agree;
 use crate::store::Shared;
-use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, Transaction};
+use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Transaction};
 
 /// A check that has to read the store.
 pub(super) type Check = BoxFuture<'static, Result<()>>;
@@ -255,6 +255,12 @@ impl AsyncTransaction {
         let (records, steps) = check.boxed().await?;
         self.core.set_catalog_steps(steps);
         Ok(Some(records))
+    }
+}
+
+impl AsyncTransactionReader<'_> {
+    pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
+        self.0.check_read(table)
     }
 }
 

@@ -1,14 +1,13 @@
-//! The pages and metadata of a table in a store or a snapshot.
+//! The pages, the ends and the metadata of a table in a store or a snapshot.
 
 use std::ops::RangeBounds;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use pentad_engine::TableKey;
 use pentad_keyspace::{Error, ErrorKind, Info, KeyRange, Result, Scan};
-use serde::de::DeserializeOwned;
 
-use super::Table;
 use super::checks::passed;
+use super::{Table, TableValue};
 use crate::blocking::with_blocking;
 use crate::{AsyncSnapshot, AsyncStore, Snapshot, Store};
 
@@ -63,7 +62,7 @@ macro_rules! pages {
     ($asynchronous:ty, $blocking:ty) => {
         with_blocking!(
             #[blocking(Table<&$blocking, K, V>, dropped = "no effect")]
-            impl<K: TableKey, V: DeserializeOwned> Table<&$asynchronous, K, V> {
+            impl<K: TableKey, V: TableValue> Table<&$asynchronous, K, V> {
                 /// One page of the rows with keys in `bounds`. All pages together have every row that existed
                 /// throughout, once. A limit of 0, or the token of another listing, is
                 /// [`ErrorKind::InvalidInput`].
@@ -84,6 +83,16 @@ macro_rules! pages {
                     self.page_of(KeyRange::prefix(self.layout.prefix(&head)), request).await
                 }
 
+                /// The row with the lowest key.
+                pub async fn first(&self) -> Result<Option<(K::Read, V)>> {
+                    Ok(self.page(.., PageRequest::new(1)).await?.rows.pop())
+                }
+
+                /// The row with the highest key.
+                pub async fn last(&self) -> Result<Option<(K::Read, V)>> {
+                    Ok(self.page(.., PageRequest::new(1).rev()).await?.rows.pop())
+                }
+
                 /// The version, the stored length and the deadline of a row.
                 pub async fn entry_info(&self, key: K::Given<'_>) -> Result<Option<Info>> {
                     let key = self.layout.key(&key);
@@ -93,7 +102,7 @@ macro_rules! pages {
             }
         );
 
-        impl<K: TableKey, V: DeserializeOwned> Table<&$asynchronous, K, V> {
+        impl<K: TableKey, V: TableValue> Table<&$asynchronous, K, V> {
             async fn page_of(&self, range: KeyRange, request: PageRequest) -> Result<TablePage<K::Read, V>> {
                 let (scan, token) = request.into_parts(range)?;
                 passed(self.place.check_read(&self.layout.table)).await?;

@@ -10,11 +10,14 @@ use pentad_engine::TableKey;
 use pentad_keyspace::{KeyRange, Result, wait};
 use serde::de::DeserializeOwned;
 
-use super::Table;
 use super::checks::{Check, passed};
 use super::layout::Layout;
+use super::{Table, TableValue};
 use crate::blocking::with_blocking;
-use crate::{AsyncRange, AsyncSnapshot, AsyncStore, AsyncTransaction, Snapshot, Store, Transaction};
+use crate::{
+    AsyncRange, AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Snapshot, Store,
+    Transaction, TransactionReader,
+};
 
 /// The rows of a table as a [`Stream`]; see [`AsyncRange`]. A row of the wrong type is an error, and the next
 /// rows still follow. If the table has another key type, that error is the only item.
@@ -73,8 +76,8 @@ impl<K: TableKey, V: DeserializeOwned> Stream for TableRange<K, V> {
 macro_rules! reads {
     ($asynchronous:ty, $blocking:ty $(, $mut:tt)?) => {
         with_blocking!(
-            #[blocking(Table<&$($mut)? $blocking, K, V>, dropped = "no effect")]
-            impl<K: TableKey, V: DeserializeOwned> Table<&$($mut)? $asynchronous, K, V> {
+            #[blocking(Table<$blocking, K, V>, dropped = "no effect")]
+            impl<K: TableKey, V: TableValue> Table<$asynchronous, K, V> {
                 /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
                 ///
                 /// ```
@@ -99,7 +102,8 @@ macro_rules! reads {
                     self.place.contains_key(key).await
                 }
 
-                /// The number of rows with keys in `bounds`. `count(..)` counts the table.
+                /// The number of rows with keys in `bounds`. `count(..)` counts the table. The call passes each
+                /// of these keys, but reads no value.
                 pub async fn count<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> Result<u64> {
                     let range = self.layout.range(&bounds);
                     passed(self.place.check_read(&self.layout.table)).await?;
@@ -116,7 +120,7 @@ macro_rules! reads {
             }
         );
 
-        impl<K: TableKey, V: DeserializeOwned> Table<&$($mut)? $asynchronous, K, V> {
+        impl<K: TableKey, V: TableValue> Table<$asynchronous, K, V> {
             /// All rows, in the order of their keys.
             pub fn iter(&$($mut)? self) -> TableRange<K, V> {
                 self.range(..)
@@ -138,7 +142,7 @@ macro_rules! reads {
             }
         }
 
-        impl<K: TableKey, V: DeserializeOwned> Table<&$($mut)? $blocking, K, V> {
+        impl<K: TableKey, V: TableValue> Table<$blocking, K, V> {
             /// All rows, in the order of their keys.
             pub fn iter(&$($mut)? self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
                 self.inner().iter().into_blocking()
@@ -179,25 +183,41 @@ macro_rules! reads {
     };
 }
 
-reads!(AsyncStore, Store);
-reads!(AsyncSnapshot, Snapshot);
-reads!(AsyncTransaction, Transaction, mut);
+reads!(&AsyncStore, &Store);
+reads!(&AsyncSnapshot, &Snapshot);
+reads!(&mut AsyncTransaction, &mut Transaction, mut);
+reads!(AsyncTransactionReader<'_>, TransactionReader<'_>);
 
 with_blocking!(
-    #[blocking(Table<&mut Transaction, K, V>, dropped = "no effect")]
-    impl<K: TableKey, V: DeserializeOwned> Table<&mut AsyncTransaction, K, V> {
+    #[blocking(Table<TransactionReader<'_>, K, V>, dropped = "no effect")]
+    impl<K: TableKey, V: TableValue> Table<AsyncTransactionReader<'_>, K, V> {
         /// The first row. The commit depends only on the keys up to that row.
-        pub async fn first(&mut self) -> Result<Option<(K::Read, V)>> {
+        pub async fn first(&self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
             let row = self.place.first(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
         }
 
         /// The last row. The commit depends only on the keys from that row on.
-        pub async fn last(&mut self) -> Result<Option<(K::Read, V)>> {
+        pub async fn last(&self) -> Result<Option<(K::Read, V)>> {
             passed(self.place.check_read(&self.layout.table)).await?;
             let row = self.place.last(self.layout.start()).await?;
             row.map(|row| self.layout.read_row(row)).transpose()
+        }
+    }
+);
+
+with_blocking!(
+    #[blocking(Table<&mut Transaction, K, V>, dropped = "no effect")]
+    impl<K: TableKey, V: TableValue> Table<&mut AsyncTransaction, K, V> {
+        /// The first row. The commit depends only on the keys up to that row.
+        pub async fn first(&mut self) -> Result<Option<(K::Read, V)>> {
+            self.read().first().await
+        }
+
+        /// The last row. The commit depends only on the keys from that row on.
+        pub async fn last(&mut self) -> Result<Option<(K::Read, V)>> {
+            self.read().last().await
         }
 
         /// The first row, which the commit deletes.

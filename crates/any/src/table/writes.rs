@@ -3,8 +3,8 @@
 use std::borrow::Borrow;
 use std::ops::{Deref, RangeBounds};
 
-use pentad_engine::TableKey;
-use pentad_keyspace::{Batch, Expiry, KeyRange, Outcome, Result};
+use pentad_engine::{TableDefinition, TableKey};
+use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
 use serde::Serialize;
 
 use super::Table;
@@ -113,7 +113,7 @@ impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&
 
 /// The writes that wait for a commit.
 macro_rules! writing {
-    ($place:ty) => {
+    ($place:ty, $key_bytes_max:expr) => {
         impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&mut $place, K, V> {
             /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
             pub fn put_ref(&mut self, key: K::Given<'_>, value: &V::Target) -> Result<&mut Self> {
@@ -122,7 +122,8 @@ macro_rules! writing {
         }
 
         impl<K: TableKey, V: Serialize> Table<&mut $place, K, V> {
-            /// Stores a row at the commit.
+            /// Stores a row at the commit. Refuses a key that is too long, or a value that the codec cannot store. The
+            /// other writes then stay.
             pub fn put(&mut self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<&mut Self> {
                 self.put_expiring(key, value, Expiry::Never)
             }
@@ -135,6 +136,10 @@ macro_rules! writing {
                 expiry: impl Into<Expiry>,
             ) -> Result<&mut Self> {
                 let (key, value) = self.layout.row(&key, value.borrow())?;
+                if let Some(limit) = $key_bytes_max(self.place) {
+                    let checked = TableDefinition::<K, V>::check_key(&key, limit);
+                    checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
+                }
                 self.place.note_table_write(&self.layout.table, true);
                 self.place.put_expiring(key, value, expiry);
                 Ok(self)
@@ -171,6 +176,7 @@ macro_rules! writing {
     };
 }
 
-writing!(AsyncTransaction);
-writing!(Transaction);
-writing!(Batch);
+writing!(AsyncTransaction, |place: &mut AsyncTransaction| place.shared.key_bytes_max);
+writing!(Transaction, |place: &mut Transaction| place.inner().shared.key_bytes_max);
+// A batch does not know its store, so only the limit of the format applies.
+writing!(Batch, |_: &mut Batch| None);

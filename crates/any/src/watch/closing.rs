@@ -1,80 +1,171 @@
-//! Ends the watches of a client when its store is closed. A directory ends its own.
+//! Ends the watches of a store: at its close, or when its only writer is dropped.
+//!
+//! Invariants: after that drop, a watch still reports every commit. It releases the store as soon as it has read them.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
 
 use futures_util::task::AtomicWaker;
 use futures_util::{Stream, StreamExt as _};
-use pentad_keyspace::{Error, ErrorKind, Event, Result, Watch};
+use pentad_keyspace::{Error, ErrorKind, Event, Keyspace, Result, Watch};
+
+/// The drop of the writer polls each watch this often. A watch that is further behind keeps the store open until it
+/// has caught up.
+const POLLS_AHEAD_MAX: usize = 1_024;
 
 /// The open watches of a store and of its namespaces.
 #[derive(Debug, Default)]
-pub(crate) struct OpenWatches(Mutex<Vec<Weak<Signal>>>);
+pub(crate) struct OpenWatches {
+    states: Mutex<Vec<Weak<SharedState>>>,
+    /// Whether no commit can follow the drop of this list.
+    is_only_writer: bool,
+}
 
-#[derive(Debug, Default)]
-struct Signal {
-    is_closed: AtomicBool,
+#[derive(Default)]
+struct SharedState {
+    state: Mutex<State>,
     waker: AtomicWaker,
 }
 
+#[derive(Default)]
+struct State {
+    /// `None` during the opening, and after the end.
+    source: Option<Source>,
+    /// The position after the end.
+    end_position: u64,
+    /// Items that come before those of the source, each with the position before it.
+    buffered: VecDeque<(u64, Result<Event>)>,
+    /// The last commit, once the writer is gone.
+    last_sequence: Option<u64>,
+    is_closed: bool,
+}
+
+struct Source {
+    events: Box<dyn Watch>,
+    keyspace: Arc<dyn Keyspace>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl OpenWatches {
+    #[cfg(any(feature = "directory", feature = "object"))]
+    pub(crate) fn new(is_only_writer: bool) -> Self {
+        Self { states: Mutex::default(), is_only_writer }
+    }
+
     /// The watch of `opening`. A close during the opening ends it too.
     pub(crate) async fn add(
         &self,
+        keyspace: &Arc<dyn Keyspace>,
         opening: impl Future<Output = Result<Box<dyn Watch>>>,
     ) -> Result<Box<dyn Watch>> {
-        let signal = self.new_signal();
-        Ok(Box::new(ClosingWatch { events: Ok(opening.await?), signal }))
+        let shared = self.new_state();
+        let source = Source { events: opening.await?, keyspace: Arc::clone(keyspace) };
+        lock(&shared.state).source = Some(source);
+        Ok(Box::new(ClosingWatch(shared)))
     }
 
-    fn new_signal(&self) -> Arc<Signal> {
-        let mut signals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if signals.len() == signals.capacity() {
-            signals.retain(|signal| signal.strong_count() > 0);
+    fn new_state(&self) -> Arc<SharedState> {
+        let mut states = lock(&self.states);
+        if states.len() == states.capacity() {
+            states.retain(|state| state.strong_count() > 0);
             // As many calls as there are open watches share the cost of the next sweep.
-            let open = signals.len();
-            signals.reserve(open);
+            let open = states.len();
+            states.reserve(open);
         }
-        let signal = Arc::default();
-        signals.push(Arc::downgrade(&signal));
-        signal
+        let state = Arc::default();
+        states.push(Arc::downgrade(&state));
+        state
     }
 
     pub(crate) fn close(&self) {
-        let signals = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
-        for signal in signals.iter().filter_map(Weak::upgrade) {
-            signal.is_closed.store(true, SeqCst);
-            signal.waker.wake();
+        self.end_each(|state| state.is_closed = true);
+    }
+
+    fn end_each(&self, end: impl Fn(&mut State)) {
+        let states = std::mem::take(&mut *lock(&self.states));
+        for shared in states.iter().filter_map(Weak::upgrade) {
+            end(&mut lock(&shared.state));
+            shared.waker.wake();
         }
     }
 }
 
-struct ClosingWatch {
-    /// After the close, only the position remains.
-    events: Result<Box<dyn Watch>, u64>,
-    signal: Arc<Signal>,
+impl Drop for OpenWatches {
+    fn drop(&mut self) {
+        if self.is_only_writer {
+            self.end_each(State::read_ahead);
+        }
+    }
 }
+
+impl State {
+    /// Reads the last events, so that a watch that nobody polls releases the store.
+    fn read_ahead(&mut self) {
+        self.last_sequence = self.source.as_ref().map(|source| source.keyspace.sequence_seen());
+        for _ in 0..POLLS_AHEAD_MAX {
+            let position = self.source_position();
+            match self.poll_source(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(Some(item)) => self.buffered.push_back((position, item)),
+                Poll::Ready(None) => return,
+                Poll::Pending => {}
+            }
+        }
+    }
+
+    fn poll_source(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Event>>> {
+        let Some(Source { events, keyspace }) = &mut self.source else { return Poll::Ready(None) };
+        // A directory reports its own close.
+        if !self.is_closed || keyspace.files().is_some() {
+            match (events.poll_next_unpin(context), self.last_sequence) {
+                (Poll::Pending, Some(last)) if events.resume_at() > last => {}
+                (Poll::Ready(None), _) => {
+                    self.release_source();
+                    return Poll::Ready(None);
+                }
+                (item, _) => return item,
+            }
+        }
+        self.release_source();
+        Poll::Ready(Some(Err(Error::new(ErrorKind::Closed, "the store of this watch was closed"))))
+    }
+
+    fn release_source(&mut self) {
+        self.end_position = self.source_position();
+        self.source = None;
+    }
+
+    fn source_position(&self) -> u64 {
+        self.source.as_ref().map_or(self.end_position, |source| source.events.resume_at())
+    }
+}
+
+struct ClosingWatch(Arc<SharedState>);
 
 impl Stream for ClosingWatch {
     type Item = Result<Event>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this = self.get_mut();
-        let Ok(events) = &mut this.events else { return Poll::Ready(None) };
-        this.signal.waker.register(context.waker());
-        if !this.signal.is_closed.load(SeqCst) {
-            return events.poll_next_unpin(context);
+        self.0.waker.register(context.waker());
+        let mut state = lock(&self.0.state);
+        match state.buffered.pop_front() {
+            Some((_, item)) => Poll::Ready(Some(item)),
+            None => state.poll_source(context),
         }
-        this.events = Err(events.resume_at());
-        Poll::Ready(Some(Err(Error::new(ErrorKind::Closed, "the store of this watch was closed"))))
     }
 }
 
 impl Watch for ClosingWatch {
     fn resume_at(&self) -> u64 {
-        self.events.as_ref().map_or_else(|position| *position, |events| events.resume_at())
+        let state = lock(&self.0.state);
+        state.buffered.front().map_or_else(|| state.source_position(), |(position, _)| *position)
+    }
+
+    fn is_far_behind(&mut self) -> bool {
+        lock(&self.0.state).source.as_mut().is_some_and(|source| source.events.is_far_behind())
     }
 }

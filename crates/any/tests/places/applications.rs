@@ -4,6 +4,7 @@ mod app;
 mod calls;
 mod contended;
 mod probe;
+mod seeks;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -9,7 +9,7 @@ use pentad_testkit::PATIENCE;
 
 use crate::site::{Place, Site};
 
-const PLACES: &[Place] = &[
+pub(crate) const PLACES: &[Place] = &[
     Place::Directory,
     Place::ServedDirectory,
     Place::Client,

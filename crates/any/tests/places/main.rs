@@ -10,6 +10,7 @@
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
 //! | `backups.rs` | continuous backups, and targets that lose, change and refuse objects |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
+//! | `ports.rs` | the habits of programs that come from redb |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
 //! | `outages.rs` | ranges, readers and watches of a client whose node stops |
@@ -27,6 +28,7 @@ mod listings;
 #[cfg(feature = "object")]
 mod object;
 mod outages;
+mod ports;
 mod program;
 mod rules;
 mod site;

@@ -4,7 +4,7 @@
 
 use super::part::Part;
 use super::{Stage, Transaction};
-use crate::batch::{Batch, Outcome, Step};
+use crate::batch::{Batch, Durability, Outcome, Step};
 use crate::direct::{DirectKeyspace, Drafts};
 use crate::effects::{Target, visit_steps};
 use crate::error::{Error, ErrorKind, Result};
@@ -14,8 +14,9 @@ const LOCK_LOST: &str = "the exclusive transaction has lost its lock, usually to
                          the leader; nothing was written";
 
 impl Transaction {
-    /// Commits all writes, or none. A transaction without writes has read one view, and needs no commit. If the
-    /// future is dropped, the outcome is unknown.
+    /// Commits all writes, or none. A transaction without writes has read one view, and cannot conflict. With
+    /// [`Durability::Durable`] it still makes the earlier commits durable. If the future is dropped, the outcome is
+    /// unknown.
     ///
     /// # Errors
     ///
@@ -39,7 +40,9 @@ impl Transaction {
     async fn commit_and(&mut self, more: Option<Batch>) -> Result<Outcome> {
         let turn = self.turn.take();
         if !self.begin_commit(more.as_ref())? {
-            return Ok(nothing_written());
+            drop(turn);
+            let Some(batch) = self.flush_batch() else { return Ok(nothing_written()) };
+            return outcome_of_flush(self.keyspace.commit(batch).await);
         }
         let outcome = async {
             // Only a batch can carry further steps, and the options that come with them.
@@ -64,7 +67,9 @@ impl Transaction {
     pub fn commit_blocking(&mut self) -> Result<Outcome> {
         let turn = self.turn.take();
         if !self.begin_commit(None)? {
-            return Ok(nothing_written());
+            drop(turn);
+            let Some(batch) = self.flush_batch() else { return Ok(nothing_written()) };
+            return outcome_of_flush(self.keyspace.commit_blocking(batch));
         }
         let outcome = match self.take_drafts(turn.as_ref()) {
             Some((keyspace, drafts)) => keyspace.commit_drafts(drafts),
@@ -132,6 +137,21 @@ impl Transaction {
         Ok(true)
     }
 
+    /// The empty commit that makes the earlier ones durable. A transaction that neither asks for durability nor
+    /// has locked the store is a read, and must not wait for the disk.
+    fn flush_batch(&self) -> Option<Batch> {
+        let is_needed = match self.durability {
+            Durability::Durable => true,
+            Durability::Default => self.exclusive_claim().is_some(),
+            Durability::Deferred => false,
+        };
+        is_needed.then(|| {
+            let mut batch = Batch::new();
+            batch.durability = self.durability;
+            batch
+        })
+    }
+
     /// The commit for the direct path, if there is one. Only a batch has fences for some of its keys, and can renew
     /// a key that has expired.
     fn take_drafts(&mut self, turn: Option<&(Turn, bool)>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
@@ -185,6 +205,12 @@ impl Transaction {
             }
             Ok(_) if self.exclusive_claim().is_some() => Error::new(ErrorKind::Conflict, LOCK_LOST),
             Ok(_) => Error::new(ErrorKind::Conflict, text),
+            Err(error)
+                if error.kind() == ErrorKind::InvalidInput
+                    && let Some(key) = &self.long_key =>
+            {
+                error.context(format!("cannot write {key}"))
+            }
             Err(error) => error,
         };
         self.stage = Stage::Failed(error.clone());
@@ -194,6 +220,16 @@ impl Transaction {
 
 fn nothing_written() -> Outcome {
     Outcome { applied: true, ..Outcome::default() }
+}
+
+fn outcome_of_flush(outcome: Result<Outcome>) -> Result<Outcome> {
+    match outcome {
+        // A handle that may not write has no commits to flush.
+        Err(error) if matches!(error.kind(), ErrorKind::ReadOnly | ErrorKind::PermissionDenied) => {
+            Ok(nothing_written())
+        }
+        outcome => outcome.map(|_| nothing_written()),
+    }
 }
 
 fn is_lock(turn: Option<&(Turn, bool)>) -> bool {

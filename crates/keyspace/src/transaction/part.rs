@@ -1,20 +1,21 @@
 //! `Part`: the draft of a transaction in one namespace, and its steps in a commit with conditions.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_draft::{End, Memory, Value, Write};
+use pentad_draft::{Dependency, End, Memory, Merge, Value, Write};
 use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
 
-use super::rows::StoredRows;
+use super::stored_rows::{Loan, SpareRows, StoredRows};
 use crate::batch::{Batch, Expect, Expiry, Step};
 use crate::direct::NamespaceDraft;
 use crate::error::{ErrorKind, Result};
 use crate::keyspace::Capabilities;
 use crate::range::KeyRange;
-use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, View};
+use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, Values, View};
 
 /// A server counts only the last write of each key against its limits, so the others must go soon.
 const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {} };
@@ -28,7 +29,8 @@ pub(super) struct Part {
     /// A read indexes the newest writes, and some reads have only a shared reference.
     draft: Mutex<Draft>,
     /// Metadata that the view has returned. A condition on such a key needs no further read.
-    pub(super) infos: HashMap<Bytes, Option<Info>>,
+    infos: Mutex<HashMap<Bytes, Option<Info>>>,
+    spare_rows: OnceLock<Arc<SpareRows>>,
 }
 
 /// The value of `key`, if a write of the transaction decides it.
@@ -43,7 +45,13 @@ pub(super) fn own_value(draft: &mut Draft, key: &[u8]) -> Option<Option<Bytes>> 
 impl Part {
     pub(super) fn new(name: &str, view: Arc<dyn View>) -> Self {
         let draft = Draft::new(view.direct().map_or(MEMORY, |view| view.memory()));
-        Self { name: name.to_owned(), view, draft: Mutex::new(draft), infos: HashMap::new() }
+        Self {
+            name: name.to_owned(),
+            view,
+            draft: Mutex::new(draft),
+            infos: Mutex::default(),
+            spare_rows: OnceLock::new(),
+        }
     }
 
     #[inline]
@@ -55,14 +63,18 @@ impl Part {
         self.draft.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn infos(&self) -> MutexGuard<'_, HashMap<Bytes, Option<Info>>> {
+        self.infos.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Makes the commit depend on a key with this metadata.
-    pub(super) fn add_read(&mut self, key: Bytes, info: Option<Info>) {
-        self.draft().reads.add_key(&key);
-        self.infos.insert(key, info);
+    pub(super) fn add_read(&self, key: Bytes, info: Option<Info>) {
+        self.lock().reads.add_key(&key);
+        self.infos().insert(key, info);
     }
 
     /// Reads the metadata of `keys`, and makes the commit depend on them.
-    pub(super) async fn read_infos(&mut self, keys: Vec<Bytes>) -> Result<()> {
+    pub(super) async fn read_infos(&self, keys: Vec<Bytes>) -> Result<()> {
         let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
         let infos = self.view.info_many(&lookups).await?;
         keys.into_iter().zip(infos).for_each(|(key, info)| self.add_read(key, info));
@@ -70,10 +82,10 @@ impl Part {
     }
 
     /// Reads the stored values of `keys`, and makes the commit depend on them.
-    pub(super) async fn read_values(&mut self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>> {
+    pub(super) async fn read_values(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>> {
         let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
         if self.view.direct().is_some() {
-            keys.iter().for_each(|key| self.draft().reads.add_key(key));
+            keys.iter().for_each(|key| self.lock().reads.add_key(key));
             return self.view.get_many(&lookups).await;
         }
         let entries = self.view.entry_many(&lookups).await?;
@@ -86,35 +98,47 @@ impl Part {
     }
 
     /// Counts the stored rows, and corrects the count by the writes. So it reads no value.
-    pub(super) async fn count(&mut self, range: KeyRange) -> Result<u64> {
-        let span = Cut::span(&range);
-        let writes = &mut self.draft().writes;
-        let deleted = Vec::from_iter(writes.deleted_ranges().into_iter().filter_map(|deleted| {
-            let common = deleted.start.max(span.start.clone())..deleted.end.min(span.end.clone());
-            (!common.is_empty()).then(|| KeyRange::of(common))
-        }));
-        let mut count = 0;
-        let mut replaced = Vec::new();
-        for (key, write) in writes.last_writes().iter().filter(|(key, _)| range.holds(key)) {
-            count += u64::from(matches!(write, Write::Put(..)));
-            if !matches!(write, Write::SetExpiry(_)) && !deleted.iter().any(|range| range.holds(key)) {
-                replaced.push(Bytes::copy_from_slice(key));
-            }
+    pub(super) async fn count(&self, range: KeyRange) -> Result<u64> {
+        let change = self.lock().count(&Cut::span(&range));
+        let mut count = change.puts + self.view.count(range).await?;
+        for span in change.deleted_ranges {
+            count -= self.view.count(KeyRange::of(span)).await?;
         }
-        count += self.view.count(range).await?;
-        for range in deleted {
-            count -= self.view.count(range).await?;
-        }
-        let lookups = Vec::from_iter(replaced.iter().map(|key| Lookup::Key(key)));
+        let lookups = Vec::from_iter(change.replaced_keys.iter().map(|key| Lookup::Key(key)));
         Ok(count - self.view.info_many(&lookups).await?.iter().flatten().count() as u64)
     }
 
-    /// Pops a row, if the view has a direct path.
+    /// The rows of `span`, with the options of `scan`.
+    pub(super) fn rows(
+        &self,
+        span: Span,
+        scan: &Scan,
+        dependency: Dependency,
+    ) -> (Merge<StoredRows>, Option<Loan>) {
+        let mut draft = self.lock();
+        // Most transactions have at most one range, and should not pay for keeping it.
+        let is_kept = draft.reads.has_ranges() && scan.values == Values::All && !scan.deadlines;
+        let is_short = dependency == Dependency::PartRead || !draft.writes.is_empty();
+        let open = || StoredRows::open(&self.view, &span, scan, is_short);
+        if !is_kept {
+            let stored = open();
+            return (draft.rows(span, dependency, |_| stored), None);
+        }
+        let (stored, loan) = self.spare_rows.get_or_init(Arc::default).lend(&span, open);
+        (draft.rows(span, dependency, |_| stored), Some(loan))
+    }
+
     #[inline]
-    pub(super) fn pop_directly(&mut self, prefix: &[u8], end: End) -> Option<Result<Option<Row>>> {
-        let view = self.view.direct()?;
-        let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
-        Some(draft.pop(prefix, end, |span| StoredRows::Direct(view.range(span))).transpose())
+    pub(super) fn poll_pop(
+        &mut self,
+        prefix: &[u8],
+        end: End,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Row>>> {
+        let open = |span: &Span| {
+            StoredRows::open(&self.view, span, &Scan { limit: 1, ..Scan::new(KeyRange::ALL) }, true)
+        };
+        self.draft.get_mut().unwrap_or_else(PoisonError::into_inner).poll_pop(prefix, end, open, context)
     }
 
     /// Adds the keys that the next turn needs.
@@ -164,13 +188,13 @@ impl Part {
         let keys = self.draft().reads.keys();
         let keys = keys.iter().filter(|key| key.len() <= key_bytes_max).map(|key| batch.copy(key));
         let keys = Vec::from_iter(keys);
-        let unknown = Vec::from_iter(keys.iter().filter(|key| !self.infos.contains_key(*key)).cloned());
+        let unknown = Vec::from_iter(keys.iter().filter(|key| !self.infos().contains_key(*key)).cloned());
         if !unknown.is_empty() {
             self.read_infos(unknown).await?;
         }
         let mut fenced = None;
         for key in keys {
-            let info = self.infos[&key];
+            let info = self.infos()[&key];
             if let Some(Info { deadline: Some(_), length, .. }) = info
                 && lock.is_some_and(|lock| lock.covers(&self.name, &Cut::around(key.clone())))
             {
@@ -195,7 +219,8 @@ impl Part {
             self.read_infos(renewed.clone()).await?;
         }
         for key in renewed {
-            match self.infos[&key] {
+            let info = self.infos()[&key];
+            match info {
                 None => self.draft().write(&key, Write::Delete),
                 Some(info) if info.length <= SHORT_BYTES_MAX => self.renew_by_put(&key).await?,
                 Some(_) => {}

@@ -1,34 +1,30 @@
-//! `Rows`: a range of a transaction, and the stored rows that it merges with its own writes.
+//! `Rows`: a range of a transaction.
 //!
 //! Invariants: the transaction knows of an error before the caller gets it. A dropped future loses no row.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use pentad_draft::{End, Merge, Source};
-use pentad_turns::{Cut, Span};
+use pentad_draft::{End, Merge};
 
-use crate::direct::DirectRows;
+use super::stored_rows::{Loan, StoredRows};
 use crate::error::{Error, Result};
 use crate::range::KeyRange;
-use crate::view::{Items, Row, Scan, Values, View};
-
-/// A range that is often left early asks for this many rows, and then for this many times more.
-const FIRST_ROWS: usize = 16;
+use crate::view::{Items, Row};
 
 /// The rows of a range from both ends, as the transaction saw them when the range began.
 ///
 /// An error is the last item, and the transaction cannot commit after it.
 #[derive(Debug)]
 pub struct Rows {
-    /// An error if the transaction has ended.
-    pub(super) merge: Result<Merge<StoredRows>>,
+    /// `None` if the transaction had ended. `failure` then has the cause.
+    pub(super) merge: Option<Merge<StoredRows>>,
+    pub(super) loan: Option<Loan>,
     pub(super) failure: Arc<OnceLock<Error>>,
     pub(super) is_reverse: bool,
+    pub(super) limit: usize,
     pub(super) rows_left: usize,
 }
 
@@ -43,6 +39,22 @@ impl Rows {
         poll_fn(|context| self.poll_row(true, context)).await
     }
 
+    /// For `pentad-any`: begins again with the rows that the original range has in `range`, and with the same own
+    /// writes. The commit still depends on the earlier reads.
+    #[doc(hidden)]
+    pub fn restart(&mut self, range: KeyRange) {
+        self.rows_left = self.limit;
+        if let Some(merge) = &mut self.merge {
+            merge.restart(range.into_span());
+        }
+    }
+
+    /// For `pentad-any`: the keys between the last rows of the two ends, since the last restart.
+    #[doc(hidden)]
+    pub fn remaining(&self) -> KeyRange {
+        self.merge.as_ref().map_or(KeyRange::ALL, |merge| KeyRange::of(merge.remaining()))
+    }
+
     pub(super) fn into_items(mut self) -> Items<Row> {
         stream::poll_fn(move |context| self.poll_row(false, context)).boxed()
     }
@@ -55,113 +67,26 @@ impl Rows {
             return Poll::Ready(None);
         }
         let item = match &mut self.merge {
-            Ok(merge) => ready!(merge.poll_next(End::of(is_back != self.is_reverse), context)),
-            Err(error) => Some(Err(error.clone())),
+            Some(merge) => ready!(merge.poll_next(End::of(is_back != self.is_reverse), context)),
+            None => self.failure.get().cloned().map(Err),
         };
         self.rows_left = if matches!(item, Some(Ok(_))) { self.rows_left - 1 } else { 0 };
         if let Some(Err(error)) = &item {
             self.failure.get_or_init(|| error.clone());
+            self.loan = None;
         }
         Poll::Ready(item)
     }
 }
 
-pub(super) enum StoredRows {
-    Direct(Box<dyn DirectRows>),
-    Scans(Box<Scans>),
-}
-
-/// The rows of a view, by one scan from each end.
-pub(super) struct Scans {
-    view: Arc<dyn View>,
-    values: Values,
-    deadlines: bool,
-    /// The keys that neither end has passed.
-    rest: Span,
-    /// The open scan of each end, and the number of rows up to its limit.
-    open: [Option<(Items<Row>, usize)>; 2],
-    next_limits: [usize; 2],
-}
-
-impl StoredRows {
-    /// The rows of `span`, with the options of `scan`. A short range begins with few rows.
-    pub(super) fn open(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
-        let Scan { values, deadlines, limit, .. } = *scan;
-        if let Some(view) = view.direct().filter(|_| values != Values::None && !deadlines) {
-            return Self::Direct(view.range(span));
+impl Drop for Rows {
+    fn drop(&mut self) {
+        // Rows that nobody has read may hold a refusal, which need not apply to the next range.
+        if self.rows_left < self.limit
+            && let Some(loan) = self.loan.take()
+            && let Some(merge) = self.merge.take()
+        {
+            loan.give_back(merge.into_source());
         }
-        Self::Scans(Box::new(Scans {
-            view: Arc::clone(view),
-            values,
-            deadlines,
-            rest: span.clone(),
-            open: [None, None],
-            next_limits: [if is_short { limit.min(FIRST_ROWS) } else { limit }; 2],
-        }))
-    }
-}
-
-impl Source for StoredRows {
-    type Row = Row;
-    type Error = Error;
-
-    #[inline]
-    fn key(row: &Row) -> &Bytes {
-        &row.key
-    }
-
-    fn own_row(key: Bytes, value: Option<Bytes>) -> Result<Row> {
-        Ok(Row { key, value, deadline: None })
-    }
-
-    #[inline]
-    fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
-        match self {
-            Self::Direct(rows) => Poll::Ready(rows.next_from(end)),
-            Self::Scans(scans) => scans.poll_row(end, context),
-        }
-    }
-
-    fn seek_past(&mut self, gap: &Span, end: End) {
-        match self {
-            Self::Direct(rows) => rows.seek_past(gap, end),
-            Self::Scans(scans) => {
-                end.pass(&mut scans.rest, gap.clone());
-                scans.open[end as usize] = None;
-            }
-        }
-    }
-}
-
-impl Scans {
-    fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
-        if self.rest.is_empty() {
-            return Poll::Ready(None);
-        }
-        let Self { values, deadlines, .. } = *self;
-        let (rows, rows_left) = self.open[end as usize].get_or_insert_with(|| {
-            let limit = self.next_limits[end as usize];
-            self.next_limits[end as usize] = limit.saturating_mul(FIRST_ROWS);
-            let range = KeyRange::of(self.rest.clone());
-            (self.view.scan(Scan { range, reverse: end == End::Back, values, deadlines, limit }), limit)
-        });
-        let is_unread = |row: &Row| self.rest.start.is_before(&row.key) && !self.rest.end.is_before(&row.key);
-        let Some(row) = ready!(rows.poll_next_unpin(context)).transpose()?.filter(is_unread) else {
-            self.rest = Cut::END..Cut::START;
-            self.open = [None, None];
-            return Poll::Ready(None);
-        };
-        *rows_left -= 1;
-        if *rows_left == 0 {
-            self.open[end as usize] = None;
-        }
-        end.pass(&mut self.rest, Cut::around(row.key.clone()));
-        Poll::Ready(Some(Ok(row)))
-    }
-}
-
-impl fmt::Debug for StoredRows {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoredRows").finish_non_exhaustive()
     }
 }

@@ -22,7 +22,7 @@ impl DirectView for DirectoryView {
     }
 
     fn range(&self, span: &Span) -> Box<dyn DirectRows> {
-        Box::new(EngineRows(self.0.rows_of_transaction(span)))
+        Box::new(EngineRows(self.0.rows_of_transaction(span), self.0.clone()))
     }
 
     fn memory(&self) -> Memory {
@@ -30,7 +30,7 @@ impl DirectView for DirectoryView {
     }
 }
 
-struct EngineRows(Range);
+struct EngineRows(Range, Snapshot);
 
 impl DirectRows for EngineRows {
     fn next_from(&mut self, end: End) -> Option<Result<Row>> {
@@ -43,6 +43,10 @@ impl DirectRows for EngineRows {
 
     fn seek_past(&mut self, gap: &Span, end: End) {
         self.0.seek_past(gap, end);
+    }
+
+    fn restart(&mut self, span: &Span) {
+        self.0 = self.1.rows_of_transaction(span);
     }
 }
 

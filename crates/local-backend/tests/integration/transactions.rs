@@ -1,9 +1,14 @@
 //! The transactions of the keyspace on their direct path, where the engine validates them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_keyspace::{Batch, ErrorKind, Expiry, KeyRange, Scan, Transaction, wait};
-use pentad_local_backend::LocalBackend;
+use pentad_engine::env::Environment;
+use pentad_engine::env::sim::SimDisk;
+use pentad_keyspace::{
+    Batch, Durability, ErrorKind, Expiry, KeyRange, Keyspace as _, Scan, Transaction, wait,
+};
+use pentad_local_backend::{Directory, LocalBackend};
 
 use crate::stores::Stores;
 
@@ -71,4 +76,31 @@ fn a_commit_lists_its_keys_in_the_order_of_their_first_writes() {
         pairs,
         [("result", ""), ("z", "new"), ("a", "only")].map(|(key, value)| (key.into(), value.into()))
     );
+}
+
+/// Programs for redb flush with such a commit, and it synced nothing.
+#[test]
+fn f01_a_durable_commit_without_writes_makes_the_earlier_ones_durable() {
+    let open = |disk: &SimDisk| {
+        let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::real() };
+        pentad_engine::Options::new().environment(environment).open("/store").unwrap()
+    };
+    let flushes: [fn(Arc<Directory>); 2] = [
+        |directory| {
+            let mut transaction = wait(Transaction::begin(directory)).unwrap();
+            wait(transaction.durability(Durability::Durable).commit()).unwrap();
+        },
+        |directory| {
+            _ = wait(Transaction::begin_exclusive(directory, &[])).unwrap().commit_blocking().unwrap()
+        },
+    ];
+    for flush in flushes {
+        let disk = SimDisk::new(1);
+        let directory = Arc::new(Directory::new(open(&disk)));
+        let mut batch = Batch::new();
+        batch.put("k", "v").durability = Durability::Deferred;
+        directory.commit_blocking(batch).unwrap();
+        flush(Arc::clone(&directory));
+        assert!(open(&disk.crash_exact(512, &mut |_| false)).get("k").unwrap().is_some());
+    }
 }

@@ -83,6 +83,12 @@ impl DirectRows for CheckedRows {
             rows.seek_past(gap, end);
         }
     }
+
+    fn restart(&mut self, span: &Span) {
+        if let Ok(rows) = &mut self.rows {
+            rows.restart(span);
+        }
+    }
 }
 
 impl GuestKeyspace {

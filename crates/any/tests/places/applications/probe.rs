@@ -17,6 +17,7 @@ pub(super) const INJECTED: &str = "an injected error";
 pub(super) struct Counters {
     /// The rows of gets, of scans, and of the counts for conditions.
     pub(super) rows: AtomicU64,
+    pub(super) scans: AtomicU64,
     /// One of this many reads and commits fails; none for 0.
     pub(super) failure_period: AtomicU64,
     pub(super) failures: AtomicU64,
@@ -94,6 +95,7 @@ probe!(View {
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {
+        self.1.scans.fetch_add(1, Relaxed);
         let counters = Arc::clone(&self.1);
         self.0.scan(scan).map(move |row| counters.examine(1).and(row)).boxed()
     }

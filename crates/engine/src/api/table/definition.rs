@@ -17,7 +17,7 @@ use crate::format::keyspace::prefix_bounds;
 ///
 /// Rows are sorted by key: numbers by value, texts by their bytes, tuples by their first part, then by the
 /// next. Values are any serde type. They are stored as JSON, unless you choose another [`Codec`].
-/// [`TableDefinition::raw`] stores bytes as they are.
+/// [`TableDefinition::raw`] stores bytes as they are. A value owns its data: use `String` for a `&str`.
 ///
 /// Rows are ordinary keys of the store: the name of the table, a NUL, and the bytes of the key
 /// ([`TableKey`]). So one transaction, batch or snapshot can span several tables and other keys.
@@ -154,16 +154,31 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if the codec cannot store the value.
+    /// [`ErrorKind::InvalidInput`] if the key is too long, or the codec cannot store the value.
     pub fn row(self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
         let key = self.key(key);
         let value = self.write_value(&key, value)?;
         Ok((key, value))
     }
 
+    /// For `pentad-any`: refuses a stored key beyond `limit`, which would fail its whole commit.
+    #[doc(hidden)]
+    pub fn check_key(key: &[u8], limit: usize) -> Result<()> {
+        if key.len() <= limit {
+            return Ok(());
+        }
+        let text = format!(
+            "cannot put {}: with the name of its table, the key's length in bytes is {}, and the limit is {limit}",
+            escape_key(key),
+            key.len()
+        );
+        Err(Error::new(ErrorKind::InvalidInput, text))
+    }
+
     /// For `pentad-any`: encodes the value for the stored key `key`.
     #[doc(hidden)]
     pub fn write_value(self, key: &[u8], value: &V) -> Result<Vec<u8>> {
+        Self::check_key(key, crate::KEY_BYTES_MAX)?;
         if let Some((as_bytes, _)) = self.raw {
             return Ok([&[RAW], as_bytes(value)].concat());
         }

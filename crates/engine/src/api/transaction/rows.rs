@@ -79,6 +79,7 @@ impl Drop for Rows {
 #[derive(Debug)]
 pub(super) struct StoredRows {
     pub(super) range: Range,
+    pub(super) snapshot: Snapshot,
     pub(super) failure: Failure,
 }
 
@@ -101,6 +102,10 @@ impl Source for StoredRows {
 
     fn seek_past(&mut self, gap: &Span, end: End) {
         self.range.seek_past(gap, end);
+    }
+
+    fn restart(&mut self, span: &Span) {
+        self.range = self.snapshot.rows_of_transaction(span);
     }
 }
 

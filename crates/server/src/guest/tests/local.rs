@@ -280,6 +280,8 @@ impl Source for NoRows {
     }
 
     fn seek_past(&mut self, _: &Span, _: End) {}
+
+    fn restart(&mut self, _: &Span) {}
 }
 
 #[cfg(unix)]

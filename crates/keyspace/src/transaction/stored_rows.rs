@@ -1,0 +1,125 @@
+//! `StoredRows`: the rows of a view that a transaction merges with its own writes.
+//!
+//! Invariant: they never leave the span with which they were opened, because a server has checked only that span.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use pentad_draft::{End, Source, encloses};
+use pentad_turns::Span;
+
+use super::scans::Scans;
+use crate::direct::DirectRows;
+use crate::error::{Error, Result};
+use crate::view::{Row, Scan, Values, View};
+
+pub(super) enum StoredRows {
+    Direct {
+        rows: Box<dyn DirectRows>,
+        /// A restart waits for the next read. A seek past deleted rows often leads back to the old position.
+        restart: Option<Box<Span>>,
+    },
+    Scans(Box<Scans>),
+}
+
+impl StoredRows {
+    /// The rows of `span`, with the options of `scan`. A short range begins with few rows.
+    pub(super) fn open(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
+        match view.direct().filter(|_| scan.values != Values::None && !scan.deadlines) {
+            Some(view) => Self::Direct { rows: view.range(span), restart: None },
+            None => Self::Scans(Box::new(Scans::new(view, span, scan, is_short))),
+        }
+    }
+}
+
+impl Source for StoredRows {
+    type Row = Row;
+    type Error = Error;
+
+    #[inline]
+    fn key(row: &Row) -> &Bytes {
+        &row.key
+    }
+
+    fn own_row(key: Bytes, value: Option<Bytes>) -> Result<Row> {
+        Ok(Row { key, value, deadline: None })
+    }
+
+    #[inline]
+    fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
+        match self {
+            Self::Direct { restart: Some(span), .. } if span.is_empty() => Poll::Ready(None),
+            Self::Direct { rows, restart } => {
+                if let Some(span) = restart.take() {
+                    rows.restart(&span);
+                }
+                Poll::Ready(rows.next_from(end))
+            }
+            Self::Scans(scans) => scans.poll_row(end, context),
+        }
+    }
+
+    fn seek_past(&mut self, gap: &Span, end: End) {
+        match self {
+            Self::Direct { restart: Some(span), .. } => end.pass(span, gap.clone()),
+            Self::Direct { rows, .. } => rows.seek_past(gap, end),
+            Self::Scans(scans) => end.pass(&mut scans.rest, gap.clone()),
+        }
+    }
+
+    fn restart(&mut self, span: &Span) {
+        match self {
+            Self::Direct { restart, .. } => *restart = Some(Box::new(span.clone())),
+            Self::Scans(scans) => scans.restart(span),
+        }
+    }
+}
+
+impl fmt::Debug for StoredRows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoredRows").finish_non_exhaustive()
+    }
+}
+
+/// The stored rows of the last range that was dropped, with all values and without deadlines. The next range
+/// continues from their position.
+#[derive(Debug, Default)]
+pub(super) struct SpareRows(Mutex<Option<(StoredRows, Box<Span>)>>);
+
+/// The way of stored rows back into their [`SpareRows`].
+#[derive(Debug)]
+pub(super) struct Loan {
+    spare: Arc<SpareRows>,
+    /// The span with which the rows were opened.
+    span: Box<Span>,
+}
+
+impl SpareRows {
+    /// The rows of `span`: the spare ones if they have these keys, or else those of `open`.
+    pub(super) fn lend(
+        self: &Arc<Self>,
+        span: &Span,
+        open: impl FnOnce() -> StoredRows,
+    ) -> (StoredRows, Loan) {
+        let spare = Arc::clone(self);
+        match self.replace(None).filter(|(_, first_span)| encloses(first_span, span)) {
+            Some((mut rows, first_span)) => {
+                rows.restart(span);
+                (rows, Loan { spare, span: first_span })
+            }
+            None => (open(), Loan { spare, span: Box::new(span.clone()) }),
+        }
+    }
+
+    fn replace(&self, rows: Option<(StoredRows, Box<Span>)>) -> Option<(StoredRows, Box<Span>)> {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), rows)
+    }
+}
+
+impl Loan {
+    pub(super) fn give_back(self, rows: StoredRows) {
+        self.spare.replace(Some((rows, self.span)));
+    }
+}
