@@ -33,6 +33,7 @@ pub(crate) const ALLOWED: &[&str] = &[
     "bindings/python/src/process/fork.rs",
     "bindings/python/src/process/interrupt.rs",
     "crates/engine/tests/fork.rs",
+    "crates/engine/tests/integration/page_cache/eviction.rs",
 ];
 
 /// `roots` has the root file of every library and program.

@@ -483,12 +483,20 @@ impl<'a> FrameWriter<'a> {
 
     /// Writes all frames to `file`.
     pub(crate) fn write_to(&self, file: &dyn File) -> std::io::Result<()> {
-        let (mut from, mut at) = (0, self.start);
-        let mut write = |bytes: &[u8]| {
+        let mut at = self.start;
+        self.write_with(|bytes| {
             bytes
                 .chunks(WRITE_BYTES_MAX)
                 .try_for_each(|piece| file.write_all_at(piece, at).map(|()| at += piece.len() as u64))
-        };
+        })
+    }
+
+    /// Passes all bytes to `write`, in order.
+    pub(crate) fn write_with(
+        &self,
+        mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
+    ) -> std::io::Result<()> {
+        let mut from = 0;
         for (place, payload) in &self.payloads {
             write(&self.buffer[from..*place])?;
             write(payload)?;

@@ -6,7 +6,7 @@
 //! Invariant: the bytes before the published end never change, and readers use no later byte.
 
 pub(crate) mod frame_starts;
-pub(crate) mod preload;
+mod preload;
 pub(crate) mod verified_keys;
 pub(crate) mod verified_values;
 
@@ -17,14 +17,14 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
 
 use self::frame_starts::FrameStarts;
-use self::preload::Preload;
+use self::preload::SegmentPreload;
 use self::verified_keys::VerifiedKeys;
 use self::verified_values::{SHORT_BYTES, VerifiedValues};
 use super::checkpoint::coverage::SegmentSections;
 use super::checkpoint::page_sums::PageSums;
 use super::frame_reader::FrameReader;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Access, Disk, StoreMap, WeakStoreMap};
+use crate::env::{Access, Disk, EXTENT_BYTES, StoreMap, WeakStoreMap};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::catalog::SegmentRecord;
@@ -76,7 +76,7 @@ pub(crate) struct Segment {
     page_sums: OnceLock<Mutex<PageSums>>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
     verified_keys: Option<VerifiedKeys>,
-    preload: OnceLock<Preload>,
+    preload: SegmentPreload,
     verified_values: VerifiedValues,
     map: Mapping,
 }
@@ -140,7 +140,7 @@ impl Segment {
             frame_starts: OnceLock::new(),
             page_sums: OnceLock::new(),
             verified_keys: None,
-            preload: OnceLock::new(),
+            preload: SegmentPreload::new(if let Mapping::Kept(map) = &map { map.length() } else { 0 }),
             verified_values,
             map,
         }
@@ -166,6 +166,7 @@ impl Segment {
             page_sums: Mutex::new(self.page_sums().clone()).into(),
             verified_keys: self.verified_keys.as_ref().map(|keys| VerifiedKeys::new(keys.end)),
             verified_values: VerifiedValues::new(map.length(), SHORT_BYTES),
+            preload: SegmentPreload::new(map.length()),
             map: Mapping::Kept(map),
             ..self.released()
         }
@@ -195,7 +196,7 @@ impl Segment {
             frame_starts: OnceLock::new(),
             page_sums: OnceLock::new(),
             verified_keys: None,
-            preload: OnceLock::new(),
+            preload: SegmentPreload::new(0),
             verified_values: VerifiedValues::new(0, SHORT_BYTES),
             map: Mapping::Released,
         }
@@ -249,27 +250,9 @@ impl Segment {
         }
     }
 
-    /// Lets first reads load whole extents; see [`Preload`].
-    pub(crate) fn allow_preload(&self) {
-        if self.verified_keys.is_some() && self.kept_map().is_some() {
-            self.preload.get_or_init(|| Preload::new(self.end()));
-        }
-    }
-
-    /// The first reads since the open, if the segment may be preloaded.
-    pub(crate) fn preload(&self) -> Option<&Preload> {
-        self.preload.get()
-    }
-
-    /// Notes that the page at `offset` is about to be read for the first time since the open.
-    #[cold]
-    pub(super) fn before_first_read(&self, offset: u64) {
-        if let Some((map, preload)) = self.kept_map().zip(self.preload.get())
-            && *preload.is_worthwhile.get_or_init(|| self.page_sums().are_dense(self.end()))
-            && let Some(extent) = preload.note(offset)
-        {
-            map.load(extent);
-        }
+    /// The end of the part that the open took from a checkpoint; 0 if there is none.
+    pub(crate) fn covered_end(&self) -> u64 {
+        self.verified_keys.as_ref().map_or(0, |keys| keys.end)
     }
 
     /// Whether the open took the segment from a checkpoint, and did not read it.
@@ -347,9 +330,13 @@ impl Segment {
         self.end.load(Ordering::Acquire)
     }
 
-    /// Publishes the bytes before `end`.
+    /// Publishes the bytes before `end`, and has each completed extent mapped.
     pub(crate) fn set_end(&self, end: u64) {
+        let before = self.end();
         self.end.store(end, Ordering::Release);
+        if end / EXTENT_BYTES > before / EXTENT_BYTES {
+            self.preload.wake_helper();
+        }
     }
 
     /// Converts an offset in this segment to a log offset.

@@ -11,7 +11,7 @@ use arc_swap::{ArcSwap, Guard};
 
 use super::segment::Segment;
 use crate::env::lock::Mutex;
-use crate::env::memory_limit;
+use crate::env::{StoreBytes, Trigger, memory_limit};
 use crate::format::address::SLOTS;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
@@ -125,6 +125,10 @@ pub(crate) struct SegmentTable {
     changes: AtomicU64,
     /// Held while a new table is built.
     changing: Mutex<()>,
+    /// The length of the mapped segments at the last change.
+    bytes: StoreBytes,
+    /// Fires when a segment has extents to load or to map.
+    pub(crate) warm_up_is_due: Arc<Trigger>,
 }
 
 impl SegmentTable {
@@ -180,8 +184,13 @@ impl SegmentTable {
     pub(crate) fn change(&self, add: impl IntoIterator<Item = Arc<Segment>>, remove: &[SegmentId]) {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.current.load());
-        add.into_iter().for_each(|segment| table.insert(segment));
+        for segment in add {
+            segment.set_preload_helper(&self.warm_up_is_due);
+            table.insert(segment);
+        }
         remove.iter().for_each(|&id| table.remove(id));
+        let mapped = table.all().filter(|segment| segment.kept_map().is_some());
+        self.bytes.set(mapped.map(|segment| segment.end()).sum());
         self.current.store(Arc::new(table));
         // Addresses may refer to a new segment only after this increment, so a reader of such an address sees
         // the new count.

@@ -6,13 +6,14 @@
 //! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the merger and the compactor |
 //! | flush | index | sorts the write buffers of the index into runs |
 //! | [`merger`] | index | merges the runs of the index |
-//! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and maps written pages |
+//! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and asks for huge pages |
 //! | receipts | bulk | removes old receipts, once the store has any |
 //! | scrub | urgent | scrubs, if the option is set |
 //! | watch | urgent | wakes watches; starts on demand |
-//! | two preloads | bulk, index | preload segments and the hash index after an open |
+//! | warm-up | bulk | maps the log as it grows, and preloads segments |
+//! | preload | index | preloads the hash index after an open |
 //!
-//! A read-only store has at most the task that preloads segments.
+//! A read-only store has at most the last two.
 //!
 //! Invariants: a task that panics poisons its store, so that no caller waits for its work. If a necessary
 //! thread cannot be started, no task keeps running.
@@ -30,10 +31,10 @@ use self::compactor::Compactor;
 use self::marker::Marker;
 use self::merger::Merger;
 use super::tasks::Maintenance;
+use super::warm_up::WarmUp;
 use crate::env::lock::{Condvar, Mutex, MutexGuard, OnceLock};
 use crate::env::{Lane, Task, memory_limit};
 use crate::error::{Error, Result};
-use crate::log::segment::preload::Preload;
 use crate::write::queue::Queue;
 
 /// The background tasks of a store, which end when the store is closed.
@@ -166,17 +167,16 @@ impl Threads {
     /// Readers wake these tasks. If the system refuses a thread, the readers do the work themselves.
     fn start_preloads(&self, maintenance: &Arc<Maintenance>, preloads_slots: bool) {
         let state = &maintenance.state;
-        if let Some(mut progress) = maintenance.plan_preload() {
-            let task = self.add(maintenance, Lane::Bulk, "preloading", move |maintenance, stop| {
-                maintenance.preload(&mut progress, &|| !stop.is_set(), &|time| !stop.wait_for(time));
-                None
-            });
-            let table = state.log.segments.held();
-            let preloads = table.all().filter_map(|segment| segment.preload());
-            preloads.for_each(|preload| preload.helper.connect(&task));
-            if table.all().filter_map(|segment| segment.preload()).any(Preload::is_in_demand) {
-                task.wake();
-            }
+        let mut warm_up = WarmUp::default();
+        let task = self.add(maintenance, Lane::Bulk, "warming up", move |maintenance, stop| {
+            let is_due = &maintenance.state.log.segments.warm_up_is_due;
+            let has_fired = is_due.take();
+            let is_more = maintenance.warm_up(&mut warm_up, &|| !stop.is_set(), &|time| !stop.wait_for(time));
+            (is_more || has_fired || !is_due.arm()).then_some(Duration::ZERO)
+        });
+        state.log.segments.warm_up_is_due.connect(&task);
+        if state.log.segments.now().all().any(|segment| segment.is_in_demand()) {
+            task.wake();
         }
         // A separate task, because gets need both the hash index and the segments.
         if preloads_slots {

@@ -1,9 +1,8 @@
 //! Loads and maps segments in the background, so that readers avoid page faults and reads of single pages.
 //!
-//! This applies only to a store that fits into memory. After an open from a checkpoint, a segment is
-//! preloaded once readers have needed enough of its pages. After writes, the pages are cached but not mapped,
-//! so this module maps them. Finally it moves sealed segments into huge pages, which make random reads
-//! cheaper.
+//! This applies only to a store that fits into memory. A segment is preloaded whenever readers have missed enough of
+//! its pages. Written pages are cached but not mapped, and the system evicts such pages first, so this module maps
+//! them. Finally it moves sealed segments into huge pages, which make random reads cheaper.
 //!
 //! Invariant: only the speed depends on this module. It reads a byte only after the operating system has
 //! mapped its page, so a bad block that no reader needs does not end the process.
@@ -17,11 +16,10 @@ use super::tasks::Maintenance;
 use crate::env::{EXTENT_BYTES, Pages, StoreMap, extents};
 use crate::format::segment_header::SegmentKind;
 use crate::log::segment::Segment;
-use crate::log::segment::preload::Preload;
 use crate::numbers::{LogOffset, SegmentId};
 use crate::progress::Wait;
 
-/// [`Maintenance::map_written`] returns after this many extents, because compactions wait for it.
+/// [`Maintenance::move_into_huge_pages`] returns after this many extents, because compactions wait for it.
 const EXTENTS_MAX: usize = 256;
 
 /// The steps of a preload, the most urgent one first.
@@ -30,72 +28,67 @@ enum Step {
     Load,
     Verify,
     UseHugePages,
-    /// The segment is not in demand yet.
-    Wait,
 }
 
-/// The next step of each segment's preload. Only ids are kept, so that compaction can free the segments.
-#[derive(Debug)]
-pub(super) struct PreloadProgress(Vec<(Step, SegmentId)>);
-
-/// How far [`Maintenance::map_written`] has come in each segment.
+/// The state of the warm-up task. Only ids are kept, so that compaction can free the segments.
 #[derive(Debug, Default)]
-pub(super) struct MapProgress(BTreeMap<(SegmentId, Pages), u64>);
+pub(super) struct WarmUp {
+    /// The next step of each running preload.
+    steps: BTreeMap<SegmentId, Step>,
+    mapped: MapProgress,
+}
+
+/// How far the written bytes of each segment are mapped.
+#[derive(Debug, Default)]
+pub(super) struct MapProgress(BTreeMap<SegmentId, u64>);
 
 impl Maintenance {
-    /// The segments whose preload is worth a task, if any. Readers load a single extent themselves.
-    pub(super) fn plan_preload(&self) -> Option<PreloadProgress> {
-        let table = self.state.log.segments.now();
-        let long = table.all().filter(|segment| segment.preload().is_some() && segment.end() > EXTENT_BYTES);
-        let steps: Vec<_> = long.map(|segment| (Step::Wait, segment.id)).collect();
-        (!steps.is_empty()).then_some(PreloadProgress(steps))
-    }
-
-    /// Preloads the segments that are in demand. Returns early when `continues` returns `false`.
-    pub(super) fn preload(
+    /// Maps the new part of the log, and takes one step of a preload. Returns whether steps are left. Returns early
+    /// when `continues` returns `false`.
+    pub(super) fn warm_up(
         &self,
-        progress: &mut PreloadProgress,
+        warm_up: &mut WarmUp,
         continues: &dyn Fn() -> bool,
         wait: &Wait<'_>,
-    ) {
-        let (state, steps) = (&self.state, &mut progress.0);
-        while continues() {
-            for (step, id) in steps.iter_mut().filter(|(step, _)| *step == Step::Wait) {
-                let segment = state.log.segments.get(*id);
-                if segment.as_deref().and_then(Segment::preload).is_none_or(Preload::is_in_demand) {
-                    *step = Step::Load;
-                }
-            }
-            let Some(next) = steps.iter_mut().min() else { return };
-            match *next {
-                (Step::Wait, _) => return,
-                (Step::Load, id) => {
-                    self.each_extent(id, continues, |segment, map, extent| {
-                        let untaken = segment.preload().and_then(|preload| preload.take(extent.start));
-                        untaken.into_iter().for_each(|extent| map.load(extent));
-                    });
-                    next.0 = Step::Verify;
-                }
-                (Step::Verify, id) => {
-                    self.each_extent(id, continues, |segment, map, extent| {
-                        if map.map_cached(extent.clone(), Pages::AsCached) {
-                            segment.verify_pages(extent);
-                        }
-                    });
-                    next.0 = Step::UseHugePages;
-                }
-                (Step::UseHugePages, id) => {
-                    let limiter = RateLimiter::new(state, Some(wait));
-                    if self.is_sealed(id) {
-                        self.each_extent(id, continues, |_, map, extent| {
-                            map.map_cached(extent, Pages::Huge);
-                            limiter.step_uncancellable(EXTENT_BYTES);
-                        });
-                    }
-                    steps.retain(|(_, other)| *other != id);
-                }
+    ) -> bool {
+        let segments = &self.state.log.segments;
+        if !segments.now().fits_in_memory() {
+            return false;
+        }
+        self.map_written(&mut warm_up.mapped, Pages::AsCached, continues);
+        let steps = &mut warm_up.steps;
+        for segment in segments.now().all() {
+            if segment.take_demand() {
+                steps.insert(segment.id, Step::Load);
             }
         }
+        let Some((&id, &step)) = steps.iter().min_by_key(|(_, step)| **step) else { return false };
+        match step {
+            Step::Load => {
+                self.each_extent(id, continues, |segment, _, extent| segment.preload_extent(extent.start));
+                steps.insert(id, Step::Verify);
+            }
+            Step::Verify => {
+                self.each_extent(id, continues, |segment, map, extent| {
+                    if extent.start < segment.covered_end() && map.map_cached(extent.clone(), Pages::AsCached)
+                    {
+                        segment.verify_pages(extent);
+                    }
+                });
+                steps.insert(id, Step::UseHugePages);
+            }
+            Step::UseHugePages => {
+                let limiter = RateLimiter::new(&self.state, Some(wait));
+                if self.is_sealed(id) {
+                    self.each_extent(id, continues, |_, map, extent| {
+                        map.map_cached(extent, Pages::Huge);
+                        limiter.step_uncancellable(EXTENT_BYTES);
+                    });
+                }
+                steps.remove(&id);
+            }
+        }
+        !steps.is_empty()
     }
 
     /// Calls `work` for each extent of a segment. Stops when the store is closed or the segment is removed.
@@ -122,42 +115,47 @@ impl Maintenance {
         })
     }
 
-    /// Maps the cached pages of a segment that compaction has just written.
-    pub(super) fn map_output(&self, segment: &Segment) {
-        if let Some(map) = segment.kept_map().filter(|_| self.state.log.segments.now().fits_in_memory()) {
-            for extent in extents(segment.end()) {
-                map.map_cached(extent, Pages::AsCached);
-            }
-        }
-    }
-
-    /// Maps the cached pages of the segments that no checkpoint covered at the open, because a write does not
-    /// map its page. Stops when the store gets busy. Returns whether it has finished.
-    pub(super) fn map_written(&self, mapped: &mut MapProgress, wait: &Wait<'_>) -> bool {
+    /// Moves the sealed segments that were written since the open into huge pages. Stops when the store gets busy.
+    /// Returns whether it has finished.
+    pub(super) fn move_into_huge_pages(&self, moved: &mut MapProgress, wait: &Wait<'_>) -> bool {
         let state = &self.state;
-        let table = state.log.segments.held();
-        mapped.0.retain(|(id, _), _| state.log.segments.get(*id).is_some());
-        if !table.fits_in_memory() {
+        if !state.log.segments.now().fits_in_memory() {
             return true;
         }
-        let (limiter, tail) = (RateLimiter::new(state, Some(wait)), state.published.tail());
+        let limiter = RateLimiter::new(state, Some(wait));
+        let tail = state.published.tail();
         let mut budget = 0..EXTENTS_MAX;
-        // Mapping all pages takes less time than moving a tenth of them, so it comes first.
-        for pages in [Pages::AsCached, Pages::Huge] {
-            for segment in table.all().filter(|segment| !segment.is_covered()) {
-                let is_due = pages == Pages::AsCached || self.is_sealed(segment.id);
-                let Some(map) = segment.kept_map().filter(|_| is_due) else { continue };
-                let start = mapped.0.entry((segment.id, pages)).or_default();
-                while *start + EXTENT_BYTES <= segment.end() {
-                    if budget.next().is_none()
-                        || !self.is_quiet_since(tail)
-                        || limiter.step(EXTENT_BYTES).is_err()
-                    {
-                        return false;
-                    }
-                    map.map_cached(*start..*start + EXTENT_BYTES, pages);
-                    *start += EXTENT_BYTES;
+        self.map_written(moved, Pages::Huge, || {
+            budget.next().is_some() && self.is_quiet_since(tail) && limiter.step(EXTENT_BYTES).is_ok()
+        })
+    }
+
+    /// Maps the cached extents that no checkpoint covered at the open. Asks `continues` before each one, and returns
+    /// whether it has finished.
+    fn map_written(
+        &self,
+        mapped: &mut MapProgress,
+        pages: Pages,
+        mut continues: impl FnMut() -> bool,
+    ) -> bool {
+        let table = self.state.log.segments.held();
+        if mapped.0.len() > table.all().count() {
+            mapped.0.retain(|id, _| self.state.log.segments.get(*id).is_some());
+        }
+        for segment in table.all().filter(|segment| segment.end() > segment.covered_end()) {
+            let Some(map) = segment.kept_map() else { continue };
+            let start =
+                mapped.0.entry(segment.id).or_insert(segment.covered_end() / EXTENT_BYTES * EXTENT_BYTES);
+            while *start < segment.end() {
+                let is_complete = pages == Pages::AsCached && *start + EXTENT_BYTES <= segment.end();
+                if !is_complete && !self.is_sealed(segment.id) {
+                    break;
                 }
+                if !continues() {
+                    return false;
+                }
+                map.map_cached(*start..segment.end().min(*start + EXTENT_BYTES), pages);
+                *start += EXTENT_BYTES;
             }
         }
         true

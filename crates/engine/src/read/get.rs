@@ -408,8 +408,9 @@ impl<'a> PointReader<'a> {
         will_read_entry(|length| {
             let table = self.state.log.segments.now();
             let segment = table.in_slot(address.segment_slot())?;
+            segment.before_cold_read(address.offset());
             // Small pages would keep the preload from using a huge one.
-            if segment.preload().is_some_and(|preload| preload.is_pending(address.offset())) {
+            if address.offset() < segment.covered_end() && segment.expects_preload() {
                 return None;
             }
             let bytes = segment.kept_map()?.slice(address.offset(), length as u64)?;

@@ -108,7 +108,9 @@ impl Entries for LogEntries {
     #[inline]
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let table = self.segments.now();
-        Some(with_entry_in(table.in_slot(address.segment_slot())?, address, self.alignment, read))
+        let segment = table.in_slot(address.segment_slot())?;
+        segment.before_read(address.offset());
+        Some(with_entry_in(segment, address, self.alignment, read))
     }
 
     fn scratch(&self) -> &Scratch {
@@ -159,8 +161,12 @@ impl LogReader for PinnedReader<'_> {
 
     #[cfg_attr(optimized, inline(always))]
     fn fetch_key(&mut self, address: Address) {
-        if let Some(map) = self.held.table().in_slot(address.segment_slot()).and_then(|it| it.kept_map()) {
-            map.read_ahead(address.offset(), address.segment_slot());
+        if let Some(segment) = self.held.table().in_slot(address.segment_slot())
+            && let Some(map) = segment.kept_map()
+        {
+            map.read_ahead(address.offset(), address.segment_slot(), move || {
+                segment.before_cold_read(address.offset())
+            });
             map.prefetch::<2>(address.offset());
         }
     }
@@ -213,8 +219,10 @@ impl LogReader for OneShotReader<'_> {
 
     #[inline]
     fn reach_key(&self, address: Address) {
-        if let Some(map) = self.table().in_slot(address.segment_slot()).and_then(|segment| segment.kept_map())
+        if let Some(segment) = self.table().in_slot(address.segment_slot())
+            && let Some(map) = segment.kept_map()
         {
+            segment.before_read(address.offset());
             map.prefetch::<1>(address.offset() + SHORT_HEAD_BYTES - 1);
         }
     }
@@ -275,7 +283,9 @@ fn reach_in(table: &Table, address: Address) {
 pub(crate) fn fetch_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.segment_slot()) else { return };
     let Some(map) = segment.kept_map() else { return };
-    map.read_ahead(address.offset(), address.segment_slot());
+    map.read_ahead(address.offset(), address.segment_slot(), move || {
+        segment.before_cold_read(address.offset())
+    });
     map.prefetch::<ROW_LINES_AHEAD>(address.offset());
     segment.verified_values().prefetch(address.offset());
 }

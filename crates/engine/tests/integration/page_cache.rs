@@ -1,6 +1,8 @@
 //! Long writes and cold reads on the real disk. The tests count page faults and mapped bytes, not time.
 #![expect(clippy::disallowed_methods, reason = "the tests look at the real files")]
 
+mod eviction;
+
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -56,12 +58,18 @@ fn cold_gets_do_not_wait_for_each_page() {
 
 /// The bytes of the log in `dir` that this process has mapped.
 fn mapped_bytes(dir: &Path) -> usize {
-    let (mut is_log, mut bytes) = (false, 0);
+    mapped_bytes_of(dir, |line| line.ends_with(".log"))
+}
+
+/// The same for other maps, chosen by their line in `/proc/self/maps`.
+fn mapped_bytes_of(dir: &Path, chooses: fn(&str) -> bool) -> usize {
+    let mut is_chosen = false;
+    let mut bytes = 0;
     let name = dir.file_name().unwrap().to_str().unwrap();
     for line in fs::read_to_string("/proc/self/smaps").unwrap().lines() {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
-            ["Rss:", kib, _] if is_log => bytes += kib.parse::<usize>().unwrap() << 10,
-            [first, ..] if !first.ends_with(':') => is_log = line.contains(name) && line.ends_with(".log"),
+            ["Rss:", kib, _] if is_chosen => bytes += kib.parse::<usize>().unwrap() << 10,
+            [first, ..] if !first.ends_with(':') => is_chosen = line.contains(name) && chooses(line),
             _ => {}
         }
     }
@@ -75,13 +83,17 @@ const VALUE_BYTES: usize = 2000;
 fn loaded() -> (tempfile::TempDir, Store) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let store = Options::new().segment_bytes(16 << 20).open(dir.path()).unwrap();
+    load(&store);
+    (dir, store)
+}
+
+fn load(store: &Store) {
     let (value, rows) = (bytes(VALUE_BYTES), Vec::from_iter(0..ROWS));
     for rows in rows.chunks(500) {
         let mut batch = Batch::new();
         batch.put_all(&Vec::from_iter(rows.iter().map(|row| (row.to_be_bytes(), &value))));
         store.commit(batch).unwrap();
     }
-    (dir, store)
 }
 
 #[test]

@@ -25,7 +25,8 @@ use bytes::Bytes;
 use memmap2::{MmapOptions, MmapRaw};
 
 use super::copies::Copies;
-use super::page_cache::{self, Pages};
+use super::limit::{all_stores_fit, has_spare_memory};
+use super::page_cache::{self, Pages, extents};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch_at};
 use super::read_ahead;
 use crate::env::{ParentOnly, Region};
@@ -256,14 +257,14 @@ impl StoreMap {
     }
 
     /// Hints at a read at `offset`, in case it needs the disk. Maps that are read alternately need different
-    /// streams.
+    /// streams. Calls `if_cold` first if this thread has read from a disk lately.
     #[inline]
-    pub(crate) fn read_ahead(&self, offset: u64, stream: usize) {
+    pub(crate) fn read_ahead(&self, offset: u64, stream: usize, if_cold: impl FnOnce()) {
         if let Ok(offset) = usize::try_from(offset)
             && offset < self.map.lent
         {
             let start = self.map.start.addr().get();
-            read_ahead::entry(start..start + self.map.lent, offset, stream);
+            read_ahead::entry(start..start + self.map.lent, offset, stream, if_cold);
         }
     }
 
@@ -284,9 +285,29 @@ impl StoreMap {
         }
     }
 
-    /// Maps an extent, or its beginning, if it is cached. Otherwise reads it, into a huge page if possible.
+    /// Maps an extent, or its beginning. Reads it if necessary, into a huge page if possible.
     pub(crate) fn load(&self, extent: Range<u64>) {
-        self.addresses(extent).into_iter().for_each(page_cache::load);
+        let Some(addresses) = self.addresses(extent) else { return };
+        #[cfg(target_os = "linux")]
+        if page_cache::read_huge(&addresses) {
+            // The page table of earlier reads would map the huge page in small ones. An error only costs speed.
+            let start = std::ptr::without_provenance_mut(addresses.start);
+            // SAFETY: `MADV_DONTNEED` discards the contents of private memory. These addresses are in a shared map of
+            // a file, which `self` keeps, so the next access finds the same bytes.
+            unsafe { libc::madvise(start, addresses.len(), libc::MADV_DONTNEED) };
+        }
+        page_cache::load(addresses);
+    }
+
+    /// Maps the first `length` bytes. Reads evicted extents again while memory is spare.
+    pub(crate) fn keep_in_memory(&self, length: u64) {
+        for extent in extents(length) {
+            let Some(addresses) = self.addresses(extent.clone()) else { return };
+            let is_mapped = page_cache::map_cached(addresses, Pages::AsCached);
+            if !is_mapped && all_stores_fit() && has_spare_memory() {
+                self.load(extent);
+            }
+        }
     }
 
     /// Maps an extent if it is cached, and returns whether it did.
@@ -295,7 +316,7 @@ impl StoreMap {
     }
 
     /// The addresses of these bytes, if they are in the map of a store's file.
-    fn addresses(&self, bytes: Range<u64>) -> Option<Range<usize>> {
+    pub(crate) fn addresses(&self, bytes: Range<u64>) -> Option<Range<usize>> {
         let Source::StoreFile(map) = &self.map.mapped.source else { return None };
         let (start, end) = (usize::try_from(bytes.start).ok()?, usize::try_from(bytes.end).ok()?);
         (start < end && end <= map.len()).then(|| map.as_ptr().addr() + start..map.as_ptr().addr() + end)

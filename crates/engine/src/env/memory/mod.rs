@@ -10,6 +10,7 @@ pub(super) mod limit;
 pub(super) mod mapping;
 pub(super) mod page_cache;
 pub(super) mod prefetch;
+pub(super) mod preload;
 pub(super) mod private_map;
 pub(super) mod read_ahead;
 pub(super) mod region;

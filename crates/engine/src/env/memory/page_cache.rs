@@ -66,10 +66,15 @@ pub(super) fn request(addresses: Range<usize>) {
 }
 
 #[cfg(target_os = "linux")]
-pub(super) use linux::{load, map_cached, prefer_huge_pages};
+pub(super) use linux::{is_missing, load, map_cached, prefer_huge_pages, read_huge};
 
 #[cfg(not(target_os = "linux"))]
 pub(super) fn prefer_huge_pages(_addresses: Range<usize>) {}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn is_missing(_address: usize) -> bool {
+    false
+}
 
 #[cfg(not(target_os = "linux"))]
 pub(super) fn load(extent: Range<usize>) {
@@ -81,14 +86,14 @@ pub(super) fn map_cached(_extent: Range<usize>, _pages: Pages) -> bool {
     false
 }
 
-/// Calls for the addresses of one extent in a shared, read-only map of a file. Older kernels refuse some of
+/// Calls for the addresses of one extent in a map of a file. Older kernels refuse some of
 /// them, which only costs speed.
 #[cfg(target_os = "linux")]
 mod linux {
     use std::ops::Range;
     use std::ptr::without_provenance_mut;
 
-    use super::{EXTENT_BYTES, Pages, page_bytes, request};
+    use super::{EXTENT_BYTES, Pages, blocks_read, page_bytes, request};
     use crate::env::memory::limit::uses_huge_pages;
 
     /// `libc` has the name only for the GNU C library.
@@ -134,22 +139,37 @@ mod linux {
         (pages.iter().filter(|page| **page & 1 == 1).count(), pages.len())
     }
 
-    /// Maps an extent if it is cached. Otherwise reads it, and waits only if it gets a huge page.
+    /// Whether a read at this address would wait for the disk.
+    pub(in crate::env) fn is_missing(address: usize) -> bool {
+        let start = address / page_bytes() * page_bytes();
+        let page = start..start + 1;
+        if cached(&page).0 == 0 {
+            return true;
+        }
+        // `mincore` reports all pages as cached if the user may not write the file.
+        let before = blocks_read();
+        request(page);
+        blocks_read() > before
+    }
+
+    /// Reads the missing pages of an extent, and maps all.
     pub(in crate::env) fn load(extent: Range<usize>) {
-        let (mut count, all) = cached(&extent);
-        if count <= all / CACHED_FRACTION_MAX && may_be_huge(&extent) {
-            // Cached small pages prevent a huge page.
-            if count > 0 {
-                advise(&extent, Advice::Evict);
-            }
-            read_into_huge_page(extent.start);
-            (count, _) = cached(&extent);
-        }
-        // The request is always made: `mincore` reports all pages as cached if the user may not write the file.
         request(extent.clone());
-        if count == all {
-            advise(&extent, Advice::Map);
+        advise(&extent, Advice::Map);
+    }
+
+    /// Reads an extent of a shared map into a huge page, if little of it is cached. Returns whether it has tried.
+    pub(in crate::env) fn read_huge(extent: &Range<usize>) -> bool {
+        let (count, all) = cached(extent);
+        if count > all / CACHED_FRACTION_MAX || !may_be_huge(extent) {
+            return false;
         }
+        // Cached small pages prevent a huge page.
+        if count > 0 {
+            advise(extent, Advice::Evict);
+        }
+        read_into_huge_page(extent.start);
+        true
     }
 
     /// Uses a second map, because the advice would make every later page fault of the readers read an extent.

@@ -21,6 +21,8 @@ use memmap2::{MmapMut, MmapOptions, MmapRaw};
 
 use super::array_sum::{ArraySum, BlockSums};
 use super::page_cache;
+use super::preload::Preload;
+use super::read_ahead::{if_reading_from_disk, will_read};
 use super::scratch::Charge;
 use crate::env::lock::Mutex;
 use crate::env::{FileExt, ParentOnly};
@@ -38,6 +40,14 @@ struct Memory {
     map: MmapRaw,
     /// The lent ranges, with their kind of access.
     lent: Mutex<Vec<(Range<usize>, Access)>>,
+    preload: Preload,
+}
+
+impl Memory {
+    fn new(map: MmapRaw, registration: Option<ParentOnly>) -> Arc<Self> {
+        let preload = Preload::new(map.len() as u64);
+        Arc::new(Self { _registration: registration, map, lent: Mutex::default(), preload })
+    }
 }
 
 /// The permitted accesses to the words of a slab.
@@ -99,9 +109,8 @@ impl PrivateMap {
         // promised.
         let map = unsafe { MmapOptions::new().len(length).no_reserve_swap().map_copy(file)? };
         let map = MmapRaw::from(map);
-        Ok(Self {
-            memory: Arc::new(Memory { _registration: ParentOnly::map(&map), map, lent: Mutex::default() }),
-        })
+        let registration = ParentOnly::map(&map);
+        Ok(Self { memory: Memory::new(map, registration) })
     }
 
     /// Reads the first `length` bytes of `file` into memory, because the file might change.
@@ -164,13 +173,7 @@ impl PrivateMap {
 
 impl From<MmapMut> for PrivateMap {
     fn from(memory: MmapMut) -> Self {
-        Self {
-            memory: Arc::new(Memory {
-                _registration: None,
-                map: MmapRaw::from(memory),
-                lent: Mutex::default(),
-            }),
-        }
+        Self { memory: Memory::new(memory.into(), None) }
     }
 }
 
@@ -242,9 +245,9 @@ enum Backing {
     /// On the heap, which gets it back when the slab is dropped.
     Heap,
     /// In the map of a file, or in memory with the contents of a file.
-    File(#[expect(dead_code, reason = "the field keeps the memory mapped")] Arc<Memory>),
+    File(Arc<Memory>),
     /// In a mapping of its own, outside the heap.
-    Mapping(#[expect(dead_code, reason = "the field keeps the memory mapped")] Arc<Memory>),
+    Mapping(Arc<Memory>),
 }
 
 // SAFETY: `Send` requires that the items may move to another thread. A slab owns its items like a box, so `T:
@@ -332,6 +335,27 @@ impl<T> Slab<T> {
         let charge = self.extras.as_ref().and_then(|extras| extras.charge.as_ref());
         let is_file = self.is_copy_on_write() || charge.is_some_and(|charge| charge.is_file);
         if is_file { 0 } else { self.length * size_of::<T>() }
+    }
+
+    /// Hints at a read of `part` of this slab. If such reads keep missing their pages, it loads whole extents.
+    #[inline]
+    pub(crate) fn will_read<U>(&self, part: &[U]) {
+        if_reading_from_disk(|| self.preload_around(part.as_ptr().addr()));
+        will_read(part);
+    }
+
+    fn preload_around(&self, address: usize) {
+        let (memory, length) = match &self.backing {
+            Backing::Heap => return,
+            Backing::File(memory) => (memory, memory.map.len()),
+            Backing::Mapping(memory) => (memory, self.length * size_of::<T>()),
+        };
+        let base = memory.map.as_ptr().addr();
+        if let Some(extent) = memory.preload.extent_to_load(base..base + length, address)
+            && let (Ok(start), Ok(end)) = (usize::try_from(extent.start), usize::try_from(extent.end))
+        {
+            page_cache::load(base + start..base + end);
+        }
     }
 
     /// Whether it is in a private map, where every changed page takes memory.

@@ -9,6 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
+use super::limit::all_stores_fit;
 use super::page_cache::{blocks_read, page_bytes, request};
 
 /// Without credit, a thread checks its disk reads again after this many hints.
@@ -127,11 +128,24 @@ impl Stream {
 
 /// Hints at a read at `offset` of the memory `map`. Maps that are read alternately need different streams.
 #[inline]
-pub(super) fn entry(map: Range<usize>, offset: usize, stream: usize) {
-    hint(|state| {
+pub(super) fn entry(map: Range<usize>, offset: usize, stream: usize, if_cold: impl FnOnce()) {
+    hint(move |state| {
+        if_cold();
         let item_bytes = state.guess();
         let wanted = state.streams[stream % STREAMS].next(map.start + offset, item_bytes)?;
         Some(wanted.start.max(map.start)..wanted.end.min(map.end))
+    });
+}
+
+/// Calls `probe` if this thread has read from a disk lately, although the stores fit into memory. It must give no hint.
+#[inline]
+pub(crate) fn if_reading_from_disk(probe: impl FnOnce()) {
+    hint(move |state| {
+        if all_stores_fit() {
+            state.credit -= 1;
+            probe();
+        }
+        None
     });
 }
 

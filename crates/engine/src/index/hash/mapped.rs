@@ -15,7 +15,7 @@ use super::encoding::{DELETED_BYTES, HELD_BYTES, pages_of};
 use super::page::{LAST, LINE_SLOTS, LINES, Lines, Page, Words};
 use super::slot::Slot;
 use crate::env::lock::OnceLock;
-use crate::env::prefetch;
+use crate::env::{if_reading_from_disk, prefetch};
 
 const BITMAP_BYTES: usize = HELD_BYTES + DELETED_BYTES;
 const LINE_BYTES: usize = 8 * LINE_SLOTS;
@@ -31,6 +31,9 @@ pub(crate) trait Groups: Debug + Send + Sync {
 
     /// Asks the disk for a group.
     fn will_read(&self, number: u64);
+
+    /// Notes that a thread which has read from a disk lately is about to read a group near this address.
+    fn before_cold_read(&self, _address: usize) {}
 
     /// Verifies all groups now. The runs of the checkpoint must be loaded.
     fn verify(&self);
@@ -82,7 +85,12 @@ impl MappedPages {
         let leaf = self.leaves.get(group / LEAF_GROUPS)?;
         let leaf = leaf.get_or_init(|| Box::new(std::array::from_fn(|_| OnceLock::new())));
         let group = leaf[group % LEAF_GROUPS].get_or_init(|| self.locate_lines(group as u64)).as_ref()?;
-        Some(MappedPage { group, page: page % BLOCK_PAGES })
+        let page = page % BLOCK_PAGES;
+        if_reading_from_disk(move || {
+            self.groups
+                .before_cold_read(group.bytes.as_ptr().addr() + group.bytes.len() * page / BLOCK_PAGES);
+        });
+        Some(MappedPage { group, page })
     }
 
     #[cold]

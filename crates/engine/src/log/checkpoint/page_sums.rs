@@ -61,10 +61,10 @@ impl PageSums {
         self.sums.get(index(page)).copied().filter(|sum| *sum != NONE)
     }
 
-    /// Whether a quarter of the pages before `end` have a checksum, which the inner pages of long values
-    /// lack.
-    pub(in crate::log) fn are_dense(&self, end: u64) -> bool {
-        self.sums.iter().filter(|sum| **sum != NONE).count() as u64 * 4 * PAGE >= end
+    /// Whether a quarter of the pages have a checksum, which the inner pages of long values lack. Pages after the
+    /// last checksum do not count, because a reader that follows the log computes none.
+    pub(in crate::log) fn are_dense(&self) -> bool {
+        self.sums.iter().filter(|sum| **sum != NONE).count() * 4 >= self.sums.len()
     }
 
     /// The stored form for the whole pages before `end`.

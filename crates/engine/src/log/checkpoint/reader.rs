@@ -10,7 +10,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::env::lock::OnceLock;
-use crate::env::{Access, Disk, EXTENT_BYTES, File, Helpers, PrivateMap, Slab, StoreMap, Word, memory_limit};
+use crate::env::{
+    Access, Disk, EXTENT_BYTES, File, Helpers, Preload, PrivateMap, Slab, StoreMap, Word, memory_limit,
+};
 use crate::error::{Error, Result};
 use crate::format::bytes::{is_zero, length_u64};
 use crate::format::checkpoint::{Chunk, HEAD_BYTES, Head, Section, SectionKind, Table};
@@ -33,6 +35,7 @@ pub(crate) struct CheckpointFile {
     pub(crate) table: Table,
     /// The map for reading. Verified bytes are the mapped ones.
     map: StoreMap,
+    preload: Preload,
     private: PrivateMap,
     /// The offsets of the spans of each section.
     spans: Vec<Box<[u64]>>,
@@ -117,7 +120,8 @@ impl CheckpointFile {
                 section.chunks.chunks(SPAN_CHUNKS).scan(section.offset, span).collect()
             };
             let spans = table.sections.iter().map(spans_of).collect();
-            Self { path: path.to_owned(), head, table, map, private, spans, damage: Arc::default() }
+            let preload = Preload::new(head.length);
+            Self { path: path.to_owned(), head, table, map, preload, private, spans, damage: Arc::default() }
         }))
     }
 
@@ -149,6 +153,15 @@ impl CheckpointFile {
     /// Asks the disk for a chunk, if it exists.
     pub(crate) fn will_read(&self, section: usize, chunk: usize) {
         self.locate(section, chunk).into_iter().for_each(|(offset, length)| self.map.fetch(offset, length));
+    }
+
+    /// Loads the extent around an address in a chunk, if reads keep missing their pages.
+    pub(crate) fn before_cold_read(&self, address: usize) {
+        if let Some(file) = self.map.addresses(0..self.head.length)
+            && let Some(extent) = self.preload.extent_to_load(file, address)
+        {
+            self.map.load(extent);
+        }
     }
 
     /// A chunk of a section; `None` if it is damaged.

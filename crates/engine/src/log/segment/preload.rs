@@ -1,88 +1,130 @@
-//! Fills a cold page cache in long reads, for a store that fits into memory. Page faults read 4 KiB at a
-//! time. Readers load the extents that they need, and a helper in `maintenance` loads the others.
+//! Reports the reads of a segment to its [`Preload`]. Readers load the extents that they need, and a helper in
+//! `maintenance` loads the others.
 //!
-//! Invariant: each extent is loaded at most once after an open, and only when several pages of its segment
-//! were needed. So a few gets read little, and memory pressure cannot cause endless reads.
+//! Invariant: nothing after the published end is loaded, because a huge page there would slow down short appends.
 
-use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::Segment;
 use crate::env::lock::OnceLock;
-use crate::env::{EXTENT_BYTES, Trigger, extents};
+use crate::env::{EXTENT_BYTES, Preload, Trigger, if_reading_from_disk};
 
-/// A segment is read page by page as often as it has extents, and at least this often.
-const PAGES_MIN: u64 = 8;
-
-/// The first reads in a segment.
+/// The preloads of one segment.
 #[derive(Debug)]
-pub(crate) struct Preload {
-    length: u64,
-    /// The first read decides this. It is false in a segment of long values: a lookup of their keys needs few
-    /// pages, and a read of such a value requests all its pages itself.
-    pub(in crate::log) is_worthwhile: OnceLock<bool>,
-    /// The pages that are still read singly.
-    pages_left: AtomicU64,
-    /// Whether a thread has begun to load each extent.
-    taken: Box<[AtomicBool]>,
-    /// Wakes the task that loads the extents at which no reader has arrived yet.
-    pub(crate) helper: Trigger,
+pub(super) struct SegmentPreload {
+    rounds: Preload,
+    /// Whether first reads count as misses. Relaxed, because the open sets it before any read.
+    counts_first_reads: AtomicBool,
+    /// [`Segment::has_short_values`] at the first read.
+    had_short_values: OnceLock<bool>,
+    /// Whether a round has begun that the helper has not seen.
+    is_in_demand: AtomicBool,
+    helper: OnceLock<Arc<Trigger>>,
 }
 
-impl Preload {
-    pub(in crate::log) fn new(length: u64) -> Self {
+impl SegmentPreload {
+    pub(super) fn new(map_bytes: u64) -> Self {
         Self {
-            length,
-            is_worthwhile: OnceLock::new(),
-            pages_left: AtomicU64::new((length / EXTENT_BYTES).max(PAGES_MIN)),
-            taken: extents(length).map(|_| AtomicBool::new(false)).collect(),
-            helper: Trigger::default(),
+            rounds: Preload::new(map_bytes),
+            counts_first_reads: AtomicBool::new(false),
+            had_short_values: OnceLock::new(),
+            is_in_demand: AtomicBool::new(false),
+            helper: OnceLock::new(),
         }
     }
 
-    pub(crate) fn is_in_demand(&self) -> bool {
-        self.pages_left.load(Ordering::SeqCst) == 0
-    }
-
-    /// Notes that the page at `offset` is about to be read for the first time. Returns an extent to load.
-    pub(in crate::log) fn note(&self, offset: u64) -> Option<Range<u64>> {
-        match self.pages_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
-            Err(_) => return self.take(offset),
-            Ok(1) => self.helper.fire(),
-            Ok(_) => {}
+    #[cold]
+    pub(super) fn wake_helper(&self) {
+        if let Some(helper) = self.helper.get() {
+            helper.fire();
         }
-        None
-    }
-
-    /// Whether nobody has begun to load the extent around `offset`.
-    pub(crate) fn is_pending(&self, offset: u64) -> bool {
-        let taken = usize::try_from(offset / EXTENT_BYTES).ok().and_then(|extent| self.taken.get(extent));
-        self.is_worthwhile.get() != Some(&false) && taken.is_some_and(|taken| !taken.load(Ordering::Relaxed))
-    }
-
-    /// The extent around `offset`, for the first caller who asks.
-    pub(crate) fn take(&self, offset: u64) -> Option<Range<u64>> {
-        let taken = self.taken.get(usize::try_from(offset / EXTENT_BYTES).ok()?)?;
-        let start = offset / EXTENT_BYTES * EXTENT_BYTES;
-        // Relaxed: the flag protects no other memory.
-        let is_first = !taken.load(Ordering::Relaxed) && !taken.swap(true, Ordering::Relaxed);
-        is_first.then(|| start..self.length.min(start + EXTENT_BYTES))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::{EXTENT_BYTES, PAGES_MIN, Preload};
+impl Segment {
+    pub(in crate::log) fn set_preload_helper(&self, helper: &Arc<Trigger>) {
+        self.preload.helper.get_or_init(|| Arc::clone(helper));
+    }
 
-    #[test]
-    fn after_a_few_reads_each_needed_extent_is_loaded_once() {
-        let length = 3 * EXTENT_BYTES + 40_000;
-        let preload = Preload::new(length);
-        assert!((0..PAGES_MIN).all(|page| !preload.is_in_demand() && preload.note(page * 4096).is_none()));
-        assert!(preload.is_in_demand());
-        let pages = (2 * EXTENT_BYTES..5 * EXTENT_BYTES).step_by(4096);
-        let loaded: Vec<_> = pages.filter_map(|offset| preload.note(offset)).collect();
-        assert_eq!(loaded, [2 * EXTENT_BYTES..3 * EXTENT_BYTES, 3 * EXTENT_BYTES..length]);
-        assert_eq!([0, 2, 9].map(|extent| preload.is_pending(extent * EXTENT_BYTES)), [true, false, false]);
-        assert_eq!((preload.take(0), preload.take(2 * EXTENT_BYTES)), (Some(0..EXTENT_BYTES), None));
+    /// Lets the first reads after an open begin a preload, even if their pages are cached.
+    pub(crate) fn allow_preload(&self) {
+        self.preload.counts_first_reads.store(self.is_covered(), Ordering::Relaxed);
+    }
+
+    /// Whether a few more first reads will begin a preload.
+    pub(crate) fn expects_preload(&self) -> bool {
+        self.preload.counts_first_reads.load(Ordering::Relaxed)
+            && !self.preload.rounds.has_begun()
+            && *self.preload.had_short_values.get_or_init(|| self.has_short_values())
+    }
+
+    /// Long values need no preload: a lookup of their keys needs few pages, and a read of such a value requests all
+    /// its pages itself.
+    fn has_short_values(&self) -> bool {
+        self.page_sums().are_dense()
+    }
+
+    /// Notes that the page at `offset` is about to be read for the first time since the open.
+    #[cold]
+    pub(super) fn before_first_read(&self, offset: u64) {
+        if self.expects_preload() && self.preload.rounds.count_first_read(self.end()) {
+            self.call_helper();
+        }
+        self.preload_extent(offset);
+    }
+
+    /// Notes that a thread which has read from a disk lately is about to read the page at `offset`.
+    #[cold]
+    pub(crate) fn before_cold_read(&self, offset: u64) {
+        // `before_first_read` counts this read.
+        if offset < self.covered_end() && self.expects_preload() {
+            return;
+        }
+        let Some(byte) = self.kept_map().and_then(|map| map.addresses(offset..offset + 1)) else { return };
+        if self.preload.rounds.count_read(byte.start, self.end(), || self.has_short_values()) {
+            self.call_helper();
+        }
+        self.preload_extent(offset);
+    }
+
+    /// Notes that the page at `offset` is about to be read.
+    #[inline]
+    pub(crate) fn before_read(&self, offset: u64) {
+        if_reading_from_disk(move || self.before_cold_read(offset));
+    }
+
+    fn call_helper(&self) {
+        // The reader loads a single extent itself.
+        if self.end() > EXTENT_BYTES {
+            self.preload.is_in_demand.store(true, Ordering::SeqCst);
+            self.preload.wake_helper();
+        }
+    }
+
+    /// Whether a preload has begun since the last call.
+    pub(crate) fn take_demand(&self) -> bool {
+        self.is_in_demand() && self.preload.is_in_demand.swap(false, Ordering::SeqCst)
+    }
+
+    /// Whether a preload waits for the helper.
+    pub(crate) fn is_in_demand(&self) -> bool {
+        self.preload.is_in_demand.load(Ordering::SeqCst)
+    }
+
+    /// Loads the extent around `offset`, if a preload still lacks it.
+    pub(crate) fn preload_extent(&self, offset: u64) {
+        if let Some(map) = self.kept_map()
+            && let Some(extent) = self.preload.rounds.take(offset, self.end())
+        {
+            map.load(extent);
+        }
+    }
+
+    /// Maps a segment that was just written, because a write maps no page.
+    pub(crate) fn keep_in_memory(&self) {
+        if let Some(map) = self.kept_map() {
+            map.keep_in_memory(self.end());
+        }
     }
 }

@@ -16,6 +16,7 @@ use crate::format::entry::{EntryHead, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{UNIT, checksum, frame, names, segment_header};
+use crate::log::aligned_writer::AlignedWriter;
 use crate::log::checkpoint::page_sums::PageSums;
 use crate::log::create::{Lengths, NewSegment, SegmentPlan, create_segment, discard, grow};
 use crate::log::feature_flags::Feature;
@@ -92,6 +93,8 @@ pub(super) struct Output<'a> {
     may_use_reserve: bool,
     /// The greatest length of a segment, unless a frame needs more.
     segment_bytes: u64,
+    /// Whether the store fits into memory, so that the output should stay there.
+    stays_in_memory: bool,
     /// Whether entries are packed.
     packs: bool,
     compression: Compression,
@@ -127,6 +130,8 @@ struct Pending {
 #[derive(Debug)]
 struct OpenSegment {
     new: NewSegment,
+    /// Gets the file huge pages, if it will stay in memory.
+    aligned: Option<AlignedWriter>,
     end: u64,
     frame: FrameNumber,
     frame_starts: Vec<u64>,
@@ -159,6 +164,7 @@ impl<'a> Output<'a> {
             context,
             epoch: state.log.catalog.current().epoch,
             base,
+            stays_in_memory: state.log.segments.now().fits_in_memory(),
             packs,
             compression: if compresses { state.options.compression } else { Compression::None },
             may_use_reserve: bytes <= context.reserve.compaction_budget_bytes(),
@@ -246,6 +252,13 @@ impl<'a> Output<'a> {
         self.seal()
     }
 
+    /// Brings back the pages that the system has evicted since they were written.
+    pub(super) fn warm_up(&self) {
+        if self.stays_in_memory {
+            self.segments.iter().for_each(|(_, segment)| segment.keep_in_memory());
+        }
+    }
+
     /// Removes every file that was written.
     pub(super) fn discard(&self) {
         let disk = &self.committer.state.environment.disk;
@@ -299,7 +312,10 @@ impl<'a> Output<'a> {
         });
         frames.frame_of_encoded(header, entries, |position| places.push(position));
         frames.sum_pages(&mut current.page_sums);
-        let written = frames.write_to(&*current.new.file);
+        let written = match &mut current.aligned {
+            Some(aligned) => frames.write_with(|bytes| aligned.append(&*current.new.file, bytes)),
+            None => frames.write_to(&*current.new.file),
+        };
         for (Pending { origin: from, .. }, place) in self.pending.iter().zip(places) {
             let flag = if matches!(from, Origin::Indexed(_)) { 0 } else { TOMBSTONE_BIT };
             if flag != 0 {
@@ -353,6 +369,7 @@ impl<'a> Output<'a> {
         let new = allocate(self.context, self.may_use_reserve, make)?;
         Ok(OpenSegment {
             new,
+            aligned: self.stays_in_memory.then(|| AlignedWriter::new(segment_header::LENGTH)),
             end: segment_header::LENGTH,
             frame: FrameNumber(0),
             frame_starts: Vec::new(),
@@ -368,6 +385,9 @@ impl<'a> Output<'a> {
         let Some(current) = &mut self.current else { return Ok(()) };
         let path =
             self.committer.state.dir.join(names::segment(current.new.record.id, current.new.record.kind));
+        if let Some(aligned) = &mut current.aligned {
+            aligned.flush(&*current.new.file).map_err(|e| Error::io("write to", &path, &e))?;
+        }
         let io = |e| Error::io("sync", &path, &e);
         current.new.trim(current.end).map_err(io)?;
         current.new.file.sync_whole().map_err(io)?;
@@ -383,6 +403,10 @@ impl<'a> Output<'a> {
         *segment.page_sums() = current.page_sums;
         segment.count_hiding(current.hiding_bytes);
         segment.advise_random();
+        if self.stays_in_memory {
+            // The system evicts unmapped pages first, and the swap may be minutes away.
+            segment.keep_in_memory();
+        }
         self.base = segment.log_offset(current.end);
         self.streams.extend(current.streams);
         self.segments.push((record, Arc::new(segment)));

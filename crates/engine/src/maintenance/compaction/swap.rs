@@ -90,7 +90,7 @@ impl Maintenance {
             ..CompactReport::default()
         };
         // The relocations read all of the output, and readers follow them.
-        output.segments.iter().for_each(|(_, segment)| self.map_output(segment));
+        output.warm_up();
         state.log.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
         for entries in output.moved.chunks(RELOCATED_TOGETHER) {
             let moves = Vec::from_iter(entries.iter().map(|entry| Move {

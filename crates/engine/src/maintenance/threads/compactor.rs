@@ -24,8 +24,8 @@ const PERIOD: Duration = Duration::from_millis(200);
 const LOW_SPACE_PERIOD: Duration = Duration::from_secs(5);
 /// After this many checks without a write, the store counts as idle.
 const IDLE_CHECKS: u32 = 2;
-/// After this many checks with few writes, about two seconds, cold segments are sorted and written pages
-/// are mapped.
+/// After this many checks with few writes, about two seconds, cold segments are sorted and written segments
+/// move into huge pages.
 const QUIET_CHECKS: u32 = 10;
 
 /// The state of the compactor task.
@@ -151,7 +151,7 @@ impl Compactor {
             if maintenance.checkpoints.unmapped().is_some() {
                 next.within(SECOND);
             }
-            if !maintenance.map_written(&mut self.mapped, &wait) {
+            if !maintenance.move_into_huge_pages(&mut self.mapped, &wait) {
                 next.within(PERIOD);
             }
         }

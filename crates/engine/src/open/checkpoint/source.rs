@@ -126,6 +126,10 @@ impl Groups for IndexSource {
         usize::try_from(number).into_iter().for_each(|chunk| self.file.will_read(self.slots, chunk));
     }
 
+    fn before_cold_read(&self, address: usize) {
+        self.file.before_cold_read(address);
+    }
+
     fn verify(&self) {
         if !self.are_groups_intact() {
             self.replace(|_| Some(()));

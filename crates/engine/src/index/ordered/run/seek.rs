@@ -7,7 +7,7 @@ use std::ops::{Bound, Range};
 use super::front_coding::{BLOCK, is_long, shared, stored};
 use super::long_keys::Keys;
 use super::sorted_run::Run;
-use crate::env::{prefetch_all, will_read};
+use crate::env::prefetch_all;
 use crate::format::address::Address;
 
 /// The lower and the upper bound of a range.
@@ -120,8 +120,10 @@ impl Run {
         let keys =
             self.keys.bytes().get(self.keys.start(block)..self.keys.start(block + 2)).unwrap_or_default();
         if self.keys.words.heap_bytes() == 0 || self.pointers.heap_bytes() == 0 {
-            will_read(keys);
-            will_read(&self.pointers[block.saturating_sub(8) * BLOCK..self.len().min((block + 12) * BLOCK)]);
+            self.keys.words.will_read(keys);
+            self.pointers.will_read(
+                &self.pointers[block.saturating_sub(8) * BLOCK..self.len().min((block + 12) * BLOCK)],
+            );
         }
         prefetch_all(keys);
         prefetch_all(pointers);
