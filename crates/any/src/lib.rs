@@ -69,7 +69,7 @@ pub use database::Database;
 #[doc(hidden)]
 pub use open::OpenMode;
 pub use open::{Options, open};
-pub use range::{AsyncRange, Range};
+pub use range::{AsyncCursor, AsyncRange, Cursor, Range};
 pub use snapshot::{AsyncSnapshot, Snapshot};
 pub use store::{AsyncStore, Stats, Store};
 pub use stream::{AsyncStreamWriter, AsyncValueReader, StreamWriter};

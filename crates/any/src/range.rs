@@ -1,27 +1,27 @@
-//! Ranges of a store, a snapshot or a transaction, as a stream and as an iterator.
+//! Ranges of a store, a snapshot or a transaction, as an iterator, a stream and a cursor.
 //!
 //! Invariants: each row is returned once, also when the two ends meet. A dropped poll loses no row.
 
+mod cursor;
 mod scans;
+mod source;
 
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt as _};
 use pentad_keyspace::budget::Budget;
-use pentad_keyspace::{At, Bytes, KeyRange, Keyspace, Result, Row, Rows, Values, View, wait};
-#[cfg(feature = "directory")]
-use pentad_local_backend::keyspace_error;
+use pentad_keyspace::{Bytes, Keyspace, Result, wait};
 
-use self::scans::Scans;
+pub use self::cursor::{AsyncCursor, Cursor};
+pub(crate) use self::source::Source;
 
 type Item = Result<(Bytes, Bytes)>;
 
 /// Keys and values in the order of the keys. A cluster sends them page by page, as the iterator advances.
+/// [`Range::cursor`] is faster if you need not keep the rows, and can seek.
 ///
 /// After an error, the next call tries the same row again; a directory skips a damaged row. The range ends after
 /// at most three failed attempts in a row. If it ends early, its last item is an error.
@@ -35,7 +35,7 @@ type Item = Result<(Bytes, Bytes)>;
 /// # Ok::<(), pentad_any::Error>(())
 /// ```
 #[derive(Debug)]
-pub struct Range(pub(crate) Source);
+pub struct Range(pub(crate) AsyncRange);
 
 /// [`Range`] as a [`Stream`]. Dropping the future of an item loses no row. Dropping the stream releases its view.
 #[derive(Debug)]
@@ -44,137 +44,35 @@ pub struct AsyncRange {
     source: Source,
     is_reverse: bool,
     budget: Budget,
-}
-
-#[cfg_attr(
-    feature = "directory",
-    expect(clippy::large_enum_variant, reason = "a box slows short ranges down")
-)]
-pub(crate) enum Source {
-    /// A range of a store before its first poll.
-    Store(Arc<dyn Keyspace>, KeyRange, Values),
-    Opening(BoxFuture<'static, Result<Arc<dyn View>>>, KeyRange, Values),
-    View(Box<Scans>),
-    Transaction(Box<Rows>),
-    /// A directory bypasses the keyspace, which would double the cost of a row.
-    #[cfg(feature = "directory")]
-    Engine(pentad_engine::Range),
-    #[cfg(feature = "directory")]
-    EngineKeys(Box<dyn DoubleEndedIterator<Item = pentad_engine::Result<Bytes>> + Send>),
-}
-
-impl Source {
-    pub(crate) fn of_view(view: Result<Arc<dyn View>>, range: KeyRange) -> Self {
-        #[cfg(feature = "directory")]
-        if let Some(snapshot) = view.as_deref().ok().and_then(crate::snapshot::of_engine) {
-            return Self::Engine(snapshot.range(range));
-        }
-        Self::View(Box::new(Scans::new(view, range)))
-    }
-
-    /// The same rows, with empty values if that is cheaper.
-    fn keys(mut self) -> Self {
-        match self {
-            Self::Store(.., ref mut values) | Self::Opening(.., ref mut values) => *values = Values::None,
-            Self::View(ref mut scans) => scans.values = Values::None,
-            #[cfg(feature = "directory")]
-            Self::Engine(rows) => return Self::EngineKeys(Box::new(rows.keys())),
-            _ => {}
-        }
-        self
-    }
-
-    /// Takes the view, unless the range has one.
-    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let (opened, values) = match self {
-            #[cfg(feature = "directory")]
-            Self::Store(keyspace, range, values)
-                if let Some(Ok(store)) = crate::store::directory(&**keyspace).map(|it| it.present())
-                    && let Ok(snapshot) = store.snapshot() =>
-            {
-                (Self::Engine(snapshot.range::<&[u8]>(range.as_slices())), *values)
-            }
-            Self::Store(keyspace, range, values) => {
-                let keyspace = Arc::clone(keyspace);
-                *self = Self::Opening(
-                    Box::pin(async move { keyspace.view(At::NOW).await }),
-                    range.clone(),
-                    *values,
-                );
-                return self.poll_open(context);
-            }
-            Self::Opening(view, range, values) => {
-                (Self::of_view(ready!(view.as_mut().poll(context)), range.clone()), *values)
-            }
-            _ => return Poll::Ready(()),
-        };
-        *self = if values == Values::None { opened.keys() } else { opened };
-        Poll::Ready(())
-    }
-
-    /// Marked as cold, because the compiler would otherwise inline less of the engine's path beside it.
-    #[cold]
-    fn poll_any(&mut self, reverse: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
-        match self {
-            Self::Store(..) | Self::Opening(..) => {
-                ready!(self.poll_open(context));
-                self.poll_any(reverse, context)
-            }
-            Self::View(scans) => scans.poll_next(reverse, context),
-            Self::Transaction(rows) => rows.poll_row(reverse, context).map_ok(Row::into_pair),
-            #[cfg(feature = "directory")]
-            Self::Engine(rows) if reverse => poll_back(rows),
-            #[cfg(feature = "directory")]
-            Self::Engine(rows) => Poll::Ready(of_engine(rows, false)),
-            #[cfg(feature = "directory")]
-            Self::EngineKeys(keys) => {
-                let key = Poll::Ready(if reverse { keys.next_back() } else { keys.next() });
-                key.map_ok(|key| (key, Bytes::new())).map_err(keyspace_error)
-            }
-        }
-    }
-
-    #[inline(always)]
-    fn next(&mut self, reverse: bool) -> Option<Item> {
-        #[cfg(feature = "directory")]
-        if let Self::Engine(rows) = self {
-            return of_engine(rows, reverse);
-        }
-        wait(poll_fn(|context| self.poll_any(reverse, context)))
-    }
-}
-
-#[cfg(feature = "directory")]
-#[inline(always)]
-fn of_engine(rows: &mut pentad_engine::Range, reverse: bool) -> Option<Item> {
-    let row = if reverse { rows.next_back() } else { rows.next() };
-    Some(row?.map(|(key, value)| (key, value.into())).map_err(keyspace_error))
-}
-
-/// With both directions in one function, the compiler inlines less of the engine's path.
-#[cfg(feature = "directory")]
-#[inline(never)]
-fn poll_back(rows: &mut pentad_engine::Range) -> Poll<Option<Item>> {
-    Poll::Ready(of_engine(rows, true))
-}
-
-impl fmt::Debug for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("..")
-    }
+    /// Keeps the store open. It follows the source, so that the view is released first.
+    keyspace: Arc<dyn Keyspace>,
 }
 
 impl AsyncRange {
     #[inline]
-    pub(crate) fn new(source: Source) -> Self {
-        Self { source, is_reverse: false, budget: Budget::default() }
+    pub(crate) fn new(source: Source, keyspace: &Arc<dyn Keyspace>) -> Self {
+        Self { source, is_reverse: false, budget: Budget::default(), keyspace: Arc::clone(keyspace) }
     }
 
     /// Takes the view now.
     #[inline]
     pub(crate) fn into_blocking(mut self) -> Range {
-        wait(poll_fn(|context| self.source.poll_open(context)));
-        Range(self.source)
+        wait(poll_fn(|context| self.poll_open(context)));
+        Range(self)
+    }
+
+    #[inline]
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if matches!(self.source, Source::Store(..) | Source::Opening(..)) {
+            return self.source.poll_open(&self.keyspace, context);
+        }
+        Poll::Ready(())
+    }
+
+    /// A cursor over the remaining rows; see [`Range::cursor`]. After [`AsyncRange::rev`] it has the opposite order.
+    #[inline]
+    pub fn cursor(self) -> AsyncCursor {
+        AsyncCursor::new(self)
     }
 
     /// The remaining rows in the opposite order.
@@ -193,20 +91,41 @@ impl Stream for AsyncRange {
 
     #[inline(always)]
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { source, is_reverse, budget } = self.get_mut();
-        ready!(budget.spend(context));
+        let this = self.get_mut();
+        ready!(this.budget.spend(context));
         #[cfg(feature = "directory")]
-        if let (Source::Engine(rows), false) = (&mut *source, *is_reverse) {
-            return Poll::Ready(of_engine(rows, false));
+        if let (Source::Engine(rows), false) = (&mut this.source, this.is_reverse) {
+            return Poll::Ready(source::of_engine(rows, false));
         }
-        source.poll_any(*is_reverse, context)
+        ready!(this.poll_open(context));
+        this.source.poll_any(this.is_reverse, context)
     }
 }
 
 impl Range {
+    /// A cursor over the remaining rows. It lends them, which is faster than the iterator, and it can seek and turn round.
+    ///
+    /// ```
+    /// let store = pentad_any::Store::in_memory()?;
+    /// store.put("user:1", "Ada")?;
+    /// store.put("user:2", "Grace")?;
+    ///
+    /// let mut bytes = 0;
+    /// let mut users = store.prefix("user:").cursor();
+    /// while let Some((_key, name)) = users.next()? {
+    ///     bytes += name.len();
+    /// }
+    /// assert_eq!(bytes, 8);
+    /// # Ok::<(), pentad_any::Error>(())
+    /// ```
+    #[inline]
+    pub fn cursor(self) -> Cursor {
+        Cursor(self.0.cursor())
+    }
+
     /// Only the keys. Their values are not read.
     pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
-        Self(self.0.keys()).map(|row| Ok(row?.0))
+        Self(AsyncRange { source: self.0.source.keys(), ..self.0 }).map(|row| Ok(row?.0))
     }
 }
 
@@ -215,13 +134,13 @@ impl Iterator for Range {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.0.next(false)
+        self.0.source.next(false)
     }
 }
 
 impl DoubleEndedIterator for Range {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.0.next(true)
+        self.0.source.next(true)
     }
 }

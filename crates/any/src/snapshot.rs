@@ -3,12 +3,14 @@
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use pentad_keyspace::{Bytes, Estimate, Info, KeyRange, Lookup, Page, Result, Scan, ValueReader, View, wait};
+use pentad_keyspace::{
+    Bytes, Estimate, Info, KeyRange, Keyspace, Lookup, Page, Result, Scan, ValueReader, View, wait,
+};
 
 use crate::blocking::with_blocking;
 use crate::range::Source;
 use crate::store::Shared;
-use crate::{AsyncRange, AsyncValueReader, Range};
+use crate::{AsyncRange, AsyncStore, AsyncValueReader, Range};
 
 /// A store at one sequence and one time. It keeps old versions from being freed, so drop it soon.
 ///
@@ -27,6 +29,8 @@ pub struct Snapshot(pub(crate) AsyncSnapshot);
 #[derive(Clone, Debug)]
 pub struct AsyncSnapshot {
     pub(crate) view: Arc<dyn View>,
+    /// Keeps the store open.
+    keyspace: Arc<dyn Keyspace>,
     pub(crate) shared: Arc<Shared>,
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables need the name"))]
     pub(crate) namespace: String,
@@ -39,6 +43,13 @@ pub struct AsyncSnapshot {
 #[inline]
 pub(crate) fn of_engine(view: &dyn View) -> Option<&pentad_engine::Snapshot> {
     Some(&view.implementation()?.downcast_ref::<pentad_local_backend::DirectoryView>()?.0)
+}
+
+/// The present state of a directory. After `None`, the call through the trait gives the view or the error.
+#[cfg(feature = "directory")]
+#[inline]
+pub(crate) fn of_directory(keyspace: &dyn Keyspace) -> Option<pentad_engine::Snapshot> {
+    crate::store::directory(keyspace)?.present().ok()?.snapshot().ok()
 }
 
 pub(crate) fn lookups<K: AsRef<[u8]>>(keys: &[K]) -> Vec<Lookup<'_>> {
@@ -97,9 +108,16 @@ with_blocking!(
 );
 
 impl AsyncSnapshot {
-    pub(crate) fn new(view: Arc<dyn View>, shared: &Arc<Shared>, namespace: &str, is_past: bool) -> Self {
-        shared.snapshots.register(&view);
-        Self { view, shared: Arc::clone(shared), namespace: namespace.to_owned(), is_past }
+    pub(crate) fn new(view: Arc<dyn View>, store: &AsyncStore, is_past: bool) -> Self {
+        store.shared.snapshots.register(&view);
+        let keyspace = Arc::clone(store.keyspace());
+        Self {
+            view,
+            namespace: keyspace.name().to_owned(),
+            keyspace,
+            shared: Arc::clone(&store.shared),
+            is_past,
+        }
     }
 
     /// The last commit that the snapshot sees.
@@ -128,12 +146,14 @@ impl AsyncSnapshot {
     }
 
     pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::of_view(Ok(Arc::clone(&self.view)), range))
+        AsyncRange::new(Source::of_view(Ok(Arc::clone(&self.view)), range), &self.keyspace)
     }
 
     /// The same view of the namespace `name`, if it exists. Dropping the future has no effect.
     pub async fn namespace(&self, name: &str) -> Result<Option<Self>> {
-        Ok(self.view.namespace(name).await?.map(|view| Self::new(view, &self.shared, name, self.is_past)))
+        let Some(view) = self.view.namespace(name).await? else { return Ok(None) };
+        self.shared.snapshots.register(&view);
+        Ok(Some(Self { view, namespace: name.to_owned(), ..self.clone() }))
     }
 }
 
@@ -155,11 +175,19 @@ impl Snapshot {
 
     /// The rows with keys in `bounds`, from both ends.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
+        #[cfg(feature = "directory")]
+        if let Some(snapshot) = of_engine(&*self.0.view) {
+            return Range(AsyncRange::new(Source::Engine(snapshot.range(bounds)), &self.0.keyspace));
+        }
         self.0.range(bounds).into_blocking()
     }
 
     /// The rows whose keys start with `prefix`.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
+        #[cfg(feature = "directory")]
+        if let Some(snapshot) = of_engine(&*self.0.view) {
+            return Range(AsyncRange::new(Source::Engine(snapshot.prefix(prefix)), &self.0.keyspace));
+        }
         self.0.prefix(prefix).into_blocking()
     }
 

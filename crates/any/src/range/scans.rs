@@ -12,10 +12,11 @@ use super::Item;
 const FAILURES_MAX: u8 = 3;
 
 pub(crate) struct Scans {
-    /// `None` after the end.
+    /// An iterator releases it at its end. A cursor keeps it, because it may return.
     view: Option<Result<Arc<dyn View>, Error>>,
     /// The keys that neither end has returned.
-    rest: KeyRange,
+    pub(super) rest: KeyRange,
+    pub(super) has_cursor: bool,
     pub(super) values: Values,
     /// The scans from the front and from the back, once they have begun.
     ends: [Option<Items<Row>>; 2],
@@ -24,16 +25,35 @@ pub(crate) struct Scans {
     /// For each end, the error of a damaged row if that was its last item.
     damage: [Option<Error>; 2],
     is_last_item_a_row: bool,
+    has_ended: bool,
 }
 
 impl Scans {
     pub(super) fn new(view: Result<Arc<dyn View>>, rest: KeyRange) -> Self {
         let (ends, failures, damage, is_last_item_a_row) = Default::default();
-        Self { view: Some(view), rest, values: Values::All, ends, failures, damage, is_last_item_a_row }
+        Self {
+            view: Some(view),
+            rest,
+            has_cursor: false,
+            has_ended: false,
+            values: Values::All,
+            ends,
+            failures,
+            damage,
+            is_last_item_a_row,
+        }
+    }
+
+    /// Begins again, with other keys.
+    pub(super) fn restart(&mut self, rest: KeyRange) {
+        if let Some(view) = self.view.take() {
+            *self = Self::new(view, rest);
+        }
     }
 
     pub(super) fn poll_next(&mut self, reverse: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
         let item = match &self.view {
+            _ if self.has_ended && !self.has_cursor => return Poll::Ready(None),
             Some(Ok(view)) => {
                 let scan =
                     || view.scan(Scan { reverse, values: self.values, ..Scan::new(self.rest.clone()) });
@@ -67,7 +87,12 @@ impl Scans {
             // The scan may have stopped at the damage, and a row of the other end must not hide that.
             None => damage.filter(|_| follows_row),
         };
-        (self.view, self.ends) = (None, [None, None]);
+        self.ends = [None, None];
+        if !self.has_cursor {
+            // A cursor over the rest must not take an early end for the end of the rows.
+            self.view = last_error.clone().map(Err);
+            self.has_ended = true;
+        }
         last_error.map(Err)
     }
 }

@@ -1,7 +1,6 @@
 //! The gets, ranges, snapshots and watches of a store.
 
 use std::ops::RangeBounds;
-use std::sync::Arc;
 
 use pentad_keyspace::Consistency::Linearizable;
 use pentad_keyspace::{
@@ -181,11 +180,16 @@ impl AsyncStore {
 
     #[inline]
     pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::Store(Arc::clone(self.keyspace()), range, Values::All))
+        AsyncRange::new(Source::Store(range, Values::All), self.keyspace())
     }
 
     /// The store as it is now. The snapshot stays the same while others write.
     pub async fn snapshot(&self) -> Result<AsyncSnapshot> {
+        #[cfg(feature = "directory")]
+        if let Some(snapshot) = crate::snapshot::of_directory(&**self.keyspace()) {
+            let view = std::sync::Arc::new(pentad_local_backend::DirectoryView(snapshot));
+            return Ok(AsyncSnapshot::new(view, self, false));
+        }
         self.snapshot_at(At::NOW).await
     }
 
@@ -196,7 +200,7 @@ impl AsyncStore {
 
     async fn snapshot_at(&self, at: At) -> Result<AsyncSnapshot> {
         let view = self.keyspace().view(at).await?;
-        Ok(AsyncSnapshot::new(view, &self.shared, self.keyspace().name(), at != At::NOW))
+        Ok(AsyncSnapshot::new(view, self, at != At::NOW))
     }
 
     /// The changes to some keys, from a retained commit on, or from now on.
@@ -236,6 +240,10 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
+        #[cfg(feature = "directory")]
+        if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace()) {
+            return Range(AsyncRange::new(Source::Engine(snapshot.into_range(&bounds)), self.0.keyspace()));
+        }
         self.0.range(bounds).into_blocking()
     }
 
@@ -257,6 +265,13 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
+        #[cfg(feature = "directory")]
+        if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace()) {
+            return Range(AsyncRange::new(
+                Source::Engine(snapshot.into_prefix(prefix.as_ref())),
+                self.0.keyspace(),
+            ));
+        }
         self.0.prefix(prefix).into_blocking()
     }
 

@@ -9,6 +9,7 @@
 //! | `turns.rs` | transactions beside clients that are dead, idle or very busy |
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
 //! | `backups.rs` | continuous backups, and targets that lose, change and refuse objects |
+//! | `cursors.rs` | random moves of cursors, and what they keep open |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
 //! | `ports.rs` | the habits of programs that come from redb |
 //! | `conformance.rs` | the suites of the five traits |
@@ -23,6 +24,7 @@ mod backups;
 mod between;
 mod codecs;
 mod conformance;
+mod cursors;
 mod handles;
 mod listings;
 #[cfg(feature = "object")]

@@ -32,11 +32,14 @@ fn f31_reads_of_a_client_go_on_or_fail_again_after_an_outage() {
     let mut stream = Blocking(view.scan(Scan::new(KeyRange::new("199"..))));
     patiently(|| rows.next().unwrap());
     patiently(|| stream.next().unwrap());
+    let mut cursor = snapshot.iter().cursor();
+    cursor.seek("150");
     let mut writer = store.stream().unwrap();
 
     site.stop();
     std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(rows.position(|row| row.is_err()), Some(15), "the first page is short"));
+        scope.spawn(|| [(); 4].map(|()| cursor.next().unwrap_err()));
         scope.spawn(|| stream.next().unwrap().unwrap_err());
         scope.spawn(|| [(); 2].map(|()| reader.read_to_end(&mut Vec::new()).unwrap_err()));
         scope.spawn(|| (writer.write_all(&long_value()).unwrap_err(), writer.flush().unwrap_err()));
@@ -48,6 +51,7 @@ fn f31_reads_of_a_client_go_on_or_fail_again_after_an_outage() {
     let keys = Vec::from_iter((0..84).map(|_| patiently(|| rows.next().unwrap()).0));
     assert_eq!(keys, Vec::from_iter((116..200).map(|number| number.to_string())));
     assert!(patiently(|| stream.next().unwrap()).value.unwrap() == long_value());
+    assert_eq!(patiently(|| Ok(cursor.next()?.unwrap().0.to_vec())), b"150");
     writer.finish().unwrap_err();
 }
 

@@ -3,6 +3,7 @@
 //! The rules of `reads` run first, before any commit can change the state. The others work in a namespace of their own.
 
 mod commits;
+mod cursors;
 mod drops;
 mod reads;
 mod tables;
@@ -38,6 +39,8 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     commits::a_batch_of_client_api_is_one_commit,
     commits::one_batch_spans_namespaces,
     commits::an_aborted_stream_leaves_nothing,
+    cursors::random_moves_agree_with_a_sorted_list,
+    cursors::a_commit_depends_on_the_rows_after_a_seek,
     views::a_snapshot_outlives_writes_and_prunes,
     views::a_snapshot_keeps_its_time,
     views::older_commits_are_read_or_refused,

@@ -144,11 +144,17 @@ impl SegmentTable {
         self.current.load_full()
     }
 
+    /// A number that grows with each change of the segments. Read it before the table.
+    #[inline]
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
     /// The current segments, for a series of reads.
     pub(crate) fn for_reads(&self) -> CachedTable<'_> {
         // The counter is read first. If the table changes in between, the only consequence is a superfluous
         // renewal.
-        let changes = self.changes.load(Ordering::Acquire);
+        let changes = self.changes();
         CachedTable { of: self, table: self.held(), changes }
     }
 
@@ -217,7 +223,7 @@ impl CachedTable<'_> {
     /// Whether the table is still current.
     #[inline]
     pub(crate) fn is_current(&self) -> bool {
-        self.of.changes.load(Ordering::Acquire) == self.changes
+        self.of.changes() == self.changes
     }
 
     /// Takes the current table.

@@ -330,8 +330,8 @@ pub(crate) fn plain_parts(
     Some((plain, commit_position, map.slice(plain.key, plain.key_length)?, value))
 }
 
-/// The key and value of an entry, if it has no unusual flags and is live in the view. The view must have no
-/// range tombstone.
+/// The key and value of an entry, if it has no unusual flags and is live in the view. No range tombstone
+/// of the view may have its key.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_row<'t>(
     table: &'t Table,

@@ -100,6 +100,17 @@ impl Pins {
         view
     }
 
+    /// The same, unless there are `max` pins already. The error is their number.
+    pub(crate) fn pin_below(&self, max: u64, now: impl FnOnce() -> View) -> Result<View, u64> {
+        let mut held = self.held();
+        if held.count >= max {
+            return Err(held.count);
+        }
+        let view = now();
+        held.pin(view, view.time);
+        Ok(view)
+    }
+
     /// Pins an older view, unless it is older than the history. `now` is the current time.
     pub(crate) fn pin_in_history(&self, view: View, now: Timestamp) -> bool {
         let mut held = self.held();

@@ -36,7 +36,7 @@ pub(crate) struct NewestVersions {
 }
 
 impl<E: Entries> Index<E> {
-    /// Starts at one end of a range. Returns `None` if the view includes a range tombstone.
+    /// Starts at one end of a range. Returns `None` if the view includes a range tombstone that touches the range.
     pub(crate) fn newest_versions(
         &self,
         space: Space,
@@ -45,7 +45,10 @@ impl<E: Entries> Index<E> {
         direction: Direction,
         expected_rows: usize,
     ) -> Option<NewestVersions> {
-        if !self.range_tombstones().seen_by(space, view).is_empty() {
+        let tombstones = self.range_tombstones();
+        if !tombstones.is_empty()
+            && tombstones.seen_by(space, view).iter().any(|one| one.span.touches(bounds))
+        {
             return None;
         }
         let cursor = self.ordered(space).live_cursor(&view, bounds, direction, &self.keys_of(space));
@@ -74,6 +77,17 @@ impl NewestVersions {
         let address = *self.addresses.get(self.given)?;
         self.given += 1;
         Some(address)
+    }
+
+    /// The next addresses, as far as their entries were prefetched.
+    pub(crate) fn prepared(&self) -> &[Address] {
+        &self.addresses[self.given..self.fetched]
+    }
+
+    /// Skips the first of [`Self::prepared`].
+    pub(crate) fn skip_prepared(&mut self) {
+        self.given += 1;
+        self.due = self.due.max(self.given);
     }
 
     /// After `None`: whether the range has ended.

@@ -23,13 +23,21 @@ pub(crate) enum Stop {
     Undecided,
 }
 
-/// The next row: its full key, the position of its value, and the value.
+/// A verified row in the map of its segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MappedRow<'t> {
+    pub(crate) key: &'t [u8],
+    pub(crate) value: &'t [u8],
+    pub(crate) place: MappedValue<'t>,
+}
+
+/// The next row, with its full key.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn next_row<'t>(
     versions: &mut NewestVersions,
     pinned: &PinnedView,
     table: &'t Table,
-) -> Result<(&'t [u8], MappedValue<'t>, &'t [u8]), Stop> {
+) -> Result<MappedRow<'t>, Stop> {
     let state = &*pinned.state;
     for _ in 0..DEAD_KEYS_MAX {
         let Some(address) = versions.next(&state.index, |address| fetch_in(table, address)) else {
@@ -43,7 +51,8 @@ pub(crate) fn next_row<'t>(
                 None => continue,
             },
         };
-        return Ok((key, place, place.verified(state.options.verify_reads).ok_or(Stop::Undecided)?));
+        let value = place.verified(state.options.verify_reads).ok_or(Stop::Undecided)?;
+        return Ok(MappedRow { key, value, place });
     }
     Err(Stop::Undecided)
 }
