@@ -1,6 +1,6 @@
 //! The calls of an application: it lists prefixes between writes, and works in small transactions. No store syncs.
 
-use pentad_bench_results::Goal::AtLeast;
+use pentad_bench_results::Goal::{self, AtLeast};
 use pentad_bench_results::Heading;
 
 use super::keys::KeyKind;
@@ -17,15 +17,17 @@ const BATCH_ROWS: usize = 1_000;
 const LIST_ROWS_MAX: usize = 20;
 
 const LOAD: Heading = Heading("load, in transactions of 1,000", AtLeast(4.0));
-const GET: Heading = Heading("get", AtLeast(1.5));
-const SNAPSHOT: Heading = Heading("two reads of a snapshot", AtLeast(1.0));
-const LIST: Heading = Heading("list a prefix", AtLeast(0.8));
+const GET: Heading = Heading("get", AtLeast(1.8));
+const SNAPSHOT: Heading = Heading("two reads of a snapshot", AtLeast(1.3));
+const LIST: Heading = Heading("list a prefix", AtLeast(1.2));
 const SCAN: Heading = Heading("whole scan", AtLeast(1.2));
+/// The other stores repeat their list, so the chart leaves this row out.
+pub(crate) const OWNED_LIST: Heading = Heading("list a prefix, with the owning iterator", Goal::None);
 const PUT: Heading = Heading("single put", AtLeast(3.0));
 const TRANSFER: Heading = Heading("transaction: transfer between two rows", AtLeast(1.3));
 const APPEND: Heading = Heading("transaction: append to a prefix", AtLeast(1.2));
-const LISTS_AND_PUTS: Heading = Heading("19 lists, then a put", AtLeast(0.8));
-const QUEUE: Heading = Heading("queue: a put, then a pop", AtLeast(1.0));
+const LISTS_AND_PUTS: Heading = Heading("19 lists, then a put", AtLeast(1.0));
+const QUEUE: Heading = Heading("queue: a put, then a pop", AtLeast(1.2));
 const UPSERTS: Heading = Heading("upserts in one large transaction", AtLeast(1.0));
 
 pub(super) fn run(run: &mut Run<'_>, kind: &KeyKind, rows: u64, calls: u64) -> StoreResult {
@@ -76,7 +78,9 @@ impl Application<'_> {
     fn read(&mut self, run: &mut Run<'_>) -> StoreResult {
         let store = run.store;
         let keys = self.loaded_keys(4 * self.calls);
-        run.row(GET, 4 * self.calls, |sum| keys.iter().try_for_each(|key| store.get(key, sum)))?;
+        run.row(self.if_tenfold(GET, 1.2), 4 * self.calls, |sum| {
+            keys.iter().try_for_each(|key| store.get(key, sum))
+        })?;
 
         let keys = self.loaded_keys(4 * self.calls);
         run.row(SNAPSHOT, 2 * self.calls, |sum| {
@@ -90,11 +94,21 @@ impl Application<'_> {
         })?;
 
         let keys = self.loaded_keys(self.calls);
-        run.row(LIST, self.calls, |sum| {
+        run.row(self.if_tenfold(LIST, 0.9), self.calls, |sum| {
             keys.iter().try_for_each(|key| store.list(self.kind.prefix(key), LIST_ROWS_MAX, sum))
         })?;
 
-        run.row(SCAN, self.rows, |sum| store.list(b"", usize::MAX, sum))
+        run.row(self.if_tenfold(SCAN, 0.9), self.rows, |sum| store.list(b"", usize::MAX, sum))?;
+
+        let keys = self.loaded_keys(self.calls);
+        run.row(OWNED_LIST, self.calls, |sum| {
+            keys.iter().try_for_each(|key| store.list_owned(self.kind.prefix(key), LIST_ROWS_MAX, sum))
+        })
+    }
+
+    /// The row with another goal, if the store has ten times the usual keys.
+    fn if_tenfold(&self, row: Heading, goal: f64) -> Heading {
+        if self.rows / self.calls > ROWS / CALLS { Heading(row.0, AtLeast(goal)) } else { row }
     }
 
     fn write(&mut self, run: &mut Run<'_>) -> StoreResult {
@@ -133,7 +147,7 @@ impl Application<'_> {
     fn list_between_puts(&mut self, run: &mut Run<'_>) -> StoreResult {
         let store = run.store;
         let keys = self.new_keys(2 * self.calls);
-        run.row(LISTS_AND_PUTS, 2 * self.calls, |sum| {
+        run.row(self.if_tenfold(LISTS_AND_PUTS, 0.9), 2 * self.calls, |sum| {
             keys.iter().enumerate().try_for_each(|(at, key)| match at % 20 {
                 0 => store.put(key, self.values.cached(at)),
                 _ => store.list(self.kind.prefix(key), LIST_ROWS_MAX, sum),

@@ -9,4 +9,5 @@ mod run;
 mod stores;
 mod transactions;
 
+pub(crate) use calls::OWNED_LIST;
 pub(crate) use run::{INDEX, perform};

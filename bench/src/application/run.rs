@@ -106,8 +106,8 @@ mod tests {
     #[test]
     fn all_stores_give_the_same_answers_in_each_row() {
         for (group, only, rows) in [
-            (Group::Application, "", 11),
-            (Group::Paths, "list", 3),
+            (Group::Application, "", 12),
+            (Group::Paths, "list", 4),
             (Group::Random, "append", 2),
             (Group::Transactions, "", 13),
         ] {

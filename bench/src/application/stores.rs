@@ -40,8 +40,13 @@ pub(super) trait Store: Sync {
     /// Runs `work` in a transaction, and commits it.
     fn write(&self, work: &mut dyn FnMut(&mut dyn Transaction) -> StoreResult) -> StoreResult;
 
-    /// Reads the first rows of a prefix.
+    /// Reads the first rows of a prefix. A store lends them if it can.
     fn list(&self, prefix: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult;
+
+    /// The same, but Pentad returns owned rows.
+    fn list_owned(&self, prefix: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult {
+        self.list(prefix, rows_max, sum)
+    }
 
     fn len(&self) -> StoreResult<u64>;
 

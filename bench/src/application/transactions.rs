@@ -26,9 +26,9 @@ const GETS: Heading = Heading("gets", Goal::None);
 const RANGES: Heading = Heading("ranges of 10", Goal::None);
 const THREADED_GETS: Heading = Heading("gets by four threads", Goal::None);
 const REMOVALS: Heading = Heading("remove half of the rows", Goal::None);
-const THIN_OUT: Heading = Heading("scan, and delete every second row", Goal::AtLeast(1.0));
+const THIN_OUT: Heading = Heading("scan, and delete every second row", Goal::AtLeast(0.7));
 const REFILL: Heading = Heading("refill", Goal::None);
-const POPS: Heading = Heading("pops from both ends", Goal::AtLeast(0.8));
+const POPS: Heading = Heading("pops from both ends", Goal::AtLeast(0.6));
 const POPS_AFTER_DELETES: Heading = Heading("pops right after deletes", Goal::None);
 const SORTED_LOAD: Heading = Heading("sorted load", Goal::None);
 

@@ -28,7 +28,8 @@ pub(super) fn draw(lines: &[Vec<&Row>], run: &str) -> String {
     let mut image = format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' viewBox='0 0 {width} {height}'>\n\
          {STYLE}\n<rect class='page' width='100%' height='100%' rx='6'/>\n\
-         <text class='title' x='{MARGIN}' y='26' font-size='15'>Calls or rows per second: a longer bar is faster</text>\n\
+         <text class='title' x='{MARGIN}' y='26' font-size='15'>Calls or rows per second: a longer bar is faster. \
+         Lists and scans borrow their rows.</text>\n\
          <text x='{MARGIN}' y='44'>Medians, with one scale for each panel. {}</text>\n",
         escaped(run)
     );

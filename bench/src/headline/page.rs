@@ -8,6 +8,7 @@ use pentad_bench_results::{Goal, Results, Row, Sample, digits, grouped, show, ta
 
 use super::chart;
 use super::session::Group;
+use crate::application::OWNED_LIST;
 use crate::error::{Error, Result};
 use crate::report::{Layout, Report, publish};
 
@@ -29,7 +30,9 @@ pub(super) fn publish_measured(report: &Report, root: &Path) -> Result<()> {
         publish(&root.join("docs/benchmarks/embedded.md"), group.name(), &embedded_figures(&part))?;
         if group == Group::Application {
             let path = root.join("docs/benchmarks/application.svg");
-            let image = chart::draw(&embedded_lines(&part.results), &part.label());
+            let mut lines = embedded_lines(&part.results);
+            lines.retain(|line| line[0].first().name != OWNED_LIST.0);
+            let image = chart::draw(&lines, &part.label());
             std::fs::write(&path, image).map_err(Error::file(&path))?;
         }
     }

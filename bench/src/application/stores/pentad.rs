@@ -1,5 +1,6 @@
 //! Pentad, through `pentad-any` and through the engine. Only the durability differs from the defaults.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use pentad_engine::{Durability, Options};
@@ -27,9 +28,27 @@ fn options(is_durable: bool) -> Options {
     Options::new().durability(if is_durable { Durability::Disk } else { Durability::Os })
 }
 
+fn add_by_cursor(range: pentad_any::Range, rows_max: usize, sum: &mut Sum) -> StoreResult {
+    let mut cursor = range.cursor();
+    for _ in 0..rows_max {
+        let Some((key, value)) = cursor.next()? else { break };
+        sum.add_row(key, value);
+    }
+    Ok(())
+}
+
+fn add_by_visit(range: pentad_engine::Range, mut rows_left: usize, sum: &mut Sum) -> StoreResult {
+    range.visit(|key, value| {
+        sum.add_row(key, value);
+        rows_left -= 1;
+        if rows_left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(())
+}
+
 /// Both crates have calls of the same names, but share no trait.
 macro_rules! adapter {
-    ($library:ident) => {
+    ($library:ident, $add_lent:ident) => {
         impl Store for Pentad<$library::Store> {
             fn read(&self, work: &mut dyn FnMut(&dyn Snapshot) -> StoreResult) -> StoreResult {
                 work(&self.store.snapshot()?)
@@ -40,6 +59,10 @@ macro_rules! adapter {
             }
 
             fn list(&self, prefix: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult {
+                $add_lent(self.store.prefix(prefix), rows_max, sum)
+            }
+
+            fn list_owned(&self, prefix: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult {
                 add_rows(self.store.prefix(prefix).take(rows_max), sum)
             }
 
@@ -69,7 +92,7 @@ macro_rules! adapter {
             }
 
             fn range(&self, from: &[u8], rows_max: usize, sum: &mut Sum) -> StoreResult {
-                add_rows(self.range(from..).take(rows_max), sum)
+                $add_lent(self.range(from..), rows_max, sum)
             }
         }
 
@@ -127,5 +150,5 @@ macro_rules! adapter {
     };
 }
 
-adapter!(pentad_any);
-adapter!(pentad_engine);
+adapter!(pentad_any, add_by_cursor);
+adapter!(pentad_engine, add_by_visit);
