@@ -42,8 +42,8 @@ pub struct Range(pub(crate) AsyncRange);
 #[must_use = "a range reads nothing until it is polled"]
 pub struct AsyncRange {
     source: Source,
-    is_reverse: bool,
-    budget: Budget,
+    pub(crate) is_reverse: bool,
+    pub(crate) budget: Budget,
     /// Keeps the store open. It follows the source, so that the view is released first.
     keyspace: Arc<dyn Keyspace>,
 }
@@ -67,6 +67,36 @@ impl AsyncRange {
             return self.source.poll_open(&self.keyspace, context);
         }
         Poll::Ready(())
+    }
+
+    /// The next row of one end.
+    #[inline(always)]
+    pub(crate) fn poll_owned(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
+        #[cfg(feature = "directory")]
+        if let (Source::Engine(rows), false) = (&mut self.source, is_back) {
+            return Poll::Ready(source::of_engine(rows, false));
+        }
+        ready!(self.poll_open(context));
+        self.source.poll_any(is_back, context)
+    }
+
+    /// Lends the next row of one end to `convert`.
+    #[cfg(feature = "tables")]
+    #[inline]
+    pub(crate) fn poll_with<T>(
+        &mut self,
+        is_back: bool,
+        context: &mut Context<'_>,
+        convert: impl FnOnce(&[u8], &[u8]) -> Result<T>,
+    ) -> Poll<Option<Result<T>>> {
+        ready!(self.poll_open(context));
+        #[cfg(feature = "directory")]
+        if let Source::Engine(rows) = &mut self.source {
+            let row = rows.next_with(is_back, convert);
+            return Poll::Ready(row.map(|row| row.map_err(pentad_local_backend::keyspace_error)?));
+        }
+        let row = ready!(self.source.poll_any(is_back, context));
+        Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, &value))))
     }
 
     /// A cursor over the remaining rows; see [`Range::cursor`]. After [`AsyncRange::rev`] it has the opposite order.
@@ -93,12 +123,7 @@ impl Stream for AsyncRange {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         ready!(this.budget.spend(context));
-        #[cfg(feature = "directory")]
-        if let (Source::Engine(rows), false) = (&mut this.source, this.is_reverse) {
-            return Poll::Ready(source::of_engine(rows, false));
-        }
-        ready!(this.poll_open(context));
-        this.source.poll_any(this.is_reverse, context)
+        this.poll_owned(this.is_reverse, context)
     }
 }
 

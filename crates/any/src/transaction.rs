@@ -274,7 +274,10 @@ impl AsyncTransaction {
     }
 
     pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(Source::Transaction(Box::new(self.core.rows_shared(Scan::new(range)))))
+        AsyncRange::new(
+            Source::Transaction(Box::new(self.core.rows_shared(Scan::new(range)))),
+            self.core.keyspace(),
+        )
     }
 
     /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in part.

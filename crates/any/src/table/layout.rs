@@ -1,6 +1,7 @@
 //! `Layout`: converts the keys and values of an open table to bytes and back.
 
 use std::ops::{Bound, RangeBounds};
+use std::task::{Context, Poll};
 
 use pentad_engine::{TableDefinition, TableKey};
 use pentad_keyspace::tables::TableId;
@@ -9,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::key_types::UNKNOWN;
+use crate::AsyncRange;
 
 #[derive(Debug)]
 pub(super) struct Layout<K, V> {
@@ -113,6 +115,24 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
 
     pub(super) fn read_optional(&self, key: &[u8], value: Option<Bytes>) -> Result<Option<V>> {
         value.map(|value| self.read_value(key, value)).transpose()
+    }
+
+    /// The next row from one end. Only a raw value needs an owned row, because it stays in place.
+    pub(super) fn poll_row(
+        &self,
+        rows: &mut AsyncRange,
+        is_back: bool,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<(K::Read, V)>>> {
+        if self.values.is_raw() {
+            return rows.poll_owned(is_back, context).map(|row| row.map(|row| self.read_row(row?)));
+        }
+        rows.poll_with(is_back, context, |key, value| {
+            let value = || {
+                self.values.read_value(key, value).map_err(|error| Error::wrap(ErrorKind::WrongType, error))
+            };
+            Ok((self.read_key(key)?, value()?))
+        })
     }
 
     pub(super) fn read_row(&self, (key, value): (Bytes, Bytes)) -> Result<(K::Read, V)> {

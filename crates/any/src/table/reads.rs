@@ -1,11 +1,12 @@
 //! The gets and ranges of a table.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::ops::RangeBounds;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use futures_util::{Stream, StreamExt as _};
+use futures_util::Stream;
 use pentad_engine::TableKey;
 use pentad_keyspace::{KeyRange, Result, wait};
 use serde::de::DeserializeOwned;
@@ -51,8 +52,8 @@ impl<K: TableKey, V: DeserializeOwned> TableRange<K, V> {
     fn into_blocking(self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
         let Self { rows, layout, state } = self;
         let refusal = if let State::Checking(check) = state { wait(check).err() } else { None };
-        let rows = refusal.is_none().then(|| rows.into_blocking());
-        rows.into_iter().flatten().map(move |row| layout.read_row(row?)).chain(refusal.map(Err))
+        let rows = refusal.is_none().then(|| BlockingRows { rows: rows.into_blocking().0, layout });
+        rows.into_iter().flatten().chain(refusal.map(Err))
     }
 }
 
@@ -69,7 +70,29 @@ impl<K: TableKey, V: DeserializeOwned> Stream for TableRange<K, V> {
             State::Accepted => {}
             State::Refused => return Poll::Ready(None),
         }
-        self.rows.poll_next_unpin(context).map(|row| row.map(|row| self.layout.read_row(row?)))
+        let Self { rows, layout, .. } = self.get_mut();
+        ready!(rows.budget.spend(context));
+        let is_back = rows.is_reverse;
+        layout.poll_row(rows, is_back, context)
+    }
+}
+
+struct BlockingRows<K, V> {
+    rows: AsyncRange,
+    layout: Layout<K, V>,
+}
+
+impl<K: TableKey, V: DeserializeOwned> Iterator for BlockingRows<K, V> {
+    type Item = Result<(K::Read, V)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        wait(poll_fn(|context| self.layout.poll_row(&mut self.rows, false, context)))
+    }
+}
+
+impl<K: TableKey, V: DeserializeOwned> DoubleEndedIterator for BlockingRows<K, V> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        wait(poll_fn(|context| self.layout.poll_row(&mut self.rows, true, context)))
     }
 }
 

@@ -22,7 +22,7 @@ impl DirectView for DirectoryView {
     }
 
     fn range(&self, span: &Span) -> Box<dyn DirectRows> {
-        Box::new(EngineRows(self.0.rows_of_transaction(span), self.0.clone()))
+        Box::new(EngineRows(self.0.rows_of_transaction(span)))
     }
 
     fn memory(&self) -> Memory {
@@ -30,7 +30,7 @@ impl DirectView for DirectoryView {
     }
 }
 
-struct EngineRows(Range, Snapshot);
+struct EngineRows(Range);
 
 impl DirectRows for EngineRows {
     fn next_from(&mut self, end: End) -> Option<Result<Row>> {
@@ -46,7 +46,7 @@ impl DirectRows for EngineRows {
     }
 
     fn restart(&mut self, span: &Span) {
-        self.0 = self.1.rows_of_transaction(span);
+        self.0.restart_in(span);
     }
 }
 

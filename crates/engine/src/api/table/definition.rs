@@ -205,6 +205,12 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
         })
     }
 
+    /// For `pentad-any`: whether [`TableDefinition::take_value`] saves a copy.
+    #[doc(hidden)]
+    pub fn is_raw(self) -> bool {
+        self.raw.is_some()
+    }
+
     /// For `pentad-any`: [`TableDefinition::read_value`] without a copy of a raw value.
     #[doc(hidden)]
     pub fn take_value(self, key: &[u8], value: Bytes) -> Result<V> {

@@ -3,12 +3,13 @@
 //! Invariant: the commit depends on every key that a range has passed, and fails if the range could not read a
 //! row. A range that outlives the commit counts as read to its end.
 
+use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use pentad_draft::{Dependency, End, Merge, Source};
-use pentad_turns::Span;
+use pentad_turns::{Cut, Span};
 
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::range::KeySpan;
@@ -79,7 +80,6 @@ impl Drop for Rows {
 #[derive(Debug)]
 pub(super) struct StoredRows {
     pub(super) range: Range,
-    pub(super) snapshot: Snapshot,
     pub(super) failure: Failure,
 }
 
@@ -105,7 +105,7 @@ impl Source for StoredRows {
     }
 
     fn restart(&mut self, span: &Span) {
-        self.range = self.snapshot.rows_of_transaction(span);
+        self.range.restart_in(span);
     }
 }
 
@@ -118,6 +118,13 @@ impl Snapshot {
 }
 
 impl Range {
+    /// For `pentad-local-backend`: [`Range::restart`] with a span, which may be empty.
+    #[doc(hidden)]
+    pub fn restart_in(&mut self, span: &Span) {
+        let nothing = (Bound::Unbounded, Bound::Excluded(&[][..]));
+        self.restart(if span.is_empty() { nothing } else { Cut::borrowed_bounds(span) });
+    }
+
     /// For `pentad-local-backend`: moves one end past a gap that it has reached.
     #[doc(hidden)]
     pub fn seek_past(&mut self, gap: &Span, end: End) {

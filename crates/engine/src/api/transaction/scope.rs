@@ -70,9 +70,5 @@ impl Scope {
 }
 
 fn stored_rows(snapshot: &Snapshot, span: &Span, failure: &Failure) -> StoredRows {
-    StoredRows {
-        range: snapshot.rows_of_transaction(span),
-        snapshot: snapshot.clone(),
-        failure: failure.clone(),
-    }
+    StoredRows { range: snapshot.rows_of_transaction(span), failure: failure.clone() }
 }
