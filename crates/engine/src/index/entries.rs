@@ -12,7 +12,7 @@ use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
 use crate::format::space::Space;
 use crate::log::payload::MappedValue;
-use crate::numbers::{Sequence, Timestamp};
+use crate::numbers::Sequence;
 
 /// The parts of a log entry that the index needs.
 #[derive(Clone, Copy, Debug)]
@@ -37,12 +37,6 @@ impl Entry<'_> {
     #[inline]
     pub(super) fn is(&self, space: Space, key: &[u8]) -> bool {
         !self.is_damaged && self.space == space && self.key == key
-    }
-
-    /// Whether it is a value that has not expired at `time`.
-    #[inline]
-    pub(super) fn is_live_at(&self, time: Timestamp) -> bool {
-        self.kind.is_live_at(time)
     }
 
     /// The hash under which the hash index stores it.

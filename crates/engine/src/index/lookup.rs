@@ -121,9 +121,11 @@ impl<E: Entries> Index<E> {
         let range_deletes = self.range_tombstones();
         let is_missed = |newest: &Version| newest.is_tombstone() && planted(Bug::DeleteMissed);
         let newest = self.newest(space, key, hash).filter(|newest| !is_missed(newest));
-        newest.is_none_or(|newest| {
-            view.includes(newest.commit_position)
-                && !range_deletes.since(space, key, newest.commit_position, view)
+        newest.is_none_or(|newest| match newest.visibility((space, key), view, &range_deletes) {
+            Visibility::TooNew => false,
+            Visibility::Live => !range_deletes.since(space, key, newest.commit_position, view),
+            // A range delete does not change an absent key.
+            Visibility::Dead => true,
         })
     }
 

@@ -12,7 +12,7 @@ use super::entries::{Entries, Entry, LogReader};
 use super::gc::RangeTombstoneSet;
 use super::ordered::{Direction, Row, Step, Visited, Visitor};
 use super::state::Index;
-use super::version::{Version, View};
+use super::version::{CommitPosition, Version, View};
 use super::visibility::Visibility;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
@@ -110,6 +110,18 @@ impl<E: Entries> Index<E> {
     }
 }
 
+/// See [`Visitor::is_too_new`]. Reads only entries of compacted segments that end after the view.
+fn is_too_new(entries: &impl Entries, reader: &impl LogReader, address: Address, view: View) -> bool {
+    match reader.latest_position(address) {
+        Some(latest) if view.includes(latest) => false,
+        Some(CommitPosition::Offset(_)) => true,
+        _ => {
+            entries.show(address, |entry| !entry.is_damaged && !view.includes(entry.commit_position))
+                == Some(true)
+        }
+    }
+}
+
 /// The visitor that passes on the live entries of a view.
 struct LiveVisitor<'a, E, L, V> {
     entries: &'a E,
@@ -138,6 +150,7 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
         let flow = entries.show(address, |entry| {
             let visibility = entry.visibility(*view, range_deletes);
             if visibility == Visibility::TooNew {
+                seen = Visited::TooNew;
                 return ControlFlow::Continue(());
             }
             *is_decided = true;
@@ -191,12 +204,12 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
         };
         let visibility = entry.visibility(self.view, &self.range_deletes);
         if visibility == Visibility::TooNew {
-            return Visited::Continue;
+            return Visited::TooNew;
         }
         self.is_decided = true;
         self.last = Some(address);
         if visibility == Visibility::Dead {
-            return Visited::Continue;
+            return Visited::Dead;
         }
         match (self.visit)(address, &entry) {
             ControlFlow::Continue(()) => Visited::Continue,
@@ -209,9 +222,8 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
         self.reader.fetch(address);
     }
 
-    fn key(&mut self) -> Option<&[u8]> {
-        self.copy_reached();
-        self.reached.as_deref()
+    fn is_too_new(&self, address: Address) -> bool {
+        is_too_new(self.entries, &self.reader, address, self.view)
     }
 
     fn reached(&mut self) -> Option<&[u8]> {
@@ -278,10 +290,6 @@ impl<E: Entries, L: LogReader, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + 
             self.reader.renew();
         }
         self.reader.fetch(address);
-    }
-
-    fn key(&mut self) -> Option<&[u8]> {
-        None
     }
 
     fn reached(&mut self) -> Option<&[u8]> {

@@ -157,7 +157,13 @@ impl<E: Entries> Index<E> {
                 stop: is_merger.then_some(&self.is_closing),
                 ..self.merge_filter_of(space)
             };
-            self.ordered(space).maintain(&self.keys_of(space), &merge_filter, idle, dead_share)
+            let outcome = self.ordered(space).maintain(&self.keys_of(space), &merge_filter, idle, dead_share);
+            // The records in the gaps have left the current runs, unless they wait for the sweep of a range.
+            if outcome.removed.is_some() && self.range_tombstones().iter().all(|one| one.span.space != space)
+            {
+                self.ordered(space).forget_gaps(&merge_filter.oldest_snapshot);
+            }
+            outcome
         };
         let mut is_more = maintain(Space::System, DeadShare::default()).is_more;
         if !(is_merger && self.is_closing.load(Ordering::Relaxed)) {

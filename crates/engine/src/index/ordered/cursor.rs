@@ -6,6 +6,8 @@
 //! addresses, and reports that it is stale if one leads to no entry. A version with an unreadable long key appears
 //! under every key that it could have.
 
+mod skip;
+
 use std::ops::Bound;
 
 use super::list::{RunList, contains};
@@ -230,7 +232,7 @@ impl Cursor {
                 return Filled::Unsure;
             }
             #[cfg(any(test, feature = "sim"))]
-            self.versions.records.clone().for_each(|_| crate::env::sim::steps::count());
+            crate::env::sim::steps::count();
             let Some(record) = self.versions.records.next() else { return Filled::End };
             out.push(self.sources.get(self.versions.source).pointer(record).address());
         }
@@ -253,6 +255,10 @@ impl Cursor {
             let pointer = run.pointer(record);
             if !pointer.is_same_key() {
                 out.push(pointer.address());
+            } else if is_forward {
+                records.start = run.versions(record, &(record..records.end)).end;
+            } else {
+                records.end = record.min(run.versions(record, &(records.start..record + 1)).start + 1);
             }
         }
         let rest = &run.pointers[records.clone()];

@@ -391,6 +391,8 @@ fn replay(merged: &Merged, moved: VecDeque<Relocation>, keys: &dyn Keys) {
         let mut runs = [&merged.current, &merged.history].into_iter();
         if let Some((run, record)) = runs.find_map(|run| Some((run, run.locate(&key, from, keys)?))) {
             run.relocate(record, to);
+            // The search may have taken the moved entry for a dead one.
+            run.gone_keys.clear();
         }
     }
 }

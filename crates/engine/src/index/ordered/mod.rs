@@ -67,6 +67,7 @@ mod visibility_filter;
 mod walk;
 
 pub(crate) use cursor::{Cursor, Filled, Row};
+pub(crate) use gaps::Sought;
 pub(crate) use list::Runs;
 pub(crate) use merge::Direction;
 pub(crate) use ordered_index::{DeadShare, OrderedIndex};

@@ -174,13 +174,16 @@ impl OrderedIndex {
             if filter.is_stopped() {
                 return MergeOutcome { is_more: false, removed: None };
             }
-            // The records in the gaps have left the current runs.
-            self.gaps.clear();
             return MergeOutcome { is_more, removed: Some(self.runs.take_removed()) };
         }
         let settles = runs > 1 && is_quiet && ((records - largest) * SETTLED >= largest || is_long(records));
         let effort = if settles { Effort::Full } else { self.budget().map_or(Effort::Due, Effort::Budget) };
         MergeOutcome { is_more: self.runs.maintain(keys, filter, effort), removed: None }
+    }
+
+    /// See [`Gaps::forget`].
+    pub(crate) fn forget_gaps(&self, oldest_snapshot: &View) {
+        self.gaps.forget(oldest_snapshot);
     }
 
     /// The idle time that justifies a merge of this many records.

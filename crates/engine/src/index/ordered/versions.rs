@@ -5,7 +5,7 @@
 use std::ops::Bound;
 
 use super::list::RunList;
-use super::run::{Keys, Missing, is_long, partition};
+use super::run::{Keys, is_long, partition};
 use crate::format::address::Address;
 
 impl RunList {
@@ -18,7 +18,16 @@ impl RunList {
         is_too_new: impl Fn(Address) -> Option<bool>,
     ) -> Option<Address> {
         let (sources, buffered) = self.sources((Bound::Included(key), Bound::Included(key)));
-        let in_runs = sources.numbered_runs().map(|(source, run)| (source, run.search(key, keys)));
+        let in_runs = sources.numbered_runs().map(|(source, run)| match run.search(key, keys) {
+            // In a current run, keys without entries are dead.
+            Err(unreadable)
+                if run.damaged_among(unreadable.clone(), keys).is_empty()
+                    && self.is_current(sources.get(source)) =>
+            {
+                (source, Ok(0..0))
+            }
+            versions => (source, versions),
+        });
         let mut is_readable = true;
         let mut found = None;
         for (source, versions) in [(0, Ok(buffered))].into_iter().chain(in_runs) {
@@ -47,10 +56,11 @@ impl RunList {
             let mut found = Vec::from_iter(buffered.map(|record| sources.get(0).pointer(record).address()));
             for run in sources.runs.iter() {
                 let address = |record| run.pointer(record).address();
-                let is_damaged = |record: &usize| run.long_key(*record, keys) == Err(Missing::Damaged);
                 match run.search(key, keys) {
                     Ok(records) => found.extend(records.map(address)),
-                    Err(unreadable) => found.extend(unreadable.filter(is_damaged).map(address)),
+                    Err(unreadable) => {
+                        found.extend(run.damaged_among(unreadable, keys).into_iter().map(address))
+                    }
                 }
             }
             if !is_long(key) || self.are_current(&sources.runs) {

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
 use super::cursor::{Cursor, Recheck, Row, Stale};
+use super::gaps::{GapFinder, Sought, start_position};
 use super::merge::Direction;
 use super::ordered_index::{OrderedIndex, SCATTERED};
 use super::run::{Bounds, KeyDecoder, Keys};
@@ -15,8 +16,6 @@ use crate::format::UNIT;
 use crate::format::address::Address;
 use crate::index::version::{VersionKind, View};
 
-/// This many dead keys in a row are recorded as a gap.
-const GAP_KEYS_MIN: usize = 4;
 /// A row from several runs costs about as much as merging it. Scans report this overhead for this many rows
 /// at a time.
 const COUNTED_ROWS: usize = 32;
@@ -48,8 +47,15 @@ pub(crate) trait Visitor {
     /// Visits the newest version of the next key, or an older version of the same key.
     fn version(&mut self, step: Step<'_>) -> Visited;
 
-    /// The last key that the visitor found to be live or dead.
-    fn key(&mut self) -> Option<&[u8]>;
+    /// The keys that the walk must not jump over.
+    fn sought(&self) -> Sought {
+        Sought::Rows
+    }
+
+    /// Whether a version is certainly too new. The walk asks after [`Visited::TooNew`], to search the older versions.
+    fn is_too_new(&self, _address: Address) -> bool {
+        false
+    }
 
     /// May prefetch a version that will be visited soon.
     fn fetch(&mut self, _address: Address) {}
@@ -64,6 +70,8 @@ pub(crate) trait Visitor {
 pub(crate) enum Visited {
     /// Continue with the next version.
     Continue,
+    /// The view does not include this version.
+    TooNew,
     /// A newer version has already decided this key.
     Older,
     /// The key is dead for the view of the scan, and for all later views.
@@ -74,49 +82,12 @@ pub(crate) enum Visited {
     Stop,
 }
 
-/// The dead keys in a row that a walk has just passed.
-#[derive(Debug, Default)]
-struct Stretch {
-    /// The number of dead keys since the last live one.
-    dead: usize,
-    edge: Edge,
-}
-
-/// Where a stretch began.
-#[derive(Debug, Default)]
-enum Edge {
-    /// At the start of the walk.
-    Bound,
-    /// At this key.
-    Key(Vec<u8>),
-    /// Somewhere after the last live key.
-    #[default]
-    Unknown,
-}
-
-impl Stretch {
-    /// Resets the stretch after a live key.
-    #[inline]
-    fn end(&mut self) {
-        self.dead = 0;
-        if !matches!(self.edge, Edge::Unknown) {
-            self.edge = Edge::Unknown;
-        }
-    }
-
-    /// Counts one more dead key. Returns whether it is time to check for a known gap.
-    fn grows(&mut self) -> bool {
-        self.dead += 1;
-        self.dead > 1 && self.dead.is_power_of_two()
-    }
-}
-
 /// Why a walk over one list of runs ends early.
 enum Stop {
     /// The list has changed.
     Stale,
-    /// No key is live up to this bound.
-    Gap(Bound<Vec<u8>>),
+    /// No key is live up to this position.
+    Gap(Vec<u8>),
 }
 
 impl From<Stale> for Stop {
@@ -125,24 +96,12 @@ impl From<Stale> for Stop {
     }
 }
 
-/// The boundary at which a scan starts: at this key, or backwards just before it. `None` is the end of all
-/// keys.
-fn edge((lower, upper): Bounds<'_>, direction: Direction) -> Option<Vec<u8>> {
-    match (direction, lower, upper) {
-        (Direction::Forward, Bound::Unbounded, _) => Some(Vec::new()),
-        (Direction::Forward, Bound::Included(key), _) | (Direction::Backward, _, Bound::Excluded(key)) => {
-            Some(key.to_vec())
-        }
-        (Direction::Forward, Bound::Excluded(key), _) | (Direction::Backward, _, Bound::Included(key)) => {
-            Some(successor(key))
-        }
-        (Direction::Backward, _, Bound::Unbounded) => None,
+/// The bound of a scan that starts at a position.
+fn bound_at(position: Vec<u8>, direction: Direction) -> Bound<Vec<u8>> {
+    match direction {
+        Direction::Forward => Bound::Included(position),
+        Direction::Backward => Bound::Excluded(position),
     }
-}
-
-/// The immediate successor of a key.
-fn successor(key: &[u8]) -> Vec<u8> {
-    [key, b"\0"].concat()
 }
 
 /// The rest of a range, if the scan resumes at `from`.
@@ -163,21 +122,24 @@ impl OrderedIndex {
         direction: Direction,
         keys: &dyn Keys,
     ) -> Cursor {
-        let from = self.after_first_gap(view, bounds, direction);
+        let from =
+            self.after_first_gap(view, bounds, direction, Sought::Rows).map(|end| bound_at(end, direction));
         self.cursor(Some(view), resumed(bounds, from.as_ref(), direction), direction, keys)
     }
 
+    /// The far end of a known gap at the start of a range.
+    #[inline]
     fn after_first_gap(
         &self,
         view: &View,
         bounds: Bounds<'_>,
         direction: Direction,
-    ) -> Option<Bound<Vec<u8>>> {
-        match if direction == Direction::Forward { bounds.0 } else { bounds.1 } {
-            Bound::Included(key) | Bound::Excluded(key) => self.after_gap(key, view, direction),
-            Bound::Unbounded if direction == Direction::Forward => self.after_gap(b"", view, direction),
-            Bound::Unbounded => None,
+        sought: Sought,
+    ) -> Option<Vec<u8>> {
+        if !self.gaps.may_serve(view) {
+            return None;
         }
+        self.gaps.skip(&start_position(bounds, direction)?, direction, view, sought)
     }
 
     /// Passes the versions between the bounds to `visitor`. The versions of a key are adjacent, newest first.
@@ -191,27 +153,39 @@ impl OrderedIndex {
         keys: &dyn Keys,
         visitor: &mut impl Visitor,
     ) {
+        let sought = visitor.sought();
+        let mut finder = view.map(|view| GapFinder::new(self, keys, *view, bounds, direction, sought));
+        let mut gap_end = view.and_then(|view| self.after_first_gap(view, bounds, direction, sought));
         // The bound at which the walk resumes, after a gap or a change of the list.
-        let mut from = view.and_then(|view| self.after_first_gap(view, bounds, direction));
+        let mut from = None;
         loop {
-            let left = resumed(bounds, from.as_ref(), direction);
-            from = match self.walk_list(view, left, direction, keys, visitor) {
+            if let Some(end) = gap_end.take()
+                && let Some(finder) = &mut finder
+            {
+                finder.resume_at(&end);
+                from = Some(bound_at(end, direction));
+            }
+            let cursor = self.cursor(view, resumed(bounds, from.as_ref(), direction), direction, keys);
+            match self.walk_list(cursor, keys, &mut finder, visitor) {
                 Ok(()) => return,
-                Err(Stop::Gap(to)) => Some(to),
-                Err(Stop::Stale) => visitor.reached().map(|key| Bound::Excluded(key.to_vec())).or(from),
-            };
+                Err(Stop::Gap(end)) => gap_end = Some(end),
+                Err(Stop::Stale) => {
+                    from = visitor.reached().map(|key| Bound::Excluded(key.to_vec())).or(from);
+                    if let Some(finder) = &mut finder {
+                        finder.reset();
+                    }
+                }
+            }
         }
     }
 
     fn walk_list<V: Visitor>(
         &self,
-        view: Option<&View>,
-        bounds: Bounds<'_>,
-        direction: Direction,
+        mut cursor: Cursor,
         keys: &dyn Keys,
+        finder: &mut Option<GapFinder<'_>>,
         visitor: &mut V,
     ) -> Result<(), Stop> {
-        let mut cursor = self.cursor(view, bounds, direction, keys);
         if V::READS_ENTRIES {
             cursor.ahead(AHEAD).for_each(|address| visitor.fetch(address));
         }
@@ -219,9 +193,6 @@ impl OrderedIndex {
         let mut buffered = 0;
         let mut decoders = Vec::new();
         let mut is_new_key = true;
-        let mut is_hidden = false;
-        let has_no_edge = direction == Direction::Backward && bounds.1 == Bound::Unbounded;
-        let mut stretch = Stretch { dead: 0, edge: if has_no_edge { Edge::Unknown } else { Edge::Bound } };
         let mut scattered = 0_usize;
         while let Some(mut row) = cursor.next(&self.runs, keys)? {
             #[cfg(any(test, feature = "sim"))]
@@ -245,94 +216,53 @@ impl OrderedIndex {
                 }
             }
             is_new_key |= !row.is_same_key;
-            is_hidden &= row.is_same_key;
-            while !is_hidden {
+            let seen = loop {
                 let seen =
                     visitor.version(Step { row, is_new_key, cursor: &cursor, decoders: &mut decoders });
-                is_new_key &= seen == Visited::Missing;
-                match seen {
-                    Visited::Older => break,
-                    Visited::Continue | Visited::Stop => {
-                        if stretch.dead >= GAP_KEYS_MIN {
-                            self.record_gap(
-                                &stretch,
-                                visitor.key(),
-                                &cursor,
-                                view,
-                                (bounds, direction, keys),
-                            );
-                        }
-                        stretch.end();
-                        if seen == Visited::Stop {
-                            return Ok(());
-                        }
-                        break;
+                if seen != Visited::Missing {
+                    is_new_key = false;
+                    break seen;
+                }
+                match cursor.recheck(&self.runs, &mut row) {
+                    Recheck::Moved => {}
+                    Recheck::Dead => break seen,
+                    Recheck::Stale => return Err(Stop::Stale),
+                }
+            };
+            let mut gap_end = None;
+            match seen {
+                Visited::Continue | Visited::Stop => {
+                    if let Some(finder) = finder {
+                        finder.pass_live(row, &cursor);
                     }
-                    Visited::Dead => {
-                        if let Some(view) = view
-                            && stretch.grows()
-                            && let Some(key) = visitor.key()
-                        {
-                            if matches!(stretch.edge, Edge::Unknown) {
-                                stretch.edge = Edge::Key(key.to_vec());
-                            }
-                            if let Some(to) = self.after_gap(key, view, direction) {
-                                return Err(Stop::Gap(to));
-                            }
-                        }
-                        break;
+                    if seen == Visited::Stop {
+                        return Ok(());
                     }
-                    Visited::Missing => match cursor.recheck(&self.runs, &mut row) {
-                        Recheck::Moved => {}
-                        // The record may belong to another key, so it hides nothing.
-                        Recheck::Dead if row.is_uncertain => break,
-                        // No view needs this version, or the older versions that it hides.
-                        Recheck::Dead => {
-                            is_hidden = true;
-                            stretch.dead += 1;
-                        }
-                        Recheck::Stale => return Err(Stop::Stale),
-                    },
+                }
+                Visited::Older => cursor.skip_older(),
+                Visited::TooNew => {
+                    cursor.skip_newer(|address| visitor.is_too_new(address));
+                    gap_end = finder.as_mut().and_then(|finder| finder.pass_too_new(row, &cursor));
+                }
+                // The record may belong to another key, so it hides nothing.
+                Visited::Missing if row.is_uncertain => {}
+                // No view needs a missing version, or the older versions that it hides. A long key is lost with its entry.
+                Visited::Missing if cursor.record(&row, &mut decoders).is_none() => {
+                    cursor.skip_older();
+                    cursor.skip_gone(&row, &self.runs, keys)?;
+                }
+                Visited::Missing | Visited::Dead => {
+                    cursor.skip_older();
+                    gap_end = finder.as_mut().and_then(|finder| finder.pass_dead(row, &cursor));
                 }
             }
+            if let Some(end) = gap_end {
+                return Err(Stop::Gap(end));
+            }
         }
-        if stretch.dead >= GAP_KEYS_MIN {
-            let end = edge(bounds, direction.reversed());
-            let until = end.as_deref().or_else(|| visitor.key());
-            self.record_gap(&stretch, until, &cursor, view, (bounds, direction, keys));
+        if let Some(finder) = finder {
+            finder.finish(&cursor);
         }
         Ok(())
-    }
-
-    /// The bound at which to resume, if `key` lies in a gap that is valid for `view`.
-    fn after_gap(&self, key: &[u8], view: &View, direction: Direction) -> Option<Bound<Vec<u8>>> {
-        let (start, end) = self.gaps.around(key, view)?;
-        Some(match direction {
-            Direction::Forward => Bound::Included(end),
-            Direction::Backward => Bound::Excluded(start),
-        })
-    }
-
-    /// Records a gap from the start of `stretch` to the key `until`.
-    fn record_gap(
-        &self,
-        stretch: &Stretch,
-        until: Option<&[u8]>,
-        cursor: &Cursor,
-        view: Option<&View>,
-        (bounds, direction, keys): (Bounds<'_>, Direction, &dyn Keys),
-    ) {
-        let from = match &stretch.edge {
-            Edge::Bound => edge(bounds, direction),
-            Edge::Key(key) => Some(key.clone()),
-            Edge::Unknown => None,
-        };
-        let (Some(from), Some(until), Some(view)) = (from, until, view) else { return };
-        let (start, end) = match direction {
-            Direction::Forward => (from, until.to_vec()),
-            Direction::Backward => (successor(until), from),
-        };
-        let is_sound = || cursor.is_all_between(&self.runs, view, keys, (&start, &end));
-        self.gaps.record_gap((&start, &end), stretch.dead, *view, is_sound);
     }
 }

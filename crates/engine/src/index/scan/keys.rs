@@ -8,10 +8,11 @@
 
 use std::ops::ControlFlow;
 
+use super::is_too_new;
 use crate::format::address::Address;
 use crate::format::space::Space;
 use crate::index::entries::{Entries, Entry, LogReader};
-use crate::index::ordered::{Bounds, Direction, Row, Step, Visited, Visitor};
+use crate::index::ordered::{Bounds, Direction, Row, Sought, Step, Visited, Visitor};
 use crate::index::state::Index;
 use crate::index::version::{CommitPosition, View};
 use crate::index::visibility::Visibility;
@@ -27,9 +28,11 @@ impl<E: Entries> Index<E> {
         mut visit: impl FnMut(Address, &Entry<'_>) -> ControlFlow<()>,
     ) {
         let range_deletes = self.range_tombstones().seen_by(space, view);
-        self.decide_keys(space, bounds, view, direction, !range_deletes.is_empty(), |row, entry| {
+        let scan =
+            RecordScan { space, view, sought: Sought::Rows, needs_exact_commits: !range_deletes.is_empty() };
+        self.decide_keys(scan, bounds, direction, |row, entry| {
             match entry.visibility(view, &range_deletes) {
-                Visibility::TooNew => None,
+                Visibility::TooNew => Some(Visited::TooNew),
                 Visibility::Dead => Some(Visited::Dead),
                 // The entry is damaged, so its key is unknown.
                 Visibility::Live if row.is_tombstone => Some(Visited::Continue),
@@ -44,54 +47,64 @@ impl<E: Entries> Index<E> {
     pub(crate) fn is_unchanged_between(&self, space: Space, bounds: Bounds<'_>, view: View) -> bool {
         let range_deletes = self.range_tombstones();
         let mut is_unchanged = true;
-        self.decide_keys(space, bounds, view, Direction::Forward, !range_deletes.is_empty(), |_, entry| {
+        let scan = RecordScan {
+            space,
+            view,
+            sought: Sought::Changes,
+            needs_exact_commits: !range_deletes.is_empty(),
+        };
+        self.decide_keys(scan, bounds, Direction::Forward, |_, entry| {
             // It may belong to another key, so the newest version of this key may follow.
             if entry.is_damaged {
                 return None;
             }
-            is_unchanged = view.includes(entry.commit_position)
-                && !range_deletes.since(space, entry.key, entry.commit_position, view);
-            Some(match (is_unchanged, entry.is_live_at(view.time)) {
-                (false, _) => Visited::Stop,
-                (true, true) => Visited::Continue,
-                (true, false) => Visited::Dead,
-            })
+            let is_deleted_since = || range_deletes.since(space, entry.key, entry.commit_position, view);
+            let visited = match entry.visibility(view, &range_deletes) {
+                Visibility::Dead => Visited::Dead,
+                Visibility::Live if !is_deleted_since() => Visited::Continue,
+                Visibility::Live | Visibility::TooNew => Visited::Stop,
+            };
+            is_unchanged = visited != Visited::Stop;
+            Some(visited)
         });
         is_unchanged
     }
 
-    /// Passes the versions of each key to `decide`, until it gives an answer for that key.
+    /// Passes the versions of each key to `decide`, until it gives an answer other than [`Visited::TooNew`].
     fn decide_keys(
         &self,
-        space: Space,
+        scan: RecordScan,
         bounds: Bounds<'_>,
-        view: View,
         direction: Direction,
-        needs_exact_commits: bool,
         decide: impl FnMut(&Row, &Entry<'_>) -> Option<Visited>,
     ) {
         let mut visitor = RecordVisitor {
             entries: &self.entries,
             reader: self.entries.reader(),
-            space,
-            view,
-            needs_exact_commits,
+            scan,
             decide,
             is_decided: false,
             key: None,
         };
+        let RecordScan { space, view, .. } = scan;
         self.ordered(space).walk(Some(&view), bounds, direction, &self.keys_of(space), &mut visitor);
         self.wake_merger_if_requested(space);
     }
 }
 
+#[derive(Clone, Copy)]
+struct RecordScan {
+    space: Space,
+    view: View,
+    sought: Sought,
+    /// Range tombstones need more than the fact that the view includes a commit.
+    needs_exact_commits: bool,
+}
+
 struct RecordVisitor<'a, E, L, D> {
     entries: &'a E,
     reader: L,
-    space: Space,
-    view: View,
-    /// Range tombstones need more than the fact that the view includes a commit.
-    needs_exact_commits: bool,
+    scan: RecordScan,
     decide: D,
     /// Whether the current key has its answer.
     is_decided: bool,
@@ -103,6 +116,9 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Re
     #[inline]
     fn show(&mut self, row: &Row, entry: &Entry<'_>) -> Visited {
         let Some(visited) = (self.decide)(row, entry) else { return Visited::Continue };
+        if visited == Visited::TooNew {
+            return visited;
+        }
         self.is_decided = true;
         if !entry.is_damaged {
             entry.key.clone_into(self.key.get_or_insert_default());
@@ -128,10 +144,10 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Vi
         let row = step.row;
         if let Some(commit_position) = self.reader.latest_position(row.address)
             && (matches!(commit_position, CommitPosition::Offset(_))
-                || self.view.includes(commit_position) && !self.needs_exact_commits)
+                || self.scan.view.includes(commit_position) && !self.scan.needs_exact_commits)
             && let Some((key, kind)) = step.record()
         {
-            let space = self.space;
+            let space = self.scan.space;
             let entry = Entry {
                 space,
                 key,
@@ -147,8 +163,12 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Vi
         self.entries.show(row.address, |entry| self.show(&row, entry)).unwrap_or(Visited::Missing)
     }
 
-    fn key(&mut self) -> Option<&[u8]> {
-        self.key.as_deref()
+    fn sought(&self) -> Sought {
+        self.scan.sought
+    }
+
+    fn is_too_new(&self, address: Address) -> bool {
+        is_too_new(self.entries, &self.reader, address, self.scan.view)
     }
 
     fn reached(&mut self) -> Option<&[u8]> {

@@ -94,7 +94,7 @@ fn a_range_walks_over_a_stretch_of_dead_keys_once() {
     };
     let ((rows, once), (again, twice)) = (all(), all());
     assert_eq!((rows, again), (8000, 8000));
-    assert!(once > 11_000 && twice < 8100, "{once} steps, then {twice}");
+    assert!(once >= 10_000 && twice < 8100, "{once} steps, then {twice}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! that ranges step over. `cargo xtask over-time --minutes 60` runs the same workloads for an hour.
 
 mod cache;
+mod past;
 mod queue;
 mod runner;
 mod sessions;

@@ -4,7 +4,7 @@ use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
 use loom::thread;
 
-use super::Gaps;
+use super::{Direction, Gaps, Sought};
 use crate::index::version::View;
 
 #[test]
@@ -24,14 +24,20 @@ fn loom_a_key_that_is_published_lies_in_no_gap() {
         let reader = {
             let (gaps, pushed) = (Arc::clone(&gaps), Arc::clone(&pushed));
             thread::spawn(move || {
-                gaps.record_gap((b"a", b"z"), 1, View::default(), || !pushed.load(Ordering::Relaxed));
+                gaps.record_shared(b"a".to_vec()..b"z".to_vec(), 1, View::default(), |_| {
+                    !pushed.load(Ordering::Relaxed)
+                });
             })
         };
         if published.load(Ordering::Acquire) {
-            assert_eq!(gaps.around(b"key", &View::default()), None, "it would be jumped over");
+            assert_eq!(
+                gaps.skip(b"key", Direction::Forward, &View::default(), Sought::Rows),
+                None,
+                "it would be jumped over"
+            );
         }
         writer.join().unwrap();
         reader.join().unwrap();
-        assert_eq!(gaps.around(b"key", &View::default()), None);
+        assert_eq!(gaps.skip(b"key", Direction::Forward, &View::default(), Sought::Rows), None);
     });
 }

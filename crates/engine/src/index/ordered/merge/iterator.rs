@@ -29,7 +29,7 @@ impl Direction {
     }
 
     #[cfg_attr(optimized, inline(always))]
-    fn order(self, ascending: Ordering) -> Ordering {
+    pub(crate) fn order(self, ascending: Ordering) -> Ordering {
         if self == Self::Forward { ascending } else { ascending.reverse() }
     }
 }
@@ -56,6 +56,12 @@ impl Slice {
             Direction::Backward => position..std::mem::replace(&mut self.records.end, position),
         };
         Self { source: self.source, records }
+    }
+
+    /// Removes the records up to the far end of `skipped`.
+    pub(crate) fn skip(&mut self, skipped: &Range<usize>, direction: Direction) {
+        let end = if direction == Direction::Forward { skipped.end } else { skipped.start };
+        self.take_until(end.max(self.records.start).min(self.records.end), direction);
     }
 
     /// Removes and returns the versions of the next key. The slice must not be empty.
@@ -158,6 +164,16 @@ impl MergingIterator {
     #[cfg_attr(optimized, inline(always))]
     fn take_key(&mut self, place: usize, sources: &Sources) -> Slice {
         self.heads[self.order[place].head()].rest.take_key(sources, self.direction)
+    }
+
+    /// See [`Slice::skip`]. Affects only a source that has given the last records.
+    pub(crate) fn skip(&mut self, source: usize, skipped: &Range<usize>) {
+        for rank in &self.order[..self.taken] {
+            let rest = &mut self.heads[rank.head()].rest;
+            if rest.source == source {
+                rest.skip(skipped, self.direction);
+            }
+        }
     }
 
     /// Takes the next records at once, if one source probably has many of them.
@@ -265,7 +281,13 @@ impl MergingIterator {
                     self.order.swap(0, place);
                     self.order[1..].sort_unstable_by_key(|rank| rank.0);
                     self.taken = 1;
-                    return Err((missing, self.take_key(0, sources)));
+                    let versions = self.take_key(0, sources);
+                    if missing == Missing::Gone
+                        && let Some(gone) = sources.get(versions.source).gone_around(record, keys)
+                    {
+                        self.skip(versions.source, &gone);
+                    }
+                    return Err((missing, versions));
                 }
             }
         }

@@ -1,12 +1,12 @@
 //! Reads the keys that a run has cut, from the log.
 //!
-//! Invariant: the index reads a key only to order it against a key with the same stored part.
+//! Invariant: the index reads a key only to order it against a key with the same stored part, or to find the ends of a
+//! stretch of dead keys.
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::fences::partition;
-use super::pointer::versions;
+use super::front_coding::{KeyDecoder, is_long};
 use super::sorted_run::Run;
 use crate::env::Scratch;
 use crate::format::address::Address;
@@ -59,24 +59,68 @@ impl<E: Entries> Keys for SpaceKeys<'_, E> {
 }
 
 impl Run {
-    fn versions(&self, record: usize) -> Range<usize> {
-        versions(record, &(0..self.len()), |record| self.pointer(record))
-    }
-
     /// The key of a record, from its own entry or from another version.
     pub(crate) fn long_key(&self, record: usize, keys: &dyn Keys) -> Result<Vec<u8>, Missing> {
         let unless_gone = |address| Some(keys.key(address)).filter(|key| *key != Err(Missing::Gone));
         if let Some(Ok(key)) = self.follow(record, unless_gone) {
             return Ok(key);
         }
+        #[cfg(any(test, feature = "sim"))]
+        crate::env::sim::steps::count();
+        if self.gone_keys.around(record).is_some() {
+            return Err(Missing::Gone);
+        }
         let mut missing = Missing::Gone;
-        for key in self.versions(record).filter_map(|other| self.follow(other, unless_gone)) {
+        for key in self.all_versions(record).filter_map(|other| self.follow(other, unless_gone)) {
             match key {
                 Ok(key) => return Ok(key),
                 Err(cause) => missing = cause,
             }
         }
         Err(missing)
+    }
+
+    /// The adjacent long keys around a record whose entries are all gone. `None` if its own key is not one of them.
+    ///
+    /// No search can order such keys, so each would have to pass them all. The run therefore remembers them. They stay
+    /// gone, because a published run gets a relocation while the old entry exists, or never.
+    #[cold]
+    pub(crate) fn gone_around(&self, record: usize, keys: &dyn Keys) -> Option<Range<usize>> {
+        if let Some(known) = self.gone_keys.around(record) {
+            return Some(known);
+        }
+        let mut decoder = KeyDecoder::default();
+        let mut gone_at = |record| {
+            decoder.decode(&self.keys, record);
+            let is_gone = is_long(decoder.key()) && self.long_key(record, keys) == Err(Missing::Gone);
+            is_gone.then(|| self.gone_keys.around(record).unwrap_or_else(|| self.all_versions(record)))
+        };
+        let mut gone = gone_at(record)?;
+        while gone.start > 0
+            && let Some(before) = gone_at(gone.start - 1)
+        {
+            gone.start = before.start;
+        }
+        while gone.end < self.len()
+            && let Some(after) = gone_at(gone.end)
+        {
+            gone.end = after.end;
+        }
+        self.gone_keys.insert(gone.clone());
+        Some(gone)
+    }
+
+    /// The damaged records among the unreadable ones that [`Self::search_long`] has returned.
+    pub(crate) fn damaged_among(&self, mut unreadable: Range<usize>, keys: &dyn Keys) -> Vec<usize> {
+        let mut damaged = Vec::new();
+        while let Some(record) = unreadable.next() {
+            if let Some(gone) = self.gone_around(record, keys) {
+                unreadable.start = gone.end;
+            } else if self.long_key(record, keys) == Err(Missing::Damaged) {
+                damaged.push(record);
+            }
+        }
+        damaged
     }
 
     /// The records of `key` among those with its stored part. If there are none, the error has the unreadable
@@ -92,14 +136,26 @@ impl Run {
             while record < among.end {
                 match self.long_key(record, keys) {
                     Ok(found) => return (record, found.as_slice().cmp(key)),
-                    Err(_) => record = self.versions(record).end,
+                    Err(_) => {
+                        record =
+                            self.gone_around(record, keys).unwrap_or_else(|| self.all_versions(record)).end
+                    }
                 }
             }
             (among.end, Ordering::Greater)
         };
-        let start = partition(among.clone(), |record| next_readable(record).1.is_lt());
+        // A binary search in which one probe rules out a whole stretch of gone keys.
+        let Range { mut start, mut end } = among;
+        while start < end {
+            let middle = start.midpoint(end);
+            match next_readable(middle) {
+                (record, Ordering::Less) => start = record + 1,
+                (record, _) if record == middle => end = middle,
+                _ => end = self.gone_keys.around(middle).map_or(middle, |gone| gone.start),
+            }
+        }
         match next_readable(start) {
-            (record, Ordering::Equal) => Ok(self.versions(record)),
+            (record, Ordering::Equal) => Ok(self.all_versions(record)),
             (end, _) => Err(start..end),
         }
     }

@@ -6,6 +6,7 @@
 //! | [`sorted_run`], [`builder`], [`checkpoint`] | a run, its construction, and its form in a file |
 //! | [`fences`], [`seek`] | find the block of a key, and then its record |
 //! | [`long_keys`] | reads the keys that a run has cut |
+//! | [`stretches`] | remembers the records that readers pass at once |
 //! | [`buffer`] | the newest records |
 //! | [`sources`] | one interface to the buffer and the runs |
 
@@ -20,6 +21,7 @@ mod seek;
 mod sort;
 mod sorted_run;
 mod sources;
+mod stretches;
 
 pub(crate) use buffer::{BufferSize, WriteBuffer};
 pub(crate) use builder::{Record, RunBuilder, build_unsorted};

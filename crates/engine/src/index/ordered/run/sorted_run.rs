@@ -6,11 +6,13 @@
 //!   first have the same-key flag.
 //! - Only the addresses in the entry pointers ever change.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::fences::Fences;
 use super::front_coding::CodedKeys;
-use super::pointer::EntryPointer;
+use super::pointer::{EntryPointer, versions};
+use super::stretches::{RECORDS_MIN, Stretches};
 use crate::env::Slab;
 use crate::format::address::Address;
 use crate::index::version::{VersionKind, View};
@@ -24,11 +26,22 @@ pub(crate) struct Run {
     pub(crate) pointers: Slab<AtomicU64>,
     /// The cutoff view of a history run: no view at or after it sees its versions. `None` for a current run.
     pub(crate) cutoff_view: Option<View>,
+    /// The versions of keys that have many.
+    hot_keys: Stretches,
+    /// See [`Run::gone_around`].
+    pub(crate) gone_keys: Stretches,
 }
 
 impl Run {
     pub(super) fn new(keys: CodedKeys, pointers: Slab<AtomicU64>) -> Self {
-        Self { fences: Fences::new(&keys, pointers.len()), keys, pointers, cutoff_view: None }
+        Self {
+            fences: Fences::new(&keys, pointers.len()),
+            keys,
+            pointers,
+            cutoff_view: None,
+            hot_keys: Stretches::default(),
+            gone_keys: Stretches::default(),
+        }
     }
 
     /// Whether it is a history run, which only older views need.
@@ -65,6 +78,36 @@ impl Run {
             pointer if pointer.has_deadline() => VersionKind::Value { deadline: self.keys.deadline(record) },
             _ => VersionKind::Value { deadline: None },
         }
+    }
+
+    /// The records in `within` that have the key of `record`.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn versions(&self, record: usize, within: &Range<usize>) -> Range<usize> {
+        let has_newer = record > within.start && self.pointer(record).is_same_key();
+        let has_older = record + 1 < within.end && self.pointer(record + 1).is_same_key();
+        if !has_newer && !has_older {
+            return record..record + 1;
+        }
+        let all = self.all_versions(record);
+        all.start.max(within.start)..all.end.min(within.end)
+    }
+
+    /// All records that have the key of `record`.
+    pub(super) fn all_versions(&self, record: usize) -> Range<usize> {
+        let near = record.saturating_sub(RECORDS_MIN)..self.len().min(record + RECORDS_MIN);
+        let found = versions(record, &near, |record| self.pointer(record));
+        if found.len() < RECORDS_MIN {
+            return found;
+        }
+        self.hot_keys.around(record).unwrap_or_else(|| {
+            let all = versions(record, &(0..self.len()), |record| {
+                #[cfg(any(test, feature = "sim"))]
+                crate::env::sim::steps::count();
+                self.pointer(record)
+            });
+            self.hot_keys.insert(all.clone());
+            all
+        })
     }
 
     /// The addresses of all records.

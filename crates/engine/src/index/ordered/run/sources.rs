@@ -67,7 +67,10 @@ impl Source<'_> {
     /// The records in `within` that have the key of `record`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn versions(self, record: usize, within: &Range<usize>) -> Range<usize> {
-        versions(record, within, |record| self.pointer(record))
+        match self {
+            Self::Buffer(buffer) => versions(record, within, |record| buffer.pointer(record)),
+            Self::Run(run) => run.versions(record, within),
+        }
     }
 
     /// Puts the stored part of a key into a decoder that serves only this source.
@@ -80,6 +83,14 @@ impl Source<'_> {
                 run.pointers.get(record + POINTERS_AHEAD).into_iter().for_each(prefetch);
                 decoder.decode(&run.keys, record);
             }
+        }
+    }
+
+    /// See [`Run::gone_around`].
+    pub(crate) fn gone_around(self, record: usize, keys: &dyn Keys) -> Option<Range<usize>> {
+        match self {
+            Self::Buffer(_) => None,
+            Self::Run(run) => run.gone_around(record, keys),
         }
     }
 
