@@ -18,7 +18,6 @@
 //!
 //! Gaps are only a cache, so they may be forgotten at any time. A *position* lies just before the key that names it.
 
-mod finder;
 #[cfg(all(test, loom))]
 mod loom_tests;
 mod map;
@@ -28,7 +27,6 @@ mod tests;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-pub(super) use self::finder::{GapFinder, start_position};
 use self::map::GapMap;
 use super::merge::Direction;
 use crate::env::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +35,7 @@ use crate::index::version::{View, Watermark};
 use crate::planted::{NewerBug, planted};
 
 /// A scan records a long shared gap in pieces of this many keys, so that a concurrent write spoils only one piece.
-const PIECE_KEYS: usize = 256;
+pub(super) const PIECE_KEYS: usize = 256;
 /// The number of remembered additions. Tests reach a small limit.
 const ADDITIONS_MAX: usize = if cfg!(test) { 32 } else { 256 };
 /// The number of views that have private gaps.
@@ -78,7 +76,7 @@ struct SharedGaps {
 }
 
 /// The immediate successor of a key, which names the position after it.
-fn successor(key: &[u8]) -> Vec<u8> {
+pub(super) fn successor(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
@@ -109,7 +107,7 @@ impl Gaps {
 
     /// Records that all `keys` are dead at `view`, and have no later version. The scan met `dead` keys there.
     /// `is_sound` is called under the lock, and must confirm that no record entered the range since the scan.
-    fn record_shared(
+    pub(super) fn record_shared(
         &self,
         keys: Range<Vec<u8>>,
         dead: usize,
@@ -132,7 +130,7 @@ impl Gaps {
     }
 
     /// Records that `view` has no row among `keys`. The scan met `absent` keys there.
-    fn record_private(&self, keys: Range<Vec<u8>>, absent: usize, view: View) {
+    pub(super) fn record_private(&self, keys: Range<Vec<u8>>, absent: usize, view: View) {
         let mut state = self.state();
         if state.private_of(&view).is_none() {
             if state.private.len() == VIEWS_MAX {

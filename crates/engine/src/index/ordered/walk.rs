@@ -3,11 +3,14 @@
 //!
 //! Invariant: if the list of runs changes, the walk resumes after the last key that the visitor finished.
 
+mod gap_finder;
+
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
+use self::gap_finder::{GapFinder, start_position};
 use super::cursor::{Cursor, Recheck, Row, Stale};
-use super::gaps::{GapFinder, Sought, start_position};
+use super::gaps::Sought;
 use super::merge::Direction;
 use super::ordered_index::{OrderedIndex, SCATTERED};
 use super::run::{Bounds, KeyDecoder, Keys};

@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 use std::ops::{Bound, Range};
 
-use super::{PIECE_KEYS, Sought, successor};
 use crate::index::ordered::cursor::{Cursor, Row};
+use crate::index::ordered::gaps::{PIECE_KEYS, Sought, successor};
 use crate::index::ordered::merge::Direction;
 use crate::index::ordered::ordered_index::OrderedIndex;
 use crate::index::ordered::run::{Bounds, Keys};
@@ -20,7 +20,7 @@ const PRIVATE_KEYS_MIN: usize = 32;
 const JUMP_KEYS: usize = 8;
 
 /// The position at which a scan starts. `None` is the end of all keys.
-pub(crate) fn start_position((lower, upper): Bounds<'_>, direction: Direction) -> Option<Cow<'_, [u8]>> {
+pub(super) fn start_position((lower, upper): Bounds<'_>, direction: Direction) -> Option<Cow<'_, [u8]>> {
     match (direction, lower, upper) {
         (Direction::Forward, Bound::Unbounded, _) => Some(Cow::default()),
         (Direction::Forward, Bound::Included(key), _) | (Direction::Backward, _, Bound::Excluded(key)) => {
@@ -68,7 +68,7 @@ impl Stretch {
     }
 }
 
-pub(crate) struct GapFinder<'a> {
+pub(super) struct GapFinder<'a> {
     index: &'a OrderedIndex,
     keys: &'a dyn Keys,
     view: View,
@@ -87,7 +87,7 @@ pub(crate) struct GapFinder<'a> {
 
 impl<'a> GapFinder<'a> {
     #[inline]
-    pub(crate) fn new(
+    pub(super) fn new(
         index: &'a OrderedIndex,
         keys: &'a dyn Keys,
         view: View,
@@ -103,7 +103,7 @@ impl<'a> GapFinder<'a> {
     }
 
     /// The walk opens a new cursor at the end of a gap.
-    pub(crate) fn resume_at(&mut self, position: &[u8]) {
+    pub(super) fn resume_at(&mut self, position: &[u8]) {
         self.dead = Stretch::at(Edge::Position(position.to_vec()));
         self.last = None;
         self.passed = 0;
@@ -111,7 +111,7 @@ impl<'a> GapFinder<'a> {
 
     /// Forgets the passed keys.
     #[cold]
-    pub(crate) fn reset(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.dead = Stretch::default();
         self.absent = Stretch::default();
         self.last = None;
@@ -120,7 +120,7 @@ impl<'a> GapFinder<'a> {
 
     /// The walk has met a key that no gap may cover.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn pass_live(&mut self, row: Row, cursor: &Cursor) {
+    pub(super) fn pass_live(&mut self, row: Row, cursor: &Cursor) {
         if cursor.is_beside_damage() {
             return self.reset();
         }
@@ -132,7 +132,7 @@ impl<'a> GapFinder<'a> {
     }
 
     /// The walk has met a dead key. Returns the position to jump to, if that key lies in a known gap.
-    pub(crate) fn pass_dead(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
+    pub(super) fn pass_dead(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
         self.count(row, cursor)?;
         self.dead.add(row);
         if self.dead.keys == PIECE_KEYS {
@@ -145,7 +145,7 @@ impl<'a> GapFinder<'a> {
     }
 
     /// The same for a version that is too new. An older version of its key may still be live.
-    pub(crate) fn pass_too_new(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
+    pub(super) fn pass_too_new(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
         self.count(row, cursor)?;
         if self.dead.keys >= SHARED_KEYS_MIN {
             self.record_shared(&Edge::Before(row), cursor);
@@ -156,7 +156,7 @@ impl<'a> GapFinder<'a> {
 
     /// The walk has reached the end of its range.
     #[inline]
-    pub(crate) fn finish(&mut self, cursor: &Cursor) {
+    pub(super) fn finish(&mut self, cursor: &Cursor) {
         if self.passed > 0 {
             self.record(&Edge::End, cursor);
         }
