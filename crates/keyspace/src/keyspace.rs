@@ -14,11 +14,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
 use pentad_turns::{Claim, Cut, KeySet};
 
 use crate::batch::{Batch, Outcome, Staged};
 use crate::blocking::wait;
+use crate::borrowed::BorrowedBatch;
 use crate::error::{Error, ErrorKind, Result};
 use crate::extended::{ExtendedStatus, ExtendedStep};
 use crate::range::KeyRange;
@@ -229,6 +231,18 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// As [`Keyspace::commit`].
     fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {
         wait(self.commit(batch))
+    }
+
+    /// For the five traits: [`Keyspace::commit`]. The commit may begin before the first poll.
+    #[doc(hidden)]
+    fn commit_borrowed(&self, batch: BorrowedBatch<'_>) -> BoxFuture<'_, Result<Outcome>> {
+        self.commit(batch.to_batch())
+    }
+
+    /// The same for [`Keyspace::commit_blocking`].
+    #[doc(hidden)]
+    fn commit_borrowed_blocking(&self, batch: BorrowedBatch<'_>) -> Result<Outcome> {
+        self.commit_blocking(batch.to_batch())
     }
 
     /// Commits `batch` with `steps` after its own. An implementation converts the steps that it does not know with

@@ -37,6 +37,8 @@
 mod address;
 mod batch;
 mod blocking;
+#[doc(hidden)]
+pub mod borrowed;
 mod bucket;
 #[doc(hidden)]
 pub mod budget;

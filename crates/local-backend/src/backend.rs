@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pentad_engine::{CommitFuture, Result, Store};
-use pentad_keyspace::Keyspace;
+use pentad_keyspace::{Bytes, Keyspace};
 
 use crate::keyspace::Directory;
 use crate::options::{Limits, LocalOptions};
@@ -118,5 +118,17 @@ impl LocalBackend {
     /// Commits the batch that `fill` fills.
     pub(crate) fn commit(&self, fill: impl FnOnce(&mut pentad_engine::Batch)) -> CommitFuture {
         self.store.submit_with(|batch| fill(batch.limit_operations()))
+    }
+}
+
+/// Adds a put for each pair. It copies the values if all of them are short.
+pub(crate) fn put_pairs(batch: &mut pentad_engine::Batch, pairs: &[(Bytes, Bytes)]) {
+    if pairs.iter().all(|(_, value)| value.len() <= COPIED_BYTES_MAX) {
+        batch.put_all(pairs);
+    } else {
+        for (key, value) in pairs {
+            // A clone of `Bytes` shares the caller's buffer, and only until the commit has finished.
+            batch.put(key, value.clone());
+        }
     }
 }

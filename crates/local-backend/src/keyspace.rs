@@ -12,8 +12,10 @@ mod watch;
 use std::io::Write as _;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use pentad_engine::{Sequence, Store, StreamWriter};
+use pentad_keyspace::borrowed::BorrowedBatch;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Bytes, Capabilities, Change, Commit, Consistency, Error, ErrorKind, Expiry, Items,
@@ -167,6 +169,17 @@ impl Keyspace for Directory {
             Err(error) => Err(error),
         };
         outcome.or_else(|error| batch::first_outcome_or(error, &self.store, request))?.ensured(is_ensured)
+    }
+
+    fn commit_borrowed(&self, batch: BorrowedBatch<'_>) -> BoxFuture<'_, Result<Outcome>> {
+        self.store
+            .submit_with(|made| batch::add_borrowed(made, &self.store, batch))
+            .map(batch::outcome)
+            .boxed()
+    }
+
+    fn commit_borrowed_blocking(&self, batch: BorrowedBatch<'_>) -> Result<Outcome> {
+        batch::outcome(self.store.commit_with(|made| batch::add_borrowed(made, &self.store, batch)))
     }
 
     fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use pentad_engine::{Batch, Error, Sequence, Value};
 use pentad_traits::{StoreEngine, scan_bounds};
 
-use crate::backend::{COPIED_BYTES_MAX, LocalBackend};
+use crate::backend::{LocalBackend, put_pairs};
 use crate::errors::text;
 
 impl LocalBackend {
@@ -30,14 +30,7 @@ fn row(row: Result<(Bytes, Value), Error>) -> Result<(Bytes, Bytes), String> {
 impl StoreEngine for LocalBackend {
     fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
         let mut batch = Batch::new();
-        if kvs.iter().all(|(_, value)| value.len() <= COPIED_BYTES_MAX) {
-            batch.put_all(kvs);
-        } else {
-            for (key, value) in kvs {
-                // A clone of `Bytes` shares the caller's buffer, and only until the commit below has finished.
-                batch.put(key, value.clone());
-            }
-        }
+        put_pairs(&mut batch, kvs);
         self.commit_numbered(batch)
     }
 

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use super::Interfaces;
+use crate::borrowed::BorrowedBatch;
 use crate::{
     Batch, Bytes, Capabilities, Consistency, Items, KeyRange, Lookup, Members, Outcome, Result, Row, Scan,
     Values,
@@ -24,6 +25,9 @@ pub trait Primitives: Send + Sync {
     fn scan(&self, prefix: &[u8], values: Values) -> impl Future<Output = Result<(u64, Items<Row>)>> + Send;
     /// The batch has only conditions on keys, puts of bytes, deletes and increments.
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send;
+    fn commit_borrowed(&self, batch: BorrowedBatch<'_>) -> impl Future<Output = Result<Outcome>> + Send {
+        self.commit(batch.to_batch())
+    }
     fn members(&self) -> impl Future<Output = Result<Members>> + Send;
 }
 
@@ -61,6 +65,10 @@ impl Primitives for &Interfaces {
 
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send {
         self.0.commit(batch)
+    }
+
+    fn commit_borrowed(&self, batch: BorrowedBatch<'_>) -> impl Future<Output = Result<Outcome>> + Send {
+        self.0.commit_borrowed(batch)
     }
 
     async fn members(&self) -> Result<Members> {

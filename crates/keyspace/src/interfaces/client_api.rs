@@ -9,14 +9,14 @@ use pentad_traits::{BatchOp, ClientApi, ClientApiResult, NodeMeta, ReadConsisten
 
 use super::{Adapter, Primitives};
 use crate::batch::{Batch, Expect, Expiry};
+use crate::borrowed::{BorrowedBatch, Writes};
 use crate::keyspace::Consistency;
 use crate::view::{Row, Values};
 
 impl<P: Primitives> Adapter<P> {
-    async fn applies(&self, fill: impl FnOnce(&mut Batch) -> &mut Batch) -> ClientApiResult<bool> {
-        let mut batch = Batch::new();
-        fill(&mut batch);
-        Ok(self.0.commit(batch).await?.applied)
+    async fn write(&self, writes: Writes<'_>) -> ClientApiResult<()> {
+        self.0.commit_borrowed(BorrowedBatch::new(writes)).await?;
+        Ok(())
     }
 
     async fn get_with(&self, key: &[u8], consistency: Consistency) -> ClientApiResult<Option<Bytes>> {
@@ -27,7 +27,8 @@ impl<P: Primitives> Adapter<P> {
 #[async_trait]
 impl<P: Primitives> ClientApi for Adapter<P> {
     async fn put(&self, key: impl AsRef<[u8]> + Send, value: impl AsRef<[u8]> + Send) -> ClientApiResult<()> {
-        self.put_with_ttl(key, value, 0).await
+        let put = Writes::Put { key: key.as_ref(), value: value.as_ref(), expiry: Expiry::Never };
+        self.write(put).await
     }
 
     async fn put_with_ttl(
@@ -37,7 +38,8 @@ impl<P: Primitives> ClientApi for Adapter<P> {
         ttl_secs: u64,
     ) -> ClientApiResult<()> {
         let expiry = if ttl_secs == 0 { Expiry::Never } else { Duration::from_secs(ttl_secs).into() };
-        self.applies(|batch| batch.put_expiring(key, value, expiry)).await.map(drop)
+        let put = Writes::Put { key: key.as_ref(), value: value.as_ref(), expiry };
+        self.write(put).await
     }
 
     async fn get(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
@@ -49,18 +51,12 @@ impl<P: Primitives> ClientApi for Adapter<P> {
     }
 
     async fn delete(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<()> {
-        self.applies(|batch| batch.delete(key)).await.map(drop)
+        let keys = [key.as_ref()];
+        self.write(Writes::Delete(&keys)).await
     }
 
     async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
-        let mut batch = Batch::new();
-        for op in ops {
-            match op {
-                BatchOp::Insert { key, value } => batch.put(key, value),
-                BatchOp::Delete { key } => batch.delete(key),
-            };
-        }
-        Ok(self.0.commit(batch).await.map(drop)?)
+        self.write(Writes::Mixed(&ops)).await
     }
 
     async fn compare_and_swap(
@@ -71,7 +67,9 @@ impl<P: Primitives> ClientApi for Adapter<P> {
     ) -> ClientApiResult<bool> {
         let expect =
             expected_value.map_or(Expect::Absent, |value| Expect::Value(value.as_ref().to_vec().into()));
-        self.applies(move |batch| batch.when(&key, expect).put(&key, new_value)).await
+        let mut batch = Batch::new();
+        batch.when(&key, expect).put(&key, new_value);
+        Ok(self.0.commit(batch).await?.applied)
     }
 
     async fn list_members(&self) -> ClientApiResult<Vec<NodeMeta>> {

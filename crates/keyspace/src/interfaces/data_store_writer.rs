@@ -12,6 +12,7 @@ use pentad_traits::AsyncDataStoreWriter;
 
 use super::{Interfaces, hash_text};
 use crate::batch::{Batch, Expiry, Staged};
+use crate::borrowed::{BorrowedBatch, Writes};
 use crate::error::{Error, escape_key};
 use crate::handoff::on_thread;
 use crate::keyspace::Upload;
@@ -38,6 +39,11 @@ impl Interfaces {
         batch.tail = true;
         fill(&mut batch);
         Ok(self.0.commit(batch).await.map_err(|error| error.context(attempted))?.tail)
+    }
+
+    async fn tail_after_writes(&self, attempted: impl Display, writes: Writes<'_>) -> io::Result<u64> {
+        let batch = BorrowedBatch { tail: true, ..BorrowedBatch::new(writes) };
+        Ok(self.0.commit_borrowed(batch).await.map_err(|error| error.context(attempted))?.tail)
     }
 
     fn cannot(&self, action: &'static str) -> impl Display + '_ {
@@ -133,13 +139,13 @@ impl AsyncDataStoreWriter for Interfaces {
     async fn write(&self, key: &[u8], payload: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", escape_key(key)));
         refuse_empty(payload, &attempted)?;
-        self.tail_after(attempted, |batch| _ = batch.put(key, payload)).await
+        self.tail_after_writes(attempted, Writes::Put { key, value: payload, expiry: Expiry::Never }).await
     }
 
     async fn write_with_key_hash(&self, key_hash: u64, payload: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", hash_text(key_hash)));
         refuse_empty(payload, &attempted)?;
-        self.tail_after(attempted, |batch| _ = batch.put_hashed(key_hash, payload.to_vec())).await
+        self.tail_after_writes(attempted, Writes::PutHashed(&[(key_hash, payload)])).await
     }
 
     async fn batch_write(&self, entries: &[(&[u8], &[u8])]) -> io::Result<u64> {
@@ -150,8 +156,7 @@ impl AsyncDataStoreWriter for Interfaces {
                 fmt::from_fn(|f| write!(f, "cannot write a batch with {}", escape_key(key))),
             )?;
         }
-        let fill = |batch: &mut Batch| entries.iter().for_each(|(key, payload)| _ = batch.put(key, payload));
-        self.tail_after(self.cannot("write a batch to"), fill).await
+        self.tail_after_writes(self.cannot("write a batch to"), Writes::PutSlices(entries)).await
     }
 
     async fn batch_write_with_key_hashes(
@@ -170,13 +175,7 @@ impl AsyncDataStoreWriter for Interfaces {
                 ));
             }
         }
-        let fill = |batch: &mut Batch| {
-            for (hash, payload) in prehashed_keys {
-                let payload = batch.copy(payload);
-                batch.put_hashed(hash, payload);
-            }
-        };
-        self.tail_after(self.cannot("write a batch to"), fill).await
+        self.tail_after_writes(self.cannot("write a batch to"), Writes::PutHashed(&prehashed_keys)).await
     }
 
     async fn rename(&self, old_key: &[u8], new_key: &[u8]) -> io::Result<u64> {
@@ -195,18 +194,16 @@ impl AsyncDataStoreWriter for Interfaces {
 
     async fn delete(&self, key: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot delete {}", escape_key(key)));
-        self.tail_after(attempted, |batch| _ = batch.delete_with_hashed(key)).await
+        self.tail_after_writes(attempted, Writes::DeleteWithHashed(&[key])).await
     }
 
     async fn batch_delete(&self, keys: &[&[u8]]) -> io::Result<u64> {
         self.check_size(keys.iter().map(|key| key.len()))?;
-        let fill = |batch: &mut Batch| keys.iter().for_each(|key| _ = batch.delete_with_hashed(key));
-        self.tail_after(self.cannot("delete a batch from"), fill).await
+        self.tail_after_writes(self.cannot("delete a batch from"), Writes::DeleteWithHashed(keys)).await
     }
 
     async fn batch_delete_key_hashes(&self, prehashed_keys: &[u64]) -> io::Result<u64> {
         self.check_size(prehashed_keys.iter().map(|_| 0))?;
-        let fill = |batch: &mut Batch| prehashed_keys.iter().for_each(|hash| _ = batch.delete_hashed(*hash));
-        self.tail_after(self.cannot("delete a batch from"), fill).await
+        self.tail_after_writes(self.cannot("delete a batch from"), Writes::DeleteHashed(prehashed_keys)).await
     }
 }

@@ -8,7 +8,8 @@ use futures_util::TryStreamExt as _;
 use pentad_traits::{KvBackend, KvError};
 
 use super::{Adapter, Primitives};
-use crate::batch::{Batch, Expect, Outcome};
+use crate::batch::{Batch, Expect, Expiry, Outcome};
+use crate::borrowed::{BorrowedBatch, Writes};
 use crate::keyspace::Consistency::Linearizable;
 use crate::view::Values;
 
@@ -20,6 +21,16 @@ impl<P: Primitives> Adapter<P> {
             return Err(KvError::InvalidKey);
         }
         if value.len() as u64 > limits.kv_value_bytes_max { Err(KvError::ValueTooLarge) } else { Ok(()) }
+    }
+
+    async fn write_kv(&self, writes: Writes<'_>) -> Result<Outcome, KvError> {
+        let keys_max = self.0.capabilities().kv_keys_max;
+        Ok(self.0.commit_borrowed(BorrowedBatch { keys_max, ..BorrowedBatch::new(writes) }).await?)
+    }
+
+    async fn put_kv(&self, key: &str, value: &[u8], expiry: Expiry) -> Result<(), KvError> {
+        self.check_kv(key, value)?;
+        self.write_kv(Writes::Put { key: key.as_bytes(), value, expiry }).await.map(drop)
     }
 
     async fn commit_kv(
@@ -43,16 +54,16 @@ impl<P: Primitives> KvBackend for Adapter<P> {
     }
 
     async fn set(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
-        self.commit_kv(key, value, |batch| batch.put(key, value)).await.map(drop)
+        self.put_kv(key, value, Expiry::Never).await
     }
 
     async fn set_with_ttl(&self, key: &str, value: &[u8], ttl_ns: u64) -> Result<(), KvError> {
-        let ttl = Duration::from_nanos(ttl_ns);
-        self.commit_kv(key, value, |batch| batch.put_expiring(key, value, ttl)).await.map(drop)
+        self.put_kv(key, value, Duration::from_nanos(ttl_ns).into()).await
     }
 
     async fn delete(&self, key: &str) -> Result<bool, KvError> {
-        Ok(self.commit_kv(key, &[], |batch| batch.delete(key)).await?.deleted > 0)
+        self.check_kv(key, &[])?;
+        Ok(self.write_kv(Writes::Delete(&[key.as_bytes()])).await?.deleted > 0)
     }
 
     async fn exists(&self, key: &str) -> Result<bool, KvError> {

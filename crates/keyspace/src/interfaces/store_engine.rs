@@ -6,35 +6,30 @@ use pentad_traits::{StoreEngine, scan_bounds};
 
 use super::Interfaces;
 use super::data_store_writer::BATCH_OPERATIONS_MAX;
-use crate::batch::Batch;
 use crate::blocking::wait;
+use crate::borrowed::{BorrowedBatch, Writes};
 use crate::keyspace::{At, Consistency::Linearizable};
 use crate::range::KeyRange;
 use crate::view::{Lookup, Row, Scan};
 
 impl Interfaces {
-    fn commit_numbered(&self, mut batch: Batch) -> Result<u64, String> {
+    fn commit_numbered(&self, writes: Writes<'_>) -> Result<u64, String> {
         // The trait has this limit also in a place that commits more.
-        if batch.steps.len() > BATCH_OPERATIONS_MAX {
+        if writes.count() > BATCH_OPERATIONS_MAX {
             return Err(format!(
                 "the number of operations in the batch is {}, and the limit is {BATCH_OPERATIONS_MAX}; nothing was written",
-                batch.steps.len()
+                writes.count()
             ));
         }
-        batch.always = true;
-        let sequence = self.0.commit_blocking(batch)?.sequence;
+        let batch = BorrowedBatch { always: true, ..BorrowedBatch::new(writes) };
+        let sequence = self.0.commit_borrowed_blocking(batch)?.sequence;
         sequence.ok_or_else(|| format!("a commit to {} was acknowledged without a sequence", self.0.place()))
     }
 }
 
 impl StoreEngine for Interfaces {
     fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
-        let mut batch = Batch::new();
-        for (key, value) in kvs {
-            // A copy, because a backend may keep the bytes, and with them the caller's whole buffer.
-            batch.put(key, value);
-        }
-        self.commit_numbered(batch)
+        self.commit_numbered(Writes::PutBytes(kvs))
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
@@ -54,11 +49,7 @@ impl StoreEngine for Interfaces {
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {
-        let mut batch = Batch::new();
-        for key in keys {
-            batch.delete(key);
-        }
-        self.commit_numbered(batch)
+        self.commit_numbered(Writes::Delete(keys))
     }
 
     fn current_sequence(&self) -> u64 {

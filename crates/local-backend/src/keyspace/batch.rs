@@ -1,10 +1,13 @@
 //! Converts a keyspace batch to an engine batch, and the outcome back.
 
 use pentad_engine::{self as engine, Payload, Sequence, StagedStream, Store, Timestamp};
+use pentad_keyspace::borrowed::{BorrowedBatch, Writes};
 use pentad_keyspace::{
     Batch, Bytes, Content, Durability, Error, ErrorKind, Expect, Expiry, Outcome, Result, Step, escape_key,
 };
+use pentad_traits::BatchOp;
 
+use crate::backend::{COPIED_BYTES_MAX, put_pairs};
 use crate::errors::{keyspace_error, of_commit};
 
 /// The namespace `name` of the store. The empty name is the main keyspace.
@@ -65,6 +68,37 @@ pub(super) fn add_steps(
         };
     }
     Ok(())
+}
+
+pub(super) fn add_borrowed(made: &mut engine::Batch, store: &Store, batch: BorrowedBatch<'_>) {
+    // The engine always reports the tail.
+    let BorrowedBatch { writes, tail: _, always, keys_max } = batch;
+    match writes {
+        Writes::Put { key, value, expiry } => _ = made.put_expiring(key, value, expiry_of(store, expiry)),
+        Writes::PutSlices(rows) => _ = made.put_all(rows),
+        Writes::PutBytes(rows) => put_pairs(made, rows),
+        Writes::PutHashed(rows) => rows.iter().for_each(|&(hash, value)| _ = made.put_hashed(hash, value)),
+        Writes::Delete(keys) => keys.iter().for_each(|key| _ = made.delete(key)),
+        Writes::DeleteWithHashed(keys) => keys.iter().for_each(|key| _ = made.delete_with_hashed(key)),
+        Writes::DeleteHashed(hashes) => hashes.iter().for_each(|hash| _ = made.delete_hashed(*hash)),
+        Writes::Mixed(operations) => {
+            for operation in operations {
+                match operation {
+                    BatchOp::Insert { key, value } if value.len() <= COPIED_BYTES_MAX => {
+                        made.put(key, &value[..])
+                    }
+                    BatchOp::Insert { key, value } => made.put(key, value.clone()),
+                    BatchOp::Delete { key } => made.delete(key),
+                };
+            }
+        }
+    }
+    if always {
+        made.always();
+    }
+    if let Some(keys) = keys_max {
+        made.limit_keys(keys);
+    }
 }
 
 pub(super) fn durability_of(durability: Durability) -> Option<engine::Durability> {
