@@ -80,15 +80,18 @@ impl<'g> Evaluation<'g> {
         state: &'g StoreState,
         time: Timestamp,
         last_sequence: Sequence,
-        mut batches: impl Iterator<Item = &'g Batch> + Clone,
+        batches: impl Iterator<Item = &'g Batch> + Clone,
     ) -> Self {
         let counts_keys = batches.clone().any(|batch| batch.keys_max.is_some());
         let is_alone = batches.clone().count() == 1;
         // Only a later operation on the same key could read the changes of an operation.
         let has_successors = !is_alone
             || batches.clone().any(|batch| batch.contents.operations.len() > 1 && !batch.has_distinct_keys);
-        let needs_overlay =
-            counts_keys || (has_successors && batches.any(|batch| batch.contents.summary.reads_state));
+        // The conditions of the first batch precede all changes of the group.
+        let reads_changes = |(at, batch): (usize, &Batch)| {
+            batch.contents.summary.reads_state && (at > 0 || !has_only_blind_puts(batch))
+        };
+        let needs_overlay = counts_keys || (has_successors && batches.enumerate().any(reads_changes));
         let (sequence, tail) = state.published.both();
         Self {
             state,
@@ -458,6 +461,12 @@ impl<'g> Evaluation<'g> {
             }
         }
     }
+}
+
+/// Whether all operations of the batch are puts that read nothing. It may have conditions.
+fn has_only_blind_puts(batch: &Batch) -> bool {
+    let is_blind = |operation: &Operation| matches!(operation, Operation::Put { .. } | Operation::Enter(_));
+    !batch.previous && batch.contents.operations.iter().all(is_blind)
 }
 
 /// Parses a decimal number as [`Batch::increment`] does.
