@@ -8,11 +8,13 @@
 //! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome. A job that is
 //! large, runs a slow script or lacks memory for its replies leaves its batch before the commit, so nobody waits for it.
 
+mod counters;
 mod gets;
 mod sets;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -82,6 +84,18 @@ impl Step {
             Self::Block(commands, _) => commands,
             Self::Answered(_) => &mut [],
         }
+    }
+
+    /// The command, if it is outside of a block, belongs to the database `selected`, and has not failed.
+    fn plain_command(&self, selected: &str) -> Option<&Invocation> {
+        let Self::Command(invocation) = self else { return None };
+        // With AVX-512, `memcmp` is slow on the dangling pointer of an empty string.
+        let is_selected = if selected.is_empty() {
+            invocation.namespace.is_empty()
+        } else {
+            *invocation.namespace == *selected
+        };
+        (is_selected && invocation.failure.is_none()).then_some(invocation)
     }
 
     fn watched(&self) -> &[Watched] {
@@ -184,6 +198,7 @@ impl Batcher {
             caller,
             selected,
             has_namespace: namespace.is_empty().into(),
+            has_conflicts: false.into(),
             interpreter: Interpreter::default(),
             slow_interpreter: Interpreter::default(),
         });
@@ -365,11 +380,18 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
         match gets::answer(context, job).await {
             // A transaction fails each command alone, and reads a database without a namespace as empty.
             Err(error) if may_concern_one(&error) => {}
+            // A snapshot from the leader may have replaced the store.
+            Err(error) if error.kind() == ErrorKind::Closed => {}
             answered => return answered,
         }
     }
     // Boxed, because each caller up to the connection would copy these large futures for every request.
-    match Box::pin(sets::answer(context, jobs)).await {
+    let is_answered = if counters::takes(context, jobs) {
+        Box::pin(counters::answer(context, jobs)).await
+    } else {
+        Box::pin(sets::answer(context, jobs)).await
+    };
+    match is_answered {
         Ok(true) => Ok(()),
         // The namespace of the database was dropped, and a transaction creates it again.
         Err(error) if error.kind() != ErrorKind::KeyNotFound => Err(error),
@@ -386,6 +408,7 @@ async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     } else {
         context.caller.consistency_for_update()
     };
+    let mut has_conflicts = false;
     'begin: loop {
         if jobs.iter().all(|job| job.deferral.is_some()) {
             return Ok(());
@@ -401,8 +424,12 @@ async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
                 }
             }
             if attempt.commit().await? {
+                if !is_read_only {
+                    context.has_conflicts.store(has_conflicts, Ordering::Relaxed);
+                }
                 return Ok(());
             }
+            has_conflicts = true;
         }
     }
 }
@@ -417,6 +444,7 @@ async fn run(attempt: &mut Attempt, job: &mut Job) -> Result<bool> {
         (false, false) => ScriptTime::Left(BUCKET_SCRIPT_TIME_MAX),
     };
     job.replies.clear();
+    job.replies.reserve(job.steps.len());
     for (at, step) in job.steps.iter_mut().enumerate() {
         if attempt.bytes() > VALUE_BYTES_MAX && (at > 0 || !matches!(step, Step::Block(..))) {
             break;

@@ -6,6 +6,9 @@ use std::borrow::Cow;
 
 use bytes::{BufMut as _, Bytes};
 
+/// The length of the text of `i64::MIN`.
+pub(crate) const INTEGER_BYTES_MAX: usize = 20;
+
 /// The version of the protocol that a client speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Version {
@@ -138,10 +141,7 @@ impl<'r> Encoder<'r> {
         match reply {
             Reply::Simple(text) => line(out, b'+', text),
             Reply::Error(text) => line(out, b'-', text),
-            Reply::Integer(integer) => {
-                out.put_slice(if *integer < 0 { b":-" } else { b":" });
-                digits(out, integer.unsigned_abs());
-            }
+            Reply::Integer(integer) => integer_line(out, b':', *integer),
             Reply::Number(mark, text) if is_new => line(out, *mark, text),
             Reply::Null | Reply::NullArray if is_new => out.put_slice(b"_\r\n"),
             Reply::Null => out.put_slice(b"$-1\r\n"),
@@ -173,22 +173,32 @@ fn line(out: &mut Vec<u8>, mark: u8, text: &str) {
 }
 
 fn number(out: &mut Vec<u8>, mark: u8, number: usize) {
-    out.put_u8(mark);
-    digits(out, number as u64);
+    integer_line(out, mark, i64::try_from(number).unwrap_or(i64::MAX));
 }
 
-/// Ends a line with a decimal number. Nearly every reply has one, and `write!` takes several times as long.
-fn digits(out: &mut Vec<u8>, mut number: u64) {
-    let start = out.len();
+fn integer_line(out: &mut Vec<u8>, mark: u8, integer: i64) {
+    out.push(mark);
+    out.extend_from_slice(decimal(integer, &mut [0; INTEGER_BYTES_MAX]));
+    out.extend_from_slice(b"\r\n");
+}
+
+/// The text of an integer, at the end of `buffer`. Nearly every reply has one, and `write!` takes several times as long.
+pub(crate) fn decimal(integer: i64, buffer: &mut [u8; INTEGER_BYTES_MAX]) -> &[u8] {
+    let mut rest = integer.unsigned_abs();
+    let mut start = buffer.len();
     loop {
-        out.push(b'0' + (number % 10) as u8);
-        number /= 10;
-        if number == 0 {
+        start -= 1;
+        buffer[start] = b'0' + (rest % 10) as u8;
+        rest /= 10;
+        if rest == 0 {
             break;
         }
     }
-    out[start..].reverse();
-    out.put_slice(b"\r\n");
+    if integer < 0 {
+        start -= 1;
+        buffer[start] = b'-';
+    }
+    &buffer[start..]
 }
 
 fn string<'r>(out: &mut Vec<u8>, mark: u8, format: &[u8], text: &'r [u8]) -> Rest<'r> {

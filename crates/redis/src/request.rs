@@ -155,6 +155,8 @@ fn is_http(line: &[u8]) -> bool {
 
 fn number(digits: &[u8]) -> Option<usize> {
     match digits {
+        [ones @ b'0'..=b'9'] => Some(usize::from(ones - b'0')),
+        [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(usize::from((tens - b'0') * 10 + (ones - b'0'))),
         // An empty request is ignored; clients send it to keep a connection open.
         b"-1" => Some(0),
         digits if digits.len() <= 9 => std::str::from_utf8(digits).ok()?.parse().ok(),

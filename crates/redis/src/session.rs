@@ -109,8 +109,10 @@ impl Session {
 
     async fn serve(&mut self, mut link: Link) -> io::Result<()> {
         let mut requests = Requests::default();
+        let mut expected_steps = 0;
         loop {
             let mut group = Group::default();
+            group.steps.reserve_exact(expected_steps);
             let mut count = 0;
             while count < GROUP_MAX && !self.has_ended {
                 link.is_authenticated = self.caller.is_some();
@@ -128,6 +130,8 @@ impl Session {
                 }
                 count += 1;
             }
+            // The pipelines of a client tend to have one length.
+            expected_steps = group.steps.len();
             self.shared.counters.commands.fetch_add(count as u64, Ordering::Relaxed);
             self.settle(&mut group, &mut link).await?;
             link.deliver(&self.mailbox, self.version).await?;

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
-use pentad_keyspace::{At, Consistency, Lookup, Result};
+use pentad_keyspace::{Consistency, Lookup, Result};
 
 use super::{Job, Step, VALUE_BYTES_MAX};
 use crate::databases::Context;
@@ -12,9 +12,8 @@ use crate::reply::Reply;
 
 /// The key of a GET in the selected database.
 fn key_of<'s>(step: &'s Step, selected: &str) -> Option<&'s [u8]> {
-    let Step::Command(get) = step else { return None };
-    let is_plain = get.command.name == "get" && get.failure.is_none() && *get.namespace == *selected;
-    is_plain.then(|| &get.arguments[0][..])
+    let get = step.plain_command(selected)?;
+    (get.command.name == "get").then(|| &get.arguments[0][..])
 }
 
 /// Whether [`answer`] takes the job.
@@ -33,14 +32,11 @@ pub(super) async fn answer(context: &Context, job: &mut Job) -> Result<()> {
     {
         replies.push(Reply::value(keyspace.get(Lookup::Key(key), Consistency::Linearizable).await?));
     } else {
-        let view = keyspace.view(At::NOW).await?;
+        let reads = context.caller.point_reads(selected, Consistency::Linearizable).await?;
         let mut bytes = 0;
         for step in &job.steps {
             let Some(key) = key_of(step, selected).filter(|_| bytes <= VALUE_BYTES_MAX) else { break };
-            let value = match view.direct() {
-                Some(view) => view.value(key)?,
-                None => view.get(Lookup::Key(key)).await?,
-            };
+            let value = reads.value(key).await?;
             bytes += replies.push_mut(Reply::value(value)).bytes();
         }
     }

@@ -19,10 +19,7 @@ fn put_of<'s>(
     selected: &str,
     limits: &Capabilities,
 ) -> Option<(&'s Bytes, &'s Bytes, Expiry)> {
-    let Step::Command(set) = step else { return None };
-    if set.command.name != "set" || set.failure.is_some() || *set.namespace != *selected {
-        return None;
-    }
+    let set = step.plain_command(selected).filter(|set| set.command.name == "set")?;
     blind_set(&set.arguments).filter(|(key, value, _)| {
         key.len() <= limits.key_bytes_max && value.len() as u64 <= limits.kv_value_bytes_max
     })

@@ -1,12 +1,13 @@
 //! The commands that treat values as numbers: INCR, DECR and their variants.
 
 use bytes::Bytes;
+use pentad_keyspace::Expiry;
 
 use super::strings::write_back;
 use crate::arguments::{float, integer};
 use crate::databases::Database;
 use crate::refusal::{Outcome, wrong};
-use crate::reply::Reply;
+use crate::reply::{INTEGER_BYTES_MAX, Reply, decimal};
 
 pub(super) async fn add_argument(keys: &mut Database, arguments: &[Bytes], is_subtracted: bool) -> Outcome {
     let number = integer(&arguments[1])?;
@@ -18,14 +19,14 @@ pub(super) async fn add_argument(keys: &mut Database, arguments: &[Bytes], is_su
 }
 
 pub(super) async fn add(keys: &mut Database, key: &Bytes, delta: i64) -> Outcome {
-    let before = match keys.get(key).await? {
-        Some(value) => integer(&value)?,
-        None => 0,
+    let (before, expiry) = match keys.get(key).await? {
+        Some(value) => (integer(&value)?, keys.expiry(key).await?),
+        None => (0, Expiry::Never),
     };
     let Some(sum) = before.checked_add(delta) else {
         return wrong("increment or decrement would overflow");
     };
-    write_back(keys, key, sum.to_string().into(), "incrby").await?;
+    keys.put_copy(key, decimal(sum, &mut [0; INTEGER_BYTES_MAX]), expiry, "incrby");
     Ok(Reply::Integer(sum))
 }
 

@@ -25,6 +25,9 @@ pub(crate) struct Context {
     pub(crate) selected: Arc<dyn Keyspace>,
     /// Whether the namespace of `selected` has existed. Relaxed, because it only saves a commit that would fail.
     pub(crate) has_namespace: AtomicBool,
+    /// Whether the last transaction that wrote had a conflict. Only a transaction takes a turn after one, so counters
+    /// then skip their own attempt. Relaxed, because both paths are correct.
+    pub(crate) has_conflicts: AtomicBool,
     pub(crate) interpreter: Interpreter,
     /// Runs the scripts with [`ScriptTime::Full`], so that quick ones do not wait for them.
     pub(crate) slow_interpreter: Interpreter,

@@ -118,6 +118,12 @@ impl Database {
         self.events.push((event, key.clone()));
     }
 
+    /// The same without an allocation for a short value.
+    pub(crate) fn put_copy(&mut self, key: &Bytes, value: &[u8], expiry: Expiry, event: &'static str) {
+        self.transaction.put_copy(key, value, expiry);
+        self.events.push((event, key.clone()));
+    }
+
     /// Changes the deadline of an existing key. A past deadline deletes the key.
     pub(crate) async fn set_expiry(&mut self, key: &Bytes, expiry: Expiry) -> Result<()> {
         if matches!(expiry, Expiry::At(deadline) if deadline <= self.now_ns) {

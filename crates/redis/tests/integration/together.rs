@@ -5,7 +5,7 @@ use std::time::Duration;
 use pentad_keyspace::turns::{Claim, KeySet};
 use pentad_testkit::{PATIENCE, eventually};
 
-use crate::support::{Served, shut_down};
+use crate::support::{Served, ServedDirectory, shut_down};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn increments_of_many_clients_add_up() {
@@ -24,6 +24,47 @@ async fn increments_of_many_clients_add_up() {
     }
     assert_eq!(served.client().await.ask("GET n").await, "\"1000\"");
     served.node.shutdown().await;
+}
+
+#[tokio::test]
+async fn pipelined_counters_keep_their_deadlines_and_fail_alone() {
+    let node = Served::start().await;
+    let directory = ServedDirectory::start().await;
+    for mut client in [node.client().await, directory.client().await] {
+        client.pipeline("SET brief 5 EXAT 4000000000; SET padded 07").await;
+        let replies =
+            client.pipeline("INCR brief; DECR new; INCRBY brief 10; DECRBY new 9223372036854775807").await;
+        assert_eq!(replies, "(6); (-1); (16); (-9223372036854775808)");
+        assert_eq!(client.pipeline("EXPIRETIME brief; TTL new").await, "(4000000000); (-1)");
+        let replies = client.pipeline("INCR brief; DECR new; INCR brief").await;
+        assert_eq!(replies, "(17); !ERR increment or decrement would overflow; (18)");
+        let replies = client.pipeline("INCR brief; INCR padded").await;
+        assert_eq!(replies, "(19); !ERR value is not an integer or out of range");
+        let replies = client.pipeline("GET brief; GET new; GET padded; GET absent").await;
+        assert_eq!(replies, r#""19"; "-9223372036854775808"; "07"; nil"#);
+    }
+    node.node.shutdown().await;
+    directory.server.shutdown().await;
+}
+
+#[tokio::test]
+async fn increments_through_three_nodes_return_each_number_once() {
+    let nodes = Served::three().await;
+    let work = async |served: &Served| {
+        let mut client = served.client().await;
+        let mut numbers = Vec::new();
+        for _ in 0..10 {
+            let replies = client.pipeline("INCR n; INCR n").await;
+            numbers.extend(
+                replies.split("; ").map(|reply| reply.trim_matches(['(', ')']).parse::<u32>().unwrap()),
+            );
+        }
+        numbers
+    };
+    let mut numbers = futures_util::future::join_all(nodes.iter().map(work)).await.concat();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(1..=60));
+    shut_down(nodes).await;
 }
 
 #[tokio::test]

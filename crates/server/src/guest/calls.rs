@@ -3,7 +3,6 @@
 //! Invariants: each call is checked immediately before it is executed, and each message of a stream before it is
 //! sent. Revoking a token therefore also ends its open streams.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,12 +16,11 @@ use pentad_protocol::{Caller, CompleteCaller, InterfaceLimits, wire as released}
 
 use super::handle::Guest;
 use super::watch::GuestWatch;
-use crate::accounts::off_workers;
-use crate::backend::{CALL_MAX, Read, Source, offset_of_commits, reply_to, within};
+use super::writes::is_for_writer;
+use crate::backend::{CALL_MAX, Read, Source, reply_to, within};
 use crate::error::{Failure, FailureKind, failure_of, stopped};
 use crate::reads::{self, check_answer, consistency_of};
 use crate::telemetry::{CallKind, Timer};
-use crate::writes::is_long;
 
 impl Guest {
     /// Executes a call on the threads of the server.
@@ -34,28 +32,23 @@ impl Guest {
     /// The same for a caller that may have no runtime. A local read with the usual limit runs in the caller's task.
     #[doc(hidden)]
     pub async fn call_within(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
-        let outcome_unknown = kind.is_write();
-        let is_read = !outcome_unknown && !matches!(kind, call::Kind::Turn(_));
-        if is_read && limit == CALL_MAX && self.service.backend.has_history() {
+        if is_for_writer(&kind) {
+            return self.write_within(Box::new(kind), limit).await;
+        }
+        if limit == CALL_MAX && self.service.backend.has_history() {
             yield_periodically().await;
             return self.execute(kind, None).await;
         }
         let guest = self.clone();
         let answer =
             self.service.host.run(Box::pin(async move { guest.execute(kind, Some(limit)).await })).await;
-        answer.unwrap_or_else(|| Err(Failure { outcome_unknown, ..stopped() }))
+        answer.unwrap_or_else(|| Err(stopped()))
     }
 
-    async fn execute(&self, kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
-        let is_long = is_long(&kind);
-        off_workers(|| is_long, pin!(self.check_and_dispatch(kind, limit))).await
-    }
-
-    async fn check_and_dispatch(
-        &self,
-        mut kind: call::Kind,
-        limit: Option<Duration>,
-    ) -> Result<reply::Kind, Failure> {
+    async fn execute(&self, mut kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
+        if is_for_writer(&kind) {
+            return self.execute_write(Box::new(kind), limit.unwrap_or(CALL_MAX)).await;
+        }
         self.access.narrow_and_check(&mut kind)?;
         self.access.count()?;
         let timer = Timer::start(CallKind::of(&kind));
@@ -85,14 +78,7 @@ impl Guest {
                 return Box::pin(self.answer_namespaces(consistency, limit)).await;
             }
             call::Kind::Write(_) | call::Kind::PruneBatches(_) | call::Kind::Turn(_) => {
-                let mut answer = backend.write(kind, limit.unwrap_or(CALL_MAX)).await?;
-                if let reply::Kind::Write(result) = &mut answer
-                    && result.tail > 0
-                    && !self.access.covers_all_keys()
-                {
-                    result.tail = offset_of_commits(result.last_sequence);
-                }
-                return Ok(answer);
+                unreachable!("`execute` sends these to the writer")
             }
         };
         let (key, restriction) = match &read {

@@ -24,6 +24,7 @@ use super::many::LOCAL_STEP;
 use super::revocable_files::RevocableFiles;
 use super::view::{GuestView, ROWS_PER_CHECK};
 use super::watch::GuestWatch;
+use super::writes::WriteCaller;
 use crate::backend::CALL_MAX;
 use crate::telemetry::CallKind;
 
@@ -130,7 +131,7 @@ impl Keyspace for GuestKeyspace {
         match self.guest.service.backend.local_writer() {
             Some(writer) => self.guest.commit_locally(writer, &self.name, batch).await,
             // A log or another server needs the batch as a message.
-            None => write::commit(&*self.guest, self, batch).await,
+            None => write::commit(&WriteCaller(&self.guest), self, batch).await,
         }
     }
 

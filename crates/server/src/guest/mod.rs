@@ -3,11 +3,12 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `handle` | [`Guest`] and its public methods |
-//! | `calls` | checks and executes the calls of the wire protocol |
+//! | `calls`, `writes` | check and execute the calls of the wire protocol |
 //! | `reads` | lists the effects of the other reads, and has them checked |
 //! | `store_calls` | the status, the namespaces and prunes |
 //! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
 //! | `local`, `direct` | batches, turns and transactions that go straight to a store in this process |
+//! | `point_reads` | a cheaper view for the keys of one pipeline |
 //! | `many` | reads many values within the memory budget |
 //! | `held_views`, `cursor` | the views that the server holds for a remote client, and the reads on them |
 //! | `held_turns` | ends the turns of a remote client with its stream |
@@ -22,6 +23,7 @@ mod held_views;
 mod keyspace;
 mod local;
 mod many;
+mod point_reads;
 mod reads;
 mod revocable_files;
 mod store_calls;
@@ -29,6 +31,7 @@ mod store_calls;
 mod tests;
 mod view;
 mod watch;
+mod writes;
 
 pub use handle::Guest;
 pub(crate) use held_turns::HeldTurns;
