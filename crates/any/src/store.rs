@@ -64,14 +64,14 @@ pub struct AsyncStore {
     pub(crate) origin: Origin,
     pub(crate) shared: Arc<Shared>,
     /// Whether this is the inside of a [`Store`]. Its commits run on the calling thread, which saves two wakeups.
-    may_block: bool,
+    pub(crate) may_block: bool,
 }
 
 /// The state of all clones and namespaces of a handle. It does not keep the store open.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) snapshots: Snapshots,
-    pub(crate) holders: Holders,
+    pub(crate) holders: Arc<Holders>,
     watches: OpenWatches,
     #[cfg(feature = "tables")]
     pub(crate) catalog: crate::table::Catalog,

@@ -1,6 +1,7 @@
 //! Transactions, and the loop that repeats them after a conflict.
 
 mod exclusive;
+mod holders;
 mod reader;
 
 use std::future::poll_fn;
@@ -14,8 +15,8 @@ use pentad_keyspace::{
     yield_periodically,
 };
 
-pub(crate) use self::exclusive::Holders;
-use self::exclusive::Holding;
+pub(crate) use self::holders::Holders;
+use self::holders::Holding;
 pub use self::reader::{AsyncTransactionReader, TransactionReader};
 use crate::blocking::with_blocking;
 use crate::range::Source;
@@ -43,8 +44,6 @@ use crate::{AsyncRange, AsyncStore, Range, Store};
 #[derive(Debug)]
 pub struct Transaction {
     inner: AsyncTransaction,
-    /// `None` unless the transaction is exclusive.
-    holding: Option<Holding>,
 }
 
 /// [`Transaction`] for asynchronous code. Its writes only fill a buffer, so they need no `await`.
@@ -52,6 +51,8 @@ pub struct Transaction {
 pub struct AsyncTransaction {
     pub(crate) core: pentad_keyspace::Transaction,
     pub(crate) shared: Arc<Shared>,
+    /// Set in an exclusive transaction. It is dropped after the core, which ends the lease.
+    holding: Option<Holding>,
     #[cfg(feature = "tables")]
     pub(crate) tables: crate::table::UsedTables,
 }
@@ -137,7 +138,7 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn transaction(&self) -> Result<Transaction> {
-        Ok(Transaction { inner: wait(self.0.transaction())?, holding: None })
+        Ok(Transaction { inner: wait(self.0.transaction())? })
     }
 
     /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of `run`
@@ -185,7 +186,7 @@ impl Store {
         &self,
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut transaction = Transaction { inner: wait(self.0.first_run())?, holding: None };
+        let mut transaction = Transaction { inner: wait(self.0.first_run())? };
         loop {
             let result = holding(transaction.inner.core.turn_id(), || run(&mut transaction))?;
             if is_committed(transaction.commit_blocking())? {
@@ -247,6 +248,7 @@ impl AsyncTransaction {
         Self {
             core,
             shared: Arc::clone(&store.shared),
+            holding: None,
             #[cfg(feature = "tables")]
             tables: crate::table::UsedTables::default(),
         }
@@ -285,7 +287,16 @@ impl AsyncTransaction {
         self.commit_run().await
     }
 
+    async fn wait_for_own_lock(&self, blocks_thread: bool) -> Result<()> {
+        if self.holding.is_some() {
+            return Ok(());
+        }
+        let namespaces = || self.core.written_namespaces().map(str::to_owned).collect();
+        self.shared.holders.wait_for_own(blocks_thread, namespaces).await
+    }
+
     async fn commit_run(&mut self) -> Result<Outcome> {
+        self.wait_for_own_lock(false).await?;
         #[cfg(feature = "tables")]
         if let Some(records) = self.record_tables().await? {
             return self.core.commit().await.inspect(|outcome| records.committed(outcome));
@@ -318,9 +329,6 @@ fn is_committed(outcome: Result<Outcome>) -> Result<bool> {
 impl Transaction {
     #[inline]
     pub(crate) fn inner(&mut self) -> &mut AsyncTransaction {
-        if let Some(holding) = &mut self.holding {
-            holding.move_to_this_thread();
-        }
         &mut self.inner
     }
 
@@ -369,15 +377,12 @@ impl Transaction {
     /// A durable commit also makes all earlier commits durable. Without writes, it does so after
     /// [`Store::begin_write`], or if you have set [`Durability::Durable`]. Any other transaction without writes is a read.
     pub fn commit(mut self) -> Result<Outcome> {
-        self.holding = None;
         self.commit_blocking()
     }
 
     fn commit_blocking(&mut self) -> Result<Outcome> {
         let inner = &mut self.inner;
-        if inner.shared.holders.are_any() && inner.core.has_writes() {
-            inner.shared.holders.refuse_own()?;
-        }
+        wait(inner.wait_for_own_lock(true))?;
         #[cfg(feature = "tables")]
         if let Some(records) = wait(inner.record_tables())? {
             return inner.core.commit_blocking().inspect(|outcome| records.committed(outcome));

@@ -194,6 +194,9 @@ pub struct Batch {
     /// such a request after about 500,000 newer ones; a repeat then fails with an unknown outcome. After a
     /// compaction, a repeat may get a later [`Outcome::tail`].
     pub request: Option<Bytes>,
+    /// For servers: lets a long exclusive transaction fail the commit, instead of holding it back.
+    #[doc(hidden)]
+    pub is_impatient: bool,
     buffer: BytesMut,
     pub(crate) tables: Option<Box<crate::tables::BatchWrites>>,
 }

@@ -19,6 +19,7 @@ use pentad_turns::{Cut, KeySet, Retries, Span};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;
+use self::turn::Holder;
 use crate::batch::{Durability, Expiry, Step};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::keyspace::{At, Capabilities, Consistency, Keyspace, Turn};
@@ -58,6 +59,8 @@ pub struct Transaction {
     dependency: Dependency,
     durability: Durability,
     retries: Retries,
+    /// Set in an exclusive transaction, until its commit.
+    holder: Option<Holder>,
     /// The turn, and whether it is a lock.
     turn: Option<(Turn, bool)>,
     /// Whether a write changes only the deadline of a key.
@@ -121,6 +124,7 @@ impl Transaction {
             dependency: Dependency::WholeRange,
             durability: Durability::Default,
             retries: Retries::default(),
+            holder: None,
             turn: None,
             has_renewals: false,
             catalog_steps: Vec::new(),
@@ -146,6 +150,7 @@ impl Transaction {
     ///
     /// As [`View::namespace`]. [`ErrorKind::KeyNotFound`] if the view has no such namespace.
     pub async fn in_namespace(&mut self, name: &str) -> Result<&mut Self> {
+        self.touch();
         let found = self.parts.iter().position(|part| part.name == name);
         if found.is_none() {
             if self.exclusive_claim().is_some_and(|claim| claim.namespaces().all(|(own, _)| own != name)) {
@@ -186,6 +191,12 @@ impl Transaction {
     #[doc(hidden)]
     pub fn set_catalog_steps(&mut self, steps: Vec<Step>) {
         self.catalog_steps = steps;
+    }
+
+    /// For `pentad-any`: the namespaces that the commit would change.
+    #[doc(hidden)]
+    pub fn written_namespaces(&self) -> impl Iterator<Item = &str> {
+        self.parts.iter().filter(|part| !part.lock().writes.is_empty()).map(|part| &part.name[..])
     }
 
     fn part(&self) -> &Part {
@@ -247,7 +258,7 @@ impl Transaction {
     /// For `pentad-any`: [`Transaction::get`] through a shared reference.
     #[doc(hidden)]
     pub async fn get_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let key = key.as_ref();
         let part = self.part();
         {
@@ -287,7 +298,7 @@ impl Transaction {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<Bytes>>> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
         let written = Vec::from_iter(keys.iter().map(|key| own_value(&mut self.part().lock(), key)));
         let others = keys.into_iter().zip(&written).filter_map(|(key, own)| own.is_none().then_some(key));
@@ -303,7 +314,7 @@ impl Transaction {
     ///
     /// As [`View::get`].
     pub async fn peek(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let own = own_value(&mut self.part().lock(), key.as_ref());
         match own {
             Some(value) => Ok(value),
@@ -323,7 +334,7 @@ impl Transaction {
     /// For `pentad-any`: [`Transaction::info`] through a shared reference.
     #[doc(hidden)]
     pub async fn info_shared(&self, key: impl AsRef<[u8]>) -> Result<Option<Pending>> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let key = key.as_ref();
         let expiry = match self.part().lock().writes.get(key) {
             Some(Write::Delete) => return Ok(None),
@@ -348,7 +359,7 @@ impl Transaction {
     /// For the front ends: [`Pending::expiry`] alone, which is cheaper in a directory. An absent key never expires.
     #[doc(hidden)]
     pub async fn expiry(&mut self, key: &[u8]) -> Result<Expiry> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let part = self.part_mut();
         if part.draft().writes.get(key).is_none()
             && let Some(view) = part.view.direct()
@@ -366,7 +377,7 @@ impl Transaction {
     ///
     /// As [`View::info`].
     pub async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let part = self.part();
         let unread = keys
             .iter()
@@ -391,7 +402,7 @@ impl Transaction {
     /// For `pentad-any`: the number of rows in `range`. The commit depends on the whole range.
     #[doc(hidden)]
     pub async fn count(&self, range: KeyRange) -> Result<u64> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let count = self.part().count(range).await;
         self.checked(count)
     }
@@ -416,11 +427,28 @@ impl Transaction {
         let Scan { reverse: is_reverse, limit, .. } = *scan;
         if let Err(error) = self.check_running() {
             let failure = Arc::new(error.into());
-            return Rows { merge: None, loan: None, failure, is_reverse, limit, rows_left: limit };
+            return Rows {
+                merge: None,
+                loan: None,
+                lease: None,
+                failure,
+                is_reverse,
+                limit,
+                rows_left: limit,
+            };
         }
+        self.touch();
         let (merge, loan) = self.part().rows(span, scan, dependency);
         let failure = Arc::clone(&self.failure);
-        Rows { merge: Some(merge), loan, failure, is_reverse, limit, rows_left: limit }
+        Rows {
+            merge: Some(merge),
+            loan,
+            lease: self.lease().cloned(),
+            failure,
+            is_reverse,
+            limit,
+            rows_left: limit,
+        }
     }
 
     /// The first row of a scan. The commit depends only on the keys up to that row.
@@ -451,7 +479,7 @@ impl Transaction {
     /// For the front ends: [`Transaction::pop`] for a prefix. A series of pops shares one range.
     #[doc(hidden)]
     pub async fn pop_of_prefix(&mut self, prefix: &[u8], reverse: bool) -> Result<Option<Row>> {
-        self.check_running()?;
+        let _call = self.begin_call().await?;
         let row = poll_fn(|context| self.part_mut().poll_pop(prefix, End::of(reverse), context)).await;
         self.checked(row.transpose())
     }
@@ -486,6 +514,7 @@ impl Transaction {
     /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this call.
     /// The commit does not depend on them.
     pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
+        self.touch();
         self.part_mut().draft().delete_range(Cut::span(&range));
         self
     }
@@ -505,6 +534,7 @@ impl Transaction {
         if key.len() > Capabilities::default().key_bytes_max {
             self.long_key = Some(escape_key(key));
         }
+        self.touch();
         self.part_mut().draft().write(key, write);
         self
     }

@@ -87,7 +87,7 @@ impl From<wire::Call> for complete::Call {
 
 impl From<wire::WriteRequest> for complete::WriteRequest {
     fn from(wire::WriteRequest { write, request }: wire::WriteRequest) -> Self {
-        Self { write: write.map(Into::into), request, turn: None, can_wait: false }
+        Self { write: write.map(Into::into), request, ..Self::default() }
     }
 }
 
@@ -116,7 +116,7 @@ impl From<operation::Kind> for complete::Operation {
 
 impl From<complete::Write> for call::Kind {
     fn from(write: complete::Write) -> Self {
-        Self::Write(complete::WriteRequest { write: Some(write), request: None, turn: None, can_wait: false })
+        Self::Write(complete::WriteRequest { write: Some(write), ..Default::default() })
     }
 }
 

@@ -65,7 +65,8 @@ impl KeySet {
         self.sort();
     }
 
-    pub(crate) fn namespaces(&self) -> impl Iterator<Item = (&str, &[Span])> {
+    #[doc(hidden)]
+    pub fn namespaces(&self) -> impl Iterator<Item = (&str, &[Span])> {
         self.namespaces.iter().map(|(name, spans)| (&name[..], &spans[..]))
     }
 

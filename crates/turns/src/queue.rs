@@ -28,6 +28,10 @@ use crate::retries::Claim;
 /// fence if [`Ticket::lifts_fence`] says so. In every other case, and in an older store, the commit is a conflict.
 pub const FENCE: u64 = u64::from_be_bytes(*b"\xff\xff\xfffence");
 
+/// The message for a write that was [turned away](Ticket::is_turned_away). Clients of all versions recognise it by this
+/// text, so it must not change.
+pub const TURNED_AWAY: &str = "an exclusive transaction has locked the namespace; nothing was written";
+
 /// How long a queue that becomes active waits for its unlisted writes. They may have other keys, so the time is short.
 const UNLISTED_TIME_MAX: Duration = Duration::from_millis(100);
 /// The queue stays active for this many ticks without a turn. So a transaction loses to unlisted writes only once.
@@ -104,6 +108,10 @@ impl Timer {
 
     /// Returns whether the queue needs another tick.
     pub fn tick(&self) -> bool {
+        let warnings = self.0.change(|state| state.rules.check_holders());
+        for warning in warnings {
+            log::warn!(target: "pentad_turns", "{warning}");
+        }
         self.0.change(|state| {
             state.rules.expire();
             state.idle_ticks = if state.rules.has_turns() { 0 } else { state.idle_ticks + 1 };
@@ -147,14 +155,20 @@ impl Queue {
     /// Queues a turn. `None` if the queue is full or closed, or the system refuses a thread. The transaction then
     /// runs without a turn.
     pub fn turn(&self, claim: &Claim) -> Option<Ticket> {
-        let keys = Keys::new(claim.keys.clone());
         let id = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.0.id_source.fetch_add(1, SeqCst));
+        self.turn_with_id(claim, id)
+    }
+
+    /// The same for a turn that keeps its id from an earlier queue.
+    #[doc(hidden)]
+    pub fn turn_with_id(&self, claim: &Claim, id: u64) -> Option<Ticket> {
+        let keys = Keys::new(claim.keys.clone());
         let number = self.0.change(|state| {
             if state.is_closed {
                 return None;
             }
             self.0.activate(state)?;
-            state.rules.add_turn(id, keys, claim.length())
+            state.rules.add_turn(id, keys, claim)
         })?;
         Some(self.ticket(Position::Turn { number, id }))
     }
@@ -184,6 +198,18 @@ impl Queue {
     #[inline]
     fn ticket(&self, position: Position) -> Ticket {
         Ticket { shared: Arc::clone(&self.0), position }
+    }
+
+    /// Whether an exclusive transaction has its lock.
+    #[doc(hidden)]
+    pub fn has_exclusive_turns(&self) -> bool {
+        lock(&self.0.state).rules.leases().next().is_some()
+    }
+
+    /// Tells the exclusive transactions that they have lost their locks.
+    #[doc(hidden)]
+    pub fn revoke_leases(&self) {
+        lock(&self.0.state).rules.leases().for_each(crate::Lease::lose);
     }
 
     /// Ends all turns, and grants no more.
@@ -263,11 +289,31 @@ impl Ticket {
         }
     }
 
-    /// Lets this write go ahead of all turns. It still waits for a commit whose fence was lifted.
+    /// Lets this write go ahead of all turns. It still waits for an exclusive transaction, and for a commit whose
+    /// fence was lifted.
     pub fn overtake(&self) {
         if let Position::Write { number, .. } = self.position {
             self.shared.change(|state| state.rules.overtake(number));
         }
+    }
+
+    /// Lets a long exclusive transaction turn this write away, because its caller holds resources that others need.
+    /// The ticket is then ready, so the caller must check [`Ticket::is_turned_away`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn make_impatient(&self) {
+        if let Position::Write { number, .. } = self.position {
+            self.shared.change(|state| state.rules.make_impatient(number));
+        }
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_turned_away(&self) -> bool {
+        let (Position::Turn { number, .. } | Position::Write { number, .. }) = self.position else {
+            return false;
+        };
+        lock(&self.shared.state).rules.turned_away.contains(&number)
     }
 
     /// Whether this turn lasts, and no other write has changed its keys since it began.
@@ -292,8 +338,14 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         let shared = &*self.shared;
         match self.position {
-            Position::Turn { .. } => self.release(),
-            Position::Write { number, .. } => shared.change(|state| state.rules.remove(number)),
+            Position::Turn { number, id } => shared.change(|state| {
+                state.rules.turned_away.remove(&number);
+                state.rules.release(id);
+            }),
+            Position::Write { number, .. } => shared.change(|state| {
+                state.rules.turned_away.remove(&number);
+                state.rules.remove(number);
+            }),
             Position::Unlisted => {
                 let is_last = shared.unlisted.fetch_sub(1, SeqCst) == 1;
                 if is_last && shared.is_active.load(SeqCst) {

@@ -8,9 +8,11 @@
 //! | 5, 7, … | no lock, because a stalled write keeps every lock on its keys from being intact |
 //! | 6 | also the keys between those keys, because each run seems to use others |
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::key_set::KeySet;
+use crate::lease::Lease;
 use crate::span::Span;
 
 const RUNS_MAX: u32 = 100;
@@ -30,7 +32,9 @@ pub struct Claim {
     pub(crate) keys: KeySet,
     length: Duration,
     is_lock: bool,
-    is_exclusive: bool,
+    /// Only an exclusive transaction has one.
+    lease: Option<Arc<Lease>>,
+    is_impatient: bool,
 }
 
 impl Claim {
@@ -40,20 +44,54 @@ impl Claim {
     /// A claim on `keys`. Its length is at least a second, and at most a minute.
     pub fn new(mut keys: KeySet, length: Duration, is_lock: bool) -> Self {
         keys.sort();
-        Self { keys, length: length.clamp(LENGTH_MIN, LENGTH_MAX), is_lock, is_exclusive: false }
+        Self { keys, length: length.clamp(LENGTH_MIN, LENGTH_MAX), is_lock, lease: None, is_impatient: false }
     }
 
-    /// The claim of an exclusive transaction: a lock on whole namespaces, for as long as the place allows.
+    /// The claim of an exclusive transaction: a lock on whole namespaces, for as long as its holder is active.
     #[doc(hidden)]
     pub fn exclusive<'n>(namespaces: impl IntoIterator<Item = &'n str>) -> Self {
         let mut keys = KeySet::default();
         namespaces.into_iter().for_each(|name| keys.add_namespace(name));
-        Self { is_exclusive: true, ..Self::new(keys, LENGTH_MAX, true) }
+        let thread = std::thread::current();
+        let holder =
+            format!("thread {} of process {}", thread.name().unwrap_or("<unnamed>"), std::process::id());
+        Self::new(keys, LENGTH_MAX, true).with_lease(Some(Lease::new(holder)))
+    }
+
+    /// With a lease the claim is exclusive, and its length is the time for which its holder may be idle.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lease(self, lease: Option<Arc<Lease>>) -> Self {
+        Self { lease, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn lease(&self) -> Option<&Arc<Lease>> {
+        self.lease.as_ref()
+    }
+
+    /// Whether the claim is exclusive, and its place keeps the lock of an active holder. The commit then needs only a
+    /// fence, so neither an expiry nor an eviction can fail it.
+    #[doc(hidden)]
+    pub fn is_honoured(&self) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.is_honoured())
+    }
+
+    /// See [`Ticket::make_impatient`](crate::Ticket::make_impatient).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn impatient(self, is_impatient: bool) -> Self {
+        Self { is_impatient, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn is_impatient(&self) -> bool {
+        self.is_impatient
     }
 
     #[doc(hidden)]
     pub fn is_exclusive(&self) -> bool {
-        self.is_exclusive
+        self.lease.is_some()
     }
 
     /// The same claim for a turn that ends only with its commit or its drop.
@@ -61,6 +99,11 @@ impl Claim {
     #[must_use]
     pub fn without_time_limit(self) -> Self {
         Self { length: Duration::MAX, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn keys(&self) -> &KeySet {
+        &self.keys
     }
 
     /// The namespaces and their ranges, in order.

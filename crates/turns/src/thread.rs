@@ -1,9 +1,13 @@
 //! The turn of the transaction that the current thread runs.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 
 thread_local! {
     static TURN: Cell<Option<u64>> = const { Cell::new(None) };
+    static NUMBER: u64 = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Calls the function of a transaction that has `turn`. Its plain writes then do not wait for that turn.
@@ -24,4 +28,10 @@ pub fn holding<T>(turn: Option<u64>, run: impl FnOnce() -> T) -> T {
 #[inline]
 pub fn turn_of_thread() -> Option<u64> {
     TURN.get()
+}
+
+/// Unlike a `ThreadId`, this fits into an atomic.
+#[inline]
+pub(crate) fn thread_number() -> u64 {
+    NUMBER.with(|number| *number)
 }

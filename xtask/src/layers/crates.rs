@@ -47,7 +47,7 @@ const LAYERS: &[Layer] = &[
         only: Some(&["async-trait", "bytes"]),
         never: ABOVE,
     },
-    Layer { package: "pentad-turns", uses: &[], tests_use: &[], only: Some(&["bytes"]), never: ABOVE },
+    Layer { package: "pentad-turns", uses: &[], tests_use: &[], only: Some(&["bytes", "log"]), never: ABOVE },
     Layer { package: "pentad-draft", uses: &["pentad-turns"], tests_use: &[], only: None, never: ABOVE },
     Layer {
         package: "pentad-keyspace",

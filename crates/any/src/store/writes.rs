@@ -97,11 +97,12 @@ with_blocking!(
         ) -> Result<Outcome> {
             #[cfg(feature = "directory")]
             if let Some(directory) = super::directory(&**self.keyspace()) {
+                let namespaces = || vec![self.keyspace().name().to_owned()];
+                self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
                 if !self.may_block {
                     let commit = directory.put(key.as_ref(), value.as_ref(), expiry.into());
                     return commit.await;
                 }
-                self.shared.holders.refuse_own()?;
                 return directory.put_blocking(key.as_ref(), value.as_ref(), expiry.into());
             }
             self.commit_as_it_is(batch_of(|batch| batch.put_expiring(key, value, expiry))).await
@@ -260,10 +261,12 @@ with_blocking!(
 impl AsyncStore {
     pub(crate) async fn commit_as_it_is(&self, batch: Batch) -> Result<Outcome> {
         let keyspace = self.keyspace();
+        let namespaces =
+            || batch.written_keys(keyspace.name()).namespaces().map(|(name, _)| name.to_owned()).collect();
+        self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
         if !self.may_block {
             return keyspace.commit(batch).await;
         }
-        self.shared.holders.refuse_own()?;
         keyspace.commit_blocking(batch)
     }
 

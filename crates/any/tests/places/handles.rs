@@ -71,19 +71,6 @@ fn f32_exclusive_transactions_do_not_conflict_with_each_other_or_with_puts() {
 }
 
 #[test]
-fn f32_a_thread_does_not_wait_for_its_own_exclusive_transaction() {
-    let store = Store::in_memory().unwrap();
-    let other = store.namespace("other").unwrap();
-    let mut transaction = store.begin_write().unwrap();
-    assert_eq!(other.put("k", "outside").unwrap_err().kind(), ErrorKind::Locked);
-    thread::spawn(move || other.put("k", "free").unwrap()).join().unwrap();
-    assert_eq!(store.transact(|reader| reader.get("k")).unwrap(), None);
-    transaction.put("k", "inside");
-    transaction.commit().unwrap();
-    assert_eq!(store.get("k").unwrap().unwrap(), "inside");
-}
-
-#[test]
 fn f03_verify_names_a_damaged_key() {
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(directory.path()).unwrap();

@@ -7,6 +7,7 @@
 //! | `rules/` | the behaviour beyond the five traits |
 //! | `applications.rs` | transactions under contention and injected errors |
 //! | `turns.rs` | transactions beside clients that are dead, idle or very busy |
+//! | `locks.rs` | exclusive transactions beside waiters, evictions and changes of the leader |
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
 //! | `backups.rs` | continuous backups, and targets that lose, change and refuse objects |
 //! | `cursors.rs` | random moves of cursors, and what they keep open |
@@ -27,6 +28,7 @@ mod conformance;
 mod cursors;
 mod handles;
 mod listings;
+mod locks;
 #[cfg(feature = "object")]
 mod object;
 mod outages;

@@ -65,6 +65,18 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn start(place: Place) -> Self {
+        Self::with_timing(place, TIMING)
+    }
+
+    /// Its nodes keep their leader even on a very busy machine.
+    pub(crate) fn without_elections(place: Place) -> Self {
+        Self::with_timing(
+            place,
+            Timing { election_min: Duration::from_secs(10), election_max: Duration::from_secs(15), ..TIMING },
+        )
+    }
+
+    fn with_timing(place: Place, timing: Timing) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
         let options = |builder: NodeBuilder, _, _address: &str| {
@@ -75,7 +87,7 @@ impl Site {
                     pentad_any::ObjectOptions::new().shared(format!("file://{}", directory.path().display()));
                 return Node::bucket_builder(bucket.unwrap(), BucketRole::Writer).listen(_address).threads(1);
             }
-            builder.threads(1).timing(TIMING)
+            builder.threads(1).timing(timing)
         };
         let cluster = runtime.block_on(Cluster::start(place.nodes(), &options));
         let mut site =

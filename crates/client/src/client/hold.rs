@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::call_stream::Outbound;
 use super::handle::Client;
-use super::link::Link;
+use super::link::{Lane, Link};
 
 /// The length of a release, rounded up.
 const RELEASE_BYTES: usize = 32;
@@ -40,7 +40,7 @@ impl Hold {
 
     /// The node that holds the view, unless its stream was lost.
     pub(super) fn holder(&self) -> Option<Arc<Link>> {
-        self.nodes().holder.clone().filter(|link| link.open_stream().is_some())
+        self.nodes().holder.clone().filter(|link| link.open_stream(Lane::Calls).is_some())
     }
 
     /// Records a call with this id before it is sent.
@@ -71,7 +71,7 @@ impl Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        for line in self.nodes().asked.iter().filter_map(|link| link.open_stream()) {
+        for line in self.nodes().asked.iter().filter_map(|link| link.open_stream(Lane::Calls)) {
             let Ok(permit) = Arc::clone(&self.in_flight).try_acquire_many_owned(0) else { return };
             let release = Some(view_request::Kind::Release(Nothing {}));
             let request = Some(ViewRequest { id: self.id, kind: release, ..ViewRequest::default() });

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pentad_protocol::CALL_BYTES_MAX;
+use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_protocol::wire::complete::{
     Consistency, Failure, FailureKind, MembersResponse, RequestId, WithinRequest, WriteRequest, call, reply,
     within_request,
@@ -21,7 +22,7 @@ use super::call_stream::Outbound;
 use super::failover::until_failover;
 use super::handle::Client;
 use super::hold::{Hold, is_slow, view_request};
-use super::link::{Link, Unanswered};
+use super::link::{Lane, Link, Unanswered};
 use super::session::Open;
 
 /// Longest pause that a node can request.
@@ -56,6 +57,7 @@ impl Client {
         let bytes = checked_length(&kind)?;
         let is_eventual = kind.consistency() == Consistency::Eventual;
         let mut attempts = Attempts::new(is_write);
+        let mut lock_waiter = None;
         loop {
             // Only the holder is sure to have the view, so it is worth a wait while it is overloaded.
             let holder_works =
@@ -89,6 +91,14 @@ impl Client {
                     }
                     answer => answer,
                 };
+            }
+            if attempts.last.as_ref().is_some_and(|last| is_turned_away(&last.message)) {
+                // The write holds no permit and no slot here. With the default deadline it outwaits an idle holder.
+                let waiter = lock_waiter.get_or_insert_with(|| self.inner.lock_waiters.join(&kind));
+                if Box::pin(waiter.wait(until - self.deadline / 8, Instant::now, sleep)).await {
+                    continue;
+                }
+                return Err(attempts.give_up(self.deadline));
             }
             let pause = self.learn(&mut attempts, &link);
             // An overloaded node could admit a late write and not finish it, which would leave its outcome unknown.
@@ -167,8 +177,12 @@ impl Client {
         until: Instant,
         earlier: &Attempts,
     ) -> Result<reply::Kind, Unanswered> {
-        let permits =
-            u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max);
+        let permits = match Lane::of(kind) {
+            Lane::Calls => {
+                u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max)
+            }
+            Lane::Renewals => 0,
+        };
         let acquired = timeout_at(until, Arc::clone(&self.inner.in_flight).acquire_many_owned(permits)).await;
         let Ok(Ok(permit)) = acquired else {
             let text = "the client is at its limit of bytes in flight; the nodes do not keep up";
@@ -177,6 +191,7 @@ impl Client {
         let mut call = Outbound { kind: kind.clone(), due: self.due(until), bytes, permit };
         if let call::Kind::Write(write) = &mut call.kind {
             write.can_wait = until - Instant::now() > REPEAT_MIN;
+            write.waits_for_locks = true;
         }
         holds.iter().for_each(|hold| hold.asks(link));
         let patience = pin!(self.patience(link, kind, until, earlier));

@@ -82,14 +82,9 @@ impl Writes {
         if planted(Bug::FenceAlwaysLifted) {
             write.take_fences();
         }
-        let size_bound = group.view().store().size_bound();
-        let _admitted = match size_bound {
-            Some(bound) => Some(Box::pin(self.size.admit(group, bound, write)).await?),
-            None => None,
-        };
         let (ticket, term) = self.turns.enter(write, change.turn, || group.term());
         if let Some(term) = term {
-            return Box::pin(in_term(group, term, propose(group, change))).await;
+            return Box::pin(in_term(group, term, self.propose_within_bound(group, change))).await;
         }
         if !ticket.is_ready() {
             Box::pin(in_term(
@@ -99,6 +94,18 @@ impl Writes {
             ))
             .await?;
         }
+        self.propose_within_bound(group, change).await
+    }
+
+    /// A write takes its space only after the turns, whose holders may need it.
+    async fn propose_within_bound(&self, group: &Group, change: Change) -> Result<reply::Kind> {
+        let size_bound = group.view().store().size_bound();
+        let _admitted = match (size_bound, &change.kind) {
+            (Some(bound), command::Kind::Write(write)) => {
+                Some(Box::pin(self.size.admit(group, bound, write)).await?)
+            }
+            _ => None,
+        };
         propose(group, change).await
     }
 }

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
+use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_protocol::wire::complete as wire;
 use pentad_protocol::wire::complete::{call, command, reply};
 use pentad_server::accounts::off_workers;
 use pentad_server::error::timed_out;
 use pentad_server::peers::{AGAIN, forward};
-use pentad_server::writes::{RequestIds, Turns, check_write, is_long};
+use pentad_server::writes::{RequestIds, Seat, Turns, WaitingRoom, check_write, is_long};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -32,6 +33,7 @@ pub(crate) struct Writes {
     pub(super) turns: Turns<NodeTimers>,
     pub(super) size: SizeAdmission,
     request_ids: RequestIds,
+    waiting_room: WaitingRoom,
 }
 
 impl Writes {
@@ -40,6 +42,7 @@ impl Writes {
             node,
             turns: Turns::new(Some(random::number()?)),
             size: SizeAdmission::default(),
+            waiting_room: WaitingRoom::default(),
             request_ids: RequestIds::new(random::id()?.to_vec().into()),
         })
     }
@@ -62,8 +65,18 @@ impl Writes {
         }
         let is_long = is_long(&kind);
         let proposed = async {
-            let (change, group) = (Change::of(kind, deadline)?, self.node.group()?);
-            self.propose_in_order(&group, change, deadline).await
+            let mut change = Change::of(kind, deadline)?;
+            let group = self.node.group()?;
+            // Only the writes of an older follower wait for locks here.
+            let spare = (!change.waits_for_locks).then(|| Spare::of(&change));
+            let mut seat = None;
+            loop {
+                let (error, spare) = match (self.propose_in_order(&group, change, deadline).await, &spare) {
+                    (Err(error), Some(spare)) => (error, spare),
+                    (result, _) => return result,
+                };
+                change = self.wait_for_lock(&error, spare, &mut seat, deadline).await.ok_or(error)?;
+            }
         };
         env::timeout_at(deadline, off_workers(|| is_long, pin!(proposed))).await.map_err(|_| out_of_time())?
     }
@@ -77,6 +90,7 @@ impl Writes {
         }
         let spare = Spare::of(&change);
         let mut is_unknown = false;
+        let mut seat = None;
         loop {
             let attempt = env::timeout_at(deadline, self.attempt(&group, change, deadline)).await;
             let error = match attempt {
@@ -86,6 +100,10 @@ impl Writes {
             };
             is_unknown |= error.is_outcome_unknown();
             let error = self.node.check_not_removed().err().unwrap_or(error);
+            if let Some(again) = self.wait_for_lock(&error, &spare, &mut seat, deadline).await {
+                change = again;
+                continue;
+            }
             let is_retryable =
                 matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::TimedOut);
             if !is_retryable || self.node.host.is_closing() {
@@ -97,6 +115,23 @@ impl Writes {
             env::sleep(AGAIN).await;
             change = spare.restore();
         }
+    }
+
+    /// Returns the change for the next attempt, if an exclusive transaction has turned it away and it can wait here.
+    async fn wait_for_lock<'w>(
+        &'w self,
+        error: &Error,
+        spare: &Spare,
+        seat: &mut Option<Seat<'w>>,
+        deadline: Instant,
+    ) -> Option<Change> {
+        if spare.change.waits_for_locks || !is_turned_away(&error.to_string()) {
+            return None;
+        }
+        let change = spare.restore();
+        let command::Kind::Write(write) = &change.kind else { return None };
+        let tries_again = self.waiting_room.wait::<NodeTimers>(seat, write, deadline).await;
+        tries_again.then_some(change)
     }
 
     async fn attempt(&self, group: &Group, change: Change, deadline: Instant) -> Result<reply::Kind> {
@@ -141,13 +176,15 @@ pub(crate) struct Change {
     pub(crate) turn: Option<u64>,
     /// Whether the caller repeats a write that a turn has held back.
     pub(crate) can_wait: bool,
+    /// Whether the caller repeats a write that an exclusive transaction has turned away.
+    pub(crate) waits_for_locks: bool,
     /// The deadline of a client's write. The node's own changes have none.
     pub(crate) deadline: Option<Instant>,
 }
 
 impl From<command::Kind> for Change {
     fn from(kind: command::Kind) -> Self {
-        Self { kind, request: None, turn: None, can_wait: false, deadline: None }
+        Self { kind, request: None, turn: None, can_wait: false, waits_for_locks: false, deadline: None }
     }
 }
 
@@ -155,7 +192,7 @@ impl Change {
     /// Refuses unknown operations and oversized writes before they enter any log.
     pub(crate) fn of(kind: call::Kind, deadline: Instant) -> Result<Self> {
         match kind {
-            call::Kind::Write(wire::WriteRequest { write, request, turn, can_wait }) => {
+            call::Kind::Write(wire::WriteRequest { write, request, turn, can_wait, waits_for_locks }) => {
                 let write = write.unwrap_or_default();
                 check_write(&write)?;
                 Ok(Self {
@@ -163,6 +200,7 @@ impl Change {
                     request,
                     turn,
                     can_wait,
+                    waits_for_locks,
                     deadline: Some(deadline),
                 })
             }
@@ -184,7 +222,14 @@ impl Change {
             | command::Kind::ExtendedWrite(write) => write,
             command::Kind::Clock(_) | command::Kind::Commands(_) => wire::Write::default(),
         };
-        call::Kind::Write(wire::WriteRequest { write: Some(write), request, turn, can_wait })
+        // A write that waited in the leader would hold a stream between the nodes.
+        call::Kind::Write(wire::WriteRequest {
+            write: Some(write),
+            request,
+            turn,
+            can_wait,
+            waits_for_locks: true,
+        })
     }
 }
 

@@ -64,7 +64,13 @@ impl Client {
         let id = wire::RequestId { client: self.id.clone(), number: self.number, settled_below: self.number };
         let (request, attempts) = if chance(700) { (Some(id), 3) } else { (None, 1) };
         let write = Some(wire::Write { conditions, operations, ..Default::default() });
-        let call = call::Kind::Write(wire::WriteRequest { write, request, turn, can_wait: chance(300) });
+        let call = call::Kind::Write(wire::WriteRequest {
+            write,
+            request,
+            turn,
+            can_wait: chance(300),
+            waits_for_locks: self.number.is_multiple_of(2),
+        });
         let mut outcome = Outcome::Refused;
         for _ in 0..attempts {
             let process = cluster().any();
@@ -119,7 +125,25 @@ pub(super) fn turn_request(keys: &[Bytes], lock: bool) -> call::Kind {
 
 /// Asks up to three times for a turn of one second. After `None` the ticket may stay in the queue.
 pub(super) async fn take_turn(keys: &[Bytes], lock: bool) -> Option<wire::TurnResponse> {
-    let request = turn_request(keys, lock);
+    ask_for_turn(turn_request(keys, lock)).await
+}
+
+/// The same for an exclusive turn, whose holder may be idle for one second.
+pub(super) async fn take_exclusive_turn(keys: &[Bytes]) -> Option<wire::TurnResponse> {
+    let call::Kind::Turn(request) = turn_request(keys, true) else { unreachable!("it asks for a turn") };
+    ask_for_turn(call::Kind::Turn(wire::TurnRequest { exclusive: true, ..request })).await
+}
+
+/// Whether the exclusive turn still holds; `None` without an answer of a leader.
+pub(super) async fn renew(turn: wire::TurnResponse) -> Option<bool> {
+    let request = wire::TurnRequest { renew: turn.id, ..Default::default() };
+    let reply::Kind::Turn(answer) = ask(&cluster().any(), call::Kind::Turn(request)).await? else {
+        return None;
+    };
+    answer.is_held
+}
+
+async fn ask_for_turn(request: call::Kind) -> Option<wire::TurnResponse> {
     for _ in 0..3 {
         if let Some(reply::Kind::Turn(turn)) = ask(&cluster().any(), request.clone()).await
             && turn.id.is_some()

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use pentad_protocol::wire::complete::{self as wire, call, reply};
 
-use super::client::{ask, fence, put, take_turn, turn_request};
+use super::client::{ask, fence, put, renew, take_exclusive_turn, take_turn, turn_request};
 use super::cluster::cluster;
 use super::executor::{MS, fail, time_ns};
 use super::process::Process;
@@ -52,6 +52,31 @@ fn f35_abandoned_tickets_together_cost_less_than_a_turn() {
         let began_ns = time_ns();
         assert!(commits(&leader, lock().await).await);
         assert!(time_ns() - began_ns < 1_000 * MS);
+    });
+    assert_eq!(finding, None);
+}
+
+/// A lock ended after its length, however busy its holder was, and a write went first before its deadline.
+#[test]
+fn f39_renewals_keep_a_lock_and_report_its_loss() {
+    let finding = run(0, 3, async |leader| {
+        let active = take_exclusive_turn(&["probe".into()]).await.unwrap();
+        for _ in 0..3 {
+            let work = async {
+                for _ in 0..40 {
+                    pass(300 * MS).await;
+                    assert_eq!(renew(active).await, Some(true));
+                }
+            };
+            assert!(!join(write_at(&cluster().any()), work).await.0);
+        }
+        assert!(commits(&leader, active).await);
+
+        let idle = take_exclusive_turn(&["probe".into()]).await.unwrap();
+        pass(1_100 * MS).await;
+        assert!(write_at(&leader).await);
+        assert_eq!(renew(idle).await, Some(false));
+        assert!(!commits(&leader, idle).await);
     });
     assert_eq!(finding, None);
 }

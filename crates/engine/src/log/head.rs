@@ -106,6 +106,8 @@ pub(crate) enum Flag {
     Recovering,
     /// It has published this epoch.
     Epoch(u64),
+    /// It has asked the leader of this epoch for the lock of an exclusive transaction, and may hold it.
+    Lock(u64),
     /// It serves the store to clients.
     Server,
     /// It may open this segment by its name.
@@ -130,6 +132,7 @@ impl From<Flag> for u64 {
             Flag::Recovering => 8,
             Flag::Server => 9,
             Flag::Epoch(epoch) => (3 << 60) + epoch % (1 << 32),
+            Flag::Lock(epoch) => (3 << 60) + (1 << 32) + epoch % (1 << 32),
             Flag::Pin(segment) => 64 + segment.0 % (1 << 61),
             Flag::Backup(segment) => (7 << 59) + segment.0 % (1 << 59),
             Flag::Slot(number) => (1 << 62) + number,

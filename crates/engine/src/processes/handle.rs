@@ -31,7 +31,7 @@ use crate::write::executor::Executor;
 use crate::write::future::CommitFuture;
 use crate::write::job::{Job, JobResult, check_limits};
 use crate::write::stream::StreamWriter;
-use crate::write::turns::written_keys;
+use crate::write::turns::{turned_away, written_keys};
 
 #[derive(Debug)]
 pub(crate) enum Handle {
@@ -175,7 +175,9 @@ impl Handle {
     /// meanwhile, [`Self::route`] reports a conflict.
     pub(crate) fn can_validate(&self, snapshot: &Snapshot) -> bool {
         match self {
-            Self::Following(follower, Some(_)) => follower.generation().can_validate(snapshot),
+            Self::Following(follower, Some(member)) => {
+                follower.generation().can_validate(snapshot) && !member.handover.is_pending()
+            }
             Self::Locked(_) | Self::Following(_, None) => true,
         }
     }
@@ -192,7 +194,9 @@ impl Handle {
         };
         let generation = follower.generation();
         let needs_server = |job: &Job| job.batch().is_some_and(Batch::has_spool);
-        let permit = generation.permit()?.filter(|_| !jobs.iter().any(needs_server));
+        // The server also makes a job wait for the locks of the previous leader.
+        let permit =
+            generation.permit()?.filter(|_| !jobs.iter().any(needs_server) && !member.handover.is_pending());
         let mut validations = jobs.iter().filter_map(Job::batch).flat_map(|batch| &batch.reads);
         if validations.any(|reads| permit.is_none() || !generation.can_validate(&reads.snapshot)) {
             let text =
@@ -228,7 +232,12 @@ impl Handle {
         // A forked child must not touch the turns of its parent.
         committer.check_writable()?;
         committer.prefetch(&job);
-        committer.ticket(&mut job).into_iter().for_each(Ticket::wait);
+        if let Some(ticket) = committer.ticket(&mut job) {
+            ticket.wait();
+            if ticket.is_turned_away() {
+                return Err(turned_away());
+            }
+        }
         committer.run(job)
     }
 
@@ -273,6 +282,9 @@ impl Handle {
         match self.queue_turn(claim)? {
             Ok(Some(ticket)) => {
                 ticket.ready().await;
+                if let Some(lease) = claim.lease() {
+                    lease.honour();
+                }
                 Ok((!claim.is_exclusive() || ticket.is_intact()).then(|| Turn::of(ticket)))
             }
             Ok(None) => Ok(None),

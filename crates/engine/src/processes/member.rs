@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use super::background::Tasks;
 use super::follower::{Follower, Generation};
+use super::handover::Handover;
 use super::request::{self, Command, Connection, JOBS_MAX};
 use super::server::Server;
+use super::turns::Waits;
 use super::watchdog::SOCKET_TIMEOUT;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Process, Task};
@@ -51,8 +53,8 @@ pub(crate) struct Member {
     server: Mutex<Option<Server>>,
     /// Orders the transactions of this process, so that only the first on each key asks the leader.
     pub(super) own_turns: pentad_turns::Queue,
-    /// Each connection for a turn holds a clone.
-    pub(super) waits: Arc<()>,
+    pub(super) waits: Waits,
+    pub(super) handover: Arc<Handover>,
     /// Whether this member has led the store, so that its close must sync.
     has_led: AtomicBool,
     is_closed: AtomicBool,
@@ -81,6 +83,7 @@ impl Member {
         let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
         let request = u128::from_le_bytes(new_nonce(&options.environment, &dir)?);
         flags.raise(Flag::Member)?;
+        let handover = Arc::<Handover>::default();
         let mut pauses = 0;
         let follow = || {
             // Fails here, and not at the first write, if this user may only read.
@@ -96,7 +99,8 @@ impl Member {
             }
             match WriterLock::take(&options.environment.disk, &dir, true) {
                 Ok(lock) => {
-                    let server = Server::start(&flags)?;
+                    handover.begin(&flags, &options)?;
+                    let server = Server::start(&flags, Arc::clone(&handover))?;
                     let store = OpenStore::open_writer(&dir, &options, lock).inspect_err(|_| {
                         flags.directory.lower_all();
                         // The error of the open matters more.
@@ -121,7 +125,8 @@ impl Member {
             task: OnceLock::new(),
             session: Mutex::new(Session { slot: None, connection: None, request, needs_sync: false }),
             own_turns: pentad_turns::Queue::default(),
-            waits: Arc::default(),
+            waits: Waits::default(),
+            handover,
             has_led: server.is_some().into(),
             server: Mutex::new(server),
             is_closed: AtomicBool::new(false),
@@ -165,6 +170,7 @@ impl Member {
         let mut running = lock(&self.server);
         let generation = self.follower.generation();
         if running.is_some() && !generation.is_leader() {
+            running.iter().for_each(Server::revoke_leases);
             if generation.is_writer() {
                 self.follower.reload(&generation)?;
             }
@@ -186,7 +192,8 @@ impl Member {
             Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
             lock => lock?,
         };
-        let server = Server::start(flags)?;
+        self.handover.begin(flags, options)?;
+        let server = Server::start(flags, Arc::clone(&self.handover))?;
         self.follower.promote(lock)?;
         Self::serve(running.insert(server), &self.follower);
         self.has_led.store(true, Ordering::Release);

@@ -6,7 +6,8 @@
 //!   tasks do that between reads.
 //! - Writes: one [`member`] of a shared store is the *leader*. It holds the lock and runs a [`server`]. The
 //!   others send it [`request`]s, and one of them takes over when it ends. The leader also grants all [`turns`].
-//!   A [`watchdog`] ends the wait for a paused leader.
+//!   A [`watchdog`] ends the wait for a paused leader. The [`lock`] of an exclusive transaction moves to the next
+//!   leader in a [`handover`].
 //! - Clients: [`serving`] admits one network server, if the leader applies its options.
 //!
 //! `docs/internals/processes.md` has the protocol and its reasons.
@@ -14,6 +15,8 @@
 mod background;
 mod follower;
 pub(crate) mod handle;
+mod handover;
+mod lock;
 mod member;
 pub(crate) mod request;
 mod server;

@@ -9,7 +9,7 @@ use std::net::Shutdown;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_turns::{Claim, Cut, KeySet};
+use pentad_turns::{Claim, Cut, KeySet, Lease, Ticket};
 
 use super::follower::Follower;
 use super::watchdog::Watchdog;
@@ -26,9 +26,9 @@ use crate::write::job::{Job, JobResult};
 use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
-/// The newest version of the protocol. Version 2 adds turns, and version 3 the request ids of batches. A
-/// connection uses the lower version of its ends.
-const VERSION: u64 = 3;
+/// The newest version of the protocol. Version 2 adds turns, version 3 the request ids of batches, and version 4
+/// leases. A connection uses the lower version of its ends.
+const VERSION: u64 = 4;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
 
@@ -72,6 +72,15 @@ impl Command {
 pub(super) enum Purpose {
     Turn,
     Write,
+    /// It has this lock from the previous leader.
+    Resume(Grant),
+}
+
+/// The id of a lock, and the epoch of the leader that has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Grant {
+    pub(super) id: u64,
+    pub(super) epoch: u64,
 }
 
 /// A received request.
@@ -84,13 +93,13 @@ pub(super) enum Request {
         jobs: Vec<Result<Job>>,
     },
     Command(Command),
-    /// A turn of this length, or else a write. It lasts until the connection ends.
-    Claim(KeySet, Option<Duration>),
+    /// A turn or a write. It lasts until the connection ends.
+    Claim(Claim, Purpose),
 }
 
 impl Request {
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
-        let Connection { input, has_turns, has_ids, .. } = connection;
+        let Connection { input, has_turns, has_ids, has_leases, .. } = connection;
         Ok(Self::Command(match input.number()? {
             0 => {
                 let (id, is_repeated) = (u128::from_le_bytes(input.array()?), input.flag()?);
@@ -102,9 +111,12 @@ impl Request {
                             (None, false)
                         };
                         let request = if *has_ids { input.option(Decode::blob)? } else { None };
+                        let has_waited = if *has_leases { input.flag()? } else { false };
                         Ok(Batch::decode(input, committer)?.map(|mut batch| {
                             batch.as_request(request.map(Into::into));
-                            batch.in_turn(turn).admission.returned = may_return.then(Arc::default);
+                            batch.in_turn(turn).admission.returned =
+                                (may_return || has_waited).then(Arc::default);
+                            batch.admission.has_waited = has_waited;
                             Job::Commit(Box::new(batch))
                         }))
                     }
@@ -129,7 +141,18 @@ impl Request {
                         keys.add(&name, Cut::span(&(take_bound(input)?, take_bound(input)?)));
                     }
                 }
-                return Ok(Self::Claim(keys, input.option(Decode::number)?.map(Duration::from_millis)));
+                let length = input.option(Decode::number)?.map(Duration::from_millis);
+                let mut purpose = if length.is_some() { Purpose::Turn } else { Purpose::Write };
+                let mut claim = Claim::new(keys, length.unwrap_or_default(), false);
+                if *has_leases {
+                    claim = claim
+                        .impatient(input.flag()?)
+                        .with_lease(input.option(Decode::text)?.map(Lease::new));
+                    if input.flag()? {
+                        purpose = Purpose::Resume(Grant { id: input.number()?, epoch: input.number()? });
+                    }
+                }
+                return Ok(Self::Claim(claim, purpose));
             }
             _ => return Err(malformed()),
         }))
@@ -144,7 +167,7 @@ pub(super) fn send_jobs(
     jobs: &[Job],
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
-    let Connection { input, output, has_turns, has_ids } = connection;
+    let Connection { input, output, has_turns, has_ids, has_leases } = connection;
     let is_refused = |job: &Job| !*has_ids && job.batch().and_then(Batch::request).is_some();
     output.number(0)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
@@ -153,10 +176,13 @@ pub(super) fn send_jobs(
             if *has_turns {
                 output
                     .option(batch.admission.turn, Encode::number)?
-                    .flag(batch.admission.returned.is_some())?;
+                    .flag(batch.admission.returned.is_some() && !batch.admission.has_waited)?;
             }
             if *has_ids {
                 output.option(batch.request(), Encode::blob)?;
+            }
+            if *has_leases {
+                output.flag(batch.admission.has_waited)?;
             }
             batch.encode(output, durability)
         }
@@ -185,7 +211,10 @@ pub(super) fn send_claim(
     claim: &Claim,
     purpose: Purpose,
 ) -> io::Result<Option<u64>> {
-    let Connection { input, output, has_turns: true, .. } = connection else { return Ok(None) };
+    let Connection { input, output, has_turns: true, has_leases, .. } = connection else { return Ok(None) };
+    if !*has_leases && matches!(purpose, Purpose::Resume(_)) {
+        return Ok(None);
+    }
     output.number(8)?.list(&Vec::from_iter(claim.namespaces()), |output, (name, spans)| {
         output.blob(name.as_bytes())?.list(spans, |output, span| {
             let (start, end) = Cut::bounds(span.clone());
@@ -193,8 +222,23 @@ pub(super) fn send_claim(
         })
     })?;
     let length_ms = u64::try_from(claim.length().as_millis()).unwrap_or(u64::MAX);
-    output.option((purpose == Purpose::Turn).then_some(length_ms), Encode::number)?.flush()?;
+    output.option((purpose != Purpose::Write).then_some(length_ms), Encode::number)?;
+    if *has_leases {
+        output.flag(claim.is_impatient())?;
+        output.option(claim.lease().map(|lease| lease.holder().as_bytes()), Encode::blob)?;
+        match purpose {
+            Purpose::Resume(Grant { id, epoch }) => output.flag(true)?.number(id)?.number(epoch)?,
+            Purpose::Turn | Purpose::Write => output.flag(false)?,
+        };
+    }
+    output.flush()?;
     input.option(Decode::number)
+}
+
+/// Returns whether the lock of this connection still holds.
+pub(super) fn send_renewal(connection: &mut Connection, is_active: bool) -> io::Result<bool> {
+    connection.output.flag(is_active)?.flush()?;
+    connection.input.flag()
 }
 
 pub(super) fn send_command(
@@ -296,6 +340,8 @@ pub(super) struct Connection {
     pub(super) has_turns: bool,
     /// Whether both ends have version 3.
     has_ids: bool,
+    /// Whether both ends have version 4.
+    pub(super) has_leases: bool,
 }
 
 impl Connection {
@@ -309,6 +355,7 @@ impl Connection {
             output: BufWriter::new(socket),
             has_turns: false,
             has_ids: false,
+            has_leases: false,
         }
     }
 
@@ -321,7 +368,12 @@ impl Connection {
         let mut connection = Self::new(Arc::new(stream), Some((Arc::clone(follower), inode)));
         send_greeting(&mut connection.output, slot)?;
         Ok(match connection.input.number()? {
-            version @ 1..=VERSION => Ok(Self { has_turns: version > 1, has_ids: version > 2, ..connection }),
+            version @ 1..=VERSION => Ok(Self {
+                has_turns: version > 1,
+                has_ids: version > 2,
+                has_leases: version > 3,
+                ..connection
+            }),
             other => {
                 let text = format!(
                     "the leader of the store uses protocol {other}, and this program protocol {VERSION}"
@@ -334,7 +386,9 @@ impl Connection {
     /// Returns the slot. The member decides whether the versions match.
     pub(super) fn receive_greeting(&mut self) -> io::Result<Option<u64>> {
         let version = self.input.number()?;
-        (self.has_turns, self.has_ids) = (version > 1, version > 2);
+        self.has_turns = version > 1;
+        self.has_ids = version > 2;
+        self.has_leases = version > 3;
         self.input.option(Decode::number)
     }
 
@@ -344,7 +398,9 @@ impl Connection {
     }
 
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        self.output.number(1 + u64::from(self.has_turns) + u64::from(self.has_ids))?.flush()
+        self.output
+            .number(1 + u64::from(self.has_turns) + u64::from(self.has_ids) + u64::from(self.has_leases))?
+            .flush()
     }
 
     pub(super) fn answer_jobs(&mut self, results: &[Option<JobResult>]) -> io::Result<()> {
@@ -357,10 +413,21 @@ impl Connection {
         self.output.flush()
     }
 
-    /// Answers, and waits until the member ends the connection.
-    pub(super) fn answer_claim(&mut self, id: Option<u64>) -> io::Result<()> {
-        self.output.option(id, Encode::number)?.flush()?;
-        self.input.number().map(drop)
+    /// Answers a claim, and then its renewals until the member ends the connection.
+    pub(super) fn answer_claim(
+        &mut self,
+        ticket: Option<&Ticket>,
+        lease: Option<&Arc<Lease>>,
+    ) -> io::Result<()> {
+        self.output.option(ticket.map(Ticket::id), Encode::number)?.flush()?;
+        loop {
+            let is_active = self.input.flag()?;
+            let (ticket, lease) = ticket.zip(lease).ok_or_else(malformed)?;
+            if is_active {
+                lease.touch();
+            }
+            self.output.flag(ticket.is_intact())?.flush()?;
+        }
     }
 
     pub(super) fn answer_command(&mut self, result: &Result<CompactReport>) -> io::Result<()> {

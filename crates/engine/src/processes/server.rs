@@ -15,7 +15,8 @@ use std::time::Duration;
 use pentad_turns::{Claim, KeySet, Queue, Ticket};
 
 use super::follower::Generation;
-use super::request::{Connection, Request};
+use super::handover::Handover;
+use super::request::{Connection, Purpose, Request};
 use crate::env::lock::{Condvar, Mutex, MutexGuard};
 use crate::env::{Disk, Listener, Stream, Uninherited};
 use crate::error::{Error, ErrorKind, Result};
@@ -42,6 +43,7 @@ pub(super) struct Server {
 #[derive(Debug)]
 struct Shared {
     listener: Listener,
+    handover: Arc<Handover>,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -56,10 +58,11 @@ struct State {
 
 impl Server {
     /// The caller must hold the lock of the store.
-    pub(super) fn start(flags: &Flags) -> Result<Self> {
+    pub(super) fn start(flags: &Flags, handover: Arc<Handover>) -> Result<Self> {
         let io = |e| Error::io("listen on", &flags.path.join(names::SOCKET), &e);
         let listener = flags.directory.listen(names::SOCKET, names::IDENTITY).map_err(io)?;
-        let shared = Arc::new(Shared { listener, state: Mutex::default(), changed: Condvar::new() });
+        let shared =
+            Arc::new(Shared { listener, handover, state: Mutex::default(), changed: Condvar::new() });
         let accepting = Arc::clone(&shared);
         let acceptor = Builder::new().name("pentad-accept".to_owned()).spawn(move || accepting.accept_all());
         Ok(Self { shared, acceptor: Some(acceptor.map_err(io)?) })
@@ -70,11 +73,22 @@ impl Server {
         self.shared.changed.notify_all();
     }
 
+    /// Tells the exclusive transactions of a deposed leader that they have lost their locks.
+    pub(super) fn revoke_leases(&self) {
+        if let Some(generation) = &self.shared.state().generation {
+            generation.store.committer.turns.revoke_leases();
+        }
+    }
+
     /// Ends all connections and waits for their requests. The members repeat them with the next leader.
     pub(super) fn drain(&mut self) {
+        let is_serving = self.shared.state().generation.is_some();
+        if is_serving {
+            // The next leader takes over only the locks of this one.
+            self.shared.handover.finish();
+        }
         let mut state = self.shared.state();
         let (generation, connections) = (state.generation.take(), std::mem::take(&mut state.connections));
-        drop(state);
         let Some(generation) = generation else { return };
         for stream in connections.iter().filter_map(|(stream, _)| stream.upgrade()) {
             // This fails only if the connection has ended already.
@@ -82,7 +96,13 @@ impl Server {
         }
         // Stops a compaction that a member has requested.
         generation.store.state.lifecycle.closing.store(true, Ordering::Release);
-        generation.store.committer.turns.close();
+        let committer = &generation.store.committer;
+        if committer.turns.has_exclusive_turns() {
+            // The locks go on in the next leader, so the writes that wait for them must not pass here.
+            committer.queue.close(&**committer);
+        }
+        drop(state);
+        committer.turns.close();
         // The panic hook has reported a panic.
         connections.into_iter().for_each(|(_, thread)| drop(thread.join()));
     }
@@ -163,6 +183,7 @@ impl Shared {
                 Request::Command(command) => connection.answer_command(&command.run(store))?,
                 Request::Jobs { id, is_repeated, jobs } => {
                     let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
+                    self.handover.finish();
                     let ticket = pass_turns(store, &jobs, older.turn.take(), connection.has_turns);
                     let keys = (!connection.has_turns).then(|| keys_of_transactions(store, &jobs)).flatten();
                     let results = run_once(store, (slot, id), is_repeated, jobs);
@@ -173,17 +194,35 @@ impl Shared {
                     drop(permit);
                     connection.answer_jobs(&results)?;
                 }
-                Request::Claim(keys, length) => {
+                Request::Claim(claim, purpose) => {
                     drop(permit);
-                    let ticket = match length {
-                        Some(length) => turns.turn(&Claim::new(keys, length, false)),
-                        None => Some(turns.write(None, false, || keys)),
-                    };
-                    ticket.iter().for_each(Ticket::wait);
-                    return connection.answer_claim(ticket.as_ref().map(Ticket::id));
+                    let ticket = self.wait_in(turns, &claim, purpose);
+                    let ended = connection.answer_claim(ticket.as_ref(), claim.lease());
+                    // If a drain has ended the connection, the ticket must last until no write can pass.
+                    drop(self.state());
+                    return ended;
                 }
             }
         }
+    }
+
+    /// `None` if the queue refuses the claim.
+    fn wait_in(&self, turns: &Queue, claim: &Claim, purpose: Purpose) -> Option<Ticket> {
+        if let Purpose::Resume(grant) = purpose {
+            let resume = || turns.turn_with_id(claim, grant.id).filter(Ticket::is_ready);
+            return self.handover.resume(grant.epoch, resume).filter(Ticket::is_intact);
+        }
+        self.handover.finish();
+        let ticket = match purpose {
+            Purpose::Write => turns.write(None, false, || claim.keys().clone()),
+            _ => turns.turn(claim)?,
+        };
+        if claim.is_impatient() {
+            ticket.make_impatient();
+        }
+        ticket.wait();
+        let is_refused = ticket.is_turned_away() || (claim.is_exclusive() && !ticket.is_intact());
+        (!is_refused).then_some(ticket)
     }
 }
 

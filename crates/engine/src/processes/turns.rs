@@ -1,31 +1,98 @@
 //! How a member waits in the leader's queue of turns.
 //!
-//! Invariant: each wait has a connection of its own, so the other commits of the process go on. The turn ends with
-//! that connection, also if the process is killed.
+//! Invariant: no wait uses the connection of the commits, so the other commits of the process go on. A turn ends with
+//! its own connection, also if the process is killed.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, Weak};
 use std::task::{Poll, Waker};
 use std::thread::Builder;
 use std::time::Duration;
 
-use pentad_turns::{Claim, Ticket, turn_of_thread};
+use pentad_turns::{Claim, KeySet, Ticket, turn_of_thread};
 
 use super::member::{Member, lock};
-use super::request::{self, Purpose};
-use crate::env::lock::Mutex;
+use super::request::{self, Connection, Purpose};
+use crate::env::lock::{Condvar, Mutex};
 use crate::error::{Error, Result};
 use crate::write::batch::Batch;
 use crate::write::executor::Executor;
 use crate::write::future::CommitFuture;
 use crate::write::job::{Job, JobResult};
-use crate::write::turns::written_keys;
+use crate::write::turns::{turned_away, written_keys};
 
-/// The most such connections of a member. Further transactions get no turn, and further writes go ahead.
-const CONNECTIONS_MAX: usize = 128;
+/// The most connections for ordinary turns. Further transactions get no turn.
+const TURNS_MAX: usize = 128;
+/// The most writes that wait alone. Further writes wait in groups, for their whole namespaces.
+const SINGLE_WRITES_MAX: usize = 64;
 
-/// A turn, or the right of a write to go next.
+#[derive(Debug, Default)]
+pub(super) struct Waits {
+    /// Each such wait holds a clone.
+    turns: Arc<()>,
+    single_writes: Arc<()>,
+    /// Each group has one thread and one connection.
+    groups: Mutex<BTreeMap<Group, Vec<Waiter>>>,
+}
+
+fn take_one(count: &Arc<()>, limit: usize) -> Option<Arc<()>> {
+    Some(Arc::clone(count)).filter(|taken| Arc::strong_count(taken) <= limit + 1)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    namespaces: Vec<String>,
+    is_impatient: bool,
+}
+
+/// A write that the leader has returned. Its caller owns it, so a dropped future frees the batch.
+#[derive(Debug)]
+struct ReturnedWrite {
+    batch: Mutex<Option<Batch>>,
+    answer: Answer<JobResult>,
+}
+
+type Waiter = Weak<ReturnedWrite>;
+
+/// The result of another thread.
+#[derive(Debug)]
+struct Answer<T> {
+    slot: Mutex<(Option<T>, Waker)>,
+    is_set: Condvar,
+}
+
+impl<T> Answer<T> {
+    fn new() -> Self {
+        Self { slot: Mutex::new((None, Waker::noop().clone())), is_set: Condvar::new() }
+    }
+
+    fn set(&self, value: T) {
+        let (_, waker) = std::mem::replace(&mut *lock(&self.slot), (Some(value), Waker::noop().clone()));
+        self.is_set.notify_all();
+        waker.wake();
+    }
+
+    async fn get(&self) -> T {
+        poll_fn(|context| {
+            let (value, _) = std::mem::replace(&mut *lock(&self.slot), (None, context.waker().clone()));
+            value.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+
+    fn wait(&self) -> T {
+        let mut slot = lock(&self.slot);
+        loop {
+            if let Some(value) = slot.0.take() {
+                return value;
+            }
+            slot = self.is_set.wait(slot).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+}
+
 pub(crate) struct Turn {
     pub(crate) id: u64,
     /// Its drop leaves the queue.
@@ -49,28 +116,108 @@ fn allow_return(job: &mut Job) -> impl FnOnce() -> Option<Batch> + use<> {
 
 impl Member {
     /// Runs a job. If a turn holds it back, waits for that turn and sends the job again.
-    pub(super) fn commit(&self, mut job: Job) -> JobResult {
-        let (returned, result) = (allow_return(&mut job), self.run(job));
-        let Some(batch) = returned() else { return result };
-        let _next = self.ask_blocking(&self.claim_of([&batch]), Purpose::Write)?;
-        self.run(Job::Commit(Box::new(batch)))
+    pub(super) fn commit(self: &Arc<Self>, mut job: Job) -> JobResult {
+        let returned = allow_return(&mut job);
+        let result = self.run(job);
+        match returned() {
+            Some(batch) => self.send_later(batch, true)?.answer.wait(),
+            None => result,
+        }
     }
 
     /// The same without blocking.
     pub(super) async fn submit(self: Arc<Self>, mut job: Job) -> JobResult {
-        let (returned, result) = (allow_return(&mut job), CommitFuture::new(self.clone(), job).await);
+        let returned = allow_return(&mut job);
+        let result = CommitFuture::new(self.clone(), job).await;
         let Some(batch) = returned() else { return result };
-        // The thread also sends the job, because turns would wait for a future that nobody polls.
-        let awaited = Arc::new(());
-        let caller = Arc::downgrade(&awaited);
-        self.on_thread(move |member| {
-            let _next = member.ask_blocking(&member.claim_of([&batch]), Purpose::Write)?;
-            if caller.strong_count() == 0 {
-                return result;
+        let write = self.send_later(batch, false)?;
+        write.answer.get().await
+    }
+
+    /// Lets a returned batch wait. The waiting thread also sends it, because nobody may poll the future of its caller.
+    fn send_later(self: &Arc<Self>, mut batch: Batch, may_block: bool) -> Result<Arc<ReturnedWrite>> {
+        // A write that waits has lost its turn.
+        batch.in_turn(None);
+        let claim = self.claim_of([&batch]).impatient(batch.admission.is_impatient);
+        let write = Arc::new(ReturnedWrite { batch: Mutex::new(Some(batch)), answer: Answer::new() });
+        let waiter = Arc::downgrade(&write);
+        let Some(counted) = take_one(&self.waits.single_writes, SINGLE_WRITES_MAX) else {
+            return self.join_group(&claim, waiter).map(|()| write);
+        };
+        let member = Arc::clone(self);
+        let send = move || {
+            member.wait_and_send(&claim, || vec![waiter]);
+            drop(counted);
+        };
+        if may_block {
+            send()
+        } else {
+            self.spawn(send)?
+        }
+        Ok(write)
+    }
+
+    fn join_group(self: &Arc<Self>, claim: &Claim, waiter: Waiter) -> Result<()> {
+        let namespaces = claim.namespaces().map(|(name, _)| name.to_owned()).collect();
+        let group = Group { namespaces, is_impatient: claim.is_impatient() };
+        let mut groups = lock(&self.waits.groups);
+        if !groups.contains_key(&group) {
+            let mut keys = KeySet::default();
+            group.namespaces.iter().for_each(|name| keys.add_namespace(name));
+            let claim = Claim::new(keys, Duration::ZERO, false).impatient(group.is_impatient);
+            let member = Arc::clone(self);
+            let group = group.clone();
+            self.spawn(move || {
+                member
+                    .wait_and_send(&claim, || lock(&member.waits.groups).remove(&group).unwrap_or_default());
+            })?;
+        }
+        let waiters = groups.entry(group).or_default();
+        if waiters.len() == waiters.capacity() {
+            waiters.retain(|waiter| waiter.strong_count() > 0);
+        }
+        waiters.push(waiter);
+        Ok(())
+    }
+
+    /// Waits for the keys of `claim`, and gives each waiter its result.
+    fn wait_and_send(&self, claim: &Claim, take_waiters: impl FnOnce() -> Vec<Waiter>) {
+        let mut next = self.wait_to_write(claim);
+        let mut waiters = take_waiters();
+        loop {
+            let writes = Vec::from_iter(waiters.iter().filter_map(Weak::upgrade));
+            match next.and_then(|_connection| self.send_again(&writes)) {
+                Ok(returned) if returned.is_empty() => return,
+                Ok(returned) => waiters = returned,
+                Err(error) => return writes.iter().for_each(|write| write.answer.set(Err(error.clone()))),
             }
-            member.run(Job::Commit(Box::new(batch)))
-        })
-        .await
+            drop(writes);
+            next = self.wait_to_write(claim);
+        }
+    }
+
+    /// Returns the writes that meet another lock, as they may after a change of the leader.
+    fn send_again(&self, writes: &[Arc<ReturnedWrite>]) -> Result<Vec<Waiter>> {
+        let mut jobs = Vec::new();
+        let mut returns = Vec::new();
+        for write in writes {
+            let mut batch = lock(&write.batch).take().expect("a write without a result has its batch");
+            batch.admission.has_waited = true;
+            let mut job = Job::Commit(Box::new(batch));
+            returns.push(allow_return(&mut job));
+            jobs.push(job);
+        }
+        let mut waiters = Vec::new();
+        for ((write, returned), result) in writes.iter().zip(returns).zip(self.run_all(jobs)?) {
+            match returned() {
+                Some(batch) => {
+                    *lock(&write.batch) = Some(batch);
+                    waiters.push(Arc::downgrade(write));
+                }
+                None => write.answer.set(result),
+            }
+        }
+        Ok(waiters)
     }
 
     /// These jobs keep their order, so they wait together before the first is sent.
@@ -78,7 +225,7 @@ impl Member {
         self.check_writable()?;
         let _next = match turn_of_thread() {
             Some(_) => None,
-            None => self.ask_blocking(&self.claim_of(jobs.iter().filter_map(Job::batch)), Purpose::Write)?,
+            None => self.wait_to_write(&self.claim_of(jobs.iter().filter_map(Job::batch)))?,
         };
         self.run_all(jobs)
     }
@@ -87,54 +234,56 @@ impl Member {
         Claim::new(written_keys(&self.follower.current().store.state, batches), Duration::ZERO, false)
     }
 
+    /// Later turns on these keys wait until the result is dropped.
+    fn wait_to_write(&self, claim: &Claim) -> Result<Option<Connection>> {
+        match self.ask(claim, Purpose::Write)? {
+            (None, Some(connection)) if connection.has_leases => Err(turned_away()),
+            (_, connection) => Ok(connection),
+        }
+    }
+
     /// Waits for a turn, first behind the other transactions of this process.
-    pub(super) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
+    pub(super) fn turn_blocking(self: &Arc<Self>, claim: &Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
-        let _first = self.own_turns.turn(claim).inspect(Ticket::wait);
-        self.ask_blocking(claim, Purpose::Turn)
+        let _first = self.own_turns.turn(&claim.clone().with_lease(None)).inspect(Ticket::wait);
+        self.ask_for_turn(claim)
     }
 
     /// The same without blocking. If the future is dropped, the turn ends as soon as it begins.
     pub(super) async fn turn(self: &Arc<Self>, claim: Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
-        let first = self.own_turns.turn(&claim);
+        let first = self.own_turns.turn(&claim.clone().with_lease(None));
         if let Some(first) = &first {
             first.ready().await;
         }
-        self.on_thread(move |member| member.ask_blocking(&claim, Purpose::Turn)).await
+        let answer = Arc::new(Answer::new());
+        let reply = Arc::clone(&answer);
+        let member = Arc::clone(self);
+        self.spawn(move || reply.set(member.ask_for_turn(&claim)))?;
+        answer.get().await
     }
 
-    /// Waits in the leader's queue.
-    fn ask_blocking(&self, claim: &Claim, purpose: Purpose) -> Result<Option<Turn>> {
-        self.check_writable()?;
-        let (counted, mut connection) = (Arc::clone(&self.waits), None);
-        if Arc::strong_count(&counted) > CONNECTIONS_MAX + 1 {
-            return Ok(None);
+    fn ask_for_turn(self: &Arc<Self>, claim: &Claim) -> Result<Option<Turn>> {
+        if let Some(lease) = claim.lease() {
+            return self.lock(claim, lease);
         }
-        let id = self.call(&mut connection, None, false, |connection, _| {
-            request::send_claim(connection, claim, purpose)
-        })?;
+        let Some(counted) = take_one(&self.waits.turns, TURNS_MAX) else { return Ok(None) };
+        let (id, connection) = self.ask(claim, Purpose::Turn)?;
         Ok(id.map(|id| Turn { id, guard: Box::new((connection, counted)) }))
     }
 
-    /// Runs `work` on a new thread.
-    async fn on_thread<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let answer = Arc::new(Mutex::new((None, Waker::noop().clone())));
-        let (member, reply) = (Arc::clone(self), Arc::clone(&answer));
-        let run = move || {
-            let answered = (Some(work(&member)), Waker::noop().clone());
-            let (_, waker) = std::mem::replace(&mut *lock(&reply), answered);
-            waker.wake();
-        };
-        let started = Builder::new().name("pentad-turn".to_owned()).spawn(run);
-        started.map_err(|e| Error::io("start a thread for", &self.follower.dir, &e))?;
-        poll_fn(|context| {
-            let (answered, _) = std::mem::replace(&mut *lock(&answer), (None, context.waker().clone()));
-            answered.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
+    /// Waits in the leader's queue.
+    fn ask(&self, claim: &Claim, purpose: Purpose) -> Result<(Option<u64>, Option<Connection>)> {
+        self.check_writable()?;
+        let mut connection = None;
+        let id = self.call(&mut connection, None, false, |connection, _| {
+            request::send_claim(connection, claim, purpose)
+        })?;
+        Ok((id, connection))
+    }
+
+    pub(super) fn spawn(&self, work: impl FnOnce() + Send + 'static) -> Result<()> {
+        let started = Builder::new().name("pentad-turn".to_owned()).spawn(work);
+        started.map(drop).map_err(|e| Error::io("start a thread for", &self.follower.dir, &e))
     }
 }

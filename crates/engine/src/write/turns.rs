@@ -5,16 +5,17 @@
 
 use std::sync::Arc;
 
-use pentad_turns::{Cut, FENCE, KeySet, Ticket};
+use pentad_turns::{Cut, FENCE, KeySet, TURNED_AWAY, Ticket};
 
 use super::batch::{Batch, Condition, Expect, Operation};
 use super::committer::Committer;
 use super::job::Job;
 use crate::env::lock::Mutex;
+use crate::error::{Error, ErrorKind};
 use crate::numbers::Sequence;
 use crate::state::store_state::StoreState;
 
-/// The state of a batch in the queue of turns. A clone has only the turn.
+/// The state of a batch in the queue of turns. A clone has only the turn and the impatience.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     /// The turn of the caller.
@@ -23,6 +24,10 @@ pub(crate) struct Admission {
     pub(crate) are_reads_locked: bool,
     /// Whether that turn is a lock on all keys of the namespaces that the transaction uses.
     pub(crate) is_exclusive: bool,
+    /// Whether a long exclusive transaction fails the batch, instead of holding it back.
+    pub(crate) is_impatient: bool,
+    /// Whether a member has waited for the turns already. Only an exclusive one then holds the batch back.
+    pub(crate) has_waited: bool,
     ticket: Option<Ticket>,
     /// Receives the batch of a member if a turn holds it back. Without it, the batch goes ahead of the turn.
     pub(crate) returned: Option<Arc<Mutex<Option<Batch>>>>,
@@ -30,7 +35,7 @@ pub(crate) struct Admission {
 
 impl Clone for Admission {
     fn clone(&self) -> Self {
-        Self { turn: self.turn, ..Self::default() }
+        Self { turn: self.turn, is_impatient: self.is_impatient, ..Self::default() }
     }
 }
 
@@ -40,6 +45,12 @@ impl Batch {
     pub fn in_turn(&mut self, turn: Option<u64>) -> &mut Self {
         self.admission.turn = turn;
         self
+    }
+
+    /// For `pentad-local-backend`: lets a long exclusive transaction fail this commit.
+    #[doc(hidden)]
+    pub fn set_impatient(&mut self, is_impatient: bool) {
+        self.admission.is_impatient = is_impatient;
     }
 
     /// For `pentad-local-backend`: says whether that turn is exclusive.
@@ -64,10 +75,20 @@ impl Committer {
                 batch.deletes_live_since = None;
                 batch.contents.conditions.retain(|condition| !is_fence(condition));
             }
+            if batch.admission.is_impatient {
+                ticket.make_impatient();
+            }
+            if batch.admission.has_waited {
+                ticket.overtake();
+            }
             batch.admission.ticket = Some(ticket);
         }
         batch.admission.ticket.as_ref()
     }
+}
+
+pub(crate) fn turned_away() -> Error {
+    Error::new(ErrorKind::Locked, TURNED_AWAY)
 }
 
 /// The keys that `batches` may change.

@@ -2,16 +2,16 @@
 //!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
+use pentad_turns::Claim;
+
 use super::part::Part;
+use super::turn::lock_lost;
 use super::{Stage, Transaction};
 use crate::batch::{Batch, Durability, Outcome, Step};
 use crate::direct::{DirectKeyspace, Drafts};
 use crate::effects::{Target, visit_steps};
 use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::Turn;
-
-const LOCK_LOST: &str = "the exclusive transaction has lost its lock, usually to its time limit or to a change of \
-                         the leader; nothing was written";
 
 impl Transaction {
     /// Commits all writes, or none. A transaction without writes has read one view, and cannot conflict. With
@@ -38,7 +38,9 @@ impl Transaction {
     }
 
     async fn commit_and(&mut self, more: Option<Batch>) -> Result<Outcome> {
+        let _call = self.begin_call().await?;
         let turn = self.turn.take();
+        let _holder = self.holder.take();
         if !self.begin_commit(more.as_ref())? {
             drop(turn);
             let Some(batch) = self.flush_batch() else { return Ok(nothing_written()) };
@@ -65,7 +67,9 @@ impl Transaction {
     ///
     /// As [`Transaction::commit`].
     pub fn commit_blocking(&mut self) -> Result<Outcome> {
+        let _call = crate::wait(self.begin_call())?;
         let turn = self.turn.take();
+        let _holder = self.holder.take();
         if !self.begin_commit(None)? {
             drop(turn);
             let Some(batch) = self.flush_batch() else { return Ok(nothing_written()) };
@@ -156,7 +160,7 @@ impl Transaction {
     /// a key that has expired.
     fn take_drafts(&mut self, turn: Option<&(Turn, bool)>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
         let keyspace = self.keyspace.direct()?;
-        let is_exclusive = turn.is_some() && self.exclusive_claim().is_some();
+        let is_exclusive = turn.is_some() && self.exclusive_claim().is_some_and(Claim::is_honoured);
         let needs_batch = if is_exclusive {
             self.has_renewals || !keyspace.takes_exclusive_drafts()
         } else {
@@ -203,7 +207,7 @@ impl Transaction {
                 self.stage = Stage::Running;
                 return Ok(outcome);
             }
-            Ok(_) if self.exclusive_claim().is_some() => Error::new(ErrorKind::Conflict, LOCK_LOST),
+            Ok(_) if self.exclusive_claim().is_some() => lock_lost(),
             Ok(_) => Error::new(ErrorKind::Conflict, text),
             Err(error)
                 if error.kind() == ErrorKind::InvalidInput

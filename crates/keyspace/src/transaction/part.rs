@@ -163,9 +163,17 @@ impl Part {
         if lock.is_some_and(Claim::is_exclusive) {
             self.replace_renewals().await?;
         }
-        let fenced = self.add_key_conditions(batch, lock).await?;
-        self.add_range_conditions(batch, lock).await?;
-        batch.steps.extend(fenced.map(fence));
+        if lock.is_some_and(Claim::is_honoured) {
+            batch.push(fence(Bytes::from_static(b"lock")));
+            // These long values must not be gone when they get their new deadlines.
+            batch.steps.extend(
+                self.renewed_keys().into_iter().map(|key| Step::When { key, expect: Expect::Present }),
+            );
+        } else {
+            let fenced = self.add_key_conditions(batch, lock).await?;
+            self.add_range_conditions(batch, lock).await?;
+            batch.steps.extend(fenced.map(fence));
+        }
         let writes = &mut self.draft().writes;
         for span in writes.deleted_ranges() {
             batch.delete_range(KeyRange::of(span));

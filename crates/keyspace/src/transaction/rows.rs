@@ -8,8 +8,10 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::{StreamExt as _, stream};
 use pentad_draft::{End, Merge};
+use pentad_turns::Lease;
 
 use super::stored_rows::{Loan, StoredRows};
+use super::turn::lock_lost;
 use crate::error::{Error, Result};
 use crate::range::KeyRange;
 use crate::view::{Items, Row};
@@ -22,6 +24,8 @@ pub struct Rows {
     /// `None` if the transaction had ended. `failure` then has the cause.
     pub(super) merge: Option<Merge<StoredRows>>,
     pub(super) loan: Option<Loan>,
+    /// Each row renews the lock of an exclusive transaction.
+    pub(super) lease: Option<Arc<Lease>>,
     pub(super) failure: Arc<OnceLock<Error>>,
     pub(super) is_reverse: bool,
     pub(super) limit: usize,
@@ -66,7 +70,13 @@ impl Rows {
         if self.rows_left == 0 {
             return Poll::Ready(None);
         }
+        let mut is_held = true;
+        if let Some(lease) = &self.lease {
+            lease.touch();
+            is_held = ready!(lease.poll_held(context));
+        }
         let item = match &mut self.merge {
+            _ if !is_held => Some(Err(lock_lost())),
             Some(merge) => ready!(merge.poll_next(End::of(is_back != self.is_reverse), context)),
             None => self.failure.get().cloned().map(Err),
         };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pentad_draft::Dependency;
-use pentad_turns::{Claim, Retries, Watchdog};
+use pentad_turns::{Call, Claim, Lease, Retries, Watchdog};
 
 use super::Transaction;
 use crate::error::{Error, ErrorKind, Result};
@@ -16,14 +16,60 @@ use crate::range::KeyRange;
 const REQUESTS_MAX: u32 = 1_000;
 const REFUSED_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// Ends the lease with its transaction, whose ranges may outlive it.
+#[derive(Debug)]
+pub(super) struct Holder(Arc<Lease>);
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
+pub(super) fn lock_lost() -> Error {
+    let text = "the exclusive transaction has lost its lock, because it was idle for too long, or lost its connection \
+                or its leader; nothing was written";
+    Error::new(ErrorKind::Conflict, text)
+}
+
 impl Transaction {
     /// For `pentad-any`: locks the keys of `keyspace` and of the namespaces `others`, and then begins.
     #[doc(hidden)]
     pub async fn begin_exclusive(keyspace: Arc<dyn Keyspace>, others: &[&str]) -> Result<Self> {
-        let claim = Claim::exclusive(others.iter().copied().chain([keyspace.name()]));
-        let turn = Some((lock(&*keyspace, &claim).await?, true));
-        let retries = Retries::with_claim(claim);
-        Ok(Self { dependency: Dependency::PartRead, retries, turn, ..Self::begin(keyspace).await? })
+        let (turn, claim) = lock(&*keyspace, others).await?;
+        let _call = claim.lease().map(Lease::begin_call);
+        let begun = Self::begin(keyspace).await?;
+        Ok(Self {
+            dependency: Dependency::PartRead,
+            holder: claim.lease().cloned().map(Holder),
+            retries: Retries::with_claim(claim),
+            turn: Some((turn, true)),
+            ..begun
+        })
+    }
+
+    /// For `pentad-any`: the lease of an exclusive transaction.
+    #[doc(hidden)]
+    #[inline]
+    pub fn lease(&self) -> Option<&Arc<Lease>> {
+        self.holder.as_ref().map(|holder| &holder.0)
+    }
+
+    /// Renews the lock in a call that cannot fail.
+    #[inline]
+    pub(super) fn touch(&self) {
+        if let Some(lease) = self.lease() {
+            lease.touch();
+        }
+    }
+
+    /// Fails if the transaction has ended or has lost its lock. The lock is renewed until the result is dropped.
+    #[inline]
+    pub(super) async fn begin_call(&self) -> Result<Option<Call>> {
+        self.check_running()?;
+        let Some(lease) = self.lease() else { return Ok(None) };
+        let call = lease.begin_call();
+        if lease.is_held().await { Ok(Some(call)) } else { self.checked(Err(lock_lost())) }
     }
 
     /// The claim of an exclusive transaction.
@@ -70,11 +116,13 @@ impl Transaction {
     }
 }
 
-async fn lock(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Turn> {
+async fn lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<(Turn, Claim)> {
     let mut first_refusal = None;
     for _ in 0..REQUESTS_MAX {
-        if let Some((turn, true)) = keyspace.claim(claim).await? {
-            return Ok(turn);
+        // A refusal ends the lease of its claim.
+        let claim = Claim::exclusive(others.iter().copied().chain([keyspace.name()]));
+        if let Some((turn, true)) = keyspace.claim(&claim).await? {
+            return Ok((turn, claim));
         }
         if first_refusal.get_or_insert_with(Instant::now).elapsed() > REFUSED_TIME_MAX {
             break;

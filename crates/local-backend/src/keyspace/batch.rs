@@ -24,6 +24,7 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
     let mut made = engine::Batch::with_capacity(batch.steps.len(), batch.steps.iter().map(key_bytes).sum());
     add_steps(&mut made, store, batch.steps, batch.is_ensured)?;
     made.in_turn(batch.turn).as_request(batch.request);
+    made.set_impatient(batch.is_impatient);
     if batch.previous {
         made.with_previous();
     }

@@ -254,7 +254,13 @@ impl Store {
         let bytes = u32::try_from(batch::weight(&batch)).unwrap_or(u32::MAX).min(WAITING_BYTES_MAX);
         let ticket = self.turns().map(|turns| ticket_for(turns, name, &mut batch));
         if let Some(ticket) = &ticket {
+            if batch.is_impatient {
+                ticket.make_impatient();
+            }
             ticket.ready().await;
+            if ticket.is_turned_away() {
+                return Err(Error::new(ErrorKind::Unavailable, turns::TURNED_AWAY));
+            }
         }
         let room = self.around(Arc::clone(&self.shared.room).acquire_many_owned(bytes)).await;
         self.submit_in(space, batch, ticket.zip(Some(room.map_err(|_| self.closed())?))).await
@@ -284,6 +290,9 @@ impl Store {
     pub(crate) async fn turn(&self, claim: &Claim) -> Option<Turn> {
         let ticket = self.turns()?.turn(claim)?;
         ticket.ready().await;
+        if let Some(lease) = claim.lease() {
+            lease.honour();
+        }
         (!claim.is_exclusive() || ticket.is_intact())
             .then(|| Turn { id: ticket.id(), guard: Box::new(ticket) })
     }

@@ -357,6 +357,16 @@ pub struct TurnRequest {
     /// Asks for a lock; see `TurnResponse.is_lock`.
     #[prost(bool, tag = "7")]
     pub lock: bool,
+    /// Asks for a lock that no write overtakes. Its length counts from its last renewal, and ends it only if another
+    /// write or turn waits.
+    #[prost(bool, tag = "8")]
+    pub exclusive: bool,
+    /// Renews the exclusive turn with this id, and asks for none.
+    #[prost(fixed64, optional, tag = "9")]
+    pub renew: ::core::option::Option<u64>,
+    /// With `renew`: only asks whether the turn still holds.
+    #[prost(bool, tag = "10")]
+    pub is_idle: bool,
 }
 /// The keys of a turn in one namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -381,6 +391,9 @@ pub struct TurnResponse {
     /// The leader removes them if no other write has changed a key of the turn since this response.
     #[prost(bool, tag = "3")]
     pub is_lock: bool,
+    /// Whether the exclusive turn holds. Absent if a node is too old for such turns, or knows no leader.
+    #[prost(bool, optional, tag = "4")]
+    pub is_held: ::core::option::Option<bool>,
 }
 /// Takes, reads or releases a view.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -642,6 +655,10 @@ pub struct WriteRequest {
     /// overload. Otherwise the write goes ahead of the turn.
     #[prost(bool, tag = "4")]
     pub can_wait: bool,
+    /// Whether the caller itself waits for a long exclusive turn, and repeats the request. The node then reports an overload
+    /// at once, whose message contains "an exclusive transaction has locked the namespace; nothing was written".
+    #[prost(bool, tag = "5")]
+    pub waits_for_locks: bool,
 }
 /// Requests a stream of changes in a namespace.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

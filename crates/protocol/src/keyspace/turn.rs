@@ -1,15 +1,15 @@
-//! Asks the leader for a turn, releases it, and finds the fences of its write.
+//! Asks the leader for a turn, renews and releases it, and finds the fences of its write.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::select;
-use pentad_keyspace::turns::{Claim, FENCE, Queue};
+use pentad_keyspace::turns::{Claim, FENCE, Queue, Renewals};
 use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Turn};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::task::unconstrained;
-use tokio::time::{Instant, sleep_until};
+use tokio::task::{AbortHandle, unconstrained};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::CompleteCaller;
 use crate::wire::complete::{
@@ -19,6 +19,9 @@ use crate::wire::complete::{
 
 /// The pause without a turn is a random number of up to 255 of these steps.
 const PAUSE_STEP: Duration = Duration::from_micros(80);
+const RENEWAL_PERIOD: Duration = Duration::from_millis(500);
+/// A lock counts as lost after this many renewals in a row without an answer of the leader.
+const UNANSWERED_RENEWALS_MAX: u32 = 14;
 
 /// The transactions of one handle that wait for turns. Only the first on each key asks the leader. So a burst costs
 /// the leader nothing, and other clients do not wait behind all of it.
@@ -62,7 +65,7 @@ impl OwnTurns {
             time_out(began).await
         };
         let request = async {
-            let first = self.queue.turn(claim);
+            let first = self.queue.turn(&claim.clone().with_lease(None));
             if let Some(first) = &first {
                 first.ready().await;
             }
@@ -105,11 +108,12 @@ fn request_for(claim: &Claim) -> Result<TurnRequest> {
     Ok(TurnRequest {
         namespace,
         ranges,
-        release: None,
         others: namespaces.collect(),
         length_ms: u32::try_from(claim.length().as_millis()).unwrap_or(u32::MAX),
         ticket: Some(getrandom::u64().map_err(std::io::Error::from)?),
         lock: claim.is_lock(),
+        exclusive: claim.is_exclusive(),
+        ..TurnRequest::default()
     })
 }
 
@@ -121,12 +125,20 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
 ) -> Result<Option<(Turn, bool)>> {
     let request = request_for(claim)?;
     // The guard exists before the wait, so a caller that gives up leaves the queue.
-    let mut release = Release { caller: caller.clone(), runtime: runtime.clone(), id: request.ticket };
+    let mut release =
+        Release { caller: caller.clone(), runtime: runtime.clone(), id: request.ticket, renewing: None };
+    let length = claim.length().min(Claim::SERVED_LENGTH_MAX);
     loop {
+        let renewals = claim.lease().map(|lease| Renewals::new(lease, length));
         match caller.call_complete(call::Kind::Turn(request.clone())).await {
-            Ok(reply::Kind::Turn(TurnResponse { id: Some(id), is_lock, .. })) => {
+            Ok(reply::Kind::Turn(TurnResponse { id: Some(id), is_lock, is_held, .. })) => {
                 // An older leader knows no tickets.
                 release.id = Some(id);
+                if let Some(mut renewals) = renewals.filter(|_| is_held == Some(true)) {
+                    renewals.confirm();
+                    release.renewing =
+                        Some(runtime.spawn(renew(caller.clone(), id, renewals)).abort_handle());
+                }
                 return Ok(Some((Turn { id, guard: Box::new(release) }, is_lock)));
             }
             Ok(reply::Kind::Turn(TurnResponse { is_waiting: true, .. })) => {}
@@ -145,15 +157,36 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
     Ok(None)
 }
 
+/// Reports the calls of a holder to the leader, until the lock is lost.
+async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals) {
+    let mut unanswered = 0;
+    while unanswered < UNANSWERED_RENEWALS_MAX {
+        sleep(RENEWAL_PERIOD).await;
+        let request = TurnRequest { renew: Some(id), is_idle: !renewals.begin(), ..TurnRequest::default() };
+        match timeout(Claim::SERVED_LENGTH_MAX, caller.call_complete(call::Kind::Turn(request))).await {
+            Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(false), .. }))) => return,
+            Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(true), .. }))) => {
+                renewals.confirm();
+                unanswered = 0;
+            }
+            Ok(_) => unanswered += 1,
+            // One timeout may be a pause of this process.
+            Err(_) => unanswered += UNANSWERED_RENEWALS_MAX / 2,
+        }
+    }
+}
+
 /// Releases a turn when it is dropped. The leader ignores the release of a turn that a commit has ended.
 struct Release<C: CompleteCaller + Clone + 'static> {
     caller: C,
     runtime: Handle,
     id: Option<u64>,
+    renewing: Option<AbortHandle>,
 }
 
 impl<C: CompleteCaller + Clone + 'static> Drop for Release<C> {
     fn drop(&mut self) {
+        self.renewing.iter().for_each(AbortHandle::abort);
         let (caller, request) =
             (self.caller.clone(), TurnRequest { release: self.id, ..TurnRequest::default() });
         // If the release fails, the turn runs out.

@@ -48,7 +48,7 @@ async fn send(caller: &impl CompleteCaller, write: Write, turn: Option<u64>) -> 
         plain.delete_by_key_alone();
         (plain.level() == 0).then_some(plain)
     });
-    let request = |write| WriteRequest { write: Some(write), request: None, turn, can_wait: false };
+    let request = |write| WriteRequest { write: Some(write), turn, ..WriteRequest::default() };
     match (staging::write(caller, request(write)).await, plain) {
         (Err(failure), Some(plain))
             if failure.kind() == FailureKind::Unsupported && !failure.outcome_unknown =>

@@ -143,6 +143,8 @@ fn describe(account: &Account) -> String {
         ("tot-net-out", account.sent_bytes().to_string()),
         ("tot-cmds", activity.calls.to_string()),
         ("slow-cmds", activity.slow_calls.to_string()),
+        ("locks", activity.lock_ages().count().to_string()),
+        ("lock-age", activity.lock_ages().max().unwrap_or_default().as_secs().to_string()),
         ("cmd", one_word(&activity.last_call)),
         ("user", user(&activity)),
         ("protocol", activity.protocol.to_owned()),

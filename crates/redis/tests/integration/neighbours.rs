@@ -100,3 +100,22 @@ async fn f35_clients_are_listed_and_killed_by_their_filters() {
     assert_eq!([named.rest().await, listener.rest().await, client.rest().await], [0; 3]);
     served.node.shutdown().await;
 }
+
+#[tokio::test]
+async fn f39_the_list_of_clients_shows_a_lock_and_a_write_waits_for_it() {
+    let served = Served::with(|builder| builder.listen(pentad_testkit::free_address()).new_cluster()).await;
+    let mut client = served.client().await;
+    let store =
+        pentad_any::AsyncStore::open(format!("pentad://{}", served.node.address().unwrap())).await.unwrap();
+    let mut transaction = store.begin_write().await.unwrap();
+    assert_eq!(total(&mut client, "locks=").await, 1);
+    let mut writer = served.client().await;
+    let holder = async {
+        eventually("the lock ages", async || total(&mut client, "lock-age=").await >= 1).await;
+        transaction.put("n", "41");
+        transaction.commit().await.unwrap();
+    };
+    assert_eq!(tokio::join!(writer.ask("INCR n"), holder).0, "(42)");
+    eventually("the lock is gone", async || total(&mut client, "locks=").await == 0).await;
+    served.node.shutdown().await;
+}

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a closed account stays closed, and every read and write of its connection fails.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -11,6 +12,7 @@ use std::task::Context;
 use std::time::{Duration, Instant};
 
 use futures_util::task::AtomicWaker;
+use pentad_keyspace::turns::Claim;
 use tokio::sync::{Notify, Semaphore};
 
 use super::Accounts;
@@ -21,6 +23,8 @@ use crate::telemetry::Reason;
 const AUTHENTICATION_MAX: Duration = Duration::from_secs(10);
 /// A call that takes this long is slow.
 const SLOW_CALL_MIN: Duration = Duration::from_secs(1);
+/// The log names the holder of a lock at this age, and each time the age has doubled.
+const LONG_LOCK_MIN: Duration = Duration::from_secs(5);
 /// A client of gRPC chooses the name of its call.
 const CALL_NAME_BYTES_MAX: usize = 64;
 
@@ -57,6 +61,31 @@ pub struct Activity {
     pub name: String,
     pub database: String,
     pub subscriptions: usize,
+    /// The locks of its exclusive transactions, by their ids.
+    locks: BTreeMap<u64, HeldLock>,
+}
+
+#[derive(Clone, Debug)]
+struct HeldLock {
+    namespaces: Vec<String>,
+    since: Instant,
+    /// The next line of the log is due at this age.
+    warning_age: Duration,
+    /// A client asks about its lock twice per second, but may release it on another connection.
+    confirmed: Instant,
+}
+
+impl HeldLock {
+    fn is_current(&self) -> bool {
+        self.confirmed.elapsed() < Claim::SERVED_LENGTH_MAX
+    }
+}
+
+impl Activity {
+    /// The age of each lock that the client holds.
+    pub fn lock_ages(&self) -> impl Iterator<Item = Duration> {
+        self.locks.values().filter(|lock| lock.is_current()).map(|lock| lock.since.elapsed())
+    }
 }
 
 impl Account {
@@ -81,6 +110,7 @@ impl Account {
             name: String::new(),
             database: "0".to_owned(),
             subscriptions: 0,
+            locks: BTreeMap::new(),
         };
         Self {
             all,
@@ -157,6 +187,39 @@ impl Account {
             name = Some(name).filter(|name| !name.is_empty()),
             total,
             "a call was slow"
+        );
+    }
+
+    pub(crate) fn add_lock(&self, id: u64, namespaces: Vec<String>) {
+        let since = Instant::now();
+        let locks = &mut self.activity().locks;
+        locks.retain(|_, lock| lock.is_current());
+        locks.insert(id, HeldLock { namespaces, since, warning_age: LONG_LOCK_MIN, confirmed: since });
+    }
+
+    pub(crate) fn remove_lock(&self, id: u64) {
+        self.activity().locks.remove(&id);
+    }
+
+    pub(crate) fn confirm_lock(&self, id: u64) {
+        let mut activity = self.activity();
+        let Some(lock) = activity.locks.get_mut(&id) else { return };
+        lock.confirmed = Instant::now();
+        let age = lock.since.elapsed();
+        if age < lock.warning_age {
+            return;
+        }
+        lock.warning_age = 2 * age;
+        let namespaces = lock.namespaces.clone();
+        let token = activity.user.clone().filter(|user| !user.is_empty());
+        drop(activity);
+        tracing::warn!(
+            ?namespaces,
+            age_s = age.as_secs(),
+            client = self.id,
+            from = self.peer().map(tracing::field::display),
+            token,
+            "a client holds a lock"
         );
     }
 

@@ -334,6 +334,7 @@ fn operation(
         request,
         turn: None,
         can_wait: false,
+        waits_for_locks: false,
     }
 }
 

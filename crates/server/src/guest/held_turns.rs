@@ -38,16 +38,26 @@ impl HeldTurns {
         })
     }
 
-    /// Executes a call, and notes the turn that it asks for or releases.
+    /// Executes a call, and notes the turn that it asks for, renews or releases.
     pub(crate) async fn answer(self: Arc<Self>, call: Call) -> Reply {
-        let (ticket, release) = match &call.kind {
-            Some(call::Kind::Turn(request)) => (request.ticket, request.release),
-            _ => (None, None),
-        };
-        self.names().replace(None, ticket);
+        let Some(call::Kind::Turn(request)) = &call.kind else { return self.guest.answer(call).await };
+        let TurnRequest { ticket, release, renew, .. } = *request;
+        let others = request.others.iter().map(|other| &other.namespace);
+        let locked = request
+            .exclusive
+            .then(|| Vec::from_iter([&request.namespace].into_iter().chain(others).cloned()));
+        self.names().replace(None, ticket.or(renew));
         let reply = self.guest.answer(call).await;
-        if let Some(reply::Kind::Turn(TurnResponse { id, is_waiting: false, .. })) = reply.kind {
+        if let Some(reply::Kind::Turn(TurnResponse { id, is_waiting: false, is_held, .. })) = reply.kind {
             self.names().replace(release.or(ticket), id);
+            let account = self.guest.account();
+            if let Some(ended) = release.or(renew.filter(|_| is_held == Some(false))) {
+                account.remove_lock(ended);
+            } else if let Some(renewed) = renew {
+                account.confirm_lock(renewed);
+            } else if let (Some(id), Some(namespaces), Some(true)) = (id, locked, is_held) {
+                account.add_lock(id, namespaces);
+            }
         }
         reply
     }

@@ -81,7 +81,8 @@ impl Guest {
             spans.iter().for_each(|span| keys.add(name, span.clone()));
         }
         self.admit_write()?;
-        let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock());
+        let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock())
+            .with_lease(claim.lease().cloned());
         let granted = async { Ok(Arc::clone(writer).claim(&served).await) };
         let granted = self.measured(CallKind::Turn, granted);
         self.service.own_turns.claim_with(&self.service.host.runtime, claim, CALL_MAX, granted).await

@@ -83,7 +83,7 @@ fn slots_for(write: &impl Effects) -> u32 {
     u32::try_from(slots).unwrap_or(u32::MAX).min(CLIENT_SLOTS / 4)
 }
 
-fn key_bytes(target: Target<'_>) -> usize {
+pub(super) fn key_bytes(target: Target<'_>) -> usize {
     let length = |bound: Bound<&[u8]>| match bound {
         Bound::Included(key) | Bound::Excluded(key) => key.len(),
         Bound::Unbounded => 0,

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `check` | refuses invalid writes |
 //! | `turns`, `timers` | lets a transaction that has lost a conflict commit next |
+//! | `waiting_room` | bounds the writes that wait for an exclusive transaction |
 //! | `admission` | bounds the writes in progress, and refuses an overload early |
 //! | `long` | recognises the writes that must leave the workers |
 //! | `request_ids` | ids for the writes that a server repeats itself |
@@ -18,6 +19,7 @@ mod request_ids;
 mod timers;
 mod turns;
 mod uploads;
+mod waiting_room;
 mod writer;
 
 pub use admission::{Admission, Admitted};
@@ -26,4 +28,5 @@ pub use long::is_long;
 pub use request_ids::{OpenRequest, RequestIds};
 pub use timers::Timers;
 pub use turns::{Protection, Turns};
+pub use waiting_room::{Seat, WaitingRoom};
 pub(crate) use writer::Writer;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use pentad_keyspace::Turn;
 use pentad_keyspace::effects::{Effects, written_keys};
-use pentad_keyspace::turns::{Claim, Queue, Ticket, Timer};
+use pentad_keyspace::turns::{Call, Claim, Lease, Queue, TURNED_AWAY, Ticket, Timer};
 use pentad_protocol::wire::complete::{TurnRequest, TurnResponse, Write};
 use pentad_protocol::{Failure, KEY_BYTES_MAX};
 use tokio::sync::OnceCell;
@@ -52,6 +52,8 @@ struct OpenTurns {
 struct OpenTurn {
     name: u64,
     ticket: Ticket,
+    /// The turn in the store has the same lease.
+    lease: Option<Arc<Lease>>,
     /// A turn is protected once. A second protection would not cover the reads since the first.
     response: OnceCell<TurnResponse>,
 }
@@ -100,7 +102,7 @@ impl<T: Timers> Turns<T> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Grants or releases a turn.
+    /// Grants, renews or releases a turn.
     pub async fn answer<F: Future<Output = Protection>>(
         &self,
         request: TurnRequest,
@@ -112,6 +114,10 @@ impl<T: Timers> Turns<T> {
             self.open().release(name);
             return Ok(TurnResponse::default());
         }
+        if let Some(id) = request.renew {
+            let is_held = self.renew(id, request.is_idle, epoch).await;
+            return Ok(TurnResponse { is_held: Some(is_held), ..TurnResponse::default() });
+        }
         let claim = claim_of(&request)?;
         let Some(turn) = self.find_or_add(request.ticket, &claim, epoch) else {
             return Ok(TurnResponse::default());
@@ -119,16 +125,39 @@ impl<T: Timers> Turns<T> {
         let half_of_the_rest = || Self::time_left(deadline).min(CALL_MAX) / 2;
         let is_ready = Self::within(half_of_the_rest(), turn.ticket.ready()).await.is_some();
         if !is_ready || turn.ticket.is_over() {
-            if request.ticket.is_none() {
+            // A transaction that was turned away runs without a turn, and its commit waits for the lock.
+            let is_waiting = request.ticket.is_some() && !turn.ticket.is_turned_away();
+            if !is_waiting {
                 self.open().release(turn.name);
             }
-            return Ok(TurnResponse { is_waiting: request.ticket.is_some(), ..TurnResponse::default() });
+            return Ok(TurnResponse { is_waiting, ..TurnResponse::default() });
         }
         let grant = || async {
+            let _call = turn.lease.as_ref().map(Lease::begin_call);
+            let claim = claim.with_lease(turn.lease.clone());
             let protection = Self::within(half_of_the_rest(), protect(claim)).await;
             self.grant(&turn, protection.unwrap_or_default())
         };
         Ok(*turn.response.get_or_init(grant).await)
+    }
+
+    /// Returns whether the exclusive turn still holds.
+    async fn renew(&self, id: u64, is_idle: bool, epoch: u64) -> bool {
+        let turn = {
+            let open = self.open();
+            open.granted.get(&id).filter(|_| open.epoch == epoch).map(|grant| Arc::clone(&grant.turn))
+        };
+        let Some(OpenTurn { ticket, lease: Some(lease), .. }) = turn.as_deref() else { return false };
+        if is_idle {
+            return !lease.is_lost() && ticket.is_intact();
+        }
+        lease.touch();
+        lease.is_held().await && ticket.is_intact()
+    }
+
+    /// Keeps the holder of an exclusive turn active while its commit is on the way to the store.
+    pub(super) fn begin_call(&self, id: u64) -> Option<Call> {
+        self.open().granted.get(&id)?.turn.lease.as_ref().map(Lease::begin_call)
     }
 
     /// Takes a turn for a caller in this process, and returns its id in the store. `on_queued` gets the name that
@@ -142,6 +171,7 @@ impl<T: Timers> Turns<T> {
         let turn = self.find_or_add(None, claim, 0)?;
         on_queued(turn.name);
         turn.ticket.ready().await;
+        let _call = turn.lease.as_ref().map(Lease::begin_call);
         let protection = protection.await;
         let id = protection.store_turn.as_ref()?.id;
         Some((id, self.grant(&turn, protection).is_lock))
@@ -176,19 +206,26 @@ impl<T: Timers> Turns<T> {
             open.release(known.name);
         }
         let ticket = self.queue.turn(claim)?;
-        let turn =
-            Arc::new(OpenTurn { name: name.unwrap_or(ticket.id()), ticket, response: OnceCell::new() });
+        let turn = Arc::new(OpenTurn {
+            name: name.unwrap_or(ticket.id()),
+            ticket,
+            lease: claim.lease().cloned(),
+            response: OnceCell::new(),
+        });
         open.by_name.insert(turn.name, Arc::clone(&turn));
         Some(turn)
     }
 
     fn grant(&self, turn: &Arc<OpenTurn>, Protection { store_turn, is_lock }: Protection) -> TurnResponse {
         let id = turn.ticket.id();
+        let is_lock = is_lock && turn.ticket.is_intact();
+        let lease = turn.lease.as_ref().filter(|lease| store_turn.is_none() || lease.is_honoured());
+        let is_held = lease.map(|_| is_lock);
         let mut open = self.open();
         if !turn.ticket.is_over() {
             open.granted.insert(id, Grant { turn: Arc::clone(turn), store_turn: store_turn.map(Arc::new) });
         }
-        TurnResponse { id: Some(id), is_waiting: false, is_lock: is_lock && turn.ticket.is_intact() }
+        TurnResponse { id: Some(id), is_waiting: false, is_lock, is_held }
     }
 
     /// Queues a write, and decides on its fences. Returns its ticket, and the epoch if it now relies on a lock.
@@ -225,16 +262,25 @@ impl<T: Timers> Turns<T> {
         (ticket, store_turn)
     }
 
-    /// Waits for the turns on the keys of a write. Before its caller runs out of time, the write goes first.
+    /// Waits for the turns on the keys of a write. Before its caller runs out of time, the write goes first. It fails
+    /// if an exclusive transaction turns it away.
     pub async fn wait(&self, ticket: &Ticket, can_wait: bool, deadline: Instant) -> Result<()> {
+        let result = || match ticket.is_turned_away() {
+            true => Err(turned_away()),
+            false => Ok(()),
+        };
+        ticket.make_impatient();
         if Self::within(Self::time_left(deadline) * 3 / 4, ticket.ready()).await.is_some() {
-            return Ok(());
+            return result();
         }
         if can_wait {
-            return Err(failure(FailureKind::Overloaded, "a transaction has its turn on a key of the write"));
+            return Err(held_back());
         }
         ticket.overtake();
-        ticket.ready().await;
+        if Self::within(Self::time_left(deadline) / 2, ticket.ready()).await.is_none() {
+            return Err(held_back());
+        }
+        result()?;
         // The overtaken turns end in the store too.
         for grant in self.open().granted.values_mut() {
             grant.store_turn.take_if(|_| !grant.turn.ticket.is_intact());
@@ -255,6 +301,14 @@ impl<T: Timers> Turns<T> {
     }
 }
 
+fn held_back() -> Failure {
+    failure(FailureKind::Overloaded, "a transaction has its turn on a key of the write")
+}
+
+pub(super) fn turned_away() -> Failure {
+    failure(FailureKind::Overloaded, TURNED_AWAY)
+}
+
 fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
     let others = request.others.iter().map(|other| (&other.namespace, &other.ranges));
     for (namespace, ranges) in others.chain([(&request.namespace, &request.ranges)]) {
@@ -269,11 +323,11 @@ fn claim_of(request: &TurnRequest) -> Result<Claim, Failure> {
             range_of(Some(bounds))?;
         }
     }
-    Ok(Claim::new(
-        written_keys(request),
-        Duration::from_millis(request.length_ms.into()).min(Claim::SERVED_LENGTH_MAX),
-        request.lock,
-    ))
+    let length = Duration::from_millis(request.length_ms.into()).min(Claim::SERVED_LENGTH_MAX);
+    let lease = request.exclusive.then(|| Lease::new("a client of the server".to_owned()));
+    Ok(Claim::new(written_keys(request), length, request.lock)
+        .with_lease(lease)
+        .impatient(!request.exclusive))
 }
 
 #[cfg(test)]

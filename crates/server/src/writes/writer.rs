@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_keyspace::effects::Effects;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{Batch, Durability, Error, ErrorKind, Keyspace, Outcome, Result, Turn, async_trait};
+use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_protocol::wire::complete::{self as wire, call, operation::Kind, reply};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -17,8 +19,9 @@ use super::batch::Plan;
 use super::check::check_write;
 use super::long::SHORT_ITEMS_MAX;
 use super::timers::TokioTimers;
-use super::turns::{Protection, Turns};
+use super::turns::{Protection, Turns, turned_away};
 use super::uploads::Uploads;
+use super::waiting_room::WaitingRoom;
 use crate::accounts::off_workers;
 use crate::backend::{CALL_MAX, LocalWriter};
 use crate::error::{Failure, failure_of, timed_out};
@@ -31,6 +34,7 @@ pub(crate) struct Writer {
     uploads: Arc<Uploads>,
     turns: Turns<TokioTimers>,
     admission: Admission,
+    waiting_room: WaitingRoom,
     /// The newest commit whose tail a client has asked for, and that tail.
     tail: Mutex<Option<(u64, u64)>>,
 }
@@ -42,6 +46,7 @@ impl Writer {
             uploads: Arc::default(),
             turns: Turns::new(None),
             admission: Admission::default(),
+            waiting_room: WaitingRoom::default(),
             tail: Mutex::default(),
         }
     }
@@ -63,14 +68,15 @@ impl Writer {
     async fn execute(&self, kind: call::Kind, deadline: Instant) -> Result<reply::Kind> {
         Ok(match kind {
             call::Kind::Write(mut request) => {
-                let write = request.write.get_or_insert_default();
-                check_write(write)?;
-                let (ticket, turn) = self.turns.enter_store(write, request.turn);
-                if !ticket.is_ready() {
-                    Box::pin(self.turns.wait(&ticket, request.can_wait, deadline)).await?;
-                }
-                request.turn = turn.as_ref().map(|turn| turn.id);
-                let reply = reply::Kind::Write(self.commit(request, deadline).await?);
+                check_write(request.write.get_or_insert_default())?;
+                let result = match request.write.as_ref().filter(|_| !request.waits_for_locks) {
+                    Some(write) => {
+                        Box::pin(self.after_locks(write, deadline, || self.write(request.clone(), deadline)))
+                            .await
+                    }
+                    None => self.write(request, deadline).await,
+                };
+                let reply = reply::Kind::Write(result?);
                 check_answer("the write was committed, but its answer", reply.encoded_len())
                     .map_err(|failure| Failure { outcome_unknown: true, ..failure })?;
                 reply
@@ -85,6 +91,64 @@ impl Writer {
             }
             _ => return Err(Error::new(ErrorKind::Unsupported, "only writes are forwarded to the writer")),
         })
+    }
+
+    /// Repeats `attempt` while an exclusive transaction turns it away.
+    async fn after_locks<T, F: Future<Output = Result<T>>>(
+        &self,
+        write: &(dyn Effects + Sync),
+        deadline: Instant,
+        attempt: impl Fn() -> F,
+    ) -> Result<T> {
+        let mut seat = None;
+        loop {
+            let refusal = match attempt().await {
+                Err(error) if is_turned_away(&error.to_string()) => error,
+                result => return result,
+            };
+            if !self.waiting_room.wait::<TokioTimers>(&mut seat, write, deadline).await {
+                return Err(refusal);
+            }
+        }
+    }
+
+    async fn write(&self, mut request: wire::WriteRequest, deadline: Instant) -> Result<wire::WriteResult> {
+        let _call = request.turn.and_then(|id| self.turns.begin_call(id));
+        let (ticket, turn) = self.turns.enter_store(request.write.get_or_insert_default(), request.turn);
+        if !ticket.is_ready() {
+            Box::pin(self.turns.wait(&ticket, request.can_wait, deadline)).await?;
+        }
+        request.turn = turn.as_ref().map(|turn| turn.id);
+        self.commit(request, deadline).await
+    }
+
+    async fn write_batch(&self, mut batch: Batch, deadline: Instant) -> Result<(Outcome, u64)> {
+        let ticket = batch.turn.is_none().then(|| self.turns.enter_local(&batch));
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_ready()) {
+            Box::pin(self.turns.wait(ticket, false, deadline)).await?;
+        }
+        let patience = async { sleep((deadline - Instant::now()) / 2).await };
+        let _admitted = match batch.turn {
+            None => Some(self.admission.admit(&batch, None, patience).await?),
+            Some(_) => None,
+        };
+        batch.request = None;
+        batch.durability = Durability::Durable;
+        let wants_tail = batch.tail;
+        let is_long = batch.steps.len() > SHORT_ITEMS_MAX;
+        let outcome = off_workers(|| is_long, self.commit_in_store(batch)).await?;
+        let (last_sequence, tail) =
+            if wants_tail { self.tail_after(outcome.sequence, outcome.tail) } else { (0, 0) };
+        Ok((Outcome { tail, ..outcome }, last_sequence))
+    }
+
+    /// The batch holds slots, so it must not wait long for the lock of a local program.
+    async fn commit_in_store(&self, mut batch: Batch) -> Result<Outcome> {
+        batch.is_impatient = true;
+        match self.keyspace.commit(batch).await {
+            Err(error) if is_turned_away(&error.to_string()) => Err(turned_away().into()),
+            result => result,
+        }
     }
 
     /// Takes a turn in the store. If the store has failed, the commit reports it.
@@ -123,7 +187,7 @@ impl Writer {
             (id, request.turn, Durability::Durable);
         let wants_tail = plan.batch.tail || plan.refusal.is_some();
         let Outcome { applied, sequence, tail, deleted, renewed, counter, previous } =
-            keyspace.commit(plan.batch).await?;
+            self.commit_in_store(plan.batch).await?;
         if let Some(refusal) = plan.refusal.filter(|_| !applied) {
             return Err(refusal);
         }
@@ -164,25 +228,9 @@ impl LocalWriter for Writer {
         Some((Turn { id, guard: Box::new(guard) }, is_lock))
     }
 
-    async fn commit_batch(&self, mut batch: Batch) -> Result<(Outcome, u64)> {
+    async fn commit_batch(&self, batch: Batch) -> Result<(Outcome, u64)> {
         let deadline = Instant::now() + CALL_MAX;
-        let ticket = batch.turn.is_none().then(|| self.turns.enter_local(&batch));
-        if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_ready()) {
-            Box::pin(self.turns.wait(ticket, false, deadline)).await?;
-        }
-        let patience = async { sleep((deadline - Instant::now()) / 2).await };
-        let _admitted = match batch.turn {
-            None => Some(self.admission.admit(&batch, None, patience).await?),
-            Some(_) => None,
-        };
-        batch.request = None;
-        batch.durability = Durability::Durable;
-        let wants_tail = batch.tail;
-        let is_long = batch.steps.len() > SHORT_ITEMS_MAX;
-        let outcome = off_workers(|| is_long, self.keyspace.commit(batch)).await?;
-        let (last_sequence, tail) =
-            if wants_tail { self.tail_after(outcome.sequence, outcome.tail) } else { (0, 0) };
-        Ok((Outcome { tail, ..outcome }, last_sequence))
+        self.after_locks(&batch, deadline, || self.write_batch(batch.clone(), deadline)).await
     }
 }
 

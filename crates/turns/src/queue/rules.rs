@@ -7,13 +7,18 @@
 //! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is *intact* only if
 //! no write to its keys has been in flight since it began to run.
 
+pub(super) mod exclusive;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-use super::index::Keys;
+use self::exclusive::Exclusive;
+use super::index::{Index, Keys};
 use super::table::{Entry, Kind, State, Table};
+use crate::lease::Lease;
+use crate::retries::Claim;
 
 /// The most turns, and the most bytes of their keys.
 pub(super) const TURNS_MAX: usize = if cfg!(test) { 4_096 } else { 65_536 };
@@ -22,7 +27,7 @@ const BYTES_MAX: usize = 256 << 20;
 pub(super) const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A conflict costs such a turn much, and an exclusive transaction must have none. So the turn waits even for overdue
 /// writes, for up to its own length.
-const LONG_TURN_MIN: Duration = crate::Claim::SERVED_LENGTH_MAX;
+const LONG_TURN_MIN: Duration = Claim::SERVED_LENGTH_MAX;
 /// How long the first offer waits for a poll. Each miss doubles the time, so a slow caller gets its keys too.
 pub(super) const OFFER_TIME_MIN: Duration = Duration::from_millis(20);
 const OFFER_TIME_MAX: Duration = Duration::from_secs(5);
@@ -35,6 +40,7 @@ struct Turn {
     is_intact: bool,
     /// Whether its commit is in flight without its fence. Neither a write nor the time may then break the turn.
     is_unbreakable: bool,
+    lease: Option<Arc<Lease>>,
 }
 
 #[derive(Debug)]
@@ -47,8 +53,14 @@ pub(super) struct Rules {
     open_turns: BTreeMap<u64, u64>,
     /// Each commit in flight, and the turn that ends with it.
     commits: BTreeMap<u64, u64>,
-    /// The writes that wait only for unbreakable turns.
+    /// The writes that wait only for unbreakable and exclusive turns.
     overtakers: BTreeSet<u64>,
+    /// The running turns that have a lease.
+    exclusive: BTreeMap<u64, Exclusive>,
+    gaps: Index,
+    impatient: BTreeSet<u64>,
+    /// The impatient entries that have left the queue, until their tickets are dropped.
+    pub(super) turned_away: BTreeSet<u64>,
     wakers: Vec<Waker>,
 }
 
@@ -62,6 +74,10 @@ impl Rules {
             open_turns: BTreeMap::new(),
             commits: BTreeMap::new(),
             overtakers: BTreeSet::new(),
+            exclusive: BTreeMap::new(),
+            gaps: Index::default(),
+            impatient: BTreeSet::new(),
+            turned_away: BTreeSet::new(),
             wakers: Vec::new(),
         }
     }
@@ -79,15 +95,22 @@ impl Rules {
     }
 
     /// Returns the number of the turn; `None` if the queue is full.
-    pub(super) fn add_turn(&mut self, id: u64, keys: Arc<Keys>, length: Duration) -> Option<u64> {
+    pub(super) fn add_turn(&mut self, id: u64, keys: Arc<Keys>, claim: &Claim) -> Option<u64> {
         let turn_bytes = self.turn_bytes + keys.set.bytes();
-        if self.turns.len() >= TURNS_MAX || turn_bytes > BYTES_MAX {
+        if self.turns.len() >= TURNS_MAX || turn_bytes > BYTES_MAX || self.is_open(id) {
             return None;
         }
         self.turn_bytes = turn_bytes;
-        let number = self.table.insert(Entry::new(Kind::Turn, keys, OFFER_TIME_MIN, length), State::Waiting);
-        self.turns.insert(number, Turn { id, is_intact: false, is_unbreakable: false });
+        let number =
+            self.table.insert(Entry::new(Kind::Turn, keys, OFFER_TIME_MIN, claim.length()), State::Waiting);
+        self.turns.insert(
+            number,
+            Turn { id, is_intact: false, is_unbreakable: false, lease: claim.lease().cloned() },
+        );
         self.open_turns.insert(id, number);
+        if claim.is_impatient() {
+            self.impatient.insert(number);
+        }
         Some(number)
     }
 
@@ -95,6 +118,12 @@ impl Rules {
     pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn: Option<u64>, has_fence: bool) -> (u64, bool) {
         let own = turn.and_then(|id| self.open_turns.get(&id).copied());
         let own = own.filter(|own| self.table.entry(*own).state() == State::Running);
+        let keys =
+            match own.filter(|own| has_fence && keys.set.is_unknown && self.exclusive.contains_key(own)) {
+                // An exclusive transaction writes only in the namespaces that it has locked.
+                Some(own) => Arc::clone(&self.table.entry(own).keys),
+                None => keys,
+            };
         // A commit with unknown keys would lose its turn to every other one.
         let overtakes = own.is_some() && keys.set.is_unknown;
         if self.blocker_of_write(&keys, own, overtakes).is_some() {
@@ -131,9 +160,8 @@ impl Rules {
     }
 
     fn blocker_of_write(&self, keys: &Keys, own: Option<u64>, overtakes: bool) -> Option<u64> {
-        self.table
-            .turns
-            .find(keys, |turn| Some(turn) != own && (!overtakes || self.turns[&turn].is_unbreakable))
+        let stops_overtakers = |turn| self.turns[&turn].is_unbreakable || self.exclusive.contains_key(&turn);
+        self.table.turns.find(keys, |turn| Some(turn) != own && (!overtakes || stops_overtakers(turn)))
     }
 
     fn break_turns(&mut self, written: &Keys) {
@@ -145,10 +173,16 @@ impl Rules {
     }
 
     pub(super) fn overtake(&mut self, write: u64) {
-        self.overtakers.insert(write);
-        if self.table.entry(write).state() == State::Waiting {
-            // This drops its blocker.
-            self.enter(write, State::Waiting);
+        if self.table.get(write).is_some() {
+            self.overtakers.insert(write);
+            self.reconsider(write);
+        }
+    }
+
+    /// Drops the blocker of a waiting entry.
+    fn reconsider(&mut self, number: u64) {
+        if self.table.entry(number).state() == State::Waiting {
+            self.enter(number, State::Waiting);
         }
     }
 
@@ -175,6 +209,10 @@ impl Rules {
         if let Some(turn) = self.turns.get_mut(&number) {
             let keys = Arc::clone(&self.table.entry(number).keys);
             turn.is_intact = self.table.writes.find(&keys, |_| true).is_none();
+            if let Some(lease) = turn.lease.as_ref().filter(|_| turn.is_intact) {
+                self.exclusive.insert(number, Exclusive::new(lease, (self.now)()));
+                self.table.set_deadline(number, None);
+            }
         }
     }
 
@@ -195,8 +233,14 @@ impl Rules {
         let Some(entry) = self.table.remove(number) else { return };
         self.wakers.extend(entry.waker);
         self.overtakers.remove(&number);
+        self.impatient.remove(&number);
+        self.gaps.remove(number);
+        self.leave_gap(number, &entry.keys);
         if let Some(turn) = self.turns.remove(&number) {
-            self.open_turns.remove(&turn.id);
+            let was_open = self.open_turns.remove(&turn.id).is_some();
+            if let Some(lease) = turn.lease.filter(|_| was_open) {
+                lease.lose();
+            }
             self.turn_bytes -= entry.keys.set.bytes();
         }
         if let Some(turn) = self.commits.remove(&number) {
@@ -240,11 +284,19 @@ impl Rules {
         let keys = Arc::clone(&entry.keys);
         let overtakes = self.overtakers.contains(&number);
         let is_long = entry.run_time >= LONG_TURN_MIN;
-        let (blocker, next) = match (entry.kind, entry.state()) {
+        let position = (entry.kind, entry.state());
+        if self.turn_away(number, &keys) {
+            return;
+        }
+        let (blocker, next) = match position {
             (Kind::Write, _) => (self.blocker_of_write(&keys, None, overtakes), State::Offered),
             (Kind::Turn, State::Waiting) => {
-                let earlier = self.table.waiting.find_before(number, &keys, |_| true);
-                (earlier.or_else(|| self.table.turns.find(&keys, |_| true)), State::Draining)
+                let earlier = self
+                    .table
+                    .waiting
+                    .find_before(number, &keys, |other| !self.waits_elsewhere(other, &keys));
+                let gap = || self.gaps.find(&keys, |_| self.turns[&number].lease.is_some());
+                (earlier.or_else(|| self.table.turns.find(&keys, |_| true)).or_else(gap), State::Draining)
             }
             (Kind::Turn, _) => {
                 let has_time_left = |write| self.table.get(write).is_some_and(Entry::has_deadline);

@@ -54,6 +54,10 @@ impl Entry {
         self.state
     }
 
+    pub(super) fn blocker(&self) -> Option<u64> {
+        self.blocker
+    }
+
     pub(super) fn has_deadline(&self) -> bool {
         self.deadline.is_some()
     }
@@ -139,6 +143,10 @@ impl Table {
             self.blocked.remove(&(previous, number));
         }
         self.blocked.extend(blocker.map(|blocker| (blocker, number)));
+    }
+
+    pub(super) fn has_waiters(&self, blocker: u64) -> bool {
+        self.blocked.range((blocker, 0)..(blocker + 1, 0)).next().is_some()
     }
 
     pub(super) fn unblock_waiters_of(&mut self, blocker: u64) {

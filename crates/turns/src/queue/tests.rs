@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use super::rules::exclusive::{GAP_TIME, LONG_TIME_MIN, TICK_TIME_MAX};
 use super::rules::{OFFER_TIME_MIN, TURNS_MAX, WRITE_TIME_MAX};
 use super::*;
 use crate::key_set::tests::keys;
@@ -233,4 +234,82 @@ fn f32_ranges_and_single_keys_find_each_other() {
         let _turn = queue.turn(&Claim::new(claimed.clone(), LENGTH, false));
         assert!(!queue.write(None, false, || written.clone()).is_ready());
     }
+}
+
+fn exclusive(queue: &Queue, namespace: &str) -> (Ticket, Arc<crate::Lease>) {
+    let claim = Claim::exclusive([namespace]);
+    (queue.turn(&claim).unwrap(), Arc::clone(claim.lease().unwrap()))
+}
+
+#[test]
+fn f39_only_an_idle_holder_loses_its_lock_and_only_to_a_waiter() {
+    let queue = queue();
+    let limit = Claim::exclusive([""]).length();
+    let (holder, lease) = exclusive(&queue, "");
+    assert!(holder.is_ready());
+    let tick_for = |time: Duration| {
+        for _ in 0..time.as_millis() / TICK_TIME_MAX.as_millis() {
+            pass(&queue, TICK_TIME_MAX);
+        }
+    };
+    tick_for(2 * limit);
+    let waiter = write(&queue, "a");
+    waiter.overtake();
+    lease.touch();
+    let warnings = queue.0.change(|state| state.rules.check_holders());
+    assert!(warnings[0].contains(lease.holder()) && warnings[0].contains("for 120 s"), "{warnings:?}");
+    let call = lease.begin_call();
+    tick_for(3 * limit);
+    drop(call);
+    tick_for(limit / 2);
+    // The process of the queue stalls.
+    pass(&queue, limit);
+    assert!(holder.is_intact() && !lease.is_lost() && !waiter.is_ready());
+    tick_for(limit / 2);
+    assert!(lease.is_lost() && waiter.is_ready());
+    assert!(!fenced(&queue, &holder, "a").lifts_fence());
+}
+
+#[test]
+fn f39_a_long_lock_turns_impatient_writes_away_and_leaves_them_a_gap() {
+    let queue = queue();
+    let (first, _) = exclusive(&queue, "");
+    let (second, _) = exclusive(&queue, "");
+    assert!(first.is_ready());
+    let impatient = write(&queue, "a");
+    impatient.make_impatient();
+    assert!(!impatient.is_ready());
+    pass(&queue, LONG_TIME_MIN);
+    assert!(impatient.is_ready() && impatient.is_turned_away());
+    drop((impatient, first));
+    assert!(!second.is_ready() && write(&queue, "a").is_ready());
+    pass(&queue, GAP_TIME);
+    assert!(second.is_ready() && lock(&queue.0.state).rules.turned_away.is_empty());
+}
+
+#[test]
+fn f39_staged_writes_neither_break_a_lock_nor_hold_up_another_namespace() {
+    let queue = queue();
+    let (holder, _) = exclusive(&queue, "one");
+    assert!(holder.is_ready());
+    let staged = queue.write(None, false, KeySet::unknown);
+    let (other, _) = exclusive(&queue, "other");
+    assert!(!staged.is_ready() && other.is_ready());
+    assert!(queue.write(Some(other.id()), true, KeySet::unknown).lifts_fence());
+    let ordinary = running(&queue, "a");
+    assert!(!queue.write(Some(ordinary.id()), true, KeySet::unknown).is_ready());
+    assert!(holder.is_intact());
+}
+
+#[test]
+fn f39_after_a_long_pause_a_call_waits_for_the_next_renewal() {
+    let lease = crate::Lease::new(String::new());
+    let context = Context::from_waker(Waker::noop());
+    let mut renewals = crate::Renewals::new(&lease, Duration::ZERO);
+    renewals.confirm();
+    assert!(lease.poll_held(&context).is_pending() && renewals.begin());
+    drop(renewals);
+    assert_eq!(lease.poll_held(&context), Poll::Ready(false));
+    lease.end();
+    assert_eq!(lease.poll_held(&context), Poll::Ready(true));
 }

@@ -58,7 +58,7 @@ const OF_COMPLETE: Additions = &[
     ("VoteRequest", &["transfer_from"]),
     ("WatchWithinRequest", &["in_pieces"]),
     ("Write", &[]),
-    ("WriteRequest", &["turn", "can_wait"]),
+    ("WriteRequest", &["turn", "can_wait", "waits_for_locks"]),
     ("WriteResult", &["tail", "last_sequence"]),
 ];
 

@@ -1,7 +1,7 @@
 //! Transactions over several keys are strictly serializable.
 //!
 //! A transaction reads two lists, and appends to some of them on the condition that both are unchanged.
-//! Some take a turn first, and some of these stall. Under a lock, a fence replaces all conditions.
+//! Some take a turn first, and some of these stall or renew it. Under a lock, a fence replaces all conditions.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,7 +10,9 @@ use bytes::Bytes;
 use pentad_protocol::wire::Consistency;
 use pentad_traits::conformance::history::{Transaction, Value, check_list_append};
 
-use crate::simulation::client::{Client, Outcome, fence, holds, put, read, read_surely, take_turn};
+use crate::simulation::client::{
+    Client, Outcome, fence, holds, put, read, read_surely, renew, take_exclusive_turn, take_turn,
+};
 use crate::simulation::cluster::cluster;
 use crate::simulation::executor::{MS, below, chance, count, fail, pick, time_ns};
 use crate::simulation::timers::pass;
@@ -47,8 +49,11 @@ impl Lists {
         while client.goes_on().await {
             let (first, invoked_ns) = (below(3), time_ns());
             let lists = [first, (first + 1) % 3];
-            let turn =
-                if chance(turns_per_mille) { take_turn(&lists.map(key), chance(700)).await } else { None };
+            let turn = match chance(turns_per_mille) {
+                true if chance(300) => take_exclusive_turn(&lists.map(key)).await,
+                true => take_turn(&lists.map(key), chance(700)).await,
+                false => None,
+            };
             let turn = turn.unwrap_or_default();
             // The conditions make up for a stale read.
             let consistency = if turn.is_lock {
@@ -74,6 +79,11 @@ impl Lists {
             }
             if turn.is_lock {
                 conditions = vec![fence(key(first))];
+            }
+            // The commit follows whatever the renewals say, because only its fence may decide.
+            while turn.is_held == Some(true) && chance(500) {
+                pass(below(1_200 * MS)).await;
+                count(if renew(turn).await == Some(true) { "renewals" } else { "failed renewals" });
             }
             if turn.id.is_some() && chance(200) {
                 pass(below(1_500 * MS)).await;

@@ -129,13 +129,16 @@ impl Store {
         begin_keyspace(batch, snapshot, writes.deleted_ranges());
         writes.last_writes();
         batch.contents.append_log(writes.into_log(), expiry_of);
-        let is_exclusive = batch.admission.is_exclusive;
-        // The lock of a shared store may run out, which only a fence notices.
-        if !self.handle.can_validate(snapshot) || (is_exclusive && self.handle.is_shared()) {
-            add_conditions(batch, reads, snapshot, |_| is_exclusive)?;
+        if batch.admission.is_exclusive {
+            // Only an expiry or an eviction changes the keys of an intact lock.
+            if !reads.is_empty() || self.handle.is_shared() {
+                batch.when("", Expect::Unmodified(Sequence(FENCE)));
+            }
+        } else if !self.handle.can_validate(snapshot) {
+            add_conditions(batch, reads, snapshot, |_| false)?;
         } else if !reads.is_empty() {
             batch.require_unchanged(Validation {
-                is_expiry_a_conflict: !is_exclusive,
+                is_expiry_a_conflict: true,
                 ..Validation::new(snapshot, reads)
             });
         }
