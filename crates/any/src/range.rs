@@ -148,7 +148,7 @@ impl Range {
         Cursor(self.0.cursor())
     }
 
-    /// Only the keys. Their values are not read.
+    /// Only the keys. Their values are not read, except in a transaction.
     pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
         Self(AsyncRange { source: self.0.source.keys(), ..self.0 }).map(|row| Ok(row?.0))
     }

@@ -37,6 +37,7 @@ use super::{AsyncRange, Source};
 /// ```
 ///
 /// After an error, the next call tries the same row again. Outside a transaction, a directory skips a damaged row.
+/// If the range could not take its view, each call returns that error, and you need a new range.
 ///
 /// A file that compaction has replaced keeps its disk space until the next row, or until you drop the cursor.
 #[derive(Debug)]
@@ -44,6 +45,8 @@ use super::{AsyncRange, Source};
 pub struct Cursor(pub(super) AsyncCursor);
 
 /// [`Cursor`] for asynchronous code. Dropping the future of a row does not move it.
+///
+/// A cursor of a store takes its view at the first `next` or `prev`.
 #[derive(Debug)]
 #[must_use = "a cursor reads nothing until it moves"]
 pub struct AsyncCursor {
@@ -86,13 +89,18 @@ impl AsyncCursor {
             Source::Engine(rows) if rows.remaining().is_none() => None,
             source => Some(Place::new(Cut::span(&source.remaining()))),
         };
+        let state = match &range.source {
+            // An error may have ended the iterator before its last row.
+            Source::Transaction(rows) if rows.has_stopped() => State::Sought,
+            _ => State::New,
+        };
         Self {
             #[cfg(feature = "directory")]
             holder: pentad_engine::RowHolder::default(),
             row: None,
             range,
             place,
-            state: State::New,
+            state,
             is_back: false,
         }
     }
@@ -255,6 +263,8 @@ impl Cursor {
 
     /// Moves to just before `key`, which need not exist. `next` then returns the first row from `key` on, and `prev`
     /// the last row before it. A key outside the range leads to that end of the range.
+    ///
+    /// To find the last row at or before a key, append a zero byte to that key, seek, and call `prev`.
     pub fn seek(&mut self, key: impl AsRef<[u8]>) {
         self.0.seek(key);
     }

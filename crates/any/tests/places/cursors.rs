@@ -220,3 +220,16 @@ fn f31_a_cursor_of_a_closed_store_never_reports_the_end() {
         assert_eq!(cursor.prev().unwrap_err().kind(), ErrorKind::Closed);
     }
 }
+
+#[test]
+fn f31_a_cursor_after_a_failed_iterator_never_reports_the_end() {
+    let store = Store::in_memory().unwrap();
+    store.put("a", "").unwrap();
+    let mut transaction = store.transaction().unwrap();
+    let ranges = [store.iter(), transaction.iter()];
+    store.close().unwrap();
+    for mut range in ranges {
+        assert_eq!(range.next().unwrap().unwrap_err().kind(), ErrorKind::Closed);
+        assert_eq!(range.cursor().next().unwrap_err().kind(), ErrorKind::Closed);
+    }
+}

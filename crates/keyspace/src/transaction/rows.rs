@@ -59,6 +59,12 @@ impl Rows {
         self.merge.as_ref().map_or(KeyRange::ALL, |merge| KeyRange::of(merge.remaining()))
     }
 
+    /// For `pentad-any`: whether an error, the limit or the end has stopped the rows until a restart.
+    #[doc(hidden)]
+    pub fn has_stopped(&self) -> bool {
+        self.rows_left == 0
+    }
+
     pub(super) fn into_items(mut self) -> Items<Row> {
         stream::poll_fn(move |context| self.poll_row(false, context)).boxed()
     }
