@@ -175,6 +175,24 @@ fn f39_rows_renew_a_lock_and_the_next_call_reports_its_loss() {
     undisturbed.commit().unwrap();
 }
 
+/// The server does not see the waiting writes of its program, so the store must end the lock.
+#[test]
+fn f39_an_idle_client_loses_its_lock_to_the_program_that_serves_the_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(directory.path()).unwrap();
+    let address = pentad_testkit::free_address();
+    let builder = pentad_server::Server::builder().listen(&address).threads(1);
+    let server = builder.start(Arc::clone(store.keyspace())).unwrap();
+    let options = Options::new().cluster(Client::builder().deadline(PATIENCE));
+    let client = Store::open_with(format!("pentad://{address}"), &options).unwrap();
+    let mut idle = client.begin_write().unwrap();
+    idle.put("k", "client");
+    let program = store.to_async();
+    wait_for(Box::pin(program.put("k", "program")), PATIENCE).expect("the lock ends").unwrap();
+    assert_eq!(idle.commit().unwrap_err().kind(), ErrorKind::Conflict);
+    wait(server.shutdown());
+}
+
 #[test]
 fn f39_a_read_reports_that_the_lock_has_ended_with_its_leader() {
     let mut site = Site::start(Place::ClientOfThree);

@@ -54,10 +54,6 @@ impl Entry {
         self.state
     }
 
-    pub(super) fn blocker(&self) -> Option<u64> {
-        self.blocker
-    }
-
     pub(super) fn has_deadline(&self) -> bool {
         self.deadline.is_some()
     }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::rules::exclusive::{GAP_TIME, LONG_TIME_MIN, TICK_TIME_MAX};
+use super::rules::exclusive::{GAP_TIME, LONG_TIME_MIN, SLOW_TIME_MIN, TICK_TIME_MAX};
 use super::rules::{OFFER_TIME_MIN, TURNS_MAX, WRITE_TIME_MAX};
 use super::*;
 use crate::key_set::tests::keys;
@@ -294,11 +294,29 @@ fn f39_staged_writes_neither_break_a_lock_nor_hold_up_another_namespace() {
     assert!(holder.is_ready());
     let staged = queue.write(None, false, KeySet::unknown);
     let (other, _) = exclusive(&queue, "other");
+    assert!(!other.is_ready(), "short locks in two namespaces must not starve the write");
+    pass(&queue, SLOW_TIME_MIN);
     assert!(!staged.is_ready() && other.is_ready());
     assert!(queue.write(Some(other.id()), true, KeySet::unknown).lifts_fence());
     let ordinary = running(&queue, "a");
     assert!(!queue.write(Some(ordinary.id()), true, KeySet::unknown).is_ready());
     assert!(holder.is_intact());
+}
+
+/// A holder that asked for the other namespace waited for ever.
+#[test]
+fn f39_a_waiter_for_two_namespaces_leaves_the_free_one_to_others() {
+    let queue = queue();
+    let (holder, _) = exclusive(&queue, "one");
+    assert!(holder.is_ready());
+    let (next, _) = exclusive(&queue, "one");
+    let both = queue.turn(&Claim::exclusive(["one", "other"])).unwrap();
+    let (other, _) = exclusive(&queue, "other");
+    let (last, _) = exclusive(&queue, "one");
+    pass(&queue, SLOW_TIME_MIN);
+    assert!(other.is_ready() && !both.is_ready());
+    drop((holder, next, other));
+    assert!(!last.is_ready() && both.is_ready());
 }
 
 #[test]

@@ -102,9 +102,10 @@ impl Store {
         if self.is_read_only() && !claim.is_exclusive() {
             return Ok(None);
         }
-        // No other process waits for an unshared store.
+        // No other process waits for an unshared store. But the client of a server may be paused, and keeps its limit.
+        let is_local_lock = claim.is_exclusive() && claim.length() > Claim::SERVED_LENGTH_MAX;
         let unlimited =
-            (claim.is_exclusive() && !self.handle.is_shared()).then(|| claim.clone().without_time_limit());
+            (is_local_lock && !self.handle.is_shared()).then(|| claim.clone().without_time_limit());
         let turn = self.writable()?.turn(unlimited.as_ref().unwrap_or(claim)).await?;
         Ok(turn.map(|turn| (turn.id, turn.guard)))
     }

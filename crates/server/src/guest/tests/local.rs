@@ -191,7 +191,9 @@ async fn f31_a_wait_behind_the_program_ends_and_a_stopped_server_takes_no_writes
     let owner = owner_of(&store);
     let keyspace = owner.keyspace();
     let program = Directory::new(store);
-    let lock = pentad_keyspace::wait(program.claim(&Claim::exclusive([""]))).unwrap().unwrap();
+    // With a lease, the lock would turn the write away on a slow machine.
+    let lock =
+        pentad_keyspace::wait(program.claim(&Claim::exclusive([""]).with_lease(None))).unwrap().unwrap();
 
     let mut batch = Batch::new();
     batch.put("a", "1");

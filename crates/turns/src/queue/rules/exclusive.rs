@@ -3,6 +3,7 @@
 //! 1. No write overtakes it. It ends early only if its holder has been idle for its length, and somebody wants its keys.
 //! 2. Once it is *long*, it turns impatient entries away. They wait elsewhere, and come again.
 //! 3. It then leaves a *gap*, in which no other exclusive turn begins on its keys. So those entries do not starve.
+//! 4. Once it is *slow*, its waiters hold up no turn on other keys. Until then they do, or short locks would starve them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,6 +16,7 @@ use crate::queue::table::{Entry, Kind, State};
 
 pub(in crate::queue) const LONG_TIME_MIN: Duration = Duration::from_millis(250);
 pub(in crate::queue) const GAP_TIME: Duration = Duration::from_millis(200);
+pub(in crate::queue) const SLOW_TIME_MIN: Duration = Duration::from_secs(2);
 /// The holder may be dead, so even a turn that nobody wants ends after this idle time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// A longer pause between two ticks is a stall of this process, during which no renewal could arrive.
@@ -30,6 +32,7 @@ pub(super) struct Exclusive {
     /// Without the stalls of this process.
     idle_time: Duration,
     is_long: bool,
+    is_slow: bool,
     has_turned_away: bool,
     /// Whether it has turned an entry away since the last tick.
     is_wanted: bool,
@@ -44,6 +47,7 @@ impl Exclusive {
             ticked_at: now,
             idle_time: Duration::ZERO,
             is_long: false,
+            is_slow: false,
             has_turned_away: false,
             is_wanted: false,
         }
@@ -77,12 +81,14 @@ impl Rules {
         true
     }
 
-    /// Whether an entry is a write that waits for an exclusive turn on other keys than `keys`. That may take long, so
-    /// the turns on `keys` go first.
+    /// Applies the fourth rule: whether an entry needs the keys of a slow turn that has none of `keys`.
     pub(super) fn waits_elsewhere(&self, number: u64, keys: &Keys) -> bool {
-        let write = self.table.get(number).filter(|entry| entry.kind == Kind::Write);
-        let turn = write.and_then(Entry::blocker).filter(|turn| self.exclusive.contains_key(turn));
-        turn.and_then(|turn| self.table.get(turn)).is_some_and(|turn| !turn.keys.set.overlaps(&keys.set))
+        let Some(waiter) = self.table.get(number) else { return false };
+        self.exclusive
+            .iter()
+            .filter(|(_, turn)| turn.is_slow)
+            .filter_map(|(turn, _)| self.table.get(*turn))
+            .any(|turn| turn.keys.set.overlaps(&waiter.keys.set) && !turn.keys.set.overlaps(&keys.set))
     }
 
     /// Applies the third rule to an entry that has ended.
@@ -100,12 +106,17 @@ impl Rules {
         let now = (self.now)();
         let mut ended = Vec::new();
         let mut warnings = Vec::new();
+        let mut has_new_slow_turn = false;
         for (&number, turn) in &mut self.exclusive {
             let is_wanted = std::mem::take(&mut turn.is_wanted) || self.table.has_waiters(number);
             let age = now - turn.began;
             if !turn.is_long && age >= LONG_TIME_MIN {
                 turn.is_long = true;
                 self.table.unblock_waiters_of(number);
+            }
+            if !turn.is_slow && age >= SLOW_TIME_MIN {
+                turn.is_slow = true;
+                has_new_slow_turn = true;
             }
             if !self.open_turns.contains_key(&self.turns[&number].id) {
                 continue;
@@ -136,6 +147,11 @@ impl Rules {
             }
         }
         ended.into_iter().for_each(|number| self.remove(number));
+        if has_new_slow_turn {
+            for number in Vec::from_iter(self.turns.keys().copied()) {
+                self.reconsider(number);
+            }
+        }
         warnings
     }
 }
