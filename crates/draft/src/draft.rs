@@ -39,7 +39,7 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
     #[inline]
     pub fn write(&mut self, key: &[u8], write: Write<'_, V, E>) {
         if let Some(queue) = &mut self.queue {
-            queue.is_outdated |= key.starts_with(&queue.prefix);
+            queue.is_outdated |= queue.prefix.is_empty() || key.starts_with(&queue.prefix);
         }
         self.writes.push(key, write);
     }

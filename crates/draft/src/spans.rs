@@ -60,6 +60,9 @@ impl End {
 
 /// The keys that start with `prefix`.
 pub fn prefix_span(prefix: &[u8]) -> Span {
+    if prefix.is_empty() {
+        return Cut::START..Cut::END;
+    }
     let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
         return Cut::before(Bytes::copy_from_slice(prefix))..Cut::END;
     };

@@ -4,6 +4,9 @@ use std::ops::{Bound, Range, RangeBounds};
 
 use bytes::Bytes;
 
+/// An ordinary empty slice points to unmapped memory. With AVX-512, glibc's `memcmp` then takes twenty times as long.
+const EMPTY_KEY: &[u8] = b"\0".split_at(0).0;
+
 /// A position between two keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cut {
@@ -17,9 +20,9 @@ pub type Span = Range<Cut>;
 
 impl Cut {
     /// Before all keys.
-    pub const START: Self = Self::before(Bytes::new());
+    pub const START: Self = Self::before(Bytes::from_static(EMPTY_KEY));
     /// After all keys.
-    pub const END: Self = Self { is_end: true, key: Bytes::new(), is_after: false };
+    pub const END: Self = Self { is_end: true, key: Bytes::from_static(EMPTY_KEY), is_after: false };
 
     /// Right before `key`.
     pub const fn before(key: Bytes) -> Self {

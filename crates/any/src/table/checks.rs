@@ -222,7 +222,8 @@ pub(crate) struct UsedTables {
 
 impl AsyncTransaction {
     pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
-        let namespace = Some(self.core.namespace().to_owned());
+        // `None` stands for the empty name, which is slow to compare.
+        let namespace = Some(self.core.namespace().to_owned()).filter(|name| !name.is_empty());
         self.tables.writes.insert(TableWrite { namespace, table: table.clone(), is_put });
     }
 

@@ -53,7 +53,8 @@ impl DirectRows for EngineRows {
 impl DirectKeyspace for Directory {
     fn can_validate(&self, name: &str, view: &dyn View) -> bool {
         let Some(snapshot) = snapshot_of(view) else { return false };
-        if name == self.name {
+        // The names are usually empty, and `memcmp` is slow on their dangling pointers.
+        if name.bytes().eq(self.name.bytes()) {
             return self.store.is_source_of(snapshot);
         }
         matches!(batch::find(&self.store, name), Ok(Some(namespace)) if namespace.is_source_of(snapshot))
