@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 use super::key_types::UNKNOWN;
 use crate::AsyncRange;
 
+type Row<K, V> = (<K as TableKey>::Read, V);
+
 #[derive(Debug)]
 pub(super) struct Layout<K, V> {
     pub(super) table: TableId,
@@ -123,7 +125,7 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
         rows: &mut AsyncRange,
         is_back: bool,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<(K::Read, V)>>> {
+    ) -> Poll<Option<Result<Row<K, V>>>> {
         if self.values.is_raw() {
             return rows.poll_owned(is_back, context).map(|row| row.map(|row| self.read_row(row?)));
         }
