@@ -35,6 +35,7 @@ pub struct AsyncSnapshot {
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables need the name"))]
     pub(crate) namespace: String,
     /// Whether the caller has chosen its commit.
+    #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables ask"))]
     pub(crate) is_past: bool,
 }
 
