@@ -217,7 +217,8 @@ impl DiskSpace {
             if !self.is_reclaiming() || env::now() >= deadline {
                 return Err(refusal);
             }
-            env::sleep(AGAIN).await;
+            // Boxed, because the future of every write is as large as its largest path.
+            Box::pin(env::sleep(AGAIN)).await;
         }
     }
 

@@ -25,8 +25,8 @@ pub(super) const ENTRY_ITEMS_MAX: usize = 16_384;
 const STAGING: u32 = 1;
 
 /// Proposes a change on this node.
-pub(crate) async fn propose(group: &Group, change: Change) -> Result<reply::Kind> {
-    let Change { kind, request, turn, deadline, .. } = change;
+pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply::Kind> {
+    let Change { kind, request, turn, deadline, .. } = *change;
     let command::Kind::Write(write) = kind else { return append(group, kind, request).await };
     // Others wait for the write of a turn, so it passes the backlog.
     let _admitted = match deadline.filter(|_| turn.is_none()) {

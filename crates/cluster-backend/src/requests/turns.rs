@@ -75,7 +75,7 @@ impl Writes {
     pub(super) async fn propose_in_order(
         &self,
         group: &Group,
-        mut change: Change,
+        mut change: Box<Change>,
         deadline: Instant,
     ) -> Result<reply::Kind> {
         let command::Kind::Write(write) = &mut change.kind else { return propose(group, change).await };
@@ -98,7 +98,7 @@ impl Writes {
     }
 
     /// A write takes its space only after the turns, whose holders may need it.
-    async fn propose_within_bound(&self, group: &Group, change: Change) -> Result<reply::Kind> {
+    async fn propose_within_bound(&self, group: &Group, change: Box<Change>) -> Result<reply::Kind> {
         let size_bound = group.view().store().size_bound();
         let _admitted = match (size_bound, &change.kind) {
             (Some(bound), command::Kind::Write(write)) => {

@@ -53,7 +53,7 @@ impl Writes {
         let deadline = env::now() + limit;
         match kind {
             call::Kind::Turn(request) => Box::pin(self.turn(request, deadline)).await,
-            kind => self.command(Change::of(kind, deadline)?, deadline).await,
+            kind => self.command(Box::new(Change::of(kind, deadline)?), deadline).await,
         }
     }
 
@@ -65,7 +65,7 @@ impl Writes {
         }
         let is_long = is_long(&kind);
         let proposed = async {
-            let mut change = Change::of(kind, deadline)?;
+            let mut change = Box::new(Change::of(kind, deadline)?);
             let group = self.node.group()?;
             // Only the writes of an older follower wait for locks here.
             let spare = (!change.waits_for_locks).then(|| Spare::of(&change));
@@ -82,7 +82,7 @@ impl Writes {
     }
 
     /// Has a command applied, by this node or by the leader.
-    async fn command(&self, mut change: Change, deadline: Instant) -> Result<reply::Kind> {
+    async fn command(&self, mut change: Box<Change>, deadline: Instant) -> Result<reply::Kind> {
         let group = self.node.group()?;
         let open = change.request.is_none().then(|| self.request_ids.begin());
         if let Some(open) = &open {
@@ -113,7 +113,7 @@ impl Writes {
                 return Err(if is_unknown { out_of_time() } else { error });
             }
             env::sleep(AGAIN).await;
-            change = spare.restore();
+            change = Box::new(spare.restore());
         }
     }
 
@@ -124,17 +124,17 @@ impl Writes {
         spare: &Spare,
         seat: &mut Option<Seat<'w>>,
         deadline: Instant,
-    ) -> Option<Change> {
+    ) -> Option<Box<Change>> {
         if spare.change.waits_for_locks || !is_turned_away(&error.to_string()) {
             return None;
         }
-        let change = spare.restore();
+        let change = Box::new(spare.restore());
         let command::Kind::Write(write) = &change.kind else { return None };
         let tries_again = self.waiting_room.wait::<NodeTimers>(seat, write, deadline).await;
         tries_again.then_some(change)
     }
 
-    async fn attempt(&self, group: &Group, change: Change, deadline: Instant) -> Result<reply::Kind> {
+    async fn attempt(&self, group: &Group, change: Box<Change>, deadline: Instant) -> Result<reply::Kind> {
         if group.is_leader() {
             return self.propose_in_order(group, change, deadline).await;
         }
@@ -167,7 +167,7 @@ fn out_of_time() -> Error {
     timed_out(!planted(Bug::TimeoutCalledRefusal)).into()
 }
 
-/// A change and its request id.
+/// A change and its request id. It is passed in a box, because the future of each `async fn` would hold a copy.
 #[derive(Clone)]
 pub(crate) struct Change {
     pub(crate) kind: command::Kind,
@@ -185,6 +185,12 @@ pub(crate) struct Change {
 impl From<command::Kind> for Change {
     fn from(kind: command::Kind) -> Self {
         Self { kind, request: None, turn: None, can_wait: false, waits_for_locks: false, deadline: None }
+    }
+}
+
+impl From<command::Kind> for Box<Change> {
+    fn from(kind: command::Kind) -> Self {
+        Self::new(kind.into())
     }
 }
 

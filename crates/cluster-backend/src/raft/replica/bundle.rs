@@ -133,6 +133,8 @@ impl Machine {
     /// Separates new requests from repeated ones.
     fn plan<'c>(&self, commands: &'c [wire::Command]) -> io::Result<Plan<'c>> {
         let Plan { mut answers, mut new, mut clients } = Plan::default();
+        answers.reserve(commands.len());
+        new.reserve(commands.len());
         for command in commands {
             let (Some(Kind::Write(write) | Kind::ExtendedWrite(write)), Some(request)) =
                 (&command.kind, request_of(command).transpose())
