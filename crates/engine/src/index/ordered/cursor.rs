@@ -315,6 +315,11 @@ impl Cursor {
         })
     }
 
+    /// Whether some of its runs have left the list.
+    pub(crate) fn has_merged_runs(&self, runs: &RunList) -> bool {
+        !runs.are_current(&self.sources.runs)
+    }
+
     /// Whether the range lies in several sources.
     #[inline]
     pub(crate) fn is_merging(&self) -> bool {

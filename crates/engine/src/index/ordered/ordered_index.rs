@@ -293,6 +293,10 @@ impl OrderedIndex {
             if rows.contains(&SCATTERED) {
                 self.is_merge_requested.store(true, Ordering::Relaxed);
             }
+            // After a merge, a new cursor has fewer runs to combine.
+            if rows.start / SCATTERED != rows.end / SCATTERED && cursor.has_merged_runs(&self.runs) {
+                return Filled::Unsure;
+            }
         }
         cursor.fill(&self.runs, keys, rows.len(), out)
     }

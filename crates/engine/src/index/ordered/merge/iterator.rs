@@ -6,10 +6,12 @@ use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
-use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long};
+use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long, shared};
 
 /// If a run has this many times the records of all other sources, a seek for their next key saves comparisons.
 const STREAK_RATIO: usize = 8;
+/// A local prefix leaves this many common bytes to the ranks, so that it serves more keys.
+const PREFIX_SLACK: usize = 6;
 
 /// The order of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,10 +110,36 @@ impl Rank {
     }
 }
 
+/// The bytes that ranks leave out.
+#[derive(Debug)]
+struct Prefix {
+    /// All keys have this many bytes in common.
+    common_len: usize,
+    /// A longer prefix of the next keys, or nothing. Without it, all keys below `tenant/007/user/` would tie.
+    local: Vec<u8>,
+}
+
+impl Prefix {
+    /// Keys without the local prefix follow those with it, so they share the last rank.
+    #[cfg_attr(optimized, inline(always))]
+    fn rank(&self, decoder: &KeyDecoder, head: usize, direction: Direction) -> Rank {
+        if !self.begins(decoder.key()) {
+            return Rank::new(u128::MAX, head);
+        }
+        let word = decoder.double_word(self.common_len.max(self.local.len()));
+        Rank::new(if direction == Direction::Forward { word } else { !word }, head)
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn begins(&self, key: &[u8]) -> bool {
+        self.local.is_empty() || key.starts_with(&self.local)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct MergingIterator {
     direction: Direction,
-    prefix_len: usize,
+    prefix: Prefix,
     heads: Vec<Head>,
     /// The heads that have not ended.
     order: Vec<Rank>,
@@ -126,7 +154,8 @@ impl MergingIterator {
             Vec::from_iter(slices.map(|rest| Head { rest, decoder: KeyDecoder::default(), long_key: None }));
         assert!(heads.len() as u128 <= Rank::HEAD, "a list has a few dozen runs");
         let order = (0..heads.len()).map(|head| Rank::new(0, head)).collect();
-        Self { direction, prefix_len, order, taken: heads.len(), heads }
+        let prefix = Prefix { common_len: prefix_len, local: Vec::new() };
+        Self { direction, prefix, order, taken: heads.len(), heads }
     }
 
     /// The remaining records of each source. The source that has given the last records comes first.
@@ -221,9 +250,7 @@ impl MergingIterator {
                 continue;
             }
             sources.get(rest.source).decode(rest.front(self.direction), decoder);
-            let word = decoder.double_word(self.prefix_len);
-            let mut greatest =
-                Rank::new(if self.direction == Direction::Forward { word } else { !word }, head).0;
+            let mut greatest = self.prefix.rank(decoder, head, self.direction).0;
             for place in 1..order.len() {
                 let other = order[place].0;
                 order[place - 1].0 = select_unpredictable(other < greatest, other, greatest);
@@ -240,7 +267,8 @@ impl MergingIterator {
         keys: &dyn Keys,
         older: &mut Vec<Slice>,
     ) -> Result<(), (Missing, Slice)> {
-        self.taken = self.order.iter().take_while(|rank| rank.ties(self.order[0])).count();
+        self.renew_prefix();
+        self.taken = self.tied();
         self.keep_first_by(|head| head.decoder.key());
         if self.taken > 1 && is_long(self.key()) {
             self.read_long_keys(sources, keys)?;
@@ -248,6 +276,36 @@ impl MergingIterator {
         }
         older.extend((1..self.taken).map(|place| self.take_key(place, sources)));
         Ok(())
+    }
+
+    /// The number of heads with the first rank.
+    fn tied(&self) -> usize {
+        self.order.iter().take_while(|rank| rank.ties(self.order[0])).count()
+    }
+
+    /// Ranks all heads anew if they have passed the local prefix, or if most of them tie with different keys.
+    fn renew_prefix(&mut self) {
+        let tied = self.tied();
+        let key = |rank: &Rank| self.heads[rank.head()].decoder.key();
+        let first = key(&self.order[0]);
+        let is_passed = !self.prefix.begins(first);
+        if !is_passed && (tied < 3 || 2 * tied <= self.order.len()) {
+            return;
+        }
+        let common =
+            self.order[1..tied].iter().fold(first.len(), |len, rank| shared(&first[..len], key(rank)));
+        if !is_passed && common == first.len() {
+            return;
+        }
+        self.prefix.local.clear();
+        // Two heads compare their keys faster than they renew a prefix.
+        if tied >= 3 && common > self.prefix.common_len + PREFIX_SLACK && common < first.len() {
+            self.prefix.local.extend_from_slice(&first[..common - PREFIX_SLACK]);
+        }
+        for rank in &mut self.order {
+            *rank = self.prefix.rank(&self.heads[rank.head()].decoder, rank.head(), self.direction);
+        }
+        self.order.sort_unstable_by_key(|rank| rank.0);
     }
 
     /// Reduces the taken heads to those with the first key. Both groups stay in the order of their ranks.
