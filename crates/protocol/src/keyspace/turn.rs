@@ -20,8 +20,6 @@ use crate::wire::complete::{
 /// The pause without a turn is a random number of up to 255 of these steps.
 const PAUSE_STEP: Duration = Duration::from_micros(80);
 const RENEWAL_PERIOD: Duration = Duration::from_millis(500);
-/// A lock counts as lost after this many renewals in a row without an answer of the leader.
-const UNANSWERED_RENEWALS_MAX: u32 = 14;
 
 /// The transactions of one handle that wait for turns. Only the first on each key asks the leader. So a burst costs
 /// the leader nothing, and other clients do not wait behind all of it.
@@ -44,7 +42,7 @@ impl OwnTurns {
         claim: &Claim,
         deadline: Duration,
     ) -> Result<Option<(Turn, bool)>> {
-        self.claim_with(runtime, claim, deadline, Box::pin(ask(caller, runtime, claim))).await
+        self.claim_with(runtime, claim, deadline, Box::pin(ask(caller, runtime, claim, deadline))).await
     }
 
     /// The same with any way to `ask` for the turn. It is polled when the transaction is the first on its keys.
@@ -122,6 +120,7 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
     caller: &C,
     runtime: &Handle,
     claim: &Claim,
+    deadline: Duration,
 ) -> Result<Option<(Turn, bool)>> {
     let request = request_for(claim)?;
     // The guard exists before the wait, so a caller that gives up leaves the queue.
@@ -137,7 +136,7 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
                 if let Some(mut renewals) = renewals.filter(|_| is_held == Some(true)) {
                     renewals.confirm();
                     release.renewing =
-                        Some(runtime.spawn(renew(caller.clone(), id, renewals)).abort_handle());
+                        Some(runtime.spawn(renew(caller.clone(), id, renewals, deadline)).abort_handle());
                 }
                 return Ok(Some((Turn { id, guard: Box::new(release) }, is_lock)));
             }
@@ -157,21 +156,19 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
     Ok(None)
 }
 
-/// Reports the calls of a holder to the leader, until the lock is lost.
-async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals) {
-    let mut unanswered = 0;
-    while unanswered < UNANSWERED_RENEWALS_MAX {
+/// Reports the calls of a holder to the leader, until the lock is lost or no leader has answered for `deadline`.
+async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals, deadline: Duration) {
+    let mut first_failure = None::<Instant>;
+    while first_failure.is_none_or(|at| at.elapsed() < deadline.max(Claim::SERVED_LENGTH_MAX)) {
         sleep(RENEWAL_PERIOD).await;
         let request = TurnRequest { renew: Some(id), is_idle: !renewals.begin(), ..TurnRequest::default() };
         match timeout(Claim::SERVED_LENGTH_MAX, caller.call_complete(call::Kind::Turn(request))).await {
             Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(false), .. }))) => return,
             Ok(Ok(reply::Kind::Turn(TurnResponse { is_held: Some(true), .. }))) => {
                 renewals.confirm();
-                unanswered = 0;
+                first_failure = None;
             }
-            Ok(_) => unanswered += 1,
-            // One timeout may be a pause of this process.
-            Err(_) => unanswered += UNANSWERED_RENEWALS_MAX / 2,
+            Ok(_) | Err(_) => _ = first_failure.get_or_insert_with(Instant::now),
         }
     }
 }

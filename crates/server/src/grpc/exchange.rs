@@ -34,6 +34,10 @@ const CALLS_MAX: usize = 4_096;
 /// After starting this many calls, a stream lets the other streams run.
 const STARTS_PER_YIELD: usize = 64;
 
+/// The same for failures. A lock may turn thousands of writes away at once, and its holder's pings and renewals must
+/// get through meanwhile.
+const FAILURES_PER_YIELD: usize = 32;
+
 /// Maximum bytes of replies in one message, if it has more than one reply.
 const SEND_BYTES_MAX: usize = 1 << 20;
 
@@ -114,9 +118,11 @@ impl Work {
                 slot = outgoing.reserve() => slot.ok()?,
                 () = self.continue_writes() => return Some(unread()),
             };
-            match poll_fn(|context| self.poll_message(context)).await {
-                Some(replies) => slot.send(Ok(replies)),
-                None => return self.end,
+            let Some(message) = poll_fn(|context| self.poll_message(context)).await else { return self.end };
+            let has_failures = message.replies.iter().any(is_failure);
+            slot.send(Ok(message));
+            if has_failures {
+                tokio::task::yield_now().await;
             }
         }
     }
@@ -152,7 +158,8 @@ impl Work {
                 Poll::Ready(None) => self.end(None),
             }
         }
-        context.waker().wake_by_ref();
+        // Unlike a plain wake, this lets the runtime poll its sockets and timers first.
+        let _pending = std::pin::pin!(tokio::task::yield_now()).poll(context);
     }
 
     fn run(&mut self, call: Call) {
@@ -195,7 +202,8 @@ impl Work {
     /// The replies that are ready now.
     fn ready(&mut self, context: &mut Context<'_>) -> Vec<Reply> {
         let (mut replies, mut bytes) = (Vec::new(), 0);
-        while bytes < SEND_BYTES_MAX {
+        let mut failures = 0;
+        while bytes < SEND_BYTES_MAX && failures < FAILURES_PER_YIELD {
             let Some(reply) = self.next_reply(context) else { break };
             let length = reply.encoded_len();
             if !replies.is_empty() && bytes + length > SEND_BYTES_MAX {
@@ -203,6 +211,7 @@ impl Work {
                 break;
             }
             bytes += length;
+            failures += usize::from(is_failure(&reply));
             replies.push(reply);
         }
         replies
@@ -244,6 +253,10 @@ fn within_task_budget(mut call: BoxFuture<'static, Reply>) -> impl Future<Output
         context.waker().wake_by_ref();
         Poll::Pending
     })
+}
+
+fn is_failure(reply: &Reply) -> bool {
+    matches!(reply.kind, Some(reply::Kind::Failure(_)))
 }
 
 fn unread() -> Status {
