@@ -95,6 +95,9 @@ pub trait LocalWriter: Send + Sync + 'static {
     /// Takes a turn as [`Keyspace::claim`] does. Its id is that of the store.
     async fn claim(self: Arc<Self>, claim: &Claim) -> Option<(Turn, bool)>;
 
+    /// Whether a client has the lock of an exclusive transaction.
+    fn has_locks(&self) -> bool;
+
     /// Commits a batch durably; nobody repeats it. Returns the last commit too, if the batch asks for the tail.
     async fn commit_batch(&self, batch: Batch) -> pentad_keyspace::Result<(Outcome, u64)>;
 }

@@ -105,6 +105,10 @@ impl GuestKeyspace {
 
 impl DirectKeyspace for GuestKeyspace {
     fn can_validate(&self, name: &str, view: &dyn View) -> bool {
+        // Only a batch can wait in the waiting room, where a refusal has a known outcome.
+        if self.guest.service.backend.local_writer().is_some_and(|writer| writer.has_locks()) {
+            return false;
+        }
         let (Some(view), Some(keyspace)) = (GuestView::of(view), self.local_keyspace()) else { return false };
         keyspace.direct().is_some_and(|store| store.can_validate(name, &*view.view))
     }

@@ -177,6 +177,10 @@ impl<T: Timers> Turns<T> {
         Some((id, self.grant(&turn, protection).is_lock))
     }
 
+    pub(super) fn has_locks(&self) -> bool {
+        self.queue.has_exclusive_turns()
+    }
+
     pub(super) fn release(&self, name: u64) {
         self.open().release(name);
     }

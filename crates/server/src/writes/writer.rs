@@ -228,6 +228,10 @@ impl LocalWriter for Writer {
         Some((Turn { id, guard: Box::new(guard) }, is_lock))
     }
 
+    fn has_locks(&self) -> bool {
+        self.turns.has_locks()
+    }
+
     async fn commit_batch(&self, batch: Batch) -> Result<(Outcome, u64)> {
         let deadline = Instant::now() + CALL_MAX;
         self.after_locks(&batch, deadline, || self.write_batch(batch.clone(), deadline)).await
