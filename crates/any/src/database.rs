@@ -2,11 +2,14 @@
 //!
 //! Invariant: no inherent method has the name of a trait method, because it would shadow it.
 
+mod beside_lock;
+
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use pentad_keyspace::{Interfaces, Keyspace};
 
+use self::beside_lock::BesideLock;
 use crate::store::Store;
 
 /// A store behind the five traits, from [`Store::traits`]. Clones share it, also between threads.
@@ -26,12 +29,16 @@ use crate::store::Store;
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Database(pub(crate) Store);
+pub struct Database(Store, OnceLock<Interfaces>);
 
 impl Database {
     /// Wraps a keyspace, for example that of a `Node` in this process.
     pub fn new(keyspace: Arc<dyn Keyspace>) -> Self {
-        Self(Store::new(keyspace))
+        Self::of(Store::new(keyspace))
+    }
+
+    pub(crate) fn of(store: Store) -> Self {
+        Self(store, OnceLock::new())
     }
 
     /// The same store without the traits.
@@ -45,7 +52,11 @@ impl Database {
     }
 
     fn interfaces(&self) -> &Interfaces {
-        &self.0.0.interfaces
+        let Self(store, beside_lock) = self;
+        if store.0.shared.holders.is_empty() {
+            return &store.0.interfaces;
+        }
+        beside_lock.get_or_init(|| Interfaces(Arc::new(BesideLock(store.to_async()))))
     }
 }
 

@@ -117,7 +117,7 @@ impl AsyncStore {
 
     /// The same store behind the five traits.
     pub fn traits(&self) -> Database {
-        Database(self.to_blocking())
+        Database::of(self.to_blocking())
     }
 
     /// The trait below this handle, which every place implements.

@@ -47,6 +47,11 @@ impl Holders {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count.load(Relaxed) == 0
+    }
+
     /// If the caller holds a lock, waits for the locks on `namespaces`. Their holders may wait for the caller in turn.
     #[inline]
     pub(crate) async fn wait_for_own(
@@ -54,7 +59,7 @@ impl Holders {
         blocks_thread: bool,
         namespaces: impl FnOnce() -> Vec<String>,
     ) -> Result<()> {
-        if self.count.load(Relaxed) == 0 {
+        if self.is_empty() {
             return Ok(());
         }
         let own = self.observe(|lock| lock.lease.is_of_caller(blocks_thread));
@@ -191,6 +196,18 @@ mod tests {
         assert_eq!(store.transact(|reader| reader.get("k")).unwrap(), None);
         transaction.put("k", "inside");
         transaction.commit().unwrap();
+    }
+
+    #[test]
+    fn f39_a_write_through_the_traits_does_not_wait_for_ever_either() {
+        let database = Store::in_memory().unwrap().traits();
+        let set = || pentad_keyspace::wait(crate::KvBackend::set(&database, "k", b""));
+        let transaction = database.begin_write().unwrap();
+        assert!(set().unwrap_err().to_string().contains("begin_write"));
+        assert!(crate::StoreEngine::delete_batch(&database, &[b"k"]).unwrap_err().contains("begin_write"));
+        assert_eq!(crate::StoreEngine::get(&database, b"k"), Ok(None));
+        drop(transaction);
+        set().unwrap();
     }
 
     /// The holder's task waited for ever, and another task of its thread could fail.
