@@ -35,7 +35,11 @@ fn f28_three_nodes_change_their_ca_as_documented_and_none_is_cut_off() {
         until("the node reaches the others", || {
             nodes[number].members().iter().filter(|member| member["reachable"] == true).count() == 3
         });
-        until("it writes", || nodes[number].pentad(&["put", "k", "v"]).status.success());
+        until("it writes", || {
+            let put = nodes[number].pentad(&["put", "k", "v"]);
+            let logs = || nodes.iter().map(|node| node.nodes[0].log()).collect::<String>();
+            put.status.success().then_some(()).ok_or_else(|| format!("{}{}", errors(&put), logs()))
+        });
     };
     let files = || {
         names
