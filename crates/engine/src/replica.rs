@@ -19,4 +19,8 @@ pub use crate::record_log::{
     SMALL_KEY_BYTES_MAX,
 };
 #[doc(hidden)]
-pub use crate::state::size::{is_protected_namespace, oldest::OldEntry};
+pub use crate::state::size::{
+    oldest::OldEntry,
+    protected::{is_exempt_entry, is_protected_namespace},
+    status::SizeStatus,
+};

@@ -22,8 +22,10 @@ pub struct Effect<'a> {
     /// The empty name means the main keyspace.
     pub namespace: &'a str,
     pub target: Target<'a>,
-    /// The length of the value that the call carries for this effect.
-    pub value_bytes: usize,
+    /// The value that the call carries for this effect; empty if it has none, or if it comes from elsewhere.
+    pub value: &'a [u8],
+    /// Whether the effect may store a value. A delete, a deadline and a turn do not.
+    pub stores: bool,
 }
 
 /// The way in which a call uses its target. It decides the scope that a token needs.
@@ -94,7 +96,7 @@ pub fn written_keys(call: &dyn Effects) -> KeySet {
 impl<'a> Effect<'a> {
     #[inline]
     pub fn new(action: Action, namespace: &'a str, target: Target<'a>) -> Self {
-        Self { action, namespace, target, value_bytes: 0 }
+        Self { action, namespace, target, value: &[], stores: false }
     }
 
     /// An effect that needs a scope, but no particular key.
@@ -116,8 +118,14 @@ impl<'a> Effect<'a> {
 
     #[inline]
     #[must_use]
-    pub fn with_value(self, value: &[u8]) -> Self {
-        Self { value_bytes: value.len(), ..self }
+    pub fn with_value(self, value: &'a [u8]) -> Self {
+        Self { value, ..self }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn storing(self) -> Self {
+        Self { stores: true, ..self }
     }
 
     #[inline]
@@ -227,7 +235,8 @@ impl Drafts<'_> {
             let reads = draft.reads.spans(false).map(|span| (Action::Inspect, span));
             let writes = draft.writes.spans().map(|span| (Action::Write, span));
             for (action, span) in reads.chain(writes).filter(|(_, span)| !span.is_empty()) {
-                visitor(Effect::new(action, namespace, Target::between(Cut::borrowed_bounds(&span))));
+                let effect = Effect::new(action, namespace, Target::between(Cut::borrowed_bounds(&span)));
+                visitor(Effect { stores: effect.is_write(), ..effect });
             }
         }
         visit_steps(names.last().unwrap_or(&""), &self.steps, visitor);
@@ -253,16 +262,20 @@ pub(crate) fn visit_steps<'a>(mut namespace: &'a str, steps: &'a [Step], visitor
                 visitor(effect(Action::Inspect, Target::Key(key)));
             }
             Step::WhenRange { range, .. } => visitor(effect(Action::Inspect, range.into())),
-            Step::Put { key, value, .. } => visitor(write(Target::Key(key)).with_value(bytes_of(value))),
-            Step::PutHashed { value, .. } => visitor(write(Target::Keyless).with_value(bytes_of(value))),
+            Step::Put { key, value, .. } => {
+                visitor(write(Target::Key(key)).storing().with_value(bytes_of(value)))
+            }
+            Step::PutHashed { value, .. } => {
+                visitor(write(Target::Keyless).storing().with_value(bytes_of(value)))
+            }
             Step::Delete { key } | Step::SetExpiry { key, .. } => visitor(write(Target::Key(key))),
             Step::DeleteWithHashed { key } => visitor(write(Target::KeyAndHash(key))),
             Step::DeleteHashed { .. } => visitor(write(Target::All)),
             Step::DeleteRange { range } => visitor(write(range.into())),
-            Step::Increment { key, .. } => visitor(effect(Action::Update, Target::Key(key))),
+            Step::Increment { key, .. } => visitor(effect(Action::Update, Target::Key(key)).storing()),
             Step::Rename { from, to } => {
                 visitor(write(Target::Key(from)));
-                visitor(write(Target::Key(to)));
+                visitor(write(Target::Key(to)).storing());
             }
             Step::DropNamespace(name) => visitor(Effect::new(Action::Write, name, Target::All)),
         }

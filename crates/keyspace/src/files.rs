@@ -44,6 +44,12 @@ pub trait Files: Send + Sync {
     /// Measures the disk.
     fn disk_space(&self) -> DiskSpace;
 
+    /// The size at its last measurement; `None` without a size bound. It never waits.
+    fn size(&self) -> Option<SizeReport>;
+
+    /// Brings [`Files::size`] up to date. Waits for a running commit.
+    fn measure_size(&self) -> Result<()>;
+
     /// Keeps other servers out until the result is dropped. Fails if the store has a server, or if another writer
     /// overrides its options.
     fn lock_for_server(&self) -> Result<Box<dyn Send>>;
@@ -102,6 +108,23 @@ pub struct DiskSpace {
     /// The store refuses puts while less is free.
     pub kept_bytes: u64,
     pub is_full: bool,
+}
+
+/// Every refusal at a size bound has these words, also that of an older node. Its kind is that of a full disk.
+pub const SIZE_REFUSAL: &str = "has reached its size bound";
+
+/// A store with a size bound.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SizeReport {
+    pub bytes: u64,
+    pub bytes_max: u64,
+    pub evicts: bool,
+    /// The evictions that this process has decided.
+    pub evicted_entries: u64,
+    /// Whether the store still lacks the room for the last write that it refused.
+    pub is_refusing: bool,
+    /// The cause and the remedy, if ordinary puts fail. It has no figure.
+    pub why_full: Option<&'static str>,
 }
 
 #[derive(Debug, Default)]

@@ -9,6 +9,8 @@ use crate::batch::{Batch, Step};
 pub const CATALOG: &str = "pentad-tables";
 /// Ends the name of a namespace in a key of the catalog. UTF-8 never has this byte.
 const SEPARATOR: u8 = 0xff;
+/// The longest name of a key type (`docs/format.md`).
+const KEY_TYPE_BYTES_MAX: usize = 120;
 
 /// The key in the catalog for the table of `namespace` whose keys begin with `start`.
 pub fn catalog_key(namespace: &str, start: &[u8]) -> Vec<u8> {
@@ -23,6 +25,13 @@ pub fn catalog_key(namespace: &str, start: &[u8]) -> Vec<u8> {
 pub fn split_catalog_key(key: &[u8]) -> Option<(&str, &[u8])> {
     let at = key.iter().position(|byte| *byte == SEPARATOR)?;
     Some((str::from_utf8(&key[..at]).ok()?, &key[at + 1..]))
+}
+
+/// Whether an entry has the form of a record of the catalog. A later version may have more types, so any name passes.
+pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
+    let Some((_, [table @ .., 0])) = split_catalog_key(key) else { return false };
+    let is_table = !table.is_empty() && !table.contains(&0) && str::from_utf8(table).is_ok();
+    is_table && (1..=KEY_TYPE_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic)
 }
 
 /// A table, as a program has opened it.

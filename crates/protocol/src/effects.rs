@@ -119,20 +119,20 @@ fn visit_operations(message: &Write, visitor: Visitor<'_>) {
                 namespace = &selected.name;
                 visitor(Effect::of_selection(namespace));
             }
-            Kind::Put(put) => visitor(write(Target::Key(&put.key)).with_value(&put.value)),
-            Kind::PutStaged(put) => visitor(write(Target::Key(&put.key))),
-            Kind::PutHashed(put) => visitor(write(Target::Keyless).with_value(&put.value)),
+            Kind::Put(put) => visitor(write(Target::Key(&put.key)).storing().with_value(&put.value)),
+            Kind::PutStaged(put) => visitor(write(Target::Key(&put.key)).storing()),
+            Kind::PutHashed(put) => visitor(write(Target::Keyless).storing().with_value(&put.value)),
             Kind::Delete(delete) => visitor(write(Target::Key(&delete.key))),
             Kind::DeleteWithHashed(delete) => visitor(write(Target::KeyAndHash(&delete.key))),
             Kind::DeleteHashed(_) => visitor(write(Target::All)),
             Kind::DeleteRange(delete) => visitor(write(target_of(delete.bounds.as_ref()))),
             Kind::Increment(increment) => {
-                visitor(Effect::new(Action::Update, namespace, Target::Key(&increment.key)))
+                visitor(Effect::new(Action::Update, namespace, Target::Key(&increment.key)).storing())
             }
             Kind::SetExpiry(set) => visitor(write(Target::Key(&set.key))),
             Kind::Rename(rename) => {
                 visitor(write(Target::Key(&rename.from)));
-                visitor(write(Target::Key(&rename.to)));
+                visitor(write(Target::Key(&rename.to)).storing());
             }
             Kind::MakeNamespace(made) => visitor(Effect::new(Action::Write, &made.name, Target::Namespace)),
             Kind::DropNamespace(dropped) => visitor(Effect::new(Action::Write, &dropped.name, Target::All)),

@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_keyspace::files::SIZE_REFUSAL;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
 use pentad_server::Guest;
 use pentad_server::accounts::{Account, Reservation, off_workers};
@@ -369,7 +370,7 @@ fn may_concern_one(error: &Error) -> bool {
 /// A size bound has the same kind of error, but it refuses at once, and a smaller write may still fit. Only the
 /// message tells them apart, because it may come from another node.
 fn is_disk_full(error: &Error) -> bool {
-    error.kind() == ErrorKind::DiskFull && !text_of(error).contains("has reached its size bound")
+    error.kind() == ErrorKind::DiskFull && !text_of(error).contains(SIZE_REFUSAL)
 }
 
 async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use pentad_keyspace::files::{BackupFiles, Files};
+use pentad_keyspace::files::{BackupFiles, Files, SizeReport};
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
     At, Backup, Batch, Consistency, Info, Keyspace, Lookup, Outcome, Turn, async_trait, wait,
@@ -216,6 +216,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Whether this server refuses puts for lack of space.
     fn is_full(&self) -> bool {
         false
+    }
+
+    /// The size at its last measurement; `None` without a store or a size bound.
+    fn size(&self) -> Option<SizeReport> {
+        self.current().ok()?.keyspace.files()?.size()
     }
 
     /// The free bytes below which the server refuses puts.

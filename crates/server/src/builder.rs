@@ -208,6 +208,7 @@ impl ServerBuilder {
             let (backend, last_step) = open(Arc::clone(&host), address, &lock)?;
             let owner = Guest::owner(Arc::clone(&host), backend);
             spawn(Arc::clone(&host.accounts).sweep());
+            spawn(monitoring::monitor_size(Arc::clone(&owner.service)));
             // HTTP comes first, because it also reports why a server is not ready yet.
             http.map(|listener| monitoring::start(&owner.service, listener)).transpose()?;
             listener.map(|listener| grpc::serve(&owner.service, listener)).transpose()?;

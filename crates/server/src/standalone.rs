@@ -81,7 +81,10 @@ impl Standalone {
     }
 
     fn puts_refused(&self, space: Option<DiskSpace>) -> Option<String> {
-        self.refusal().map(String::from).or_else(|| why_full(space?))
+        self.refusal()
+            .map(String::from)
+            .or_else(|| why_full(space?))
+            .or_else(|| self.size()?.why_full.map(String::from))
     }
 }
 

@@ -18,12 +18,16 @@ impl Health {
         }
         // A full disk can also be the cause of a stall, and says more.
         let silent = silence(state, self.node.timing.silent_max());
-        silent.or_else(|| group.space().refuses_puts()).or_else(|| self.why_no_commits(state)).or_else(|| {
-            self.node
-                .host
-                .certificate_fault()
-                .map(|why| format!("clients refuse the certificate of the leader: {why}"))
-        })
+        silent
+            .or_else(|| group.space().refuses_puts())
+            .or_else(|| self.why_no_commits(state))
+            .or_else(|| {
+                self.node
+                    .host
+                    .certificate_fault()
+                    .map(|why| format!("clients refuse the certificate of the leader: {why}"))
+            })
+            .or_else(|| group.view().store().size_status()?.why_full.map(String::from))
     }
 
     /// The reason why this leader commits nothing; `None` if it commits, or if this node is not the leader.

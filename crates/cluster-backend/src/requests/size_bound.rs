@@ -2,15 +2,16 @@
 //!
 //! Invariants:
 //! - No replica decides anything: it applies the write, or the ordinary deletes of an eviction.
+//! - A write evicts only if it fits beside the protected entries.
 //! - An eviction deletes no key that was written again since the leader chose it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use pentad_engine::replica::{OldEntry, is_protected_namespace};
+use pentad_engine::replica::{OldEntry, is_exempt_entry, is_protected_namespace};
 use pentad_engine::{SizeBound, Store};
-use pentad_protocol::wire::complete::{self as wire, command, condition, operation::Kind};
+use pentad_protocol::wire::complete::{self as wire, command, condition, operation::Kind, reply};
 
 use super::propose::propose;
 use crate::env;
@@ -28,6 +29,8 @@ pub(super) struct SizeAdmission {
     budget: Mutex<Budget>,
     /// The bytes of the admitted writes without a result.
     unapplied_bytes: AtomicU64,
+    /// Their part in the protected namespaces, if the store evicts.
+    unapplied_protected_bytes: AtomicU64,
     /// Held by the write that measures the store or evicts.
     measuring: tokio::sync::Mutex<()>,
 }
@@ -40,15 +43,29 @@ struct Budget {
 }
 
 /// An admitted write. It counts until it is dropped.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Admitted<'a> {
-    admission: &'a SizeAdmission,
+    _all: Option<Reservation<'a>>,
+    _protected: Option<Reservation<'a>>,
+}
+
+/// Bytes that are part of a total until they are dropped.
+#[derive(Debug)]
+struct Reservation<'a> {
+    total: &'a AtomicU64,
     bytes: u64,
 }
 
-impl Drop for Admitted<'_> {
+impl<'a> Reservation<'a> {
+    fn new(total: &'a AtomicU64, bytes: u64) -> Self {
+        total.fetch_add(bytes, Ordering::AcqRel);
+        Self { total, bytes }
+    }
+}
+
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        self.admission.unapplied_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+        self.total.fetch_sub(self.bytes, Ordering::AcqRel);
     }
 }
 
@@ -66,7 +83,7 @@ impl SizeAdmission {
     ) -> Result<Admitted<'_>> {
         // Another node refuses the write because it does not lead.
         if !group.is_leader() {
-            return Ok(self.count(0));
+            return Ok(Admitted::default());
         }
         let joined = match write.kinds().next() {
             Some(Kind::StagedWrite(staged)) => {
@@ -76,7 +93,57 @@ impl SizeAdmission {
             _ => None,
         };
         let write = joined.as_ref().unwrap_or(write);
-        let added = changes(write).map(|change| change.bytes).fold(0, u64::saturating_add);
+        let protected =
+            if bound.evicts() { self.reserve_protected(group, bound, write).await? } else { None };
+        let all = self.reserve(group, bound, write).await?;
+        Ok(Admitted { _all: Some(all), _protected: protected })
+    }
+
+    /// Keeps the entries that are never evicted within their share of the bound.
+    async fn reserve_protected(
+        &self,
+        group: &Group,
+        bound: SizeBound,
+        write: &wire::Write,
+    ) -> Result<Option<Reservation<'_>>> {
+        let protected = || changes(write).filter(Change::is_protected);
+        let added = bytes_of(protected());
+        if added == 0 {
+            return Ok(None);
+        }
+        let total = &self.unapplied_protected_bytes;
+        let limit = bound.protected_bytes_max();
+        if added <= limit {
+            let reservation = Reservation::new(total, added);
+            if group.view().store().protected_bytes_surely_fit(total.load(Ordering::Acquire), limit) {
+                return Ok(Some(reservation));
+            }
+        }
+        let refusal = || Error::new(ErrorKind::DiskFull, bound.protected_refusal());
+        let _measuring = self.measuring.lock().await;
+        let reservation = match growth_of(protected(), &group.view().store())? {
+            0 => return Ok(None),
+            added if added > limit => return Err(refusal()),
+            added => Reservation::new(total, added),
+        };
+        if self.fits_beside_protected(group, 0, limit).await? {
+            Ok(Some(reservation))
+        } else {
+            Err(refusal())
+        }
+    }
+
+    /// Whether `bytes` and the protected entries, also the unapplied ones, are within `limit`.
+    async fn fits_beside_protected(&self, group: &Group, bytes: u64, limit: u64) -> Result<bool> {
+        let added = bytes.saturating_add(self.unapplied_protected_bytes.load(Ordering::Acquire));
+        if group.view().store().protected_bytes_surely_fit(added, limit) {
+            return Ok(true);
+        }
+        read(group, move |store| store.protected_bytes_fit(added, limit)).await
+    }
+
+    async fn reserve(&self, group: &Group, bound: SizeBound, write: &wire::Write) -> Result<Reservation<'_>> {
+        let added = bytes_of(changes(write));
         if added == 0 {
             return Ok(self.count(0));
         }
@@ -94,14 +161,19 @@ impl SizeAdmission {
             let unapplied = self.unapplied_bytes.load(Ordering::Acquire);
             let size = read(group, Store::size_bytes).await?;
             let free = bound.bytes().saturating_sub(size + unapplied);
-            let added = if added <= free { added } else { growth_of(write, &group.view().store())? };
+            let added = if added <= free { added } else { growth_of(changes(write), &group.view().store())? };
             if added <= free {
                 let admitted = self.count(added);
                 *self.budget() = Budget { term, free_bytes: (free - added).min(bound.step_bytes()) };
                 return Ok(admitted);
             }
             let refusal = || Error::new(ErrorKind::DiskFull, bound.refusal(size + unapplied, added));
-            if !bound.evicts() || added > bound.bytes() {
+            if !bound.evicts() {
+                group.view().store().note_size_refusal(added);
+                return Err(refusal());
+            }
+            let written = bytes_of(last_changes(changes(write).filter(|change| !change.is_protected())));
+            if !self.fits_beside_protected(group, written, bound.bytes()).await? {
                 return Err(refusal());
             }
             let wanted = (size + unapplied + added).saturating_sub(bound.bytes()) + bound.step_bytes();
@@ -115,7 +187,8 @@ impl SizeAdmission {
                 Err(error) if error.kind() != ErrorKind::KeyNotFound => {
                     return Err(Error::new(error.kind(), format!("cannot evict: {error}")));
                 }
-                // After a dropped namespace or a failed condition, the next round chooses again.
+                Ok(reply::Kind::Write(result)) => group.view().store().note_eviction(result.deleted),
+                // The next round chooses again after a dropped namespace, as it does after a failed condition.
                 _ => {}
             }
         }
@@ -125,15 +198,14 @@ impl SizeAdmission {
         self.budget.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self, term: u64, bytes: u64) -> Option<Admitted<'_>> {
+    fn take(&self, term: u64, bytes: u64) -> Option<Reservation<'_>> {
         let mut budget = self.budget();
         budget.free_bytes = budget.free_bytes.checked_sub(bytes).filter(|_| budget.term == term)?;
         Some(self.count(bytes))
     }
 
-    fn count(&self, bytes: u64) -> Admitted<'_> {
-        self.unapplied_bytes.fetch_add(bytes, Ordering::AcqRel);
-        Admitted { admission: self, bytes }
+    fn count(&self, bytes: u64) -> Reservation<'_> {
+        Reservation::new(&self.unapplied_bytes, bytes)
     }
 }
 
@@ -147,13 +219,19 @@ async fn read<T: Send + 'static, E: Into<Error> + Send + 'static>(
     result.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))?.map_err(Into::into)
 }
 
-/// An operation outside the protected namespaces.
+/// An operation that is not exempt from the bound.
 struct Change<'w> {
     namespace: &'w str,
     /// The key whose entry it replaces or deletes, if that is certain.
     key: Option<&'w [u8]>,
     /// The size of its new entry.
     bytes: u64,
+}
+
+impl Change<'_> {
+    fn is_protected(&self) -> bool {
+        is_protected_namespace(self.namespace)
+    }
 }
 
 fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
@@ -186,7 +264,8 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
             | Kind::Tail(_) => return None,
         };
         let key = key.map(|key| &key[..]);
-        (!is_protected_namespace(namespace)).then_some(Change { namespace, key, bytes })
+        let is_exempt = is_exempt_entry(namespace, key.unwrap_or_default(), bytes);
+        (!is_exempt).then_some(Change { namespace, key, bytes })
     })
 }
 
@@ -194,19 +273,30 @@ fn entry_bytes(key: &[u8], value_length: u64) -> u64 {
     value_length.saturating_add(ENTRY_BYTES + key.len() as u64)
 }
 
-/// The bytes that a write adds, minus the bytes that it replaces and deletes.
-fn growth_of(write: &wire::Write, store: &Store) -> Result<u64> {
-    let mut added: u64 = 0;
-    let mut last_changes = BTreeMap::new();
-    for Change { namespace, key, bytes } in changes(write) {
-        match key {
-            Some(key) => _ = last_changes.insert((namespace, key), bytes),
-            None => added = added.saturating_add(bytes),
+fn bytes_of<'w>(changes: impl Iterator<Item = Change<'w>>) -> u64 {
+    changes.map(|change| change.bytes).fold(0, u64::saturating_add)
+}
+
+/// Omits the changes that a later one replaces.
+fn last_changes<'w>(changes: impl Iterator<Item = Change<'w>>) -> impl Iterator<Item = Change<'w>> {
+    let mut keyless = Vec::new();
+    let mut by_key = BTreeMap::new();
+    for change in changes {
+        match change.key {
+            Some(key) => _ = by_key.insert((change.namespace, key), change),
+            None => keyless.push(change),
         }
     }
+    by_key.into_values().chain(keyless)
+}
+
+/// The bytes that changes add, minus the bytes that they replace and delete.
+fn growth_of<'w>(changes: impl Iterator<Item = Change<'w>>, store: &Store) -> Result<u64> {
+    let mut added: u64 = 0;
     let mut freed = 0;
-    for ((namespace, key), bytes) in last_changes {
+    for Change { namespace, key, bytes } in last_changes(changes) {
         added = added.saturating_add(bytes);
+        let Some(key) = key else { continue };
         let keyspace = if namespace.is_empty() {
             Some(store.own_keyspace())
         } else {

@@ -43,7 +43,8 @@ impl SizeBound {
     }
 
     /// The store deletes the entries that were written longest ago, in ordinary commits, until a new commit fits.
-    /// The order is approximate. It never evicts tokens, the leases of etcd or the types of tables.
+    /// The order is approximate. It never evicts tokens, the leases of etcd or the types of tables. It refuses
+    /// new leases and types once these records take three quarters of the bound.
     pub const fn evicting(bytes: u64) -> Self {
         Self { bytes, evicts: true }
     }
@@ -62,6 +63,22 @@ impl SizeBound {
     #[doc(hidden)]
     pub fn step_bytes(self) -> u64 {
         (self.bytes / 64).min(1 << 20)
+    }
+
+    /// The most bytes of an evicting store that cannot be evicted. The rest always takes puts.
+    #[doc(hidden)]
+    pub fn protected_bytes_max(self) -> u64 {
+        self.bytes / 4 * 3
+    }
+
+    /// The message for a write beyond [`Self::protected_bytes_max`].
+    #[doc(hidden)]
+    pub fn protected_refusal(self) -> String {
+        format!(
+            "the store has reached its size bound for leases and table types, which are never evicted and may take {} \
+             bytes; nothing was written. Delete some of them, or raise the bound",
+            self.protected_bytes_max()
+        )
     }
 
     /// The message for a write that adds `added` bytes to a store of `size` bytes.

@@ -199,6 +199,12 @@ impl Namespaces {
         self.read(|state| state.names.get(&keyspace).cloned())
     }
 
+    /// Whether a keyspace has a name that `is_wanted` accepts.
+    pub(crate) fn has_name(&self, keyspace: Keyspace, is_wanted: impl FnOnce(&str) -> bool) -> bool {
+        !keyspace.is_own()
+            && self.read(|state| state.names.get(&keyspace).is_some_and(|name| is_wanted(name)))
+    }
+
     /// Whether a copy of the store at this view needs an entry. It needs neither the entries of dropped
     /// namespaces nor the records of their drops.
     pub(crate) fn copy_needs(&self, space: Space, key: &[u8], view: View) -> bool {

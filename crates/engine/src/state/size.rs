@@ -3,7 +3,7 @@
 //! The segments count the bytes that any reader can reach, and the index counts the older versions among them. A
 //! measurement takes their difference, so commits keep no count of their own. It subtracts the system entries and
 //! the dropped namespaces that are still in the index, and adds the live [`streams`]. [`oldest`] finds the entries to
-//! evict.
+//! evict, and [`protected`] counts those that must stay.
 //!
 //! Invariant: the size depends on the layout of the files, so two replicas may measure different ones.
 //!
@@ -11,6 +11,8 @@
 
 mod heads;
 pub(crate) mod oldest;
+pub(crate) mod protected;
+pub(crate) mod status;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -19,6 +21,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::AtomicU64;
 
 use self::oldest::AgeOrder;
+use self::protected::ProtectedBytes;
 use self::streams::StreamKeys;
 use super::store_state::StoreState;
 use crate::env::lock::{Mutex, MutexGuard};
@@ -27,22 +30,19 @@ use crate::format::space::Space;
 use crate::index::{Direction, View};
 use crate::options::SizeBound;
 
-/// The namespaces of the tokens, the leases of etcd and the types of tables. The crates above the engine own them.
-const PROTECTED: [&str; 3] = ["pentad-tokens", "etcd-leases", "pentad-tables"];
-
-/// Whether the entries of a namespace are never evicted, and never refused at a [`SizeBound`].
-pub fn is_protected_namespace(name: &str) -> bool {
-    PROTECTED.contains(&name)
-}
-
 /// The bound of a store, and the state of its measurement and eviction.
 #[derive(Debug, Default)]
 pub(crate) struct Size {
     /// The bound from the options or the settings.
     pub(crate) bound: Option<SizeBound>,
-    /// The same, unless the store is a replica.
-    pub(crate) checked_bound: Option<SizeBound>,
+    /// False for a replica, which neither refuses nor evicts.
+    pub(crate) is_checked: bool,
     pub(crate) evicted_entries: AtomicU64,
+    pub(crate) protected: ProtectedBytes,
+    /// The last measurement.
+    measured_bytes: AtomicU64,
+    /// The growth of the last refused write, until a measurement finds room for it.
+    refused_bytes: AtomicU64,
     budget: Mutex<Budget>,
     scans: Mutex<Scans>,
     streams: Mutex<StreamKeys>,
@@ -70,7 +70,7 @@ struct Scans {
 impl Size {
     pub(crate) fn new(bound: Option<SizeBound>, is_checked: bool) -> Self {
         let bound = bound.filter(|bound| bound.bytes() < u64::MAX);
-        Self { bound, checked_bound: bound.filter(|_| is_checked), ..Self::default() }
+        Self { bound, is_checked, ..Self::default() }
     }
 
     pub(crate) fn budget(&self) -> MutexGuard<'_, Budget> {
@@ -88,12 +88,9 @@ impl StoreState {
         // In this order, a collection of garbage in between makes the result too low, and evicts nothing.
         let held = self.index.held_bytes();
         let live = self.live_bytes();
-        live.saturating_sub(held).saturating_sub(hidden) + self.stream_bytes(|_| true)
-    }
-
-    pub(crate) fn is_protected(&self, keyspace: Keyspace) -> bool {
-        !keyspace.is_own()
-            && self.namespaces.name_of(keyspace).is_some_and(|name| is_protected_namespace(&name))
+        let bytes = live.saturating_sub(held).saturating_sub(hidden) + self.stream_bytes(|_| true);
+        self.size.note_measurement(bytes);
+        bytes
     }
 
     fn system_and_dropped_bytes(&self, view: View) -> u64 {
@@ -120,18 +117,23 @@ impl StoreState {
         bytes
     }
 
-    /// The runs keep the records of a swept namespace, so the hash index decides which entries still count.
     fn scan_dropped(&self, keyspace: Keyspace, view: View) -> u64 {
+        let mut bytes = 0;
+        self.each_entry_size(keyspace, view, |entry_bytes| bytes += entry_bytes);
+        bytes
+    }
+
+    /// The runs keep the records of a swept namespace, so the hash index decides which of its entries still count.
+    fn each_entry_size(&self, keyspace: Keyspace, view: View, mut visit: impl FnMut(u64)) {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-        let mut bytes = 0;
+        let exists = self.namespaces.exists(keyspace);
         self.index.scan(keyspace.keys(), bounds, view, Direction::Forward, |address, entry| {
-            if self.index.is_newest(entry.space, entry.key, entry.hash(), address) {
-                bytes += entry.bytes;
+            if exists || self.index.is_newest(entry.space, entry.key, entry.hash(), address) {
+                visit(entry.bytes);
             }
             ControlFlow::Continue(())
         });
-        self.index.scan_hash_only(keyspace, view, |version| bytes += version.bytes);
-        bytes
+        self.index.scan_hash_only(keyspace, view, |version| visit(version.bytes));
     }
 }

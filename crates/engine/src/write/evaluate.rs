@@ -223,9 +223,9 @@ impl<'g> Evaluation<'g> {
         plan.has_shared = contents.summary.has_shared;
         plan.tighten_bytes_max();
         plan.compress(self.state.options.compression);
-        if let Some(bound) = self.state.size.checked_bound {
+        if let Some(bound) = self.state.size.bound {
             let is_first = self.last_sequence == self.view.sequence;
-            if let Err((error, shortfall)) = self.state.check_size(bound, batch, &plan, self.view, is_first) {
+            if let Err((error, shortfall)) = self.state.admit_plan(bound, batch, &plan, self.view, is_first) {
                 self.shortfall = shortfall.filter(|_| self.may_defer);
                 return Err(error);
             }

@@ -5,9 +5,11 @@
 use std::fmt::Display;
 use std::sync::{Arc, mpsc};
 
-use pentad_engine::replica::LentBackup;
+use pentad_engine::replica::{LentBackup, SizeStatus};
 use pentad_engine::{self as engine, Progress, Sequence, VerifyReport};
-use pentad_keyspace::files::{BackupFiles, Compacted, Damage, DiskSpace, Files, Observer, Report, Verified};
+use pentad_keyspace::files::{
+    BackupFiles, Compacted, Damage, DiskSpace, Files, Observer, Report, SizeReport, Verified,
+};
 use pentad_keyspace::{Error, ErrorKind, KeyRange, Result, Watch, WatchRequest, on_thread, wait};
 
 use super::Directory;
@@ -51,6 +53,23 @@ impl Files for Directory {
     fn disk_space(&self) -> DiskSpace {
         let engine::DiskSpace { free_bytes, kept_bytes, is_full, .. } = self.store.disk_space();
         DiskSpace { free_bytes, kept_bytes, is_full }
+    }
+
+    fn size(&self) -> Option<SizeReport> {
+        let SizeStatus { bound, bytes, evicted_entries, is_refusing, why_full, .. } =
+            self.store.size_status()?;
+        Some(SizeReport {
+            bytes,
+            bytes_max: bound.bytes(),
+            evicts: bound.evicts(),
+            evicted_entries,
+            is_refusing,
+            why_full,
+        })
+    }
+
+    fn measure_size(&self) -> Result<()> {
+        self.store.size_bytes().map(drop).map_err(keyspace_error)
     }
 
     fn lock_for_server(&self) -> Result<Box<dyn Send>> {
@@ -115,11 +134,18 @@ impl Files for Directory {
         ] {
             add(name, help, &value);
         }
-        if let Some(bound) = self.store.size_bound()
-            && let Ok(size) = self.store.size_bytes()
-        {
-            add("pentad_store_size_bytes", "Bytes of the live entries, which the size bound limits.", &size);
-            add("pentad_store_size_max_bytes", "The size bound.", &bound.bytes());
+        if let Some(size) = self.size() {
+            add(
+                "pentad_store_size_bytes",
+                "Bytes of the live entries, which the size bound limits.",
+                &size.bytes,
+            );
+            add("pentad_store_size_max_bytes", "The size bound.", &size.bytes_max);
+            add(
+                "pentad_store_evicted_keys_total",
+                "Entries that this server has evicted at the size bound.",
+                &size.evicted_entries,
+            );
         }
         let age = stats.oldest_snapshot_age.unwrap_or_default().as_secs_f64();
         add("pentad_store_oldest_snapshot_seconds", "Age of the oldest open snapshot.", &age);

@@ -46,7 +46,7 @@ impl LockWaiters {
         let mut namespaces = BTreeSet::new();
         let mut bytes = 0;
         write.visit(&mut |effect| {
-            bytes += effect.value_bytes;
+            bytes += effect.value.len();
             let changes_keys = effect.is_write() && !matches!(effect.target, Target::Store);
             if changes_keys && !namespaces.contains(effect.namespace) {
                 namespaces.insert(effect.namespace.to_owned());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_keyspace::Consistency;
+use pentad_keyspace::files::SizeReport;
 
 use super::Session;
 use super::info::REDIS_VERSION;
@@ -60,7 +61,7 @@ impl Session {
             }
             "client" => self.client(arguments),
             "command" => Ok(command(arguments)),
-            "config" => Ok(config(arguments)),
+            "config" => Ok(config(arguments, self.caller().size().unwrap_or_default())),
             "info" => self.info(arguments).await,
             _ => perform_stateless(invocation),
         };
@@ -195,15 +196,16 @@ fn description(command: &Command) -> Reply {
 }
 
 /// The settings that clients ask for. Any database can be selected, but monitors list as many as `databases` says.
-fn config(arguments: &[Bytes]) -> Reply {
-    const SETTINGS: [(&str, &str); 7] = [
+fn config(arguments: &[Bytes], size: SizeReport) -> Reply {
+    let maxmemory = size.bytes_max.to_string();
+    let settings = [
         ("appendonly", "yes"),
         ("appendfsync", "always"),
         ("save", ""),
         ("notify-keyspace-events", "KEg$x"),
         ("databases", "16"),
-        ("maxmemory", "0"),
-        ("maxmemory-policy", "noeviction"),
+        ("maxmemory", maxmemory.as_str()),
+        ("maxmemory-policy", super::info::maxmemory_policy(size)),
     ];
     match arguments {
         [verb, names @ ..] if is(verb, "GET") => {
@@ -212,7 +214,7 @@ fn config(arguments: &[Bytes]) -> Reply {
                     .iter()
                     .any(|pattern| crate::pattern::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
             };
-            let found = SETTINGS.iter().filter(|(name, _)| is_wanted(name));
+            let found = settings.iter().filter(|(name, _)| is_wanted(name));
             Reply::Map(found.map(|(name, value)| (Reply::text(*name), Reply::text(*value))).collect())
         }
         // Programs switch notifications on before they subscribe. Here they are always on.

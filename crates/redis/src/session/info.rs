@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::files::SizeReport;
 use pentad_keyspace::{Consistency, ErrorKind, KeyRange, Result, Scan};
 
 use super::Session;
@@ -21,6 +22,11 @@ const SECTIONS: [&str; 8] =
     ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "Cluster", "Keyspace"];
 /// The number of keys whose deadlines stand for a database.
 const SAMPLE_KEYS: usize = 1_000;
+
+/// The nearest name of Redis for the policy. Here only a write counts as a use of a key.
+pub(super) fn maxmemory_policy(size: SizeReport) -> &'static str {
+    if size.evicts { "allkeys-lru" } else { "noeviction" }
+}
 
 impl Session {
     pub(super) async fn info(&self, names: &[Bytes]) -> Outcome {
@@ -61,29 +67,40 @@ impl Session {
             ]),
             "Replication" => fixed(&["role:master", "connected_slaves:0"]),
             "Cluster" => fixed(&["cluster_enabled:0"]),
+            "Memory" => self.memory(),
             _ if !self.caller().covers_all_keys() => Vec::new(),
             "Clients" => vec![
                 counter("connected_clients", &counters.open_connections),
                 format!("maxclients:{}", self.gateway.connections_max()),
                 "blocked_clients:0".to_owned(),
             ],
-            "Memory" => {
-                let used = self.gateway.resident_bytes().into_iter().flat_map(|bytes| {
-                    let human = format!("used_memory_human:{:.2}M", bytes as f64 / f64::from(1 << 20));
-                    [format!("used_memory:{bytes}"), human, format!("used_memory_rss:{bytes}")]
-                });
-                used.chain(fixed(&["maxmemory:0", "maxmemory_policy:noeviction"])).collect()
-            }
             _ => vec![
                 counter("total_connections_received", &counters.connections),
                 counter("total_commands_processed", &counters.commands),
-                "evicted_keys:0".to_owned(),
+                format!("evicted_keys:{}", self.caller().size().map_or(0, |size| size.evicted_entries)),
                 counter("keyspace_hits", &counters.hits),
                 counter("keyspace_misses", &counters.misses),
                 format!("pubsub_channels:{}", self.shared.channels.list(false, b"*").len()),
                 format!("pubsub_patterns:{}", self.shared.channels.list(true, b"*").len()),
             ],
         }
+    }
+
+    fn memory(&self) -> Vec<String> {
+        let size = self.caller().size();
+        let mut lines = Vec::new();
+        if self.caller().covers_all_keys() {
+            let resident = self.gateway.resident_bytes();
+            // Monitors compare the used memory with the bound.
+            if let Some(used) = size.map(|size| size.bytes).or(resident) {
+                lines.push(format!("used_memory:{used}"));
+                lines.push(format!("used_memory_human:{:.2}M", used as f64 / f64::from(1 << 20)));
+            }
+            lines.extend(resident.map(|bytes| format!("used_memory_rss:{bytes}")));
+            lines.push(format!("maxmemory:{}", size.map_or(0, |size| size.bytes_max)));
+        }
+        lines.push(format!("maxmemory_policy:{}", maxmemory_policy(size.unwrap_or_default())));
+        lines
     }
 
     /// A line for the selected database, and for each one with a number, unless it is empty.

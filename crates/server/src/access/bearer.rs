@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_keyspace::effects::{Action, Effect, Effects, Target};
+use pentad_keyspace::files::SIZE_REFUSAL;
 use pentad_protocol::security::{Token, TokenRecord, certificate_id, date};
 use pentad_protocol::wire::complete::StatusResponse;
 use pentad_protocol::{ErrorCode, Failure, FailureKind};
@@ -225,6 +226,16 @@ impl Access {
             true => status,
             false => StatusResponse { live_keys: 0, disk_free_bytes: None, ..status },
         }
+    }
+
+    /// Removes the figures from a refusal at the size bound, unless the token covers all keys.
+    pub(crate) fn restrict_failure(&self, failure: Failure) -> Failure {
+        let has_size = failure.kind() == FailureKind::DiskFull && failure.message.contains(SIZE_REFUSAL);
+        if !has_size || self.covers_all_keys() {
+            return failure;
+        }
+        let message = format!("the store {SIZE_REFUSAL}; nothing was written. Reads and deletes continue");
+        Failure { message, ..failure }
     }
 
     /// Removes the namespaces that the token does not cover.

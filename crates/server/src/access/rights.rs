@@ -7,9 +7,12 @@ use std::borrow::Cow;
 use std::ops::Bound;
 
 use pentad_keyspace::effects::{Action, Effect, Effects, Target};
-use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
+use pentad_keyspace::tables::{CATALOG, catalog_key, is_catalog_record, split_catalog_key};
 use pentad_keyspace::{KeyRange, escape_key};
 use pentad_protocol::security::{Scope, TOKENS, TokenRecord};
+
+/// The namespace of the leases of etcd. The port of etcd writes it on behalf of its clients.
+const LEASES: &str = "etcd-leases";
 
 /// `Ok` if permitted. Otherwise the missing right, as the end of a sentence that begins with "the token".
 type Verdict = Result<(), Cow<'static, str>>;
@@ -30,7 +33,10 @@ impl Rights {
         let mut verdict = Ok(());
         call.visit(&mut |effect| {
             if verdict.is_ok() {
-                verdict = self.check_action(effect.action).and_then(|()| self.check_target(effect));
+                verdict = self
+                    .check_action(effect.action)
+                    .and_then(|()| self.check_target(effect))
+                    .and_then(|()| self.check_record(effect));
             }
         });
         verdict
@@ -39,7 +45,9 @@ impl Rights {
     /// Whether the token covers any part of a namespace. Only administrators reach the records of the tokens.
     pub(super) fn reaches(&self, namespace: &str) -> bool {
         let is_named = self.record.namespace.as_ref().is_none_or(|only| only == namespace);
-        (is_named && namespace != TOKENS) || self.record.has(Scope::Admin)
+        // The record of a lease does not begin with its key, so a prefix would cover those of other clients.
+        let is_closed = namespace == TOKENS || (namespace == LEASES && !self.record.prefix.is_empty());
+        (is_named && !is_closed) || self.record.has(Scope::Admin)
     }
 
     /// Whether the token is limited to a namespace or to a prefix.
@@ -85,6 +93,19 @@ impl Rights {
         if is_covered { Ok(()) } else { Err(self.not_covered(namespace).into()) }
     }
 
+    /// The internal namespaces are never evicted and serve all clients, so a limited token stores no data there.
+    fn check_record(&self, effect: Effect<'_>) -> Verdict {
+        if !effect.stores || !self.is_restricted() {
+            return Ok(());
+        }
+        match (effect.namespace, effect.target) {
+            (CATALOG, Target::Key(key)) if is_catalog_record(key, effect.value) => Ok(()),
+            (CATALOG, _) => Err(format!("may put only the key types of tables into {CATALOG:?}").into()),
+            (LEASES, _) => Err("may write leases only through the protocol of etcd".into()),
+            _ => Ok(()),
+        }
+    }
+
     /// The prefix that `key` must have; `None` if the token does not reach the namespace.
     fn prefix_for(&self, namespace: &str, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         let prefix = &self.record.prefix[..];
@@ -105,6 +126,7 @@ impl Rights {
         };
         match self.record.namespace.as_deref() {
             None if namespace == TOKENS => "lacks the scope admin, which this namespace needs".to_owned(),
+            None if namespace == LEASES => "may use leases only through the protocol of etcd".to_owned(),
             None => format!("is good for {keys} only"),
             Some("") => format!("is good for {keys} outside of namespaces only"),
             Some(name) => format!("is good for {keys} of the namespace {} only", escape_key(name.as_bytes())),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pentad_keyspace::effects::{Action, Effect, Visitor};
-use pentad_keyspace::files::Report;
+use pentad_keyspace::files::{Report, SizeReport};
 use pentad_keyspace::{Consistency, KeyRange, Keyspace, View};
 use pentad_protocol::Failure;
 use pentad_protocol::wire::{call, complete as wire};
@@ -191,6 +191,17 @@ impl Guest {
     #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         self.service.backend.is_full()
+    }
+
+    /// The size of a bounded store. A client that does not cover all keys learns only whether the store evicts.
+    #[doc(hidden)]
+    pub fn size(&self) -> Option<SizeReport> {
+        let size = self.service.backend.size()?;
+        Some(if self.covers_all_keys() {
+            size
+        } else {
+            SizeReport { evicts: size.evicts, ..SizeReport::default() }
+        })
     }
 
     /// The figures of the store, whatever the token covers.

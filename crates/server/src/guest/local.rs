@@ -60,7 +60,7 @@ impl Guest {
                 Some(Ok(Ok(outcome))) => return Ok(Ok(outcome)),
                 // The wire protocol has no such failure, and the transaction must know it to run again.
                 Some(Ok(Err(error))) if error.kind() == ErrorKind::Conflict => return Ok(Err(error)),
-                Some(Ok(Err(error))) => failure_of(error),
+                Some(Ok(Err(error))) => self.access.restrict_failure(failure_of(error)),
                 Some(Err(_)) => timed_out(true),
                 None => Failure { outcome_unknown: true, ..stopped() },
             };

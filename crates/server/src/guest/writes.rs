@@ -62,7 +62,7 @@ impl Guest {
         {
             result.tail = offset_of_commits(result.last_sequence);
         }
-        answer
+        answer.map_err(|failure| self.access.restrict_failure(failure))
     }
 }
 

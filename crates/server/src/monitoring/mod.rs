@@ -12,6 +12,7 @@
 //! | `page`, `page.css`, `page.js` | the status page |
 //! | `markup` | builds HTML and escapes text |
 //! | `amounts` | formats numbers for people |
+//! | `size` | measures a bounded store, and logs its evictions |
 
 mod amounts;
 mod listener;
@@ -20,5 +21,7 @@ mod metrics;
 mod page;
 mod page_data;
 mod routes;
+mod size;
 
 pub(crate) use listener::{bind, start};
+pub(crate) use size::monitor_size;

@@ -52,11 +52,26 @@ fn name(data: &PageData) -> String {
 }
 
 fn verdict(data: &PageData) -> &'static str {
-    if data.writability.is_writable { "accepts writes" } else { "accepts no writes" }
+    match data.writability.is_writable {
+        true if data.size.is_some_and(|size| size.is_refusing) => "refuses large writes",
+        true => "accepts writes",
+        false => "accepts no writes",
+    }
+}
+
+/// The warning of a store that refuses at its size bound, and has little room.
+fn size_warning(data: &PageData) -> Option<String> {
+    let size = data.size.filter(|size| !size.evicts)?;
+    let room = size.bytes_max.saturating_sub(size.bytes);
+    (size.is_refusing || room < size.bytes_max / 8).then(|| {
+        format!("the size bound leaves room for {}, and a write that adds more is refused", bytes(room))
+    })
 }
 
 fn writes(page: &mut Markup, data: &PageData) {
     let Writability { is_writable, why_not, warning } = &data.writability;
+    let warnings = size_warning(data).into_iter().chain((!warning.is_empty()).then(|| warning.clone()));
+    let warning = Vec::from_iter(warnings).join("; ");
     page.raw(match (is_writable, warning.is_empty()) {
         (true, true) => "<p class=\"verdict well\"><strong>",
         (true, false) => "<p class=\"verdict warned\"><strong>",
@@ -68,7 +83,7 @@ fn writes(page: &mut Markup, data: &PageData) {
         Place::Bucket(url) => page.text("The bucket ").text(url),
     };
     page.text(" ").text(verdict(data)).raw(".</strong> ");
-    page.text(&sentence(if *is_writable { warning } else { why_not })).raw("</p>\n");
+    page.text(&sentence(if *is_writable { &warning } else { why_not })).raw("</p>\n");
 }
 
 /// Capitalises the text and ends it with a full stop.
@@ -155,8 +170,12 @@ fn node(page: &mut Markup, data: &PageData) {
     let Some(stats) = &data.stats else { return };
     page.raw("<section>\n<h2>This node</h2>\n<dl>\n");
     let memory = data.process.resident_bytes.map_or_else(|| "unknown".to_owned(), bytes);
+    let evicting = data.size.filter(|size| size.evicts);
     for (name, value) in [
         ("Keys", count(stats.keys)),
+        ("Size", data.size.map_or_else(String::new, |size| bytes(size.bytes))),
+        ("Size bound", data.size.map_or_else(String::new, |size| bytes(size.bytes_max))),
+        ("Evicted keys", evicting.map_or_else(String::new, |size| count(size.evicted_entries))),
         ("Commits per second", rate(data.applied_per_second)),
         ("Store on disk", bytes(stats.disk_bytes)),
         ("Reclaimable by compaction", bytes(stats.dead_bytes)),

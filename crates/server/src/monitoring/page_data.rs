@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use pentad_keyspace::files::Report;
+use pentad_keyspace::files::{Report, SizeReport};
 use pentad_protocol::wire::complete as wire;
 use pentad_protocol::wire::complete::Writability;
 
@@ -27,6 +27,8 @@ pub(super) struct PageData {
     pub(super) calls: Vec<CallRate>,
     /// `None` for a server without the files of a store.
     pub(super) stats: Option<Report>,
+    /// `None` without a size bound.
+    pub(super) size: Option<SizeReport>,
     pub(super) disk_free_bytes: Option<u64>,
     pub(super) disk_kept_bytes: Option<u64>,
     pub(super) backup: Option<BackupState>,
@@ -73,6 +75,7 @@ impl PageData {
             applied_per_second: telemetry.recent.applied_per_second(service.backend.sequence()),
             calls: telemetry.recent.calls(&telemetry.calls),
             stats: service.backend.current().ok().and_then(|source| Some(source.keyspace.files()?.report())),
+            size: service.backend.size(),
             disk_free_bytes: service.backend.status().disk_free_bytes,
             disk_kept_bytes: service.backend.reserved_bytes(),
             backup: telemetry.backup.get().map(|monitor| monitor.state()),

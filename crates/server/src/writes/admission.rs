@@ -76,7 +76,7 @@ fn slots_for(write: &impl Effects) -> u32 {
     let mut bytes = 0;
     write.visit(&mut |effect| {
         operations += usize::from(effect.is_write() && !matches!(effect.target, Target::Store));
-        bytes += effect.namespace.len() + key_bytes(effect.target) + effect.value_bytes;
+        bytes += effect.namespace.len() + key_bytes(effect.target) + effect.value.len();
     });
     let slots = 1 + operations / OPERATIONS_PER_SLOT + bytes / BYTES_PER_SLOT;
     // The clients of other protocols count as one, so no write may take all of its slots.

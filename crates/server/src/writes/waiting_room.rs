@@ -52,7 +52,7 @@ impl WaitingRoom {
 
     fn enter(&self, write: &dyn Effects, last_start: Instant) -> Option<Seat<'_>> {
         let mut bytes = 0;
-        write.visit(&mut |effect| bytes += EFFECT_BYTES + key_bytes(effect.target) + effect.value_bytes);
+        write.visit(&mut |effect| bytes += EFFECT_BYTES + key_bytes(effect.target) + effect.value.len());
         let permit =
             self.bytes.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX).min(BYTES_MAX)).ok()?;
         Some(Seat { waiter: self.waiters.join(write), last_start, _bytes: permit })

@@ -1,5 +1,6 @@
 //! The space of each namespace, for `stats`.
 
+use pentad_keyspace::tables::CATALOG;
 use pentad_keyspace::{ErrorKind, KeyRange, escape_key, wait};
 use serde_json::{Value, json};
 
@@ -26,12 +27,14 @@ impl Space {
         let names = match wait(place.namespaces(place.consistency())) {
             // A token for one namespace cannot list the others.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => Vec::new(),
-            namespaces => namespaces?.of_users().names,
+            namespaces => namespaces?.names,
         };
         for name in names {
             match place.part(&name, false).and_then(|part| Self::of(&part)) {
                 // Another client has dropped it since.
                 Err(Failure::Absent(_)) => {}
+                // Other lists hide this namespace, so it appears only if it takes space.
+                Ok(space) if name == CATALOG && space.keys == 0 => {}
                 space => all.push(space?),
             }
         }

@@ -8,6 +8,7 @@ mod neighbours;
 mod protocols;
 mod refusals;
 mod secrets;
+mod size_bound;
 mod tokens;
 
 use std::fs;

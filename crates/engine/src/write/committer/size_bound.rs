@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A commit that adds no data is never refused.
 //! - A commit that does not fit ends the group before it. Only the first commit of a group is refused, or evicts.
+//! - A commit evicts only if it fits beside the entries that must stay.
 //! - An eviction spares the keys that this commit writes, and those of its conditions.
 //! - An eviction is an ordinary commit of deletes, and a group of its own. It does not wait for turns, because the
 //!   holder of a turn may be the one that needs the room.
@@ -17,6 +18,7 @@ use crate::index::{IndexKey, View};
 use crate::log::frame_writer::FrameValue;
 use crate::options::{Durability, SizeBound};
 use crate::state::size::oldest::OldEntry;
+use crate::state::size::protected::is_exempt_entry;
 use crate::state::store_state::StoreState;
 use crate::write::batch::{Batch, StoreKeyspace};
 use crate::write::evaluate::Plan;
@@ -31,11 +33,14 @@ const ENTRY_BYTES: u64 = 32;
 pub(in crate::write) struct Shortfall {
     /// The bytes to evict. Zero if only the earlier commits of the group must be written.
     bytes: u64,
-    /// The hashes of the keys that an eviction must spare, with the bytes of their entries after the commit.
+    /// The hashes of the keys that an eviction must spare, with the bytes that each needs beside the protected entries.
     spared: BTreeMap<u64, u64>,
 }
 
-/// The effect of a plan on the published entries outside the protected namespaces.
+/// The error of a commit, and its shortfall if it may fit later.
+type Refusal = (Error, Option<Box<Shortfall>>);
+
+/// The effect of a plan on the published entries, without the exempt ones.
 struct Growth {
     /// The sum over the keys whose entries grow.
     added: u64,
@@ -47,14 +52,62 @@ impl StoreState {
     /// Fails unless the plan fits into the bound, with a shortfall if it may fit later. `is_first` says that no commit
     /// of its group comes before it.
     #[cold]
-    pub(in crate::write) fn check_size(
+    pub(in crate::write) fn admit_plan(
         &self,
         bound: SizeBound,
         batch: &Batch,
         plan: &Plan<'_>,
         view: View,
         is_first: bool,
-    ) -> Result<(), (Error, Option<Box<Shortfall>>)> {
+    ) -> Result<(), Refusal> {
+        let protected = if bound.evicts() { self.protected_bytes_of(plan) } else { 0 };
+        if self.size.is_checked {
+            if protected > 0 && !self.size.protected.surely_fit(protected, bound.protected_bytes_max()) {
+                self.check_protected(bound, plan, view, is_first)?;
+            }
+            self.check_size(bound, batch, plan, view, is_first)?;
+        }
+        // A replica counts too, because it may lead.
+        self.size.protected.add(protected);
+        Ok(())
+    }
+
+    /// The most bytes that a plan writes into the protected namespaces.
+    fn protected_bytes_of(&self, plan: &Plan<'_>) -> u64 {
+        let padding = self.log.identity.alignment.bytes();
+        let protected = plan.items.iter().filter(|item| self.is_protected_item(item));
+        protected.map(bytes_of).filter(|bytes| *bytes > 0).map(|bytes| bytes + padding).sum()
+    }
+
+    fn is_protected_item(&self, item: &Item<'_>) -> bool {
+        let IndexKey { space, key, .. } = item.name();
+        self.is_protected(space.keyspace(key))
+    }
+
+    fn check_protected(
+        &self,
+        bound: SizeBound,
+        plan: &Plan<'_>,
+        view: View,
+        is_first: bool,
+    ) -> Result<(), Refusal> {
+        let error = || Error::new(ErrorKind::DiskFull, bound.protected_refusal());
+        if !is_first {
+            return Err((error(), Some(Box::default())));
+        }
+        let Growth { added, freed } = self.growth_of(plan, view, |item| self.is_protected_item(item));
+        let fits = added <= freed || self.protected_bytes_fit(added - freed, bound.protected_bytes_max());
+        if fits { Ok(()) } else { Err((error(), None)) }
+    }
+
+    fn check_size(
+        &self,
+        bound: SizeBound,
+        batch: &Batch,
+        plan: &Plan<'_>,
+        view: View,
+        is_first: bool,
+    ) -> Result<(), Refusal> {
         let mut budget = self.size.budget();
         if is_first {
             budget.pending_bytes = 0;
@@ -69,7 +122,8 @@ impl StoreState {
         let free = bound.bytes().saturating_sub(size);
         let mut freed = 0;
         if budget.pending_bytes + added > free {
-            Growth { added, freed } = self.growth_of(plan, view);
+            Growth { added, freed } = self.growth_of(plan, view, |_| true);
+            freed += plan.ranges.iter().map(|range| range.losses.borrow().bytes).sum::<u64>();
         }
         // An earlier commit of the group may have deleted the same entries, and a later one may put them again.
         let needed = if is_first { added.saturating_sub(freed) } else { budget.pending_bytes + added };
@@ -78,6 +132,9 @@ impl StoreState {
                 true => self.shortfall_of(bound, size + needed, batch, plan, view),
                 false => Some(Shortfall::default()),
             };
+            if shortfall.is_none() {
+                self.size.note_refusal(needed);
+            }
             return Err((
                 Error::new(ErrorKind::DiskFull, bound.refusal(size, needed)),
                 shortfall.map(Box::new),
@@ -88,13 +145,15 @@ impl StoreState {
         Ok(())
     }
 
-    fn growth_of(&self, plan: &Plan<'_>, view: View) -> Growth {
+    /// The growth by the items that `counts` accepts. It omits the bytes of deleted ranges.
+    fn growth_of(&self, plan: &Plan<'_>, view: View, counts: impl Fn(&Item<'_>) -> bool) -> Growth {
         let last_items = plan.items.iter().map(|item| ((item.name().space, item.name().key), item));
-        let freed = plan.ranges.iter().map(|range| range.losses.borrow().bytes).sum();
-        let mut growth = Growth { added: 0, freed };
+        let mut growth = Growth { added: 0, freed: 0 };
         for item in BTreeMap::from_iter(last_items).into_values() {
             let IndexKey { space, key, .. } = item.name();
-            if self.is_protected(space.keyspace(key)) {
+            let keyspace = space.keyspace(key);
+            let is_exempt = |name: &str| is_exempt_entry(name, keyspace.strip(key), bytes_of(item));
+            if !counts(item) || self.namespaces.has_name(keyspace, is_exempt) {
                 continue;
             }
             let is_in_range = plan.ranges.iter().any(|range| range.key.span.holds(space, key));
@@ -120,14 +179,20 @@ impl StoreState {
         let mut spared = BTreeMap::new();
         for condition in &batch.contents.conditions {
             let keyspace = condition.place.map_or(batch.keyspace, |place| place.keyspace);
+            if self.is_protected(keyspace) {
+                continue;
+            }
             let key = batch.contents.bytes(condition.key);
             let hash = keyspace.hash(key);
             let name = IndexKey { space: keyspace.keys(), key: &keyspace.full(key), hash };
             spared.insert(hash, self.stored_bytes(name, view));
         }
-        spared.extend(plan.items.iter().map(|item| (item.name().hash, bytes_of(item))));
+        for item in &plan.items {
+            let counted = if self.is_protected_item(item) { self.stored_bytes(item.name(), view) } else { 0 };
+            spared.insert(item.name().hash, bytes_of(item).saturating_sub(counted));
+        }
         // A commit that can never fit must not empty the store.
-        let can_fit = spared.values().sum::<u64>() <= bound.bytes();
+        let can_fit = self.protected_bytes_fit(spared.values().sum(), bound.bytes());
         can_fit.then(|| Shortfall { bytes: size - bound.bytes() + bound.step_bytes(), spared })
     }
 

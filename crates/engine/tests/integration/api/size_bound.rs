@@ -289,3 +289,67 @@ fn the_estimate_of_a_namespace_uses_the_size_of_its_own_entries() {
     assert!(bytes[0] == 0 && (1_000_000..1_010_000).contains(&bytes[2]), "{bytes:?}");
     assert_eq!(bytes.iter().sum::<u64>(), store.size_bytes().unwrap());
 }
+
+/// Leases and table types were never refused.
+#[test]
+fn only_tokens_and_the_lessor_pass_the_size_bound() {
+    let store = bounded(SizeBound::refusing(BOUND));
+    fill(&store.namespace("pentad-tables").unwrap(), "");
+    store.namespace("pentad-tokens").unwrap().put("token", vec![0; 3000]).unwrap();
+    let leases = store.namespace("etcd-leases").unwrap();
+    leases.put("n", vec![0; 8]).unwrap();
+    for (key, length) in [("n", 100), ("l", 8)] {
+        assert_eq!(leases.commit(putting(key, length)).unwrap_err().kind(), ErrorKind::DiskFull);
+    }
+}
+
+/// Entries that are never evicted could fill a cache, which then took no put.
+#[test]
+fn protected_entries_leave_a_quarter_of_the_size_bound() {
+    let store = bounded(SizeBound::evicting(100_000));
+    let leases = store.namespace("etcd-leases").unwrap();
+    for _ in 0..3 {
+        let results = leases.commit_all((0..20).map(|number| putting(&key(number), 10_000)).collect());
+        assert_eq!(results.unwrap().iter().flatten().count(), 7);
+        leases.commit(putting(&key(0), 10_000)).unwrap();
+        (0..5).for_each(|number| drop(store.commit(putting(&key(number), 24_000)).unwrap()));
+        leases.delete_prefix("key").unwrap();
+    }
+}
+
+/// A put evicted every key and still failed, because the protected entries left no room for it.
+#[test]
+fn a_write_evicts_nothing_if_protected_entries_fill_the_size_bound() {
+    for (protected_bytes, is_full) in [(60_000, false), (300_000, true)] {
+        let (options, _) = simulated();
+        let unbounded = options.open("/store").unwrap();
+        unbounded.put("kept", "").unwrap();
+        let tables = unbounded.namespace("pentad-tables").unwrap();
+        tables.commit(putting("value", protected_bytes / 2)).unwrap();
+        put_stream(&tables, "stream", protected_bytes / 2).unwrap();
+        unbounded.close().unwrap();
+
+        let store = options.size_bound(SizeBound::evicting(100_000)).open("/store").unwrap();
+        assert_eq!(store.commit(putting("new", 50_000)).unwrap_err().kind(), ErrorKind::DiskFull);
+        assert_eq!(store.len(), 1);
+        assert_eq!(store.size_status().unwrap().why_full.is_some(), is_full);
+        store.drop_namespace("pentad-tables").unwrap();
+        (0..3).for_each(|number| drop(store.commit(putting(&key(number), 50_000)).unwrap()));
+        assert_eq!(store.size_status().unwrap().why_full, None);
+    }
+}
+
+#[test]
+fn a_refusal_at_the_size_bound_does_not_repeat_a_long_scan_at_once() {
+    let (options, clock) = simulated();
+    let store = options.size_bound(SizeBound::evicting(1_000_000)).open("/store").unwrap();
+    let leases = store.namespace("etcd-leases").unwrap();
+    let mut batch = Batch::new();
+    (0..10_000).for_each(|number| _ = batch.put(key(number), "60"));
+    leases.commit(batch).unwrap();
+    leases.commit(putting("long", 700_000)).unwrap_err();
+    leases.delete_prefix("key").unwrap();
+    leases.commit(putting("long", 700_000)).unwrap_err();
+    clock.advance(100_000_000);
+    leases.commit(putting("long", 700_000)).unwrap();
+}

@@ -297,3 +297,46 @@ fn a_token_reaches_the_key_types_of_the_tables_that_it_covers() {
         assert!(allows(&token, &call).is_err(), "{call:?}");
     }
 }
+
+/// Regression: a limited token stored any data in the namespaces that are never evicted.
+#[test]
+fn a_limited_token_stores_only_records_in_the_internal_namespaces() {
+    use pentad_keyspace::Batch as LocalBatch;
+
+    let both = [Scope::Read, Scope::Write];
+    let limited = token(&both, None, "l");
+    let record: &[u8] = b"\xfflist\0";
+    let too_long = "u".repeat(121);
+    for (namespace, key, value, expected) in [
+        (CATALOG, record, "str,[16],?", true),
+        (CATALOG, record, &too_long, false),
+        (CATALOG, record, "", false),
+        (CATALOG, record, "u8\n", false),
+        (CATALOG, b"\xfflist", "u8", false),
+        (CATALOG, b"\xfflist\0row\0", "u8", false),
+        (CATALOG, b"\xfflist\xff\0", "u8", false),
+        (LEASES, b"l12345678", "60", false),
+    ] {
+        let message = write(|batch| batch.in_namespace(namespace).put(key, value));
+        let mut batch = LocalBatch::new();
+        batch.in_namespace(namespace).put(key, value);
+        for call in [&message as &dyn Effects, &batch] {
+            assert_eq!(allows(&limited, call).is_ok(), expected, "{key:?} {value:?}");
+            assert!(allows(&token(&both, Some(LEASES), ""), call).is_err());
+            allows(&token(&both, None, ""), call).unwrap();
+        }
+    }
+    let staged = pentad_protocol::wire::complete::PutStaged { key: record.into(), ..Default::default() };
+    let selection = Change::Within(Namespace { name: CATALOG.to_owned() });
+    for call in [
+        Write { operations: vec![selection.into(), Change::PutStaged(staged).into()], ..Write::default() }
+            .into(),
+        write(|batch| batch.in_namespace(CATALOG).increment(record, 1)),
+        write(|batch| batch.in_namespace(CATALOG).rename(record, b"\xfflist")),
+        write(|batch| batch.in_namespace(LEASES).delete("l12345678")),
+        within(LEASES, Read::Get(get("l12345678"))),
+    ] {
+        assert!(allows(&limited, &call).is_err(), "{call:?}");
+    }
+    allows(&limited, &write(|batch| batch.in_namespace(CATALOG).delete(record))).unwrap();
+}

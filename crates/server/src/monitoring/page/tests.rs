@@ -31,6 +31,7 @@ fn data() -> PageData {
         applied_per_second: 0.0,
         calls: Vec::new(),
         stats: None,
+        size: None,
         disk_free_bytes: None,
         disk_kept_bytes: None,
         backup: None,

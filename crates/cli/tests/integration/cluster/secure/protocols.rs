@@ -30,20 +30,16 @@ pub(super) struct Served {
 
 impl Served {
     pub(super) fn start() -> Self {
+        Self::start_with(&["--new-cluster"])
+    }
+
+    /// `arguments` are those of `serve`, and say whether it serves a cluster.
+    pub(super) fn start_with(arguments: &[&str]) -> Self {
         let certs = Certs::new();
         let mut cluster = Processes::with_certs(certs.path("node"));
         let [redis, etcd, d_engine, http] = [(); 4].map(|()| free_address());
-        cluster.add(&[
-            "--new-cluster",
-            "--redis",
-            &redis,
-            "--etcd",
-            &etcd,
-            "--d-engine",
-            &d_engine,
-            "--http",
-            &http,
-        ]);
+        let ports = ["--redis", &redis, "--etcd", &etcd, "--d-engine", &d_engine, "--http", &http];
+        cluster.add(&[arguments, &ports].concat());
         Self { cluster, certs, redis, etcd, d_engine, http }
     }
 
