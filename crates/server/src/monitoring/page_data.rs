@@ -9,6 +9,7 @@ use pentad_protocol::wire::complete::Writability;
 
 use crate::access::Service;
 use crate::backend::Place;
+use crate::error::FailureKind;
 use crate::telemetry::{BackupState, CallRate, Event, Process};
 
 /// The state of the node and its cluster at one moment.
@@ -57,7 +58,10 @@ impl PageData {
             }
             Err(error) => (Vec::new(), refuses(error.to_string())),
         };
-        if let Err(error) = service.backend.check_member() {
+        // A member that only lags still passes writes on.
+        if let Err(error) = service.backend.check_member()
+            && error.kind() == FailureKind::Stopped
+        {
             writability = refuses(error.to_string());
         }
         let last_log = |member: &Member| member.status.as_ref().and_then(|status| status.last_log_index);
