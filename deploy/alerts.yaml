@@ -41,6 +41,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The disk of {{ $labels.instance }} has a p99 log append latency above 0.5 s.
+      - alert: PentadNodeStalled
+        expr: pentad_raft_stalled_seconds > 30
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has stored nothing for 30 seconds; its disk may hang."
       - alert: PentadElectionsOften
         expr: increase(pentad_raft_elections_total[15m]) > 5
         labels: { severity: warning }

@@ -1,4 +1,4 @@
-# Runs .ci/run: the slow checks each week, and the others for test.yml.
+# Runs .ci/run: the slow checks each week, and the others for test.yml. The weekly run also simulates clusters.
 name: checks
 
 on:
@@ -34,3 +34,13 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: bash .ci/run "$SUITE"
+
+  simulation:
+    if: ${{ !inputs.suite }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+      # Each run takes new seeds, and a repeated attempt takes the same ones.
+      - run: cargo xtask sim --cluster --seeds 20000 --from "$((GITHUB_RUN_ID * 20000))"

@@ -80,6 +80,18 @@ pub(crate) enum Bug {
     PromotedBeforeApply,
     /// A leader counts as working while a majority answers it, whether it commits or not.
     AnswersCountAsCommits,
+    /// A node tells a member of its removal before that is committed.
+    UncommittedRemovalReported,
+    /// A node believes in its removal, although a leader still counts on it.
+    FalseRemovalKept,
+    /// A leader stays the leader while its disk hangs.
+    StalledLeaderStays,
+    /// A node whose store hangs stands for election.
+    StalledNodeCampaigns,
+    /// A node knows of a new leader only after it has synced that fact.
+    LeaderKnownAfterSync,
+    /// A call waits for a leader that has a successor.
+    WaitsForFormerLeader,
 }
 
 #[cfg(test)]

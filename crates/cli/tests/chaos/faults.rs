@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pentad_client::Client;
+use pentad_client::{Client, ClientApi as _};
 use pentad_testkit::{Random, eventually};
 use rustix::process::Signal;
 use tokio::time::sleep;
@@ -32,6 +32,8 @@ pub(crate) enum Fault {
     LossyLinks,
     DelayedLink,
     SlowDisk,
+    /// The disk of the leader hangs until the others have written without it.
+    HungDisk,
     FullDisk,
     /// All nodes stop at once, and lose everything that they have not synced.
     PowerCut,
@@ -54,11 +56,12 @@ impl Fault {
         Self::LossyLinks,
         Self::DelayedLink,
         Self::SlowDisk,
+        Self::HungDisk,
         Self::FullDisk,
         Self::PowerCut,
     ];
 
-    /// Inflicts the fault for up to four seconds, and repairs it.
+    /// Inflicts the fault for some seconds, and repairs it.
     pub(crate) async fn strike(self, cluster: &mut Cluster, leader: usize, random: &mut Random) {
         let members = cluster.members.clone();
         let followers: Vec<usize> = members.iter().copied().filter(|member| *member != leader).collect();
@@ -93,7 +96,15 @@ impl Fault {
             Self::DelayedLink => machine(cluster, victim).delay_packets(),
             Self::SlowDisk => {
                 while tokio::time::Instant::now() < over.deadline() {
-                    machine(cluster, victim).stall_disk(Duration::from_millis(random.below(2_000)));
+                    let _frozen = machine(cluster, victim).freeze_disk();
+                    sleep(Duration::from_millis(random.below(2_000))).await;
+                }
+            }
+            Self::HungDisk => {
+                let client = cluster.client().await;
+                let _frozen = machine(cluster, leader).freeze_disk();
+                for _ in 0..10 {
+                    eventually("the others write", async || client.put("probe", "1").await).await;
                 }
             }
             Self::FullDisk => {

@@ -3,9 +3,9 @@
 //! Invariant: the test creates machines only inside namespaces of its own, which have no link to the host's
 //! network. The kernel removes all links, mounts and processes when the test ends.
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::process::{Child, Command, Stdio};
 
 /// The arguments of `unshare` for these namespaces.
 const NAMESPACES: [&str; 5] = ["--net", "--mount", "--pid", "--kill-child", "--mount-proc"];
@@ -14,7 +14,13 @@ const TRIAL: &str = "
     ip link add switch type bridge; ip link add cable type veth peer name plug
     tc qdisc add dev cable root tbf rate 1mbit burst 2k latency 1s; nft add table ip trial
     mount -t tmpfs none /dev/shm; faketime -f +0 true
-    xfs_io -V; mkdir disk; mkfs.ext4 -q image 8M; mount -o loop image disk";
+    xfs_io -V; mkdir disk; mkfs.ext4 -q image 8M; mount -o loop image disk; cc --version";
+/// A library that reports eight processors. A node with two threads can hide a stall by going silent.
+const EIGHT_PROCESSORS: &str = "
+    int sched_getaffinity(int pid, unsigned long bytes, unsigned char *mask) {
+        for (unsigned long at = 0; at < bytes; at++) mask[at] = at == 0 ? 0xff : 0;
+        return 0;
+    }";
 
 /// Runs a shell script in `directory`. Returns its output.
 fn shell(directory: &Path, script: &str) -> String {
@@ -66,6 +72,7 @@ impl Machine {
              ip -n m{number} link set plug up; ip -n m{number} link set lo up
              mkfs.ext4 -q -m 0 -b 4096 image 128M; mount -o loop image disk"
         ));
+        machine.shell(&format!("echo '{EIGHT_PROCESSORS}' | cc -shared -fPIC -xc - -o processors.so"));
         machine.nft("add table ip faults; add chain ip faults input { type filter hook input priority 0; }");
         machine
     }
@@ -78,13 +85,19 @@ impl Machine {
     pub(crate) fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/m{}", self.number)).arg(program);
+        let mut libraries = Vec::new();
+        // One of the first members keeps the processors of the host.
+        if self.number != 3 {
+            libraries.push(self.home.join("processors.so").display().to_string());
+        }
         if self.clock_error_hours != 0 {
             // Killed processes leave these files behind, and they would block the next process with the same id.
             self.shell("rm -f /dev/shm/*faketime_*");
-            command.env("LD_PRELOAD", self.shell("faketime -m -f +0 printenv LD_PRELOAD").trim());
+            libraries.push(self.shell("faketime -m -f +0 printenv LD_PRELOAD").trim().to_owned());
             command.env("FAKETIME", format!("{:+}h", self.clock_error_hours));
             command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         }
+        command.env("LD_PRELOAD", libraries.join(":"));
         command
     }
 
@@ -102,12 +115,14 @@ impl Machine {
         ));
     }
 
-    /// Blocks all writes to the disk for a while.
-    pub(crate) fn stall_disk(&self, time: Duration) {
-        let seconds = time.as_secs_f64();
-        self.shell(&format!(
-            "trap '' INT; fsfreeze --freeze disk; sleep {seconds}; fsfreeze --unfreeze disk"
-        ));
+    /// Blocks all writes to the disk until the result is dropped, or the test is interrupted.
+    pub(crate) fn freeze_disk(&self) -> FrozenDisk {
+        let script = "trap '' INT; fsfreeze --freeze disk; echo; cat; fsfreeze --unfreeze disk";
+        let mut command = Command::new("sh");
+        command.args(["-ec", script]).current_dir(&self.home).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut frozen = FrozenDisk(command.spawn().unwrap());
+        frozen.0.stdout.as_mut().unwrap().read_exact(&mut [0]).expect("the disk is frozen");
+        frozen
     }
 
     /// Gives all free blocks to another file.
@@ -137,5 +152,14 @@ impl Machine {
 
     fn shell(&self, script: &str) -> String {
         shell(&self.home, script)
+    }
+}
+
+/// A shell that thaws the disk at the end of its input.
+pub(crate) struct FrozenDisk(Child);
+
+impl Drop for FrozenDisk {
+    fn drop(&mut self) {
+        assert!(self.0.wait().unwrap().success(), "the disk stays frozen");
     }
 }

@@ -134,7 +134,8 @@ impl Backend for RaftBackend {
     }
 
     fn check_member(&self) -> Result<()> {
-        Ok(self.node.check_not_removed()?)
+        self.node.check_not_removed()?;
+        Ok(self.node.group.borrow().as_ref().map_or(Ok(()), |group| group.check_follows())?)
     }
 
     fn check_live(&self) -> Result<()> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pentad_protocol::wire::complete as wire;
 
 use super::Health;
-use crate::raft::{MemberState, State};
+use crate::raft::{MemberState, Stall, State};
 
 /// A greater lag is a problem.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(10);
@@ -16,7 +16,9 @@ impl Health {
     pub(crate) fn member_health(&self, state: &State) -> Vec<wire::MemberHealth> {
         let me = self.node.me.now().node_id;
         let is_low = self.node.group().is_ok_and(|group| group.space().is_low());
-        let full_disk = |id| (id == me && is_low).then(|| FULL_DISK.to_owned());
+        let own_problem =
+            is_low.then(|| FULL_DISK.to_owned()).or(state.own_stall.as_ref().map(Stall::to_string));
+        let cause = |id| own_problem.clone().filter(|_| id == me);
         let known = state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
         let health = known.map(|member| wire::MemberHealth {
             id: member.info.id,
@@ -24,7 +26,7 @@ impl Health {
             lag_ms: state
                 .is_leader()
                 .then(|| u64::try_from(member.replication.lag.as_millis()).unwrap_or(u64::MAX)),
-            problem: full_disk(member.info.id).or_else(|| problem(member)).unwrap_or_default(),
+            problem: cause(member.info.id).or_else(|| problem(member)).unwrap_or_default(),
             is_behind: member.info.id != me && is_behind(state, member, self.node.timing.silent_max()),
         });
         health.collect()
@@ -50,6 +52,8 @@ pub(crate) fn combine_health(
                 health.problem = problem;
             } else if problem == FULL_DISK && health.problem != FULL_DISK {
                 health.problem = format!("{problem}, and {}", health.problem);
+            } else if problem.starts_with(Stall::WORDS) && !health.problem.starts_with(Stall::WORDS) {
+                health.problem = format!("{}, and {problem}", health.problem);
             }
         }
         health

@@ -31,6 +31,11 @@ fn consensus(out: &mut Exposition, health: &Health, group: &Group, state: &State
         "Whether this node knows a leader.",
         u8::from(state.leader.is_some()),
     );
+    out.gauge(
+        "pentad_raft_stalled_seconds",
+        "How long the log or the store of this node has finished none of its waiting work. 0 below three seconds.",
+        state.own_stall.map_or(0, |stall| stall.duration().as_secs()),
+    );
     out.gauge("pentad_raft_term", "The Raft term.", state.term);
     let elections = health.elections.load(Ordering::Relaxed);
     out.counter("pentad_raft_elections_total", "Elections since the node was started.", elections);

@@ -1,7 +1,8 @@
 //! The membership status of this node, as other nodes report it: the node was removed from its cluster, or
 //! another cluster claims its address.
 //!
-//! Invariant: ids are never reused, so a removed node stays removed.
+//! Invariant: only a committed removal ends a member. Older versions also report an uncommitted one, so a node
+//! takes a report back when a leader still counts on it.
 
 use pentad_protocol::wire;
 use tokio::sync::watch;
@@ -42,6 +43,12 @@ impl MembershipStatus {
         let is_first = self.is_removed.send_if_modified(|is_removed| !std::mem::replace(is_removed, true));
         if is_first {
             tracing::warn!(node = id, "this node was removed from its cluster, and no longer answers calls");
+        }
+    }
+
+    pub(crate) fn note_member(&self, id: u32) {
+        if self.is_removed.send_replace(false) {
+            tracing::info!(node = id, "this node is still a member of its cluster, and answers calls again");
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::env;
 use crate::health::Health;
 use crate::health::{LAG_MAX, stall};
-use crate::raft::{Group, State};
+use crate::raft::{Group, Stall, State};
 
 /// The pause between two checks.
 const ROUND: Duration = Duration::from_millis(200);
@@ -41,6 +41,7 @@ struct Observation {
     is_cut_off: bool,
     /// The reason why this leader commits nothing, although a majority responds.
     stall: Option<String>,
+    own_stall: Option<Stall>,
     is_slow: bool,
     /// The reason why puts will soon be refused.
     scarce: Option<String>,
@@ -144,6 +145,7 @@ impl Monitor {
             is_leaderless: leaderless_for.is_some_and(|time| time > LEADERLESS),
             is_cut_off,
             stall: if state.is_leader() && !is_cut_off { stall(state, silent_max) } else { None },
+            own_stall: state.own_stall,
             is_slow: self.slow_at.is_some_and(|at| env::now() - at < FAST_AGAIN),
             scarce,
         }
@@ -198,6 +200,11 @@ fn differences(before: Option<&Observation>, now: &Observation) -> Reports {
         (Some(_), None) if now.leader == Some(now.me) && !now.is_cut_off => {
             report(Severity::Info, "the cluster commits writes again")
         }
+        _ => {}
+    }
+    match (before.own_stall, now.own_stall) {
+        (None, Some(stall)) => report(Severity::Warning, &format!("this node {stall}")),
+        (Some(_), None) => report(Severity::Info, "this node is no longer stalled"),
         _ => {}
     }
     match (before.is_slow, now.is_slow) {

@@ -116,7 +116,6 @@ async fn rounds(membership: Arc<Membership>) {
     loop {
         ticks.tick().await;
         let Ok(group) = node.group() else { continue };
-        let highest_id = group.view().highest_id();
         let state = group.state();
         if let Some(why) = &state.stopped
             && !node.host.is_closing()
@@ -137,15 +136,14 @@ async fn rounds(membership: Arc<Membership>) {
         {
             node.host.fail(error.into());
         }
-        // An uncommitted removal may still be reverted. A membership from before this node joined proves
-        // nothing.
-        if me.stage == Stage::Member
-            && !state.is_changing
-            && !state.members.is_empty()
-            && (highest_id >= u64::from(me.node_id) || planted(Bug::OlderMembersMeanRemoval))
-            && state.member(me.node_id).is_none()
-        {
+        let is_removed = match planted(Bug::OlderMembersMeanRemoval) {
+            true => !state.members.is_empty() && state.member(me.node_id).is_none(),
+            false => group.view().has_removed(me.node_id),
+        };
+        if me.stage == Stage::Member && is_removed {
             node.me.membership_status().note_removed(me.node_id);
+        } else if state.is_leader() && state.confirmed.is_some_and(|ago| ago < node.timing.lease()) {
+            group.revoke_false_removal();
         }
         let is_saving = saving.as_ref().is_some_and(|saving| !saving.is_finished());
         if !is_saving && wants_snapshot(&node, &group, &state) && asked_at != state.applied {

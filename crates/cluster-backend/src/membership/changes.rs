@@ -243,6 +243,16 @@ impl Membership {
                 .leader_hint()
                 .ok_or_else(|| Error::new(ErrorKind::Unavailable, "no leader is known"));
         }
+        if let Some(id) = to {
+            // A transfer stops all writes until its target has taken over.
+            let limit = self.node.timing.silent_max();
+            let keeps_up =
+                |state: &State| state.member(id).is_none_or(|member| member.replication.lag <= limit);
+            if group.wait_for(limit * 2, keeps_up).await.is_none() {
+                let text = format!("node {id} lags behind, and cannot lead yet; check `members`");
+                return Err(Error::new(ErrorKind::Refused, text));
+            }
+        }
         self.hand_over_leadership(&group, to).await
     }
 
@@ -292,7 +302,10 @@ impl Membership {
         let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
         let responsive = others.filter(|member| member.is_responsive(silent_max));
         let times = |id: u32| asked.iter().filter(|asked| **asked == id).count();
-        let best = responsive.max_by_key(|member| (Reverse(times(member.info.id)), member.matched));
+        let best = responsive.max_by_key(|member| {
+            let keeps_up = member.replication.lag <= self.node.timing.election_max;
+            (Reverse(times(member.info.id)), keeps_up, member.matched)
+        });
         let nobody = || {
             Error::new(ErrorKind::Refused, "no other voter answers, so no other node can become the leader")
         };

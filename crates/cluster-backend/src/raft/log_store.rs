@@ -13,7 +13,6 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -39,9 +38,11 @@ mod stopped;
 mod stored_entry;
 #[cfg(test)]
 mod tests;
+mod writes;
 
 #[cfg(test)]
 pub(crate) use durable::DurableLog;
+use writes::Writes;
 
 /// The keys of the small records.
 const VOTE: &str = "vote";
@@ -64,8 +65,7 @@ const SHORT_BYTES_MAX: u64 = 64 << 10;
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
     log: RecordLog,
-    /// Bytes of entries whose callbacks have not been called.
-    unwritten: Arc<AtomicU64>,
+    writes: Arc<Writes>,
     /// The time from the request of an append until it is on stable storage.
     appends: Arc<Durations>,
     permits: Option<DiskPermits>,
@@ -96,7 +96,7 @@ impl LogStore {
     fn open_with(path: &Path, options: &RecordLogOptions) -> pentad_engine::Result<Self> {
         let store = Self {
             log: options.open(path)?,
-            unwritten: Arc::default(),
+            writes: Arc::default(),
             appends: Arc::default(),
             permits: None,
             pacing: Pacing::default(),
@@ -116,6 +116,10 @@ impl LogStore {
     /// Lets a worker write and sync a lone entry itself.
     pub(crate) fn with_permits(self, permits: Option<DiskPermits>) -> Self {
         Self { permits, ..self }
+    }
+
+    pub(super) fn writes(&self) -> &Writes {
+        &self.writes
     }
 
     /// The last purged entry.
@@ -215,7 +219,7 @@ impl LogStore {
 
     /// Waits until the pending writes are below their limit.
     async fn wait_for_capacity(&self) -> io::Result<()> {
-        if self.unwritten.load(Ordering::Relaxed) <= UNWRITTEN_BYTES_MAX {
+        if self.writes.waiting_bytes() <= UNWRITTEN_BYTES_MAX {
             return Ok(());
         }
         let (sender, outcome) = oneshot::channel();
@@ -248,8 +252,13 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (sender, outcome) = oneshot::channel();
-        self.queue()
-            .put_small(VOTE, vote.to_wire().encode_to_vec(), move |result| drop(sender.send(result)))?;
+        let record = vote.to_wire().encode_to_vec();
+        let (writes, bytes) = (Arc::clone(&self.writes), record.len() as u64);
+        writes.begin(bytes);
+        self.queue().put_small(VOTE, record, move |result| {
+            writes.finish(bytes);
+            drop(sender.send(result));
+        })?;
         if planted(Bug::VoteNotSynced) {
             return Ok(());
         }
@@ -289,14 +298,14 @@ impl RaftLogStorage<Types> for LogStore {
             has_bundle |= is_bundle(&entry);
         }
         self.wait_for_capacity().await?;
-        let unwritten = Arc::clone(&self.unwritten);
-        let is_idle = unwritten.fetch_add(bytes, Ordering::Relaxed) == 0;
+        let writes = Arc::clone(&self.writes);
+        let is_idle = writes.begin(bytes);
         let is_lone = is_idle && records.len() == 1 && !has_bundle && bytes <= SHORT_BYTES_MAX;
         let permit = self.permits.as_ref().filter(|_| is_lone).and_then(DiskPermits::try_take);
         let (appends, begun) = (Arc::clone(&self.appends), Instant::now());
         let done = move |result: pentad_engine::Result<()>| {
             appends.record(begun.elapsed());
-            unwritten.fetch_sub(bytes, Ordering::Relaxed);
+            writes.finish(bytes);
             callback.io_completed(result.map_err(io::Error::from));
         };
         let last = first.map(|first| first + records.len() as u64 - 1);

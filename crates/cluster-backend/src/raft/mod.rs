@@ -35,7 +35,7 @@ pub(crate) use group::lifecycle::LogSettings;
 pub(crate) use group::read_index::Certainty;
 #[cfg(test)]
 pub(crate) use group::state::Replication;
-pub(crate) use group::state::{MemberState, State};
+pub(crate) use group::state::{MemberState, Stall, State};
 #[cfg(test)]
 pub(crate) use log_store::DurableLog;
 pub(crate) use network::inbound::Inbound;

@@ -3,7 +3,7 @@
 //! None of these types has a stored form; [`convert`](super::convert) translates them to messages.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use pentad_engine::SharedRecord;
@@ -50,6 +50,15 @@ pub(crate) struct Member {
 /// time. The second field is the record of the log in which its values lie, if the store may refer to them there.
 #[derive(Debug, Clone)]
 pub(crate) struct Command(pub(crate) Arc<wire::Command>, pub(crate) Option<SharedRecord>);
+
+static PLACEHOLDER: LazyLock<Arc<wire::Command>> = LazyLock::new(Arc::default);
+
+impl Command {
+    /// Stands for a command that stays in the log until it is applied. It has no kind, so no node would accept it.
+    pub(super) fn placeholder() -> Self {
+        Self(Arc::clone(&PLACEHOLDER), None)
+    }
+}
 
 impl PartialEq for Command {
     fn eq(&self, other: &Self) -> bool {
@@ -110,4 +119,9 @@ pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData
 /// Whether several writes share this entry.
 pub(super) fn is_bundle(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Normal(it) if matches!(it.0.kind, Some(wire::command::Kind::Commands(_))))
+}
+
+/// Whether this entry holds [`Command::placeholder`].
+pub(super) fn is_placeholder(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Normal(command) if Arc::ptr_eq(&command.0, &PLACEHOLDER))
 }

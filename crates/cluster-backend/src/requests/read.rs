@@ -62,6 +62,7 @@ impl Reads {
 
     async fn catch_up(&self, group: &Group, certainty: Certainty, deadline: Instant) -> Result<()> {
         loop {
+            group.check_follows()?;
             let attempt = async {
                 let index = self.indexes.ask(certainty).await?;
                 group.view().applied(if planted(Bug::ReadBeforeApply) { 0 } else { index }).await

@@ -3,6 +3,7 @@
 //! Invariant: the request for an index starts after its readers have arrived, so they see every write
 //! acknowledged before.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
-use crate::raft::Certainty;
+use crate::raft::{Certainty, Group};
 use crate::state::NodeState;
 use crate::{env, peers};
 
@@ -67,6 +68,17 @@ async fn run(node: Arc<NodeState>, certainty: Certainty, mut readers: mpsc::Rece
 
 async fn ask(node: &NodeState, certainty: Certainty) -> Result<u64> {
     let group = node.group()?;
+    // Each reader has its own deadline. This one only ends the round.
+    let deadline = env::now() + node.timing.silent_max().max(ANSWER_MAX * 2);
+    match group.while_leader_stays(deadline, pin!(ask_leader(node, &group, certainty))).await {
+        // A read has no outcome that could be unknown.
+        Some(Err(error)) if error.is_outcome_unknown() => Err(Error::new(error.kind(), error.to_string())),
+        Some(answer) => answer,
+        None => Err(Error::new(ErrorKind::Unavailable, "the leader has not confirmed the read in time")),
+    }
+}
+
+async fn ask_leader(node: &NodeState, group: &Group, certainty: Certainty) -> Result<u64> {
     let state = group.state();
     if state.is_leader() {
         return group.read_index(certainty).await;

@@ -3,6 +3,7 @@
 //! Invariant: a write that relies on a lock enters the log in the term of that lock, or not at all. For any other
 //! write, a turn only delays proposals.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
@@ -42,10 +43,11 @@ impl Writes {
         let Some(leader) = group.state().leader_hint().filter(|_| !group.is_leader()) else {
             return self.turn_as_leader(request, deadline).await;
         };
-        match env::timeout_at(deadline, self.forward(leader, call::Kind::Turn(request), deadline)).await {
-            Ok(Ok(answer)) => Ok(answer),
+        let forwarded = pin!(self.forward(leader, call::Kind::Turn(request), deadline));
+        match group.while_leader_stays(deadline, forwarded).await {
+            Some(Ok(answer)) => Ok(answer),
             // The leader is too old, or gone. The transaction continues without a turn.
-            Ok(Err(_)) | Err(_) => Ok(reply::Kind::Turn(TurnResponse::default())),
+            Some(Err(_)) | None => Ok(reply::Kind::Turn(TurnResponse::default())),
         }
     }
 

@@ -64,9 +64,9 @@ impl Writes {
             return Box::pin(self.turn_as_leader(request, deadline)).await;
         }
         let is_long = is_long(&kind);
+        let group = self.node.group()?;
         let proposed = async {
             let mut change = Box::new(Change::of(kind, deadline)?);
-            let group = self.node.group()?;
             // Only the writes of an older follower wait for locks here.
             let spare = (!change.waits_for_locks).then(|| Spare::of(&change));
             let mut seat = None;
@@ -78,7 +78,11 @@ impl Writes {
                 change = self.wait_for_lock(&error, spare, &mut seat, deadline).await.ok_or(error)?;
             }
         };
-        env::timeout_at(deadline, off_workers(|| is_long, pin!(proposed))).await.map_err(|_| out_of_time())?
+        let proposed = pin!(proposed);
+        group
+            .while_leader_stays(deadline, pin!(off_workers(|| is_long, proposed)))
+            .await
+            .ok_or_else(out_of_time)?
     }
 
     /// Has a command applied, by this node or by the leader.
@@ -92,11 +96,11 @@ impl Writes {
         let mut is_unknown = false;
         let mut seat = None;
         loop {
-            let attempt = env::timeout_at(deadline, self.attempt(&group, change, deadline)).await;
-            let error = match attempt {
-                Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) => error,
-                Err(_) => return Err(out_of_time()),
+            let attempt =
+                group.while_leader_stays(deadline, pin!(self.attempt(&group, change, deadline))).await;
+            let error = match attempt.ok_or_else(out_of_time)? {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
             };
             is_unknown |= error.is_outcome_unknown();
             let error = self.node.check_not_removed().err().unwrap_or(error);

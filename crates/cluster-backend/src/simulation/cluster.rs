@@ -39,6 +39,8 @@ pub(super) struct Cluster {
     pub(super) ledger: RefCell<Ledger>,
     /// Whether the phase with faults is over.
     pub(super) is_calm: Cell<bool>,
+    /// Whether a script plays a node of an older version, which reports uncommitted removals.
+    pub(super) has_older_nodes: Cell<bool>,
     /// The older disks with which machines start the next time.
     pub(super) images: RefCell<BTreeMap<usize, SimDisk>>,
     /// Whether a machine has started with such a disk.
@@ -63,8 +65,17 @@ pub(super) fn machine_at(address: &str) -> usize {
 impl Cluster {
     /// Makes an empty cluster the one of this thread, for the duration of `run`.
     pub(super) fn with<T>(plan: Plan, run: impl FnOnce() -> T) -> T {
-        let (links, ledger, is_calm, images, is_set_back, processes) = Default::default();
-        CLUSTER.set(Some(Rc::new(Self { plan, links, ledger, is_calm, images, is_set_back, processes })));
+        let (links, ledger, is_calm, has_older_nodes, images, is_set_back, processes) = Default::default();
+        CLUSTER.set(Some(Rc::new(Self {
+            plan,
+            links,
+            ledger,
+            is_calm,
+            has_older_nodes,
+            images,
+            is_set_back,
+            processes,
+        })));
         let result = run();
         CLUSTER.take();
         result
@@ -165,6 +176,12 @@ async fn supervise(machine: usize) {
         let members = process.group().map(|group| group.state().members).unwrap_or_default();
         if members.iter().any(|member| member.replication.log_losses > 0) && !cluster.is_set_back.get() {
             return fail("durability", format!("machine {machine} reports the loss of acknowledged entries"));
+        }
+        if let Some(node) = process.node().filter(|node| node.node.check_not_removed().is_err())
+            && !cluster.has_older_nodes.get()
+            && !cluster.ledger.borrow().has_removed(node.node.me.now().node_id)
+        {
+            return fail("membership", format!("machine {machine} takes itself for removed, and is not"));
         }
         if !process.is_alive() {
             pass(below(pick(&[10, 500, 3_000]) * MS)).await;

@@ -14,7 +14,7 @@ use super::cluster::{MACHINES_MAX, cluster, on_node};
 use super::executor::{MS, below, chance, count, pick, time_ns};
 use super::network::Links;
 use super::process::Process;
-use super::storage::TOTAL_BYTES;
+use super::storage::{HANGS, TOTAL_BYTES};
 use super::timers::{pass, timeout};
 use crate::maintenance::snapshots::snapshot;
 
@@ -35,6 +35,8 @@ pub(super) enum Fault {
     Duplication,
     SlowLog,
     SlowStore,
+    /// The log, the store or both finish nothing, often for longer than a leader may stall.
+    HungDisk,
     FullDisk,
     /// One write or sync fails.
     DiskError,
@@ -51,7 +53,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 19] = [
+    pub(super) const ALL: [Self; 20] = [
         Self::Crash,
         Self::Blackout,
         Self::Restart,
@@ -62,6 +64,7 @@ impl Fault {
         Self::Duplication,
         Self::SlowLog,
         Self::SlowStore,
+        Self::HungDisk,
         Self::FullDisk,
         Self::DiskError,
         Self::Pause,
@@ -109,6 +112,11 @@ impl Fault {
             Self::Duplication => degrade(|links| &mut links.duplicated_per_mille, lasts_ns).await,
             Self::SlowLog => slow_down(&storage.log_latency_ns, lasts_ns).await,
             Self::SlowStore => slow_down(&storage.store_latency_ns, lasts_ns).await,
+            Self::HungDisk => {
+                storage.hang(pick(&HANGS));
+                pass(2_500 * MS + lasts_ns).await;
+                storage.hang(&[]);
+            }
             Self::FullDisk => {
                 // A node that has not started yet may refuse to, so the disk fills only under a member.
                 if victim.node().is_some_and(|node| node.node.me.is_member()) && victim.group().is_some() {

@@ -36,7 +36,7 @@ async fn restart(machine: usize) {
 }
 
 /// Cuts exactly these links.
-fn cut_only(links: &[(usize, usize)]) {
+pub(super) fn cut_only(links: &[(usize, usize)]) {
     cluster().links.borrow_mut().cut = links.iter().copied().collect();
 }
 
@@ -46,7 +46,7 @@ fn seen_by(machine: usize, id: u32) -> Replication {
     state.member(id).map(|member| member.replication.clone()).unwrap_or_default()
 }
 
-async fn writability_at(machine: usize) -> wire::Writability {
+pub(super) async fn writability_at(machine: usize) -> wire::Writability {
     let members = on_node(&cluster().process(machine), async |node| node.health.members().await).await;
     members.unwrap().unwrap().writability.unwrap()
 }
@@ -166,19 +166,23 @@ fn f28_a_majority_that_answers_but_takes_no_entries_accepts_no_writes() {
     });
 }
 
-/// The store of a leader hung. No write was acknowledged, while all nodes said that the cluster accepts writes.
+/// The stores of all nodes hung. No write was acknowledged, while all nodes said that the cluster accepts writes.
 #[test]
 fn f28_a_leader_that_completes_no_write_says_so() {
     check(Bug::AnswersCountAsCommits, "no panic", 3, async |leader| {
         pass(4_000 * MS).await;
         assert!(commits_at(2).await, "an idle cluster works");
-        leader.storage.is_store_stalled.set(true);
+        let stall_all = |is_stalled| {
+            cluster().processes().iter().for_each(|process| process.storage.is_store_stalled.set(is_stalled));
+        };
+        stall_all(true);
         assert!(!write_at(&leader).await);
         pass(3_000 * MS).await;
         assert!(!commits_at(2).await);
         let why_not = writability_at(2).await.why_not;
         assert!(why_not.starts_with("writes wait, and the leader has completed none"), "{why_not}");
-        leader.storage.is_store_stalled.set(false);
+        assert!(leader.group().unwrap().is_leader(), "no other node would do better");
+        stall_all(false);
         pass(100 * MS).await;
         assert!(commits_at(2).await && writability_at(2).await.is_writable);
     });

@@ -14,7 +14,7 @@
 //! | `client`, `workloads` | the clients, and the checks of their answers |
 //! | `invariants` | the checks of logs, disks and stores |
 //! | `scenario` | one run: faults, then calm, then a comparison |
-//! | `tests`, `planted_tests`, `scripted_tests`, `lagging_tests`, `turn_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
+//! | `tests`, `*_tests` | the runs of `cargo test` and `cargo xtask sim --cluster` |
 
 mod client;
 mod clock;
@@ -28,8 +28,10 @@ mod plan;
 mod planted_tests;
 mod process;
 mod raft_runtime;
+mod removal_tests;
 mod scenario;
 mod scripted_tests;
+mod stall_tests;
 mod storage;
 mod tasks;
 mod tests;

@@ -120,7 +120,7 @@ fn f20_a_founder_starts_after_a_crash_right_behind_the_bootstrap() {
 /// found the members of an older snapshot, took itself for removed, and refused all calls.
 #[test]
 fn f23_a_node_that_lost_the_entry_of_its_joining_is_not_removed() {
-    check(Bug::OlderMembersMeanRemoval, "progress", 1, async |leader| {
+    check(Bug::OlderMembersMeanRemoval, "membership", 1, async |leader| {
         on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
         cluster().add_machine();
         let new = cluster().process(2);

@@ -17,6 +17,15 @@ use crate::env::DiskPath;
 /// The size that the disk reports.
 pub(super) const TOTAL_BYTES: u64 = 64 << 20;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    Log,
+    Store,
+}
+
+/// The ways in which a disk can hang.
+pub(super) const HANGS: [&[Part]; 3] = [&[Part::Log], &[Part::Store], &[Part::Log, Part::Store]];
+
 pub(crate) struct Storage {
     pub(super) disk: SimDisk,
     pub(crate) segment_bytes: u64,
@@ -30,6 +39,8 @@ pub(crate) struct Storage {
     pub(super) is_faulty: Cell<bool>,
     /// Whether jobs of the store wait.
     pub(super) is_store_stalled: Cell<bool>,
+    /// Whether writes of the log wait.
+    is_log_stalled: Cell<bool>,
     /// Whether the log stops writing as soon as it has to drop entries from its end.
     pub(super) stalls_at_truncation: Cell<bool>,
     free_bytes: Cell<u64>,
@@ -50,6 +61,7 @@ impl Storage {
             free_bytes: Cell::new(TOTAL_BYTES),
             off_at: Cell::new(None),
             is_store_stalled: Cell::new(false),
+            is_log_stalled: Cell::new(false),
             stalls_at_truncation: Cell::new(false),
             is_log_held: Cell::new(false),
         }
@@ -64,6 +76,12 @@ impl Storage {
     pub(super) fn leave_free(&self, free_bytes: u64) {
         self.free_bytes.set(free_bytes);
         self.disk.set_capacity((free_bytes == 0).then_some(0));
+    }
+
+    /// Lets these parts hang, and the others work.
+    pub(super) fn hang(&self, parts: &[Part]) {
+        self.is_log_stalled.set(parts.contains(&Part::Log));
+        self.is_store_stalled.set(parts.contains(&Part::Store));
     }
 
     /// Ends the process in the middle of its work, after this many further operations of the disk.
@@ -93,6 +111,7 @@ pub(crate) fn delay_writes(log: &RecordLog) {
         let (_held, last) = (log.group(), log.last_index());
         pass(1 + below(owner.storage.log_latency_ns.get())).await;
         while owner.storage.free_bytes.get() == 0
+            || owner.storage.is_log_stalled.get()
             || (owner.storage.stalls_at_truncation.get() && log.last_index() < last)
         {
             pass(100 * MS).await;

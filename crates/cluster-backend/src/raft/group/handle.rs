@@ -13,6 +13,7 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use pentad_protocol::wire::complete as wire;
 use pentad_server::telemetry::Warnings;
 use pentad_server::writes::Admission;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::lag::Lag;
@@ -20,6 +21,7 @@ use super::levels::Bundling;
 use super::lifecycle::LogSettings;
 use super::membership::is_too_early;
 use super::proposal_queue::Proposals;
+use super::state::Stall;
 use crate::clock::Sleep;
 use crate::disk::DiskSpace;
 use crate::env::{DiskPermits, TaskSet};
@@ -32,7 +34,7 @@ use crate::raft::network::followers::Followers;
 use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
-use crate::raft::types::Types;
+use crate::raft::types::{LeaderId, Types};
 
 /// The version of this program.
 pub(in crate::raft) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -77,6 +79,9 @@ pub(crate) struct Parts {
     pub(in crate::raft) warnings: Arc<Warnings>,
     pub(super) followers: Arc<Followers>,
     pub(super) lag: Mutex<Lag>,
+    pub(super) stall: Mutex<Option<Stall>>,
+    /// The newest leader that has sent an append.
+    pub(super) heard_leader: watch::Sender<Option<LeaderId>>,
     pub(in crate::raft) lost_entries: Arc<LostEntries>,
     /// Set when the log of the leader contradicts the entries that this node has applied.
     pub(in crate::raft) contradiction: OnceLock<String>,

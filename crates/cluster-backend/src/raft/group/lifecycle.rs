@@ -97,9 +97,9 @@ impl Group {
                 log.close()?;
                 return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
             }
-            let shared_log = log_settings.one_copy.then(|| log.clone());
-            let applier =
-                Applier::start(Arc::clone(&directory))?.sharing(shared_log).with_permits(permits.clone());
+            let applier = Applier::start(Arc::clone(&directory))?
+                .with_log(log.clone(), log_settings.one_copy)
+                .with_permits(permits.clone());
             let (view, snapshotter) = (Arc::clone(applier.view()), Arc::clone(applier.snapshotter()));
             follow_store(&log, &view).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
@@ -130,6 +130,7 @@ impl Group {
                 lost_entries: Arc::new(lost_entries),
                 warnings: Arc::default(),
                 addresses: Arc::default(),
+                vote_channels: Arc::default(),
                 log: log.clone(),
             };
             let starting = Raft::new(id, config, network.clone(), log, applier);
@@ -140,7 +141,7 @@ impl Group {
                     .map_err(|error| stopped(&error))?,
                 None => starting.await,
             };
-            let Network { me, time, followers, lost_entries, warnings, addresses, log } = network;
+            let Network { me, time, followers, lost_entries, warnings, addresses, log, .. } = network;
             let raft = raft.map_err(|error| match error {
                 RaftError::Fatal(error) => start_error(&error),
                 RaftError::APIError(error) => Error::new(ErrorKind::InvalidInput, error.to_string()),
@@ -158,7 +159,7 @@ impl Group {
             let asked = Arc::clone(&bundling);
             let may_bundle = move || asked.ask(metrics.borrow_watched().current_term);
             let proposals = in_task_set(tasks.as_ref(), || Proposals::start(write, may_bundle));
-            Ok(Self(Arc::new(Parts {
+            let group = Self(Arc::new(Parts {
                 raft,
                 proposals,
                 admission: Default::default(),
@@ -177,11 +178,15 @@ impl Group {
                 warnings,
                 followers,
                 lag: Mutex::default(),
+                stall: Mutex::default(),
+                heard_leader: Default::default(),
                 lost_entries,
                 contradiction: OnceLock::new(),
                 addresses,
                 sleep,
-            })))
+            }));
+            group.watch_stalls();
+            Ok(group)
         })
     }
 

@@ -66,6 +66,14 @@ impl Group {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
+    /// Serves again after a false report of this node's removal. Call this when a leader counts on this node.
+    pub(crate) fn revoke_false_removal(&self) {
+        let (status, me) = (self.me.membership_status(), self.me.now().node_id);
+        if status.is_removed() && self.state().member(me).is_some() && !planted(Bug::FalseRemovalKept) {
+            status.note_member(me);
+        }
+    }
+
     /// Stops a change after its first step, like a leader that dies at that moment.
     #[cfg(test)]
     pub(crate) async fn change_by_half(&self) {

@@ -11,9 +11,12 @@
 //! | `levels` | keeps new kinds of commands from older members |
 //! | `state`, `observe` | the state of the group at one moment, and the methods that read it |
 //! | `lag` | measures in time how far members are behind |
+//! | `leader` | knows who leads, and ends the calls that wait for a former leader |
+//! | `stall` | keeps a node from leading while its disk hangs |
 
 pub(super) mod handle;
 pub(super) mod lag;
+mod leader;
 pub(super) mod levels;
 pub(super) mod lifecycle;
 pub(super) mod membership;
@@ -21,4 +24,5 @@ pub(super) mod observe;
 pub(super) mod proposal_queue;
 pub(super) mod read_index;
 pub(super) mod snapshots;
+mod stall;
 pub(super) mod state;

@@ -25,12 +25,6 @@ impl Group {
         self.lag.lock().unwrap_or_else(PoisonError::into_inner).sample(state, env::now());
     }
 
-    /// Whether this node is the leader, to its knowledge. Cheaper than [`Group::state`], because every call
-    /// asks.
-    pub(crate) fn is_leader(&self) -> bool {
-        self.raft.metrics().borrow_watched().state == ServerState::Leader
-    }
-
     pub(crate) fn term(&self) -> u64 {
         self.raft.metrics().borrow_watched().current_term
     }
@@ -63,7 +57,15 @@ impl Group {
     }
 
     pub(crate) fn state(&self) -> State {
-        let metrics = self.raft.metrics().borrow_watched().clone();
+        let mut metrics = self.raft.metrics().borrow_watched().clone();
+        if let Some(leader) = self.unsynced_leader(&metrics).filter(|_| metrics.running_state.is_ok()) {
+            metrics.current_leader = Some(leader.node_id);
+            metrics.current_term = leader.term;
+            if matches!(metrics.state, ServerState::Leader | ServerState::Candidate) {
+                metrics.state = ServerState::Follower;
+            }
+            (metrics.replication, metrics.heartbeat, metrics.last_quorum_acked) = (None, None, None);
+        }
         let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
         let applied = self.view.progress().applied;
         let replication = |id: NodeId| match (id == metrics.id, metrics.state) {
@@ -109,6 +111,7 @@ impl Group {
             purged: metrics.purged.map(|id| id.index),
             confirmed: metrics.last_quorum_acked.as_ref().map(|at| at.elapsed()),
             stalled: Duration::ZERO,
+            own_stall: self.stall(),
             members_index: metrics.membership_config.log_id().map(|id| id.index),
             is_changing: !is_decided || is_joint,
             is_half_changed: is_decided && is_joint,
@@ -131,6 +134,7 @@ impl Group {
     ) -> BoxFuture<'a, Option<State>> {
         Box::pin(async move {
             let mut metrics = self.raft.metrics();
+            let mut heard_leader = self.heard_leader.subscribe();
             let deadline = env::now() + limit;
             loop {
                 let state = self.state();
@@ -140,10 +144,14 @@ impl Group {
                 if state.stopped.is_some() {
                     return None;
                 }
-                match env::timeout_at(deadline, metrics.changed()).await {
-                    Ok(Ok(())) => {}
-                    _ => return None,
-                }
+                let changed = async {
+                    tokio::select! {
+                        biased;
+                        changed = metrics.changed() => changed.ok(),
+                        changed = heard_leader.changed() => changed.ok(),
+                    }
+                };
+                env::timeout_at(deadline, changed).await.ok()??;
             }
         })
     }

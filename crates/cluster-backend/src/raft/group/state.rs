@@ -1,5 +1,6 @@
 //! The state of a group and of its members at one moment, without the types of openraft.
 
+use std::fmt;
 use std::time::Duration;
 
 use pentad_protocol::wire::complete as wire;
@@ -49,6 +50,34 @@ pub(crate) struct Refusal {
     pub(crate) count: u32,
 }
 
+/// The part of a node that has finished none of its waiting work, and for how long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stall {
+    Log(Duration),
+    Store(Duration),
+}
+
+impl Stall {
+    /// The beginning of every description.
+    pub(crate) const WORDS: &str = "is stalled";
+
+    pub(crate) fn duration(self) -> Duration {
+        let (Self::Log(time) | Self::Store(time)) = self;
+        time
+    }
+}
+
+/// The words that follow the name of the node.
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match self {
+            Self::Log(_) => "its disk has finished no write of the Raft log",
+            Self::Store(_) => "its store has applied no entry",
+        };
+        write!(f, "{} ({cause} for {} s)", Self::WORDS, self.duration().as_secs())
+    }
+}
+
 /// The state of the group, as this node sees it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
@@ -65,6 +94,8 @@ pub(crate) struct State {
     pub(crate) confirmed: Option<Duration>,
     /// How long entries have waited while this leader has applied none.
     pub(crate) stalled: Duration,
+    /// The stall of this node itself, whether it leads or not.
+    pub(crate) own_stall: Option<Stall>,
     /// The index of the entry with the present members.
     pub(crate) members_index: Option<u64>,
     /// Whether a membership change is in progress.

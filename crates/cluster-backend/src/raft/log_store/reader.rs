@@ -2,38 +2,83 @@
 //!
 //! Reads use memory or memory maps of the segments. If the caller accepts fewer entries than it requested,
 //! the bytes of a read are limited.
+//!
+//! openraft collects all entries that wait for the state machine, whatever their size, and decoded rows take ten
+//! times their bytes. So it gets placeholders for most commands, and the state machine loads those piece by piece.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 
+use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use openraft::{OptionalSend, RaftLogReader};
 
 use super::{LogStore, READ_BYTES_MAX, stored_entry};
 use crate::env::{self, TaskSet};
-use crate::raft::types::{Entry, Types, Vote};
+use crate::raft::types::{Entry, Types, Vote, is_placeholder};
+
+/// The bytes of commands that one read for the state machine decodes at once. Short writes need no second read.
+const DECODED_BYTES_MAX: usize = 2 << 10;
+
+/// Stored entries with their indexes.
+type Records = Vec<(u64, Bytes)>;
 
 impl LogStore {
     /// The entries that exist in a range, or the first of them.
     pub(in crate::raft) fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
-        self.read(range, READ_BYTES_MAX)
+        decode(self.log.read(range, READ_BYTES_MAX)?)
+    }
+
+    /// Replaces the first placeholders by their commands. Returns the number of leading entries that are now whole.
+    pub(in crate::raft) async fn load<T>(&self, entries: &mut [(Entry, T)]) -> io::Result<usize> {
+        let Some(first) = entries.iter().position(|(entry, _)| is_placeholder(entry)) else {
+            return Ok(entries.len());
+        };
+        let wanted = &mut entries[first..];
+        let start = wanted[0].0.log_id.index;
+        let loaded = self.fetch(start..start + wanted.len() as u64, decode).await?;
+        let count = loaded.len();
+        if count == 0 || loaded.iter().zip(&*wanted).any(|(found, (entry, _))| found.log_id != entry.log_id) {
+            let text = format!("the Raft log no longer has the committed entries from {start} on");
+            return Err(io::Error::new(io::ErrorKind::NotFound, text));
+        }
+        for (found, (entry, _)) in loaded.into_iter().zip(wanted) {
+            *entry = found;
+        }
+        Ok(first + count)
     }
 
     /// As [`LogStore::entries`]. A task of a set leaves reads from the disk to another thread.
-    async fn fetch(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+    async fn fetch(
+        &self,
+        range: Range<u64>,
+        decode: fn(Records) -> io::Result<Vec<Entry>>,
+    ) -> io::Result<Vec<Entry>> {
         if TaskSet::current().is_none() || self.log.is_in_memory(range.start) {
-            return self.entries(range);
+            return decode(self.log.read(range, READ_BYTES_MAX)?);
         }
-        let log = self.clone();
-        env::spawn_blocking(move || log.entries(range)).await.map_err(io::Error::other)?
+        let log = self.log.clone();
+        env::spawn_blocking(move || decode(log.read(range, READ_BYTES_MAX)?))
+            .await
+            .map_err(io::Error::other)?
     }
+}
 
-    /// The first entries that exist in a range, with up to `bytes` bytes, but at least one entry.
-    fn read(&self, range: Range<u64>, bytes: u64) -> io::Result<Vec<Entry>> {
-        let records = self.log.read(range, bytes)?;
-        records.into_iter().map(|(index, record)| stored_entry::decode(index, record)).collect()
-    }
+fn decode(records: Records) -> io::Result<Vec<Entry>> {
+    records.into_iter().map(|(index, record)| stored_entry::decode(index, record)).collect()
+}
+
+fn decode_with_placeholders(records: Records) -> io::Result<Vec<Entry>> {
+    let mut bytes = 0;
+    let entries = records.into_iter().map(|(index, record)| {
+        bytes += record.len();
+        match bytes <= DECODED_BYTES_MAX {
+            true => stored_entry::decode(index, record),
+            false => stored_entry::decode_without_command(index, record),
+        }
+    });
+    entries.collect()
 }
 
 /// Replaces open bounds by numbers.
@@ -56,7 +101,8 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read(bounded(&range), u64::MAX)
+        // Only the start calls this: for ids, for memberships, and for the entries that it applies again.
+        decode_with_placeholders(self.log.read(bounded(&range), u64::MAX)?)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -64,7 +110,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let entries = self.fetch(start..end.max(start)).await?;
+        let entries = self.fetch(start..end.max(start), decode).await?;
         // Replication sends these entries as the successors of `start - 1`. If a concurrent purge has removed
         // the first ones, the rest would leave a gap in the log of the other node. An empty result becomes a
         // heartbeat, and then a snapshot is sent.
@@ -107,7 +153,7 @@ impl LogStore {
         if range.is_empty() {
             return None;
         }
-        let entries = match self.fetch(range.clone()).await {
+        let entries = match self.fetch(range.clone(), decode_with_placeholders).await {
             Ok(entries) => entries,
             Err(error) => return Some(Err(error)),
         };

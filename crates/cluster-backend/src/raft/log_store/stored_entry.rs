@@ -15,7 +15,7 @@ use prost::Message;
 
 use crate::command::{long_put, long_puts};
 use crate::raft::convert::Wire;
-use crate::raft::types::{Entry, LogId};
+use crate::raft::types::{Command, Entry, LogId};
 
 /// The numbers of the `RaftEntry` fields that are encoded directly, without building the message.
 const ID_FIELD: u32 = 1;
@@ -35,6 +35,13 @@ const PART_BYTES_MAX: usize = 9 + 2 * 6;
 struct EntryId {
     #[prost(message, optional, tag = "1")]
     id: Option<wire::LogId>,
+}
+
+/// Whether an entry has a command.
+#[derive(Clone, PartialEq, Message)]
+struct EntryKind {
+    #[prost(message, optional, tag = "3")]
+    command: Option<wire::Nothing>,
 }
 
 /// Encodes an optional id.
@@ -110,6 +117,14 @@ pub(super) fn decode(index: u64, bytes: Bytes) -> io::Result<Entry> {
     let entry = Entry::from_wire(message).map_err(|error| damaged(index, &error))?;
     check_index(index, entry.log_id.index)?;
     Ok(entry)
+}
+
+/// As [`decode`], but a placeholder stands for the command.
+pub(super) fn decode_without_command(index: u64, bytes: Bytes) -> io::Result<Entry> {
+    if EntryKind::decode(&*bytes).map_err(|error| damaged(index, &error))?.command.is_none() {
+        return decode(index, bytes);
+    }
+    Ok(Entry { log_id: decode_id(index, bytes)?, payload: EntryPayload::Normal(Command::placeholder()) })
 }
 
 /// Decodes only the id of an entry.

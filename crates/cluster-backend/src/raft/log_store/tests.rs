@@ -232,7 +232,7 @@ async fn f01_f20_a_power_cut_loses_nothing_that_was_acknowledged_and_reorders_no
 }
 
 #[tokio::test]
-async fn reads_are_bounded_by_bytes_and_streams_are_whole() {
+async fn f35_reads_are_bounded_by_bytes_and_a_backlog_is_loaded_piece_by_piece() {
     use futures_util::TryStreamExt as _;
     use pentad_protocol::wire::complete as wire;
 
@@ -252,11 +252,19 @@ async fn reads_are_bounded_by_bytes_and_streams_are_whole() {
     assert_eq!(store.try_get_log_entries(2..).await.unwrap().len(), 8);
     let stream = store.entries_stream(1..9).await;
     let all: Vec<Entry> = stream.try_collect().await.unwrap();
-    assert_eq!(all, (1..9).map(large).collect::<Vec<_>>());
+    assert!(all.iter().all(crate::raft::types::is_placeholder));
+    let mut backlog: Vec<_> = all.iter().map(|entry| (entry.clone(), ())).collect();
+    for whole in [3, 6, 8, 8] {
+        assert_eq!(store.load(&mut backlog).await.unwrap(), whole);
+    }
+    assert!(backlog.into_iter().map(|(entry, ())| entry).eq((1..9).map(large)));
+    store.purge(id(1, 1)).await.unwrap();
+    let purged = store.load(&mut [(all[0].clone(), ()), (all[1].clone(), ())]).await;
+    assert_eq!(purged.unwrap_err().kind(), io::ErrorKind::NotFound);
     store.close().unwrap();
     drop(store);
     let mut store = LogStore::open_existing(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();
-    assert_eq!(store.try_get_log_entries(9..100).await.unwrap(), [large(9)]);
+    assert_eq!(store.limited_get_log_entries(9, 100).await.unwrap(), [large(9)]);
 }
 
 #[tokio::test]

@@ -88,14 +88,16 @@ impl Group {
         let Some(membership) = self.membership() else {
             return Ok(());
         };
-        let Some(member) = membership.get_node(&NodeId(from.node_id)) else {
-            // Ids are never reused, so an unknown higher id may belong to a member that was added while this
-            // node was away.
-            return match u64::from(from.node_id) > self.view.highest_id() {
-                true => Ok(()),
-                false => Err(removed(from)),
-            };
+        let id = NodeId(from.node_id);
+        // The next leader may drop an uncommitted removal, and the sender itself may be that leader.
+        let applied = || self.view.membership().membership().get_node(&id).cloned();
+        let Some(member) = membership.get_node(&id).cloned().or_else(applied) else {
+            // An unknown sender may have been added while this node was away.
+            return if self.view.has_removed(from.node_id) { Err(removed(from)) } else { Ok(()) };
         };
+        if planted(Bug::UncommittedRemovalReported) && membership.get_node(&id).is_none() {
+            return Err(removed(from));
+        }
         if member.store_id != from.store_id || member.incarnation != from.incarnation {
             return Err(format!(
                 "the node at {} is not the store that was added as node {}; remove node {0} from the cluster first",
@@ -128,6 +130,7 @@ impl Group {
                     let leader = Vote::required(message.vote, "an append has no vote")?.leader_id;
                     let acknowledged = LogId::optional(message.acknowledged)?;
                     opening.get_or_init(|| (leader, acknowledged));
+                    group.note_leader(leader);
                     group.log.add_former_clusters(&message.former_cluster_ids).map_err(unwritten)?;
                 }
                 group.time.observe_leader(message.time_ns);
@@ -140,6 +143,19 @@ impl Group {
                 let request = request.map_err(|error| failed.send_replace(Some(error))).ok();
                 futures_util::future::ready(request)
             });
+        // openraft queues requests without a limit while it waits for the disk, and the leader opens stream after
+        // stream. So the entries of a stream wait here until openraft responds, and end with their stream.
+        let mut unasked = Some(self.clone());
+        let requests = requests.then(move |request| {
+            let group = unasked.take_if(|_| !request.entries.is_empty());
+            async move {
+                if let Some(group) = group {
+                    // If the group has stopped, the answer to the request says so.
+                    drop(group.is_used().await);
+                }
+                request
+            }
+        });
         let (group, mut version) = (self.clone(), VERSION.to_owned());
         let answers = in_task_set(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
         let answers = answers.map(move |answer| {
@@ -258,6 +274,9 @@ impl Group {
     pub(crate) fn take_over(&self, message: wire::TransferLeaderRequest) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.check(message.header.as_ref())?;
+            if message.to == self.me.now().node_id && !self.raft.runtime_config().is_elect_enabled() {
+                return Err(Error::new(ErrorKind::Refused, "this node is stalled, and cannot lead"));
+            }
             let from = Vote::required(message.from, "a transfer of leadership has no vote")?;
             let request =
                 TransferLeaderRequest::new(from, NodeId(message.to), LogId::optional(message.last_log_id)?);

@@ -8,6 +8,7 @@
 //! | `snapshot_sender`, `snapshot_receiver` | transfer snapshots |
 //! | `followers` | the leader's record of the answers of the other members |
 //! | `addresses` | the new addresses of members that have moved |
+//! | `vote_channels` | lets the requests of one election share a connection |
 
 pub(super) mod addresses;
 pub(super) mod followers;
@@ -16,3 +17,4 @@ pub(super) mod outbound;
 pub(super) mod pacing;
 pub(super) mod snapshot_receiver;
 pub(super) mod snapshot_sender;
+mod vote_channels;

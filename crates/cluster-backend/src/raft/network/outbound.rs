@@ -30,6 +30,7 @@ use super::followers::Followers;
 use super::pacing::Coverage;
 use super::snapshot_sender;
 use super::snapshot_sender::Unsent;
+use super::vote_channels::VoteChannels;
 use crate::env::Channel;
 use crate::identity::LocalNode;
 use crate::planted::{Bug, planted};
@@ -45,6 +46,8 @@ use crate::{env, peers};
 /// that needs no disk access. After that its disk is slow or the node is gone. With the default timeouts this
 /// is 4.8 s.
 const ANSWER_TIMES: u32 = 32;
+/// How long a request of an election may take, as a multiple of the shortest election timeout.
+const VOTE_TIMES: u32 = 4;
 /// The pause after the first refusal of a snapshot. Each further refusal doubles it, up to the maximum.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -60,6 +63,7 @@ pub(crate) struct Network {
     pub(in crate::raft) lost_entries: Arc<LostEntries>,
     pub(in crate::raft) warnings: Arc<Warnings>,
     pub(in crate::raft) addresses: Arc<Addresses>,
+    pub(in crate::raft) vote_channels: Arc<VoteChannels>,
     pub(in crate::raft) log: LogStore,
 }
 
@@ -93,6 +97,14 @@ impl PeerLink {
             Ok(channel) => Ok(peers::client(channel.clone())),
             Err(text) => Err(RPCError::Unreachable(Unreachable::from_string(text))),
         }
+    }
+
+    /// A client for a request of an election.
+    fn vote_client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
+        if let Some(channel) = self.network.vote_channels.get(&self.address) {
+            self.channel = Ok(channel);
+        }
+        self.client()
     }
 
     fn header(&self) -> wire::PeerHeader {
@@ -142,11 +154,13 @@ impl PeerLink {
         option: &RPCOption,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RPCError<Types>> {
-        let timeout = option.hard_ttl();
-        match env::timeout(timeout, call).await {
-            Ok(answer) => Ok(answer.map_err(|status| self.failed(&status))?.into_inner()),
-            Err(_) => Err(self.late(action, timeout)),
+        let timeout = option.hard_ttl() * VOTE_TIMES;
+        let answer = env::timeout(timeout, call).await.map_err(|_| self.late(action, timeout))?;
+        let answer = answer.map_err(|status| self.failed(&status))?;
+        if let Ok(channel) = &self.channel {
+            self.network.vote_channels.keep(&self.address, channel.clone(), env::now() + timeout);
         }
+        Ok(answer.into_inner())
     }
 
     /// Waits before a refused snapshot is sent again. A restart of the node ends the pause.
@@ -269,7 +283,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (mut client, message) = (self.client()?, self.vote_message(&rpc));
+        let (mut client, message) = (self.vote_client()?, self.vote_message(&rpc));
         let answer = self.ask(RPCTypes::Vote, &option, client.vote(message)).await?;
         self.vote_answer(&rpc, answer)
     }
@@ -279,7 +293,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (mut client, message) = (self.client()?, self.vote_message(&rpc));
+        let (mut client, message) = (self.vote_client()?, self.vote_message(&rpc));
         let answer = self.ask(RPCTypes::Vote, &option, client.pre_vote(message)).await?;
         self.vote_answer(&rpc, answer)
     }

@@ -32,8 +32,8 @@ use crate::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership,
 
 /// Maximum number of entries in a job.
 const ENTRIES_MAX: usize = 256;
-/// Maximum number of waiting jobs; beyond it openraft has to wait.
-const JOBS_MAX: usize = 8;
+/// Maximum number of waiting jobs; beyond it openraft has to wait. Each holds up to a mebibyte of the log, decoded.
+const JOBS_MAX: usize = 2;
 
 /// The most operations and conditions, and the most bytes, of a write that a worker applies itself.
 const QUICK_ITEMS_MAX: usize = 256;
@@ -65,8 +65,10 @@ pub(crate) struct Applier {
     permits: Option<DiskPermits>,
     view: Arc<View>,
     snapshotter: Arc<Snapshotter>,
-    /// The log to whose long values the store may refer.
+    /// The log that has the commands of placeholders.
     log: Option<LogStore>,
+    /// Whether the store may refer to long values in that log.
+    shares_values: bool,
 }
 
 impl Applier {
@@ -94,12 +96,27 @@ impl Applier {
         let worker = worker
             .start(receiver)
             .map_err(|error| Error::io("start the thread that applies entries", &error))?;
-        Ok(Self { jobs, worker, permits: None, view, snapshotter, log: None })
+        Ok(Self { jobs, worker, permits: None, view, snapshotter, log: None, shares_values: false })
     }
 
-    /// Lets the store refer to long values in `log`, so that it need not write them again.
-    pub(crate) fn sharing(self, log: Option<LogStore>) -> Self {
-        Self { log, ..self }
+    /// Loads commands from `log`. With `shares_values`, the store need not write their long values again.
+    pub(crate) fn with_log(self, log: LogStore, shares_values: bool) -> Self {
+        Self { log: Some(log), shares_values, ..self }
+    }
+
+    /// Takes the entries of the next job from the front of `waiting`, and loads their commands.
+    async fn next_job(
+        &self,
+        waiting: &mut Vec<EntryResponder<Types>>,
+    ) -> io::Result<Vec<EntryResponder<Types>>> {
+        let mut job = std::mem::take(waiting);
+        let Some(log) = &self.log else { return Ok(job) };
+        let whole = log.load(&mut job).await?;
+        *waiting = job.split_off(whole);
+        if self.shares_values {
+            log.share(job.iter_mut().map(|(entry, _)| entry)).await?;
+        }
+        Ok(job)
     }
 
     /// Lets a worker of the leader apply a lone entry itself.
@@ -159,11 +176,13 @@ impl RaftStateMachine<Types> for Applier {
     {
         let mut answers = Vec::new();
         let mut chunks = entries.ready_chunks(ENTRIES_MAX);
-        while let Some(chunk) = chunks.next().await {
-            let mut chunk = chunk.into_iter().collect::<io::Result<Vec<_>>>()?;
-            if let Some(log) = &self.log {
-                log.share(chunk.iter_mut().map(|(entry, _)| entry)).await?;
+        let mut waiting = Vec::new();
+        loop {
+            if waiting.is_empty() {
+                let Some(chunk) = chunks.next().await else { break };
+                waiting = chunk.into_iter().collect::<io::Result<_>>()?;
             }
+            let chunk = self.next_job(&mut waiting).await?;
             let (done, answer) = oneshot::channel();
             // Only the entries of a leader have a responder.
             if answers.is_empty() && matches!(&chunk[..], [(entry, Some(_))] if is_quick(entry)) {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::own_bundles::OwnBundles;
 use crate::error::{Error, ErrorKind, Result};
-use crate::raft::types::{LogId, StoredMembership};
+use crate::raft::types::{LogId, NodeId, StoredMembership};
 
 /// The progress of the state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,6 +102,13 @@ impl View {
     /// The highest id that a member ever had, according to the applied entries.
     pub(crate) fn highest_id(&self) -> u64 {
         self.membership.lock().unwrap_or_else(PoisonError::into_inner).1
+    }
+
+    /// Whether an applied entry has removed the member `id`. Ids are never reused, and a higher one may belong to
+    /// a member that a later entry adds.
+    pub(crate) fn has_removed(&self, id: u32) -> bool {
+        let (members, highest_id) = &*self.membership.lock().unwrap_or_else(PoisonError::into_inner);
+        u64::from(id) <= *highest_id && members.membership().get_node(&NodeId(id)).is_none()
     }
 
     /// Bytes of the commands applied since the last snapshot.

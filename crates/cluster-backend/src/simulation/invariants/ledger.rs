@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::raft::types::{CommandResults, LeaderId, LogId, Membership, Payload};
+use crate::raft::types::{CommandResults, LeaderId, LogId, Membership, NodeId, Payload};
 
 /// The keys of one commit, each with its new value or none.
 pub(in crate::simulation) type Changes = BTreeMap<Bytes, Option<Bytes>>;
@@ -38,6 +38,14 @@ impl Ledger {
 
     pub(in crate::simulation) fn value_at(&self, key: &Bytes, sequence: u64) -> Option<Bytes> {
         self.commits.range(..=sequence).rev().find_map(|(_, changes)| changes.get(key))?.clone()
+    }
+
+    /// Whether any node has applied the removal of this member.
+    pub(in crate::simulation) fn has_removed(&self, id: u32) -> bool {
+        let last = self.applied.last_key_value().map(|(_, (last, _))| *last);
+        let mut is_member =
+            self.memberships_in(last).map(|(_, members)| members.get_node(&NodeId(id)).is_some());
+        is_member.next() == Some(false) && is_member.any(|was_member| was_member)
     }
 
     /// The number of elections and changes of members.

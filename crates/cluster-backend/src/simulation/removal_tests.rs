@@ -1,0 +1,51 @@
+//! Scripts for the removal of a member that a leader begins, and that the next leader drops.
+
+use std::rc::Rc;
+
+use super::cluster::{cluster, on_node};
+use super::executor::MS;
+use super::lagging_tests::cut_only;
+use super::process::Process;
+use super::scenario::write_at;
+use super::scripted_tests::{check, until};
+use super::tasks::spawn_here;
+use super::timers::pass;
+use crate::identity::removed;
+use crate::planted::Bug;
+
+/// Returns when the log of the leader has the removal of node `id`.
+async fn begin_removal(leader: &Rc<Process>, id: u32) {
+    let asked = Rc::clone(leader);
+    spawn_here(async move { on_node(&asked, async move |node| node.node.group()?.remove(id).await).await });
+    until(|| leader.group().unwrap().state().member(id).is_none()).await;
+}
+
+/// A leader refused a voter as removed, and died before any disk had the removal. The voter refused all calls for
+/// ever, while the cluster counted on it.
+#[test]
+fn f40_a_voter_outlives_a_removal_that_only_its_leader_had() {
+    check(Bug::UncommittedRemovalReported, "membership", 3, async |leader| {
+        cut_only(&[(1, 2), (2, 1)]);
+        leader.storage.log_latency_ns.set(u64::MAX / 2);
+        begin_removal(&leader, 3).await;
+        spawn_here(async { write_at(&cluster().process(3)).await });
+        pass(200 * MS).await;
+        leader.halt();
+        pass(5_500 * MS).await;
+        cut_only(&[]);
+        until(|| cluster().leader().is_some()).await;
+        assert_eq!(cluster().leader().unwrap().group().unwrap().state().members.len(), 3);
+    });
+}
+
+#[test]
+fn f40_a_member_serves_again_after_a_false_report_by_an_older_node() {
+    for machine in [1, 2] {
+        check(Bug::FalseRemovalKept, "progress", 3, async move |_| {
+            cluster().has_older_nodes.set(true);
+            let node = cluster().process(machine).node().unwrap();
+            node.node.me.note_refused(&removed(&node.node.me.now().to_wire()));
+            node.node.check_not_removed().unwrap_err();
+        });
+    }
+}
