@@ -82,6 +82,8 @@ pub(crate) enum Bug {
     AnswersCountAsCommits,
     /// A node tells a member of its removal before that is committed.
     UncommittedRemovalReported,
+    /// A node refuses the messages of a member whose removal is not committed.
+    LeavingMemberRefused,
     /// A node believes in its removal, although a leader still counts on it.
     FalseRemovalKept,
     /// A leader stays the leader while its disk hangs.

@@ -38,6 +38,21 @@ fn f40_a_voter_outlives_a_removal_that_only_its_leader_had() {
     });
 }
 
+/// The voter became the next leader. The former one still had the removal in its log, and refused the very appends
+/// that would have replaced it.
+#[test]
+fn f40_a_former_leader_follows_the_member_that_it_had_begun_to_remove() {
+    check(Bug::LeavingMemberRefused, "progress", 3, async |leader| {
+        cut_only(&[(1, 2), (2, 1), (1, 3), (3, 1)]);
+        begin_removal(&leader, 3).await;
+        pass(6_000 * MS).await;
+        let next = cluster().leader().unwrap();
+        on_node(&next, async |node| node.membership.transfer(Some(3)).await.unwrap()).await;
+        // Delayed appends of node 2 would replace the entry too.
+        cut_only(&[(1, 2), (2, 1)]);
+    });
+}
+
 #[test]
 fn f40_a_member_serves_again_after_a_false_report_by_an_older_node() {
     for machine in [1, 2] {

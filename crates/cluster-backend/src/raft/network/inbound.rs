@@ -98,6 +98,9 @@ impl Group {
         if planted(Bug::UncommittedRemovalReported) && membership.get_node(&id).is_none() {
             return Err(removed(from));
         }
+        if planted(Bug::LeavingMemberRefused) && membership.get_node(&id).is_none() {
+            return Err(format!("node {id} is leaving"));
+        }
         if member.store_id != from.store_id || member.incarnation != from.incarnation {
             return Err(format!(
                 "the node at {} is not the store that was added as node {}; remove node {0} from the cluster first",
