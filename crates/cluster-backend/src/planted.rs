@@ -88,6 +88,8 @@ pub(crate) enum Bug {
     FalseRemovalKept,
     /// A leader stays the leader while its disk hangs.
     StalledLeaderStays,
+    /// Writes wait for the size of a hung store, and no entry reveals the stall.
+    MeasurementHidesStall,
     /// A node whose store hangs stands for election.
     StalledNodeCampaigns,
     /// A node knows of a new leader only after it has synced that fact.

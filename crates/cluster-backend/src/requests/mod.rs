@@ -18,4 +18,6 @@ mod write;
 
 pub(crate) use propose::propose;
 pub(crate) use read::Reads;
+#[cfg(test)]
+pub(crate) use size_bound::SizeAdmission;
 pub(crate) use write::Writes;

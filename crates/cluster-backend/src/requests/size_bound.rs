@@ -8,24 +8,30 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use pentad_engine::replica::{OldEntry, is_exempt_entry, is_protected_namespace};
 use pentad_engine::{SizeBound, Store};
 use pentad_protocol::wire::complete::{self as wire, command, condition, operation::Kind, reply};
+use pentad_server::backend::CALL_MAX;
+use tokio::sync::oneshot;
 
 use super::propose::propose;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 use crate::raft::{Group, staged_write};
 
 /// An estimate of the header and the padding of an entry. The next measurement corrects it.
 const ENTRY_BYTES: u64 = 32;
 /// The length of a key hash.
 const HASH_BYTES: u64 = 8;
+/// A read of the store that takes longer may wait for a disk that hangs.
+const PROBE_DELAY: Duration = Duration::from_millis(500);
 
 /// The leader's account of the space below the bound.
 #[derive(Debug, Default)]
-pub(super) struct SizeAdmission {
+pub(crate) struct SizeAdmission {
     budget: Mutex<Budget>,
     /// The bytes of the admitted writes without a result.
     unapplied_bytes: AtomicU64,
@@ -44,7 +50,7 @@ struct Budget {
 
 /// An admitted write. It counts until it is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Admitted<'a> {
+pub(crate) struct Admitted<'a> {
     _all: Option<Reservation<'a>>,
     _protected: Option<Reservation<'a>>,
 }
@@ -75,7 +81,7 @@ impl SizeAdmission {
     /// # Errors
     ///
     /// [`ErrorKind::DiskFull`] if it does not fit. The write has not been proposed after any error.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         group: &Group,
         bound: SizeBound,
@@ -215,8 +221,28 @@ async fn read<T: Send + 'static, E: Into<Error> + Send + 'static>(
     read: impl FnOnce(&Store) -> Result<T, E> + Send + 'static,
 ) -> Result<T> {
     let store: Arc<Store> = group.view().store();
-    let result = env::spawn_blocking(move || read(&store)).await;
-    result.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))?.map_err(Into::into)
+    let (running, ended) = oneshot::channel();
+    env::spawn(probe_if_slow(group.clone(), ended));
+    let reading = env::spawn_blocking(move || {
+        let _running = running;
+        read(&store)
+    });
+    reading
+        .await
+        .map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))?
+        .map_err(Into::into)
+}
+
+/// A leader notices a hung disk only by entries that wait, and the writes that wait here have none yet. So a slow read
+/// proposes an empty one, even if its caller has given up.
+async fn probe_if_slow(group: Group, ended: oneshot::Receiver<()>) {
+    if env::timeout(PROBE_DELAY, ended).await.is_ok() || planted(Bug::MeasurementHidesStall) {
+        return;
+    }
+    let probe = Box::pin(propose(&group, command::Kind::Clock(wire::Nothing {}).into()));
+    if let Ok(Err(error)) = env::timeout(CALL_MAX, probe).await {
+        tracing::debug!(%error, "cannot probe the disk");
+    }
 }
 
 /// An operation that is not exempt from the bound.

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use pentad_engine::SizeBound;
 use pentad_protocol::wire::complete as wire;
 use pentad_server::backend::Backend as _;
 
@@ -15,7 +16,9 @@ use super::scenario::write_at;
 use super::scripted_tests::{check, run, until};
 use super::storage::{HANGS, Part};
 use super::timers::pass;
+use crate::env;
 use crate::planted::Bug;
+use crate::requests::SizeAdmission;
 
 /// Demands that a node acknowledges one put within this time, as a client without retries would.
 async fn write_within(machine: usize, seconds: u64) {
@@ -53,6 +56,29 @@ fn f40_a_leader_whose_disk_hangs_hands_over_and_all_nodes_write() {
             assert_eq!(transfer(&cluster().leader().unwrap(), Some(1)).await.unwrap(), 1);
         });
     }
+}
+
+/// Regression: under a size bound all puts waited for a measurement of the store. None reached the log, so the leader
+/// took itself for idle.
+#[test]
+fn f40_a_leader_hands_over_if_its_disk_hangs_during_a_measurement() {
+    check(Bug::MeasurementHidesStall, "no panic", 3, async |leader| {
+        pass(2_000 * MS).await;
+        leader.storage.hang(&[Part::Log, Part::Store]);
+        let gave_up = on_node(&leader, async |node| {
+            let write =
+                wire::Write { operations: vec![put("probe".into(), "".into(), None)], ..Default::default() };
+            let group = node.node.group().unwrap();
+            let size = SizeAdmission::default();
+            let admission = size.admit(&group, SizeBound::evicting(1 << 20), &write);
+            env::timeout(Duration::from_millis(100), admission).await.is_err()
+        });
+        assert!(gave_up.await.unwrap());
+        pass(5_000 * MS).await;
+        assert!(!leader.group().unwrap().is_leader());
+        write_within(2, 1).await;
+        leader.storage.hang(&[]);
+    });
 }
 
 #[test]
