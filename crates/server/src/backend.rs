@@ -223,6 +223,11 @@ pub trait Backend: Send + Sync + 'static {
         self.current().ok()?.keyspace.files()?.size()
     }
 
+    /// The bytes of the unfinished uploads. Only a backend with a size bound needs to know them.
+    async fn upload_bytes(&self) -> Result<u64> {
+        Ok(0)
+    }
+
     /// The free bytes below which the server refuses puts.
     fn reserved_bytes(&self) -> Option<u64> {
         None

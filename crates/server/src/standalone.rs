@@ -121,6 +121,10 @@ impl Backend for Standalone {
         self.writer.answer(kind, limit).await
     }
 
+    async fn upload_bytes(&self) -> Result<u64> {
+        self.writer.upload_bytes().await
+    }
+
     fn local_writer(&self) -> Option<&Arc<dyn LocalWriter>> {
         self.local_writer.as_ref()
     }

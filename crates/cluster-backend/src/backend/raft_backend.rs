@@ -26,7 +26,7 @@ use crate::health::Health;
 use crate::maintenance::snapshots::snapshot;
 use crate::membership::{FORWARDED, Membership};
 use crate::peers::MESSAGE_BYTES_MAX;
-use crate::raft::{keyspace, offset_of};
+use crate::raft::{keyspace, offset_of, upload_bytes};
 use crate::requests::{Reads, Writes};
 use crate::state::NodeState;
 
@@ -131,6 +131,11 @@ impl Backend for RaftBackend {
     fn token_time(&self) -> Result<u64> {
         let group = self.node.group()?;
         Ok(group.view().store().to_wall_time(Timestamp(group.time_now())).0)
+    }
+
+    async fn upload_bytes(&self) -> Result<u64> {
+        let store = self.node.group()?.view().store();
+        Ok(env::spawn_blocking(move || upload_bytes(&store)).await.map_err(|_| stopped())??)
     }
 
     fn check_member(&self) -> Result<()> {

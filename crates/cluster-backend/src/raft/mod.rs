@@ -42,5 +42,6 @@ pub(crate) use network::inbound::Inbound;
 pub(crate) use recovery::StoppedGroup;
 pub(crate) use replica::{
     GroupDirectory, SnapshotFiles, StoppedStore, idle_uploads, keyspace, offset_of, staged_write,
+    upload_bytes,
 };
 pub use timing::Timing;

@@ -204,6 +204,12 @@ impl Access {
         Ok(rights.is_restricted().then_some(rights.record.prefix))
     }
 
+    /// Whether the token names its namespace.
+    pub(crate) fn has_one_namespace(&self) -> Result<bool, Failure> {
+        let Self::Limited(bearer) = self else { return Ok(false) };
+        Ok(bearer.rights()?.record.namespace.is_some())
+    }
+
     /// The prefix of the keys of a namespace that the token may read; `None` if it may read none.
     pub(crate) fn readable_prefix(&self, namespace: &str) -> Result<Option<Bytes>, Failure> {
         let Self::Limited(bearer) = self else { return Ok(Some(Bytes::new())) };

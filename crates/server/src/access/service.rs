@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use pentad_protocol::Opaque;
@@ -36,6 +37,9 @@ pub(crate) struct Service {
     pub(crate) watch_threads: Opaque<Arc<ReadThreads>>,
     /// For the transactions that run in this process.
     pub(crate) own_turns: Opaque<OwnTurns>,
+    /// The namespaces and the bytes of uploads that the running calls of limited tokens add.
+    pub(crate) pending_namespaces: AtomicU64,
+    pub(crate) pending_upload_bytes: AtomicU64,
     rates: Opaque<Rates>,
 }
 
@@ -46,6 +50,8 @@ impl Service {
             scan_threads: Opaque::default(),
             watch_threads: Opaque::default(),
             own_turns: Opaque::default(),
+            pending_namespaces: AtomicU64::new(0),
+            pending_upload_bytes: AtomicU64::new(0),
             host,
             backend,
         })

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `handle` | [`Guest`] and its public methods |
 //! | `calls`, `writes` | check and execute the calls of the wire protocol |
+//! | `quotas` | limits the namespaces and uploads of limited tokens under a size bound |
 //! | `reads` | lists the effects of the other reads, and has them checked |
 //! | `store_calls` | the status, the namespaces and prunes |
 //! | `keyspace`, `view`, `watch` | the traits of a keyspace, with these checks |
@@ -24,6 +25,7 @@ mod keyspace;
 mod local;
 mod many;
 mod point_reads;
+mod quotas;
 mod reads;
 mod revocable_files;
 mod store_calls;

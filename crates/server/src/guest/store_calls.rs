@@ -60,6 +60,7 @@ impl Guest {
         };
         self.access.check(&Effect::new(Action::Write, name, Target::Namespace))?;
         self.admit_write()?;
+        let _reservation = self.reserve_namespaces([name].into(), None).await?;
         let name = name.to_owned();
         let make = async move {
             writer.keyspace().namespace(&name, true).await?;

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use pentad_protocol::CompleteCaller;
-use pentad_protocol::wire::complete::{call, reply};
+use pentad_protocol::wire::complete::{WriteRequest, call, reply};
 
 use super::handle::Guest;
+use super::quotas::uses_quota;
 use crate::accounts::off_workers;
-use crate::backend::{CALL_MAX, offset_of_commits};
+use crate::backend::{CALL_MAX, offset_of_commits, within};
 use crate::error::{Failure, stopped};
 use crate::telemetry::{CallKind, Timer};
 use crate::writes::is_long;
@@ -53,6 +54,12 @@ impl Guest {
     ) -> Result<reply::Kind, Failure> {
         self.access.narrow_and_check(&mut *kind)?;
         self.access.count()?;
+        let _reservation = match &*kind {
+            call::Kind::Write(WriteRequest { write: Some(write), .. }) if uses_quota(write) => {
+                within(Some(limit), self.reserve_quota(write, limit)).boxed().await?
+            }
+            _ => None,
+        };
         let timer = Timer::start(CallKind::of(&kind));
         let mut answer = self.service.backend.write(*kind, limit).await;
         self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());

@@ -40,6 +40,10 @@ impl Uploads {
         self.all().retain(|_, upload| upload.used.elapsed() < IDLE_MAX);
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.all().values().map(|upload| upload.length).sum()
+    }
+
     pub(super) fn step(
         &self,
         keyspace: &Arc<dyn Keyspace>,

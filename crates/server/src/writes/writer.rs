@@ -57,6 +57,11 @@ impl Writer {
         drop(tokio::task::spawn_blocking(move || uploads.expire()).await);
     }
 
+    pub(crate) async fn upload_bytes(&self) -> Result<u64, Failure> {
+        let uploads = Arc::clone(&self.uploads);
+        blocking(move || Ok(uploads.bytes())).await.map_err(failure_of)
+    }
+
     pub(crate) async fn answer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
         let (deadline, is_write) = (Instant::now() + limit, kind.is_write());
         timeout_at(deadline, self.execute(kind, deadline))

@@ -44,5 +44,5 @@ pub(crate) use offsets::offset_of;
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};
 pub(crate) use snapshotter::Snapshotter;
 pub(crate) use stopped::StoppedStore;
-pub(crate) use uploads::{idle_uploads, staged_write};
+pub(crate) use uploads::{idle_uploads, staged_write, upload_bytes};
 pub(crate) use view::View;

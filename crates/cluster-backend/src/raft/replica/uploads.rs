@@ -27,6 +27,8 @@ const PIECES_MAX: u64 = 1 << 19;
 const WRITE_BYTES_MAX: u64 = BATCH_BYTES_MAX + (256 << 20);
 /// Each draft holds a file and 2 MiB of memory.
 const DRAFTS_MAX: usize = 16;
+/// An estimate of the header and the key of a piece.
+const PIECE_HEADER_BYTES: u64 = 64;
 
 /// The unfinished uploads by id.
 pub(super) struct Uploads {
@@ -50,6 +52,11 @@ fn records(store: &Store) -> Result<impl Iterator<Item = (Bytes, UploadRecord)> 
 /// The uploads that have had no step since `time_ns`.
 pub(crate) fn idle_uploads(store: &Store, time_ns: u64) -> Result<Vec<Bytes>> {
     Ok(records(store)?.filter(|(_, record)| record.time_ns < time_ns).map(|(id, _)| id).collect())
+}
+
+/// The space that the unfinished uploads take in `store`, without their drafts.
+pub(crate) fn upload_bytes(store: &Store) -> Result<u64> {
+    Ok(records(store)?.map(|(_, record)| record.length + record.pieces * PIECE_HEADER_BYTES).sum())
 }
 
 impl Uploads {

@@ -1,8 +1,10 @@
 //! The size bound holds for a limited token, and an operator sees its effects.
 
+use pentad_client::security::{Grant, Scope};
 use pentad_client::{Batch, FailureKind};
 use pentad_etcd::wire::LeaseGrantRequest;
 use pentad_etcd::wire::lease_client::LeaseClient;
+use pentad_keyspace::Keyspace;
 use pentad_testkit::until;
 
 use super::certs::{done, errors, refused};
@@ -135,5 +137,63 @@ async fn the_size_bound_refuses_a_limited_token_without_figures_in_every_protoco
         let grant = with_header(LeaseGrantRequest { ttl: 60, id: 0 }, "token", &token);
         let status = leases.lease_grant(grant).await.unwrap_err();
         assert_eq!(status.message(), "etcdserver: mvcc: database space exceeded");
+    }
+}
+
+/// Regression: a token with a prefix created namespaces without end, and no bound counted them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_size_bound_limits_the_namespaces_of_a_token_with_a_prefix() {
+    const REFUSAL: &str = "the store has reached its size bound for namespaces";
+    for kind in KINDS {
+        let served = Served::start_with(&[kind, "--size-max", "100000"]);
+        // The command would limit the token to one namespace.
+        let grant =
+            Grant { scopes: vec![Scope::Read, Scope::Write], prefix: "shop:".into(), ..Grant::default() };
+        let operator = served.client(&served.token(&["--scope", "admin"])).await;
+        let token = operator.tokens().create(grant).await.unwrap().reveal();
+        let shop = served.client(&token).await;
+        let create = async |numbers: std::ops::Range<u32>| {
+            let mut batch = Batch::new();
+            for number in numbers {
+                batch.make_namespace(&format!("n{number}"));
+            }
+            shop.keys().commit(batch).await
+        };
+        assert_has(&create(0..1_000).await.unwrap_err().message, REFUSAL);
+        for tens in 0..99 {
+            create(tens * 10..tens * 10 + 10).await.unwrap();
+        }
+        // The tokens have a namespace too, so there is room for nine more.
+        let (one, other) = tokio::join!(create(1_000..1_009), create(2_000..2_009));
+        assert_ne!(one.is_ok(), other.is_ok(), "{kind}");
+        let mut redis = redis_of(&served, &token);
+        assert_has(&redis.ask("SELECT more\nSET shop:tea 3"), &format!("-OOM {REFUSAL}"));
+
+        create(0..10).await.unwrap();
+        shop.keys().make_namespace("pentad-tables").await.unwrap();
+        let bank = served.client(&served.token(&["--scope", "write", "--namespace", "bank"])).await;
+        bank.keys().make_namespace("bank").await.unwrap();
+        done(&served.cluster.pentad(&["put", "--namespace", "more", "key", "value"]));
+        assert_eq!(redis.ask("SET shop:tea 3"), "+OK");
+    }
+}
+
+/// Regression: a limited token filled the disk with uploads that it never committed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_size_bound_limits_the_unfinished_uploads_of_a_limited_token() {
+    for kind in KINDS {
+        let served = Served::start_with(&[kind, "--size-max", "100000"]);
+        let shop = served.client(&served.token(&SHOP)).await.keyspace();
+        let operator = served.client(&served.token(&["--scope", "admin"])).await.keyspace();
+        let upload = |keyspace: &dyn Keyspace, mebibytes: usize| {
+            let mut upload = keyspace.upload()?;
+            upload.write(&vec![0; mebibytes << 20])?;
+            upload.finish()
+        };
+        let unfinished = upload(&*shop, 15).unwrap();
+        assert_has(&upload(&*shop, 3).unwrap_err().to_string(), "its size bound for unfinished uploads");
+        upload(&*operator, 3).unwrap();
+        drop(unfinished);
+        until("the upload is discarded", || upload(&*shop, 3).is_ok());
     }
 }
