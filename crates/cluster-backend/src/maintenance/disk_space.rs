@@ -73,7 +73,7 @@ pub(crate) async fn run(membership: Arc<Membership>) {
             manager.reclaimed_at = Some(env::now());
         }
         manager.report(&group);
-        manager.refresh_ballast(&group);
+        manager.refresh_ballast(&group).await;
         manager.transfer_if_full(&group, &state).await;
     }
 }
@@ -177,29 +177,35 @@ impl SpaceManager {
         // The snapshot can link all sealed segments, so little space is enough for the rest of it. A node that has
         // started on a full disk has no ballast, so the store lends some of its reserve too.
         let store = group.view().store();
-        let sealed =
-            env::spawn_blocking(move || store.seal_segment().and_then(|()| store.lend_reserve())).await;
+        let membership = Arc::clone(&self.membership);
+        let make_space = move || {
+            store.seal_segment()?;
+            store.lend_reserve().inspect(|_| membership.node.directory.release_ballast())
+        };
+        let sealed = env::spawn_blocking(make_space).await;
         let loan = sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
-        self.membership.node.directory.release_ballast();
         let taken = group.force_snapshot().await;
         drop(loan);
         group.space().measure()?;
-        self.reserve_ballast(group);
+        self.reserve_ballast(group).await;
         taken
     }
 
     /// Reserves space for the next start, unless the disk is too full.
-    fn refresh_ballast(&mut self, group: &Group) {
+    async fn refresh_ballast(&mut self, group: &Group) {
         if group.space().is_low() || !is_due(self.ballast_at, BALLAST_EVERY) {
             return;
         }
-        self.reserve_ballast(group);
+        self.reserve_ballast(group).await;
     }
 
-    fn reserve_ballast(&mut self, group: &Group) {
+    async fn reserve_ballast(&mut self, group: &Group) {
         self.ballast_at = Some(env::now());
         let node_bytes = group.view().store().stats().disk_bytes;
-        if let Err(error) = self.membership.node.directory.reserve_ballast_blocks(node_bytes) {
+        let membership = Arc::clone(&self.membership);
+        let reserve = move || membership.node.directory.reserve_ballast_blocks(node_bytes);
+        // The task itself fails only while the node shuts down.
+        if let Ok(Err(error)) = env::spawn_blocking(reserve).await {
             tracing::debug!(%error, "cannot reserve disk space for the next start");
         }
     }
