@@ -76,4 +76,7 @@ fn f27_a_forked_child_neither_keeps_nor_releases_the_lock_of_its_parent() {
     store.close().unwrap();
     assert_eq!(verify(&path, &Options::new(), &mut |_| ()).unwrap().damage, []);
     assert_eq!(Store::open(&path).unwrap().len(), 2);
+
+    let reader = Store::open_read_only(&path).unwrap();
+    assert_eq!(exit_code(fork(|| reader.get("first").is_ok())), Some(0), "a child reads an unchanged store");
 }

@@ -27,7 +27,7 @@ pub(crate) struct ActiveSegment {
     pub(crate) longest: u64,
     /// The offset of the next frame.
     pub(crate) tail: u64,
-    /// The segment comes from the reserve, so only work that frees space may fill it.
+    /// The segment or a write to it has blocks from the reserve, so only work that frees space may fill it.
     pub(crate) reserved: bool,
     /// See [`LogContext::streams_fill`](super::writer::LogContext::streams_fill).
     pub(crate) is_full: bool,

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use super::create::discard;
@@ -30,6 +31,7 @@ pub(crate) struct CatalogFile {
     dir: PathBuf,
     current: Mutex<Catalog>,
     pending: Mutex<Pending>,
+    written_generation: AtomicU64,
     /// Set once a writer admits readers.
     pub(crate) publisher: OnceLock<Arc<Publisher>>,
 }
@@ -149,6 +151,7 @@ impl CatalogFile {
         Self {
             disk,
             dir,
+            written_generation: catalog.generation.into(),
             current: Mutex::new(catalog),
             pending: Mutex::default(),
             publisher: OnceLock::new(),
@@ -175,6 +178,12 @@ impl CatalogFile {
     /// The catalog of the segments in use.
     pub(crate) fn current(&self) -> MutexGuard<'_, Catalog> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last generation that this writer has written. It never waits for an update.
+    #[inline]
+    pub(super) fn written_generation(&self) -> u64 {
+        self.written_generation.load(Ordering::Acquire)
     }
 
     fn pending(&self) -> MutexGuard<'_, Pending> {
@@ -226,9 +235,7 @@ impl CatalogFile {
         change(&mut next);
         next.generation += 1;
         replace(&*self.disk, &self.dir, &on_disk(next.clone()))?;
-        if let Some(publisher) = self.publisher.get() {
-            publisher.publish_catalog(next.generation);
-        }
+        self.written_generation.store(next.generation, Ordering::Release);
         *current = next;
         Ok(())
     }

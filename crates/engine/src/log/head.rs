@@ -16,7 +16,7 @@ use crate::format::names;
 use crate::numbers::SegmentId;
 use crate::options::Options;
 
-/// A reader of a store without a head looks for one again after this time.
+/// A reader of a store without a head, or with a map that may be stale, looks for a writer again after this time.
 pub(crate) const LEASE: Duration = Duration::from_millis(10);
 
 /// A word of the head, by its index.
@@ -78,8 +78,24 @@ impl Head {
     }
 
     #[inline]
-    pub(super) fn store(&self, word: Word, value: u64) {
-        self.0.store(word as usize, value);
+    pub(super) fn store(&self, word: Word, value: u64) -> io::Result<()> {
+        self.0.store(word as usize, value)
+    }
+
+    /// See [`SharedWords::stores_notify`].
+    #[inline]
+    pub(super) fn stores_notify(&self) -> bool {
+        self.0.stores_notify()
+    }
+
+    /// See [`SharedWords::may_become_stale`].
+    pub(crate) fn may_become_stale(&self) -> bool {
+        self.0.may_become_stale()
+    }
+
+    /// Reads the present word, even if the map is stale.
+    pub(crate) fn read(&self, word: Word) -> io::Result<u64> {
+        self.0.read(word as usize)
     }
 }
 
@@ -98,9 +114,10 @@ pub(crate) enum Flag {
     Member,
     /// It follows the log, so recovery must not move a frame.
     Reader,
-    /// It reads the active segment to the end of its file, so no byte of that file may change.
+    /// It reads the active segment to the end of its file, or its map may become stale. So no byte of that file may
+    /// change.
     Scanning,
-    /// It has found no head, and relies on that for one [`LEASE`].
+    /// It has found no writer without the help of a map, and relies on that for one [`LEASE`].
     Polling,
     /// It has raised `Changing`, and has not published yet. Older versions lack this flag and the next one.
     Recovering,

@@ -5,15 +5,16 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use super::create::discard;
 use super::directory::{StoreLock, take_both_locks};
 use super::head::{Flag, Flags, Head, LEASE, Word, WriterOptions};
 use super::leadership::Leadership;
-use super::writer::LogWriter;
-use crate::env::lock::{Mutex, MutexGuard, OnceLock};
+use super::reserve::Reserve;
+use super::writer::{LogWriter, WriteFailure};
+use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Access, Disk, Lock, LockMode, SharedWords};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
@@ -66,11 +67,11 @@ impl WriterLock {
             }
         };
         flags.raise(if is_shared { Flag::Leader } else { Flag::Exclusive })?;
-        let (disk, head, pinned) = (Arc::clone(disk), OnceLock::new(), Mutex::default());
+        let disk = Arc::clone(disk);
         let flags = Arc::new(flags);
         let leadership = Arc::new(Leadership::new(Arc::clone(&flags), lock));
         Ok(Self {
-            publisher: Some(Arc::new(Publisher { flags, leadership, disk, head, pinned })),
+            publisher: Some(Arc::new(Publisher { flags, leadership, disk, pinned: Mutex::default() })),
             _lock: None,
         })
     }
@@ -91,8 +92,6 @@ pub(crate) struct Publisher {
     pub(crate) flags: Arc<Flags>,
     pub(crate) leadership: Arc<Leadership>,
     disk: Arc<dyn Disk>,
-    /// The log writer owns the map, so a closed store has none.
-    head: OnceLock<Weak<Head>>,
     /// The files that only a pin keeps, with their lengths.
     pinned: Mutex<Vec<(SegmentId, PathBuf, u64)>>,
 }
@@ -101,19 +100,22 @@ impl Publisher {
     /// Publishes a recovered log. After a failure, readers treat the writer like one of an older version.
     pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64, options: &Options) -> Result<()> {
         let mut start = || {
-            let head = Arc::new(self.create_head()?);
+            let reserve = &writer.context.reserve;
+            let head = Arc::new(self.create_head(reserve)?);
             if !options.shared && matches!(self.flags.directory.inode(names::SOCKET), Ok(Some(_))) {
                 // A killed leader leaves its socket.
                 discard(&self.disk, &self.flags.path.join(names::SOCKET));
             }
-            head.store(Word::Shared, (options.shared && !options.admit_shared).into());
-            head.store(Word::SegmentBytes, segment_bytes);
-            head.store(Word::Catalog, writer.context.catalog.current().generation);
-            head.store(Word::Options, WriterOptions::of(options).encode(writer.epoch.into()));
-            head.store(Word::Epoch, writer.epoch.into());
-            self.head.get_or_init(|| Arc::downgrade(&head));
+            let describe = || {
+                head.store(Word::Shared, (options.shared && !options.admit_shared).into())?;
+                head.store(Word::SegmentBytes, segment_bytes)?;
+                head.store(Word::Catalog, writer.context.catalog.written_generation())?;
+                head.store(Word::Options, WriterOptions::of(options).encode(writer.epoch.into()))?;
+                head.store(Word::Epoch, writer.epoch.into())?;
+                writer.store_end(&head)
+            };
+            reserve.overwrite(describe).map_err(|e| writer.head_error(&e))?;
             writer.head = Some(head);
-            writer.publish();
             self.flags.raise(Flag::Publishing)?;
             self.flags.raise(Flag::Epoch(writer.epoch.into()))?;
             self.flags.lower(Flag::Recovering)?;
@@ -125,7 +127,7 @@ impl Publisher {
         start().inspect_err(|_| self.flags.directory.lower_all())
     }
 
-    fn create_head(&self) -> Result<Head> {
+    fn create_head(&self, reserve: &Reserve) -> Result<Head> {
         let path = self.flags.path.join(names::HEAD);
         let allocate = || {
             let file = match self.disk.open(&path, Access::Write) {
@@ -133,16 +135,13 @@ impl Publisher {
                 file => file?,
             };
             // A store to a map cannot report a full disk, so the block must exist. The last byte is unused.
+            if file.length()? == 0 {
+                file.allocate_whole(0, SharedWords::BYTES as u64)?;
+            }
             file.write_all_at(&[0], SharedWords::BYTES as u64 - 1)
         };
-        allocate().map_err(|e| Error::io("write", &path, &e))?;
+        reserve.overwrite(allocate).map_err(|e| Error::io("write", &path, &e))?;
         self.flags.map_head(true)?.ok_or_else(|| Error::io("map", &path, &io::ErrorKind::NotFound.into()))
-    }
-
-    pub(super) fn publish_catalog(&self, generation: u64) {
-        if let Some(head) = self.head.get().and_then(Weak::upgrade) {
-            head.store(Word::Catalog, generation);
-        }
     }
 
     fn pinned(&self) -> MutexGuard<'_, Vec<(SegmentId, PathBuf, u64)>> {
@@ -182,21 +181,35 @@ impl Publisher {
 impl LogWriter {
     /// Keeps readers awake from the write of a group, which wakes them, until [`Self::publish`].
     #[inline]
-    pub(crate) fn announce_group(&self) {
-        if let Some(head) = &self.head {
-            head.store(Word::Writing, 1);
+    pub(crate) fn announce_group(&self) -> std::result::Result<(), WriteFailure> {
+        if let Some(head) = self.head.as_ref().filter(|head| !head.stores_notify()) {
+            head.store(Word::Writing, 1).map_err(|e| WriteFailure::Fatal(self.head_error(&e)))?;
             // A reader subscribes and then loads the word. With both fences, it sees the word or gets the event.
             std::sync::atomic::fence(std::sync::atomic::Ordering::SeqCst);
         }
+        Ok(())
     }
 
     /// Makes all frames of the log visible to other processes.
     #[inline]
-    pub(crate) fn publish(&self) {
-        let Some(head) = &self.head else { return };
-        head.store(Word::Segment, self.active.segment.id.0);
-        head.store(Word::Frame, self.state.last_frame.0);
-        head.store(Word::Version, head.load(Word::Version).wrapping_add(1));
-        head.store(Word::Writing, 0);
+    pub(crate) fn publish(&mut self) -> std::result::Result<(), WriteFailure> {
+        let Some(head) = &self.head else { return Ok(()) };
+        let stored = self.context.reserve.overwrite(|| self.store_end(head));
+        self.active.reserved |= stored.map_err(|e| WriteFailure::Fatal(self.head_error(&e)))?;
+        Ok(())
+    }
+
+    #[inline]
+    fn store_end(&self, head: &Head) -> io::Result<()> {
+        head.store(Word::Catalog, self.context.catalog.written_generation())?;
+        head.store(Word::Segment, self.active.segment.id.0)?;
+        head.store(Word::Frame, self.state.last_frame.0)?;
+        head.store(Word::Version, head.load(Word::Version).wrapping_add(1))?;
+        head.store(Word::Writing, 0)
+    }
+
+    #[cold]
+    fn head_error(&self, cause: &io::Error) -> Error {
+        Error::io("write", &self.context.dir.join(names::HEAD), cause)
     }
 }

@@ -15,7 +15,7 @@ mod budget;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use self::budget::Usage;
@@ -23,7 +23,7 @@ pub(crate) use self::budget::{SEGMENTS_LEFT, SpaceBudget};
 use super::segment_table::SegmentTable;
 use super::writer::{PAGE_BYTES, WriteFailure, WritePurpose};
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::env::{Access, Disk, uninterrupted};
+use crate::env::{Access, Disk, FileSystem, uninterrupted};
 use crate::error::{Error, ErrorKind, is_full};
 use crate::format::identity::LogKind;
 use crate::format::segment_header::SegmentKind;
@@ -56,11 +56,14 @@ pub(crate) struct Reserve {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     path: PathBuf,
+    file_system: FileSystem,
     kind: LogKind,
     /// The usual length of a segment.
     segment_bytes: u64,
     segments: Arc<SegmentTable>,
     held: Mutex<Allocation>,
+    /// A copy of [`Allocation::bytes`]. Relaxed: it serves only the statistics.
+    reported_bytes: AtomicU64,
     /// Whether the disk was nearly full at the last measurement. Relaxed: it only chooses the form of a delete.
     is_nearly_full: AtomicBool,
 }
@@ -112,19 +115,35 @@ impl Reserve {
             over_quota_bytes: 0,
             loans: 0,
         });
-        let (disk, dir, segments) = (Arc::clone(disk), dir.to_owned(), Arc::clone(segments));
-        Self { disk, dir, path, kind, segment_bytes, segments, held, is_nearly_full: AtomicBool::new(false) }
+        Self {
+            disk: Arc::clone(disk),
+            dir: dir.to_owned(),
+            path,
+            file_system: FileSystem::of_directory(&**disk, dir).unwrap_or(FileSystem::Other),
+            kind,
+            segment_bytes,
+            segments: Arc::clone(segments),
+            held,
+            reported_bytes: bytes.into(),
+            is_nearly_full: AtomicBool::new(false),
+        }
     }
 
     /// Reads the size again, which another process may have changed.
     pub(crate) fn reload(&self) {
         let found = Self::open(&self.disk, &self.dir, self.kind, self.segment_bytes, &self.segments);
         std::mem::swap(&mut *self.held(), &mut *found.held());
+        self.reported_bytes.store(found.bytes(), Ordering::Relaxed);
     }
 
-    /// The size of the reserve in bytes.
+    /// The size of the reserve in bytes. This never waits for the disk.
     pub(crate) fn bytes(&self) -> u64 {
-        self.held().bytes
+        self.reported_bytes.load(Ordering::Relaxed)
+    }
+
+    fn set_bytes(&self, held: &mut Allocation, bytes: u64) {
+        held.bytes = bytes;
+        self.reported_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// The free space on the disk; `None` if unknown, which counts as enough.
@@ -174,8 +193,19 @@ impl Reserve {
 
     /// How much a compaction can write.
     pub(crate) fn compaction_budget_bytes(&self) -> u64 {
-        let usage = self.usage(self.bytes());
+        let usage = self.measure();
         usage.available_bytes().saturating_sub(usage.kept_from_compaction())
+    }
+
+    /// The usage with the present reserve. It may wait for the disk.
+    fn measure(&self) -> Usage {
+        self.update_free_bytes();
+        let reserve_bytes = self.held().bytes;
+        self.usage(reserve_bytes)
+    }
+
+    fn update_free_bytes(&self) {
+        self.file_system.update_free_bytes(&*self.disk, &self.dir);
     }
 
     fn usage(&self, reserve_bytes: u64) -> Usage {
@@ -183,6 +213,7 @@ impl Reserve {
         let mut usage =
             Usage { free_bytes, reserve_bytes, segment_bytes: self.segment_bytes, ..Usage::default() };
         usage.is_compacted = self.kind == LogKind::Commits;
+        usage.creation_bytes = self.file_system.creation_bytes();
         for segment in self.segments.held().all() {
             usage.segments += 1;
             usage.store_bytes += segment.end();
@@ -207,7 +238,7 @@ impl Reserve {
         let has_space = usage.free_bytes.is_some_and(|free| free >= 2 * trial_bytes);
         let length = held.bytes;
         if is_in_doubt && has_space && !is_short && self.extend(length + trial_bytes, held).is_ok() {
-            held.bytes += trial_bytes;
+            self.set_bytes(held, length + trial_bytes);
             if self.shrink_to(held, length).is_ok() {
                 held.refused_below = 0;
             }
@@ -254,7 +285,7 @@ impl Reserve {
             return self.admit(bytes, segment_bytes).is_ok();
         }
         // Puts could fill the new blocks too.
-        self.usage(self.bytes()).has_space_for(bytes)
+        self.measure().has_space_for(bytes)
     }
 
     /// Runs `work`, which writes `bytes` into a new segment, with as much of the reserve as its purpose allows.
@@ -302,7 +333,7 @@ impl Reserve {
         kept: fn(&Usage, u64) -> u64,
         mut work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
     ) -> Result<T, WriteFailure> {
-        if self.usage(self.bytes()).has_space_for(bytes) {
+        if self.measure().has_space_for(bytes) {
             let result = work(self.ordinary());
             if !is_refused_as_full(&result) {
                 return result;
@@ -322,6 +353,8 @@ impl Reserve {
             return Err(WriteFailure::Refused(self.no_space(&text)));
         }
         let budget = usage.reserved_segment(held.peak_bytes);
+        // The creation of a file needs these bytes free, and gives them back.
+        let kept_bytes = kept_bytes.saturating_sub(usage.creation_bytes);
         let mut release_bytes = RELEASE_BYTES_MIN.max(align_up(bytes, PAGE_BYTES));
         let result = loop {
             let rest = held.bytes.saturating_sub(release_bytes).max(kept_bytes);
@@ -338,6 +371,32 @@ impl Reserve {
         };
         self.take(&mut held);
         result
+    }
+
+    /// Runs a repeatable `write` to bytes that have their blocks. It still needs new ones if the file system copies
+    /// on write, or shares them with a snapshot or a reflink. Returns whether the reserve had to supply these.
+    #[inline]
+    pub(crate) fn overwrite(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<bool> {
+        match write() {
+            Err(e) if is_full(&e) && self.file_system.shares_blocks() => {
+                self.release_for(&mut write, e).map(|()| true)
+            }
+            written => written.map(|()| false),
+        }
+    }
+
+    #[cold]
+    fn release_for(&self, write: &mut dyn FnMut() -> io::Result<()>, refusal: io::Error) -> io::Result<()> {
+        let mut held = self.held();
+        let mut release_bytes = RELEASE_BYTES_MIN;
+        let mut written = Err(refusal);
+        while held.bytes > 0 && written.as_ref().is_err_and(is_full) {
+            let rest = held.bytes.saturating_sub(release_bytes);
+            written = self.shrink_to(&mut held, rest).and_then(|()| write());
+            release_bytes = release_bytes.saturating_mul(4);
+        }
+        self.take(&mut held);
+        written
     }
 
     /// Releases some blocks for work outside the store that frees space. The next use of the reserve after the loan
@@ -382,15 +441,28 @@ impl Reserve {
     /// Frees all blocks but `kept` bytes. The sync is needed because a journal may keep the blocks until
     /// then.
     fn shrink_to(&self, held: &mut Allocation, kept: u64) -> io::Result<()> {
-        held.bytes = kept;
+        // Btrfs frees only whole extents, and the file may have a single one.
+        let length = if self.file_system == FileSystem::Btrfs { 0 } else { kept };
+        self.set_bytes(held, length);
         let file = self.disk.open(&self.path, Access::Write)?;
-        file.set_length(kept)?;
-        file.sync_whole()
+        file.set_length(length)?;
+        file.sync_whole()?;
+        self.update_free_bytes();
+        if length < kept {
+            match self.extend(kept, held) {
+                Ok(()) => self.set_bytes(held, kept),
+                // Another program or a snapshot has the blocks.
+                Err(e) if is_full(&e) => {}
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(())
     }
 
     /// Gives the reserve its wanted size, or as much of it as possible. Returns the usage before, and whether the
     /// disk is too full for the whole reserve.
     fn take(&self, held: &mut Allocation) -> (Usage, bool) {
+        self.update_free_bytes();
         let usage = self.usage(held.bytes);
         self.is_nearly_full.store(!usage.has_space_for(usage.scarce_reserve_bytes()), Ordering::Relaxed);
         let whole = usage.wanted_reserve_bytes();
@@ -412,7 +484,7 @@ impl Reserve {
         while wanted > 0 && (wanted > held.bytes || !held.is_allocated) {
             match self.extend(wanted, held) {
                 Ok(()) => {
-                    held.bytes = wanted;
+                    self.set_bytes(held, wanted);
                     held.peak_bytes = held.peak_bytes.max(wanted);
                     held.is_allocated = true;
                 }
@@ -437,11 +509,12 @@ impl Reserve {
             file.allocate_whole(if held.is_allocated { held.bytes } else { 0 }, wanted)?;
             if wanted > held.bytes { file.sync_whole() } else { Ok(()) }
         };
-        if let Err(error) = longer() {
+        let extended = longer();
+        if extended.is_err() {
             file.set_length(held.bytes)?;
-            return Err(error);
         }
-        Ok(())
+        self.update_free_bytes();
+        extended
     }
 }
 

@@ -205,9 +205,9 @@ impl LogWriter {
     /// Writes a group from [`LogWriter::begin`].
     pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), WriteFailure> {
         debug_assert!(frames.position() <= self.active.capacity, "space was reserved for the group");
-        frames
-            .write_to(&*self.active.file)
-            .map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
+        let written = self.context.reserve.overwrite(|| frames.write_to(&*self.active.file));
+        self.active.reserved |=
+            written.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
         if self.context.identity.log_kind() == LogKind::Commits {
             frames.sum_pages(&mut self.active.segment.page_sums());
         }

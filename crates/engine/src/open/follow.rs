@@ -33,6 +33,8 @@ pub(crate) struct PinnedStore {
     pub(crate) head: Option<Head>,
     /// The version of the head from before that moment.
     pub(crate) version: u64,
+    /// See [`Observation::may_become_stale`].
+    pub(crate) may_become_stale: bool,
     flags: Arc<Flags>,
     pub(crate) log: LogState,
 }
@@ -51,7 +53,7 @@ impl PinnedStore {
     pub(crate) fn open(dir: &Path, options: &Options) -> Result<Self> {
         loop {
             let flags = Arc::new(required_flags(dir, options)?);
-            let Observation { log, head, version } = observe(&flags, options)?;
+            let Observation { log, head, version, may_become_stale } = observe(&flags, options)?;
             let scanned_epoch = log.as_ref().filter(|log| log.frame.is_none()).map(|log| log.catalog.epoch);
             let (identity, lock) =
                 (identity_of(dir, options, true)?, Box::new(ReaderLock(Arc::clone(&flags))));
@@ -64,8 +66,18 @@ impl PinnedStore {
                 lock,
             ) {
                 Ok((maintenance, log)) => {
-                    flags.lower(Flag::Scanning)?;
-                    return Ok(Self { store: OpenStore::start(maintenance)?, head, version, flags, log });
+                    // With this flag, the next writer begins a new segment, which gets a new map.
+                    if !may_become_stale {
+                        flags.lower(Flag::Scanning)?;
+                    }
+                    return Ok(Self {
+                        store: OpenStore::start(maintenance)?,
+                        head,
+                        version,
+                        may_become_stale,
+                        flags,
+                        log,
+                    });
                 }
                 Err(error) => {
                     // A writer may have started meanwhile. Its checkpoint names frames that the scan lacks.

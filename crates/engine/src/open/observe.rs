@@ -40,6 +40,8 @@ pub(crate) struct Observation {
     pub(crate) log: Option<Observed>,
     pub(super) head: Option<Head>,
     pub(super) version: u64,
+    /// Whether the maps of the head and of the active segment may miss the next writer, as on overlayfs.
+    pub(super) may_become_stale: bool,
 }
 
 /// Observes the store. If no writer runs, [`Flag::Scanning`] stays raised.
@@ -78,9 +80,10 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
     if !is_published && flags.is_raised(Flag::Changing)? {
         return Ok(None);
     }
+    let may_become_stale = !is_published && head.as_ref().is_some_and(Head::may_become_stale);
     let earlier_generation = word(Word::Catalog);
     let Some(catalog) = pinned_catalog(disk, flags, |_| true)? else {
-        return Ok(Some(Observation { log: None, head, version }));
+        return Ok(Some(Observation { log: None, head, version, may_become_stale }));
     };
     let is_own_epoch = word(Word::Epoch) == u64::from(catalog.epoch);
     let frame = if is_published {
@@ -106,11 +109,16 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         }
         None
     };
-    if head.is_some() {
+    if head.is_some() && !may_become_stale {
         flags.lower(Flag::Polling)?;
     }
     let map_bytes = map_bytes(head.as_ref(), options);
-    Ok(Some(Observation { log: Some(Observed { catalog, frame, map_bytes }), head, version }))
+    Ok(Some(Observation {
+        log: Some(Observed { catalog, frame, map_bytes }),
+        head,
+        version,
+        may_become_stale,
+    }))
 }
 
 /// The least length of the map of a file that may grow.

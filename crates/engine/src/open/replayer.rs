@@ -145,6 +145,12 @@ impl Replayer {
         self.is_outdated
     }
 
+    /// Lowers the flags that protect a reader without a trusted map of the head.
+    pub(crate) fn end_leases(&self) -> Result<()> {
+        self.flags.lower(Flag::Scanning)?;
+        self.flags.lower(Flag::Polling)
+    }
+
     /// Applies all frames that the head publishes. A writer must have stored it since this store was loaded.
     pub(crate) fn catch_up(&mut self, head: &Head) -> Result<()> {
         let last = FrameNumber(head.load(Word::Frame));

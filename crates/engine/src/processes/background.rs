@@ -108,7 +108,8 @@ impl Poller {
         let version = generation.word(Word::Version);
         let current = Arc::clone(&follower.current());
         let has_changed = std::mem::replace(&mut self.version, version) != version;
-        if has_changed || was_subscribed {
+        // The checks above may have read a stale map, which the follower has replaced now.
+        if has_changed || was_subscribed || generation.word(Word::Version) != version {
             (self.pause, must_poll) = (least, true);
         }
         if has_changed || current.is_outdated() {

@@ -14,11 +14,13 @@ use std::sync::{Arc, PoisonError, Weak};
 use arc_swap::{ArcSwap, Guard};
 
 use super::background::Tasks;
+use super::head_reader::HeadReader;
+use crate::env::SystemClock;
 use crate::env::lock::{Mutex, MutexGuard, OnceLock};
-use crate::env::{Clock, SystemClock};
 use crate::error::Result;
+use crate::format::names;
 use crate::log::catalog_file;
-use crate::log::head::{Flag, Flags, Head, LEASE, Word};
+use crate::log::head::{Flag, Flags, Head, Word};
 use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
 use crate::numbers::Sequence;
@@ -64,10 +66,8 @@ pub(crate) struct Generation {
 enum Source {
     /// It is the writer, until the head has another epoch.
     Own(Arc<Head>),
-    /// From the head. It has applied this version.
-    Head(Head, AtomicU64),
-    /// The store has no head. No writer acknowledges a commit before this monotonic time.
-    Lease(AtomicU64),
+    /// Another process writes.
+    Other(HeadReader),
 }
 
 impl Generation {
@@ -86,10 +86,7 @@ impl Generation {
     pub(super) fn of_reader(pinned: PinnedStore) -> Result<Self> {
         let replayer = Mutex::new(Some(pinned.replayer()?));
         let epoch = u64::from(pinned.store.state.log.catalog.current().epoch).into();
-        let source = match pinned.head {
-            Some(head) => Source::Head(head, pinned.version.into()),
-            None => Source::Lease(0.into()),
-        };
+        let source = Source::Other(HeadReader::new(pinned.head, pinned.version, pinned.may_become_stale));
         Ok(Self { store: pinned.store, source, epoch, led_since: None, replayer })
     }
 
@@ -115,7 +112,7 @@ impl Generation {
 
     /// A word of the head; 0 without one.
     pub(super) fn word(&self, word: Word) -> u64 {
-        if let Source::Head(head, _) = &self.source { head.load(word) } else { 0 }
+        if let Source::Other(reader) = &self.source { reader.word(word) } else { 0 }
     }
 
     fn replayer(&self) -> MutexGuard<'_, Option<Replayer>> {
@@ -132,11 +129,13 @@ impl Generation {
 
     /// Stops following, and sends all later reads to the slow path.
     fn stop(&self, replayer: &mut Option<Replayer>) {
-        *replayer = None;
-        match &self.source {
-            Source::Own(_) => {}
-            Source::Head(_, applied) => drop(applied.fetch_sub(1, Ordering::Release)),
-            Source::Lease(until_ns) => until_ns.store(0, Ordering::Release),
+        let stopped = replayer.take();
+        if let Source::Other(reader) = &self.source {
+            reader.invalidate();
+            if let Some(stopped) = stopped.filter(|_| reader.head().is_none()) {
+                // The flags only delay writers, and end with the generation if this fails.
+                drop(stopped.end_leases());
+            }
         }
     }
 }
@@ -184,9 +183,8 @@ impl Follower {
     #[cfg_attr(optimized, inline(always))]
     fn is_current(&self, generation: &Generation) -> bool {
         match &generation.source {
-            Source::Head(head, applied) => head.load(Word::Version) == applied.load(Ordering::Acquire),
+            Source::Other(reader) => reader.is_current(&self.clock),
             Source::Own(head) => head.load(Word::Epoch) == generation.epoch.load(Ordering::Relaxed),
-            Source::Lease(until_ns) => self.clock.monotonic_ns() < until_ns.load(Ordering::Acquire),
         }
     }
 
@@ -196,8 +194,9 @@ impl Follower {
             let state = &generation.store.state;
             let reloaded = if let Err(forked) = state.lifecycle.check_process() {
                 // Other threads may have held locks at the fork, so a child reads only an unchanged store.
-                let head = self.options.environment.disk.kind(&self.dir.join(crate::format::names::HEAD));
-                if matches!((&generation.source, head), (Source::Lease(_), Ok(None))) {
+                let has_no_head =
+                    || matches!(self.options.environment.disk.kind(&self.dir.join(names::HEAD)), Ok(None));
+                if matches!(&generation.source, Source::Other(reader) if reader.awaits_writer(has_no_head)) {
                     return generation;
                 }
                 Err(forked)
@@ -215,7 +214,7 @@ impl Follower {
             }
             generation = self.current.load();
         }
-        if !matches!(generation.source, Source::Lease(_)) {
+        if !matches!(&generation.source, Source::Other(reader) if reader.head().is_none()) {
             generation.store.state.wakeups.notify();
         }
         if self.tasks.get().is_none() && !self.options.environment.background && generation.is_outdated() {
@@ -235,25 +234,21 @@ impl Follower {
                     return false;
                 }
             }
-            Source::Head(head, applied) => {
-                let (epoch, version) = (head.load(Word::Epoch), head.load(Word::Version));
-                if version == applied.load(Ordering::Acquire) {
+            Source::Other(reader) => {
+                if reader.renew_lease(&self.flags, &self.clock, following) {
+                    return true;
+                }
+                let epoch = reader.word(Word::Epoch);
+                let version = reader.word(Word::Version);
+                if reader.head().is_some() && version == reader.applied_version() {
                     return true;
                 }
                 self.has_seen_writer.store(true, Ordering::Relaxed);
-                if following.catch_up(head).is_ok() {
+                if reader.head().is_some_and(|head| following.catch_up(head).is_ok()) {
                     generation.epoch.store(epoch, Ordering::Relaxed);
-                    applied.store(version, Ordering::Release);
+                    reader.set_applied_version(version);
                     return true;
                 }
-            }
-            Source::Lease(until_ns) => {
-                let now_ns = self.clock.monotonic_ns();
-                if matches!(self.flags.map_head(false), Ok(None)) {
-                    until_ns.store(now_ns + u64::from(LEASE.subsec_nanos()), Ordering::Release);
-                    return true;
-                }
-                self.has_seen_writer.store(true, Ordering::Relaxed);
             }
         }
         generation.stop(replayer);
@@ -270,8 +265,12 @@ impl Follower {
         }
         let mut replayer = generation.replayer();
         let is_known = catalog.generation <= generation.store.state.log.catalog.current().generation;
-        let epoch = generation.epoch.load(Ordering::Relaxed).max(generation.word(Word::Epoch));
         let Some(following) = replayer.as_mut() else { return Ok(()) };
+        if let Source::Other(reader) = &generation.source {
+            // A stale map lacks the epoch of a new writer.
+            reader.renew_lease(&self.flags, &self.clock, following);
+        }
+        let epoch = generation.epoch.load(Ordering::Relaxed).max(generation.word(Word::Epoch));
         if u64::from(catalog.epoch) > epoch || (!is_known && following.read_catalog().is_err()) {
             generation.stop(&mut replayer);
         }

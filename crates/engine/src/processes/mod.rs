@@ -16,6 +16,7 @@ mod background;
 mod follower;
 pub(crate) mod handle;
 mod handover;
+mod head_reader;
 mod lock;
 mod member;
 pub(crate) mod request;

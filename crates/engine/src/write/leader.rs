@@ -291,12 +291,14 @@ impl Committer {
                 *spare = encoded.without_changes();
                 return Ok(());
             }
-            writer.announce_group();
+            writer.announce_group()?;
             writer.write(frames)?;
         }
         if needs_sync {
             writer.sync()?;
         }
+        // Other processes come first. No catalog may then depend on a commit that they cannot see.
+        writer.publish()?;
         self.make_visible(writer, steps, &encoded, time);
         *spare = encoded.without_changes();
         Ok(())

@@ -25,8 +25,6 @@ impl Committer {
         began: Timestamp,
     ) {
         let state = &*self.state;
-        // Other processes come first. No catalog may then depend on a commit that they cannot see.
-        writer.publish();
         let segment = &writer.active.segment;
         segment.set_end(writer.active.tail);
         let Encoded { commits: written, changes, bytes, streams, .. } = group;

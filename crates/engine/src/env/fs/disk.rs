@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::env::{Map, PrivateMap, ScratchMap};
+use crate::error::is_full;
 
 /// The kind of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,10 +239,11 @@ impl dyn File + '_ {
         allocated
     }
 
-    /// Frees the unused bytes from `length` on. Returns `false` if they stay because the file is mapped.
+    /// Frees the unused bytes from `length` on. Returns `false` if they stay because the file is mapped, or because
+    /// a full disk cannot copy the last block.
     pub(crate) fn trim(&self, length: u64) -> io::Result<bool> {
         match self.set_length(length) {
-            Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Ok(false),
+            Err(e) if e.kind() == io::ErrorKind::ResourceBusy || is_full(&e) => Ok(false),
             result => result.map(|()| true),
         }
     }

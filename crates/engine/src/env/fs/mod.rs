@@ -5,6 +5,7 @@
 pub(super) mod disk;
 #[cfg(unix)]
 pub(super) mod file_lock;
+pub(super) mod file_system;
 pub(super) mod memory_disk;
 #[cfg(unix)]
 mod owner;

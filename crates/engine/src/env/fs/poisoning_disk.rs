@@ -60,6 +60,11 @@ impl Disk for PoisoningDisk {
         result
     }
 
+    #[cfg(unix)]
+    fn descriptor(&self, dir: &Path) -> Option<std::os::fd::BorrowedFd<'_>> {
+        self.disk.descriptor(dir)
+    }
+
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
         self.disk.kind(path)
     }

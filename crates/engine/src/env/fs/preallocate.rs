@@ -7,14 +7,16 @@ use std::{fs, io};
 
 use rustix::io::Errno;
 
+use crate::env::FileSystem;
+
 /// The errors of a file system that cannot reserve blocks. The first two are one number on Linux, but not on
 /// macOS.
 const UNSUPPORTED: [Errno; 3] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS];
 
 /// Extends `file` to `length` bytes and reserves its blocks.
-pub(in crate::env) fn preallocate(file: &fs::File, length: u64) -> io::Result<()> {
+pub(in crate::env) fn preallocate(file: &fs::File, file_system: FileSystem, length: u64) -> io::Result<()> {
     loop {
-        match reserve(file, length) {
+        match reserve(file, file_system, length) {
             Err(Errno::INTR) => {}
             Err(e) if UNSUPPORTED.contains(&e) => {
                 return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reserves no blocks"));
@@ -27,13 +29,16 @@ pub(in crate::env) fn preallocate(file: &fs::File, length: u64) -> io::Result<()
 /// See [`File::fill_with_zeros`](crate::env::File::fill_with_zeros). Only ext4 and XFS get zeros. A copy-on-write file
 /// system would spend the reserved blocks on them.
 #[cfg(target_os = "linux")]
-pub(super) fn fill_with_zeros(file: &fs::File, bytes: std::ops::Range<u64>) -> io::Result<()> {
+pub(super) fn fill_with_zeros(
+    file: &fs::File,
+    file_system: FileSystem,
+    bytes: std::ops::Range<u64>,
+) -> io::Result<()> {
     use std::os::unix::fs::FileExt as _;
 
-    const EXT4_AND_XFS: [i128; 2] = [0xef53, 0x5846_5342];
     // A longer write would create a large folio, which some kernels write back as a whole at each sync.
     const PAGE: [u8; 4096] = [0; 4096];
-    if !EXT4_AND_XFS.contains(&i128::from(rustix::fs::fstatfs(file)?.f_type)) {
+    if !matches!(file_system, FileSystem::Ext4 | FileSystem::Xfs) {
         return Ok(());
     }
     let pages = (bytes.end - bytes.start) / PAGE.len() as u64;
@@ -41,15 +46,53 @@ pub(super) fn fill_with_zeros(file: &fs::File, bytes: std::ops::Range<u64>) -> i
 }
 
 #[cfg(not(target_vendor = "apple"))]
-fn reserve(file: &fs::File, length: u64) -> Result<(), Errno> {
-    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length)
+fn reserve(file: &fs::File, file_system: FileSystem, length: u64) -> Result<(), Errno> {
+    // XFS wants free space for the whole range of a request, even for the part that has its blocks.
+    let start = if file_system == FileSystem::Ext4 { 0 } else { allocated_prefix(file)? };
+    #[cfg(target_os = "linux")]
+    if file_system == FileSystem::Btrfs && start == 0 {
+        disable_copy_on_write(file);
+    }
+    let mut at = start;
+    while at < length {
+        let end = if file_system == FileSystem::Btrfs { extent_end(start, at).min(length) } else { length };
+        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), at, end - at)?;
+        at = end;
+    }
+    Ok(())
+}
+
+/// The length of the file, or 0 if it has holes.
+#[cfg(not(target_vendor = "apple"))]
+fn allocated_prefix(file: &fs::File) -> Result<u64, Errno> {
+    let stat = rustix::fs::fstat(file)?;
+    let has_holes = i128::from(stat.st_blocks) * 512 < i128::from(stat.st_size);
+    Ok(if has_holes { 0 } else { stat.st_size.cast_unsigned() })
+}
+
+/// The end of the extent that begins `at`, in an allocation from `start` on. Btrfs frees only whole extents, so short
+/// ones let a truncation free nearly all unused blocks.
+#[cfg(not(target_vendor = "apple"))]
+fn extent_end(start: u64, at: u64) -> u64 {
+    const BLOCK_BYTES: u64 = 4096;
+    const EXTENT_BYTES_MAX: u64 = 256 << 10;
+    (at + ((at - start) / 16).clamp(1, EXTENT_BYTES_MAX)).next_multiple_of(BLOCK_BYTES)
+}
+
+/// Lets Btrfs overwrite the blocks of a new file in place, like `chattr +C`. Otherwise only the first write of a
+/// block uses the reserved one. If Btrfs refuses, the store's reserve pays for later writes on a full disk.
+#[cfg(target_os = "linux")]
+fn disable_copy_on_write(file: &fs::File) {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+
+    ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW)).ok();
 }
 
 /// `F_PREALLOCATE` takes the number of bytes to add after the last block. `rustix::fs::fallocate` passes the
 /// whole new length, and so would reserve the existing part of the file again at each growth.
 #[cfg(target_vendor = "apple")]
 #[expect(unsafe_code, reason = "no safe interface reserves only the missing bytes")]
-fn reserve(file: &fs::File, length: u64) -> Result<(), Errno> {
+fn reserve(file: &fs::File, _: FileSystem, length: u64) -> Result<(), Errno> {
     use std::os::fd::AsRawFd;
 
     let stat = rustix::fs::fstat(file)?;
@@ -95,6 +138,20 @@ mod tests {
             size = length;
             assert_eq!(allocated, length.next_multiple_of(4096));
         }
+    }
+
+    /// On Btrfs, the truncation of a segment freed none of its unused blocks.
+    #[test]
+    #[cfg(not(target_vendor = "apple"))]
+    fn extents_are_short_beside_the_bytes_before_them_and_still_few() {
+        let start = 10_000_100;
+        let mut at = start;
+        for _ in 0..330 {
+            let end = super::extent_end(start, at);
+            assert!(end.is_multiple_of(4096) && end - at <= (at - start) / 16 + 4096, "{at}..{end}");
+            at = end;
+        }
+        assert!(at - start > 64 << 20);
     }
 
     #[test]

@@ -7,17 +7,36 @@ use std::sync::Arc;
 use super::store_file;
 use super::writeback::Writeback;
 use crate::env::{File, FileExt, Map, ParentOnly, PrivateMap, preallocate};
+#[cfg(unix)]
+use crate::env::{FileSystem, Mount, lock::OnceLock};
 
 #[derive(Debug)]
 pub(in crate::env) struct RealFile {
     _registration: Option<ParentOnly>,
     file: Arc<fs::File>,
     writeback: Writeback,
+    #[cfg(unix)]
+    file_system: OnceLock<FileSystem>,
 }
 
 impl RealFile {
     pub(in crate::env) fn new(file: fs::File) -> Self {
-        Self { _registration: ParentOnly::file(&file), file: Arc::new(file), writeback: Writeback::default() }
+        Self {
+            _registration: ParentOnly::file(&file),
+            file: Arc::new(file),
+            writeback: Writeback::default(),
+            #[cfg(unix)]
+            file_system: OnceLock::new(),
+        }
+    }
+
+    #[cfg(unix)]
+    fn file_system(&self) -> io::Result<FileSystem> {
+        if let Some(known) = self.file_system.get() {
+            return Ok(*known);
+        }
+        let found = Mount::of(&self.file)?.file_system;
+        Ok(*self.file_system.get_or_init(|| found))
     }
 }
 
@@ -41,12 +60,15 @@ impl File for RealFile {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        preallocate(&self.file, length)
+        cfg_select! {
+            windows => preallocate(&self.file, length),
+            _ => preallocate(&self.file, self.file_system()?, length),
+        }
     }
 
     #[cfg(target_os = "linux")]
     fn fill_with_zeros(&self, bytes: std::ops::Range<u64>) -> io::Result<()> {
-        super::preallocate::fill_with_zeros(&self.file, bytes)
+        super::preallocate::fill_with_zeros(&self.file, self.file_system()?, bytes)
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {

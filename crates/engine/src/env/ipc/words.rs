@@ -1,8 +1,12 @@
 //! A few atomic words in a file that several processes map.
 //!
 //! Invariant: the memory is reached only through atomics, so any process may change it at any time.
+//!
+//! A copy-on-write file system may need a new block for any store, and a store to a map reports a full disk by
+//! SIGBUS. So `pwrite` stores the words there. That relies on the kernel to copy an aligned word in one piece.
 #![expect(unsafe_code, reason = "atomics in a mapped file cannot be expressed in safe Rust")]
 
+use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::{fs, io};
 
@@ -10,13 +14,27 @@ use memmap2::{MmapOptions, MmapRaw};
 use rustix::fs::OFlags;
 
 use super::directory::SharedDirectory;
+use crate::env::Mount;
 
 /// The map of the words. They are little-endian in the file.
 #[derive(Debug)]
 pub(crate) struct SharedWords {
     map: MmapRaw,
-    is_writable: bool,
+    mode: Mode,
 }
+
+#[derive(Debug)]
+enum Mode {
+    Read,
+    /// Unlike the map, the descriptor follows the file to the upper layer of overlayfs.
+    ReadOverlay(fs::File),
+    WriteMap,
+    WriteFile(fs::File),
+}
+
+/// It lies in one page, so no page fault splits its copy.
+#[repr(align(8))]
+struct AlignedWord([u8; 8]);
 
 impl SharedWords {
     pub(crate) const BYTES: usize = 128;
@@ -32,8 +50,38 @@ impl SharedWords {
         }
         let mut options = MmapOptions::new();
         options.len(Self::BYTES);
-        let map = if is_writable { options.map_raw(&file) } else { options.map_raw_read_only(&file) }?;
-        Ok(Some(Self { map, is_writable }))
+        let mount = Mount::of(&file)?;
+        if is_writable && !mount.file_system.copies_on_write() {
+            return Ok(Some(Self { map: options.map_raw(&file)?, mode: Mode::WriteMap }));
+        }
+        let map = options.map_raw_read_only(&file)?;
+        let mode = if is_writable {
+            Mode::WriteFile(file)
+        } else if mount.is_overlay {
+            Mode::ReadOverlay(file)
+        } else {
+            Mode::Read
+        };
+        Ok(Some(Self { map, mode }))
+    }
+
+    /// Whether the map may miss the stores of a writer that opens the file later.
+    pub(crate) fn may_become_stale(&self) -> bool {
+        matches!(self.mode, Mode::ReadOverlay(_))
+    }
+
+    /// Whether each store is a write of the file, and so wakes the subscribers of its directory.
+    #[inline]
+    pub(crate) fn stores_notify(&self) -> bool {
+        matches!(self.mode, Mode::WriteFile(_))
+    }
+
+    /// Reads the present word, even if the map is stale.
+    pub(crate) fn read(&self, index: usize) -> io::Result<u64> {
+        let Mode::ReadOverlay(file) = &self.mode else { return Ok(self.load(index)) };
+        let mut bytes = [0; 8];
+        file.read_exact_at(&mut bytes, 8 * index as u64)?;
+        Ok(u64::from_le_bytes(bytes))
     }
 
     #[inline]
@@ -55,8 +103,17 @@ impl SharedWords {
 
     /// Stores a word, with release ordering.
     #[inline]
-    pub(crate) fn store(&self, index: usize, word: u64) {
-        assert!(self.is_writable);
-        self.word(index).store(word.to_le(), Ordering::Release);
+    pub(crate) fn store(&self, index: usize, word: u64) -> io::Result<()> {
+        match &self.mode {
+            Mode::WriteMap => self.word(index).store(word.to_le(), Ordering::Release),
+            Mode::WriteFile(_) if self.load(index) == word => {}
+            Mode::WriteFile(file) => {
+                let source = AlignedWord(word.to_le_bytes());
+                fence(Ordering::Release);
+                file.write_all_at(&source.0, 8 * index as u64)?;
+            }
+            Mode::Read | Mode::ReadOverlay(_) => return Err(io::ErrorKind::PermissionDenied.into()),
+        }
+        Ok(())
     }
 }

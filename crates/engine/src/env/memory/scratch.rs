@@ -228,10 +228,7 @@ impl ScratchMap {
     pub(in crate::env) fn in_directory(dir: BorrowedFd<'_>, length: u64) -> io::Result<Self> {
         use rustix::fs::{FallocateFlags, Mode, OFlags};
 
-        /// Btrfs, ZFS and bcachefs take new blocks for every write, whatever was reserved.
-        const COPY_ON_WRITE: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
-
-        if COPY_ON_WRITE.contains(&(i128::from(rustix::fs::fstatfs(dir)?.f_type) & 0xffff_ffff)) {
+        if crate::env::Mount::of(dir)?.file_system.copies_on_write() {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system copies on write"));
         }
         let flags = OFlags::TMPFILE | OFlags::EXCL | OFlags::RDWR | OFlags::CLOEXEC;

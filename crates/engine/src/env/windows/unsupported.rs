@@ -68,7 +68,13 @@ uninhabited!(SharedDirectory {
     connect(&str, Duration) -> Result<Option<Uninherited<Stream>>>;
 });
 uninhabited!(Listener { accept() -> Result<Option<Uninherited<Stream>>>; stop() -> Result<()>; });
-uninhabited!(SharedWords { load(usize) -> u64; store(usize, u64); });
+uninhabited!(SharedWords {
+    may_become_stale() -> bool;
+    stores_notify() -> bool;
+    read(usize) -> Result<u64>;
+    load(usize) -> u64;
+    store(usize, u64) -> Result<()>;
+});
 uninhabited!(Subscription {});
 
 impl SharedDirectory {

@@ -22,6 +22,7 @@ use crate::format::{UNIT, segment_header};
 use crate::log::catalog_file::{self, Loaded};
 use crate::log::frame_reader::{FrameStatus, VerifyDepth};
 use crate::log::segment::Segment;
+use crate::log::writer::LogContext;
 use crate::numbers::FrameNumber;
 use crate::planted::{Bug, planted};
 
@@ -122,8 +123,7 @@ pub(crate) fn durable_prefix(segment: &Segment, identity: &Identity, state: &Log
 /// Makes the undecided frames durable in their place, and replays them. A sync alone would skip pages whose
 /// writeback has failed, so the same bytes are written again first.
 pub(super) fn settle_in_place(
-    disk: &dyn Disk,
-    identity: &Identity,
+    context: &LogContext,
     recovered: &mut Recovered,
     replay: &mut dyn Replay,
 ) -> Result<()> {
@@ -133,18 +133,18 @@ pub(super) fn settle_in_place(
     };
     let (path, map) = (&tail.segment.path, tail.segment.map()?);
     let write = || {
-        let file = disk.open(path, Access::Write)?;
+        let file = context.environment.disk.open(path, Access::Write)?;
         for at in (tail.durable_end..tail.end).step_by(PIECE_BYTES) {
             let piece = map.slice(at, (tail.end - at).min(PIECE_BYTES as u64));
             // The source of a write must not be its target.
             let copy = piece.ok_or(std::io::ErrorKind::UnexpectedEof)?.to_vec();
-            file.write_all_at(&copy, at)?;
+            context.reserve.overwrite(|| file.write_all_at(&copy, at))?;
         }
         if planted(Bug::NoSyncAfterRecovery) { Ok(()) } else { file.sync_whole() }
     };
     write().map_err(|e| Error::io("write to", path, &e))?;
     let state = &mut recovered.state;
-    replay_undecided(tail, identity, state, &mut RecoveryPolicy::Refuse, replay)?;
+    replay_undecided(tail, &context.identity, state, &mut RecoveryPolicy::Refuse, replay)?;
     state.durable_watermark = state.last_frame;
     (tail.durable_end, tail.durable, tail.undecided) = (tail.end, *state, Vec::new());
     recovered.catalog.closed = false;

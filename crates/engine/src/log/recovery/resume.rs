@@ -86,8 +86,8 @@ pub(crate) fn resume(
 
     // A backup may have the undecided frames of a store, and can go on only if they keep their place.
     if context.identity.log_kind() == LogKind::Commits {
-        match settle_in_place(&*context.environment.disk, &context.identity, &mut recovered, replay) {
-            // A copy-on-write file system needs blocks for that. A new segment can have those of the reserve.
+        match settle_in_place(&context, &mut recovered, replay) {
+            // A copy-on-write file system needs blocks for that. The reserve may have only enough for a new segment.
             Err(error) if error.kind() == ErrorKind::DiskFull && readers < Readers::Following => {}
             settled => settled?,
         }

@@ -69,6 +69,8 @@ pub(super) struct Usage {
     pub(super) longest_bytes: u64,
     /// False for a record log, which frees its segments without a copy.
     pub(super) is_compacted: bool,
+    /// See [`FileSystem::creation_bytes`](crate::env::FileSystem::creation_bytes).
+    pub(super) creation_bytes: u64,
 }
 
 impl Usage {
@@ -94,7 +96,9 @@ impl Usage {
 
     /// The space for a short segment and two new copies of the catalog that list it.
     pub(super) fn catalog_change_bytes(&self) -> u64 {
-        2 * align_up(Catalog::length_with(self.segments + 2), PAGE_BYTES) + 2 * PAGE_BYTES
+        2 * align_up(Catalog::length_with(self.segments + 2), PAGE_BYTES)
+            + 2 * PAGE_BYTES
+            + self.creation_bytes
     }
 
     /// The floor, if the longest segment has `longest_bytes`. Besides the copy, it covers the roll of the log before
@@ -133,7 +137,8 @@ impl Usage {
         let share = (self.store_bytes / 32).checked_ilog2().map_or(0, |log| 1 << log);
         let part = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX).min(self.segment_bytes);
         if self.store_bytes < SEGMENTS_LEFT * self.longest_bytes.max(SEGMENT_BYTES_MIN) {
-            return PARTS * part;
+            // Deletes and compaction each create files.
+            return PARTS * part + 2 * self.creation_bytes;
         }
         // A large store can afford the floor at all times, so another program cannot fill the disk too fast for it.
         coarse(self.floor_bytes(self.longest_bytes) + (PARTS - 1) * part).max(PARTS * part)
@@ -151,7 +156,7 @@ impl Usage {
         // If another program has taken the floor, only further deletes can make a segment cheap enough to copy.
         let can_copy = self.available_bytes() >= self.longest_bytes + self.kept_from_compaction();
         // Without a log, no deletes wait for a compaction. A tiny store never had the floor.
-        let can_gain = self.log_bytes >= least && self.store_bytes >= PART_BYTES_MAX;
+        let can_gain = self.log_bytes >= least - self.creation_bytes && self.store_bytes >= PART_BYTES_MAX;
         if can_copy && can_gain {
             self.floor_bytes(self.longest_bytes)
         } else {
@@ -161,7 +166,8 @@ impl Usage {
 
     /// A log segment from the reserve. It takes a part of the space for deletes, and one page if none is left.
     pub(super) fn reserved_segment(&self, peak_bytes: u64) -> SpaceBudget {
-        let spare = self.available_bytes().saturating_sub(self.kept_from_deletes(peak_bytes));
+        let spare =
+            self.available_bytes().saturating_sub(self.kept_from_deletes(peak_bytes) + self.creation_bytes);
         let segment_bytes = whole_pages(spare.min(self.reserve_bytes) / PARTS).max(PAGE_BYTES);
         let segment_bytes = segment_bytes.min(self.segment_bytes).min(RESERVED_SEGMENT_BYTES_MAX);
         SpaceBudget { segment_bytes, reserved: true }

@@ -1,0 +1,107 @@
+//! Identifies the file systems of Linux that differ from the model in `disk.rs`.
+
+use std::path::Path;
+
+use crate::env::Disk;
+
+/// XFS creates a file only while about 200 KiB are free.
+const XFS_CREATION_BYTES: u64 = 256 << 10;
+
+/// The kind of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux identifies its file systems"))]
+pub(crate) enum FileSystem {
+    Ext4,
+    Xfs,
+    /// Also below overlayfs.
+    Btrfs,
+    ZfsOrBcachefs,
+    /// Any other one, or a simulated disk.
+    Other,
+}
+
+impl FileSystem {
+    /// The file system of a directory that `disk` [holds](Disk::hold).
+    #[cfg_attr(windows, expect(unused_variables, reason = "Windows holds no directories"))]
+    pub(crate) fn of_directory(disk: &dyn Disk, dir: &Path) -> std::io::Result<Self> {
+        #[cfg(unix)]
+        if let Some(descriptor) = disk.descriptor(dir) {
+            return Ok(Mount::of(descriptor)?.file_system);
+        }
+        Ok(Self::Other)
+    }
+
+    /// Whether a write to an existing block usually needs a new one.
+    pub(in crate::env) fn copies_on_write(self) -> bool {
+        matches!(self, Self::Btrfs | Self::ZfsOrBcachefs)
+    }
+
+    /// Whether it may need a new one, at least after a snapshot or a reflink.
+    pub(crate) fn shares_blocks(self) -> bool {
+        self.copies_on_write() || self == Self::Xfs
+    }
+
+    /// The free space that the creation of an empty file needs for a moment.
+    pub(crate) fn creation_bytes(self) -> u64 {
+        if self == Self::Xfs { XFS_CREATION_BYTES } else { 0 }
+    }
+
+    /// Brings [`Disk::free_bytes`] up to date if little space is left. Btrfs counts allocated and freed blocks only
+    /// when it commits its transaction, usually after 30 seconds.
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux has Btrfs"))]
+    pub(crate) fn update_free_bytes(self, disk: &dyn Disk, dir: &Path) {
+        #[cfg(target_os = "linux")]
+        if self == Self::Btrfs
+            && matches!(disk.free_bytes(dir), Ok(Some(free)) if free < 1 << 30)
+            && let Some(descriptor) = disk.descriptor(dir)
+        {
+            // An error may be that of any file. The store gets its own errors from its own syncs.
+            rustix::fs::syncfs(descriptor).ok();
+        }
+    }
+}
+
+/// The mounted file system of an open file.
+#[cfg(unix)]
+#[derive(Clone, Copy, Debug)]
+pub(in crate::env) struct Mount {
+    pub(in crate::env) file_system: FileSystem,
+    /// overlayfs copies a file to its upper layer when a writer opens it. Earlier maps keep the old file.
+    pub(in crate::env) is_overlay: bool,
+}
+
+#[cfg(unix)]
+impl Mount {
+    #[cfg(target_os = "linux")]
+    pub(in crate::env) fn of(file: impl std::os::fd::AsFd) -> std::io::Result<Self> {
+        const EXT4: i128 = 0xef53;
+        const XFS: i128 = 0x5846_5342;
+        const BTRFS: i128 = 0x9123_683e;
+        const ZFS: i128 = 0x2fc1_2fc1;
+        const BCACHEFS: i128 = 0xca45_1a4e;
+        const OVERLAY: i128 = 0x794c_7630;
+
+        let found = match crate::env::uninterrupted(|| Ok(rustix::fs::fstatfs(&file)?)) {
+            Err(e) if e.kind() == std::io::ErrorKind::Unsupported => {
+                return Ok(Self { file_system: FileSystem::Other, is_overlay: false });
+            }
+            found => found?,
+        };
+        let magic = i128::from(found.f_type) & 0xffff_ffff;
+        let file_system = match magic {
+            EXT4 => FileSystem::Ext4,
+            XFS => FileSystem::Xfs,
+            BTRFS => FileSystem::Btrfs,
+            // overlayfs reports the counts of its upper layer, and Btrfs counts no inodes.
+            OVERLAY if found.f_files == 0 => FileSystem::Btrfs,
+            ZFS | BCACHEFS => FileSystem::ZfsOrBcachefs,
+            _ => FileSystem::Other,
+        };
+        Ok(Self { file_system, is_overlay: magic == OVERLAY })
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(in crate::env) fn of(_file: impl std::os::fd::AsFd) -> std::io::Result<Self> {
+        Ok(Self { file_system: FileSystem::Other, is_overlay: false })
+    }
+}
