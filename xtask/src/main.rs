@@ -24,8 +24,9 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, crash, dist, doc, etcd, examples, fix, fuzz, golden, interop, loom, neighbours, object,
-    over_time, packages, planted, platforms, protobuf, python, redis, sanitize, sim, soak, test, upgrade,
+    bench, chaos, ci, crash, dist, doc, etcd, examples, file_systems, fix, fuzz, golden, interop, loom,
+    neighbours, object, over_time, packages, planted, platforms, protobuf, python, redis, sanitize, sim,
+    soak, test, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -89,6 +90,8 @@ enum Task {
     Neighbours(neighbours::Arguments),
     /// Kill the real program, make its system calls fail, and fill its disk
     Crash(crash::Arguments),
+    /// Run the tests of full disks, kills and several processes on XFS, Btrfs, overlayfs and ext4; needs root
+    FileSystems(file_systems::Arguments),
     /// Break the processes, links, disks and clocks of a cluster under load, and check the answers to its clients
     Chaos(chaos::Arguments),
     /// Run all fuzz targets, or one of them, under libFuzzer
@@ -134,6 +137,7 @@ impl Task {
             Self::Test(_) => "test",
             Self::Soak(_) => "soak",
             Self::Crash(_) => "crash",
+            Self::FileSystems(_) => "file-systems",
             Self::Chaos(_) => "chaos",
             Self::Interop(_) => "interop",
             Self::Redis(_) => "redis",
@@ -205,6 +209,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::OverTime(arguments) => commands::print_passed(over_time::perform(workspace, arguments)),
         Task::Soak(arguments) => commands::print_passed(soak::perform(workspace, arguments)),
         Task::Crash(arguments) => commands::print_passed(crash::perform(workspace, arguments)),
+        Task::FileSystems(arguments) => commands::print_passed(file_systems::perform(workspace, arguments)),
         Task::Chaos(arguments) => commands::print_passed(chaos::perform(workspace, arguments)),
         Task::Fuzz(arguments) => commands::print_passed(fuzz::perform(workspace, arguments)),
         Task::Sanitize(arguments) => commands::print_passed(sanitize::perform(workspace, arguments)),

@@ -12,8 +12,8 @@ use clap::builder::PossibleValuesParser;
 
 use crate::commands::build::{BUILT, Scope};
 use crate::commands::{
-    bench, cargo_add, chaos, crash, etcd, examples, fetch, format, fuzz, interop, loom, packages, platforms,
-    print_passed, protobuf, python, redis, soak, test,
+    bench, cargo_add, chaos, crash, etcd, examples, fetch, file_systems, format, fuzz, interop, loom,
+    packages, platforms, print_passed, protobuf, python, redis, soak, test,
 };
 use crate::error::{Error, Result};
 use crate::passed::Passed;
@@ -185,6 +185,11 @@ const OTHER_PROGRAMS: &[Step] = &[
         remedy: "see above; `cargo xtask platforms compile rules` repeats this check",
         check: platforms::check,
     },
+    Step {
+        name: "file-systems",
+        remedy: "see above; `cargo xtask file-systems NAME` repeats one file system",
+        check: file_systems::check,
+    },
     Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
     Step { name: "adapters", remedy: INSTALL, check: interop::lint_adapters },
 ];
@@ -195,7 +200,8 @@ fn check_workflows(workspace: &Workspace) -> Result<String> {
 }
 
 /// The checks that need `/proc`, namespaces, or other tools of Linux.
-const NEED_LINUX: [&str; 7] = ["crash", "chaos", "soak", "bench", "interop", "fuzz", "platforms"];
+const NEED_LINUX: [&str; 8] =
+    ["crash", "chaos", "soak", "bench", "interop", "fuzz", "platforms", "file-systems"];
 
 /// The note of a check that cannot run on `system`.
 fn skipped_on(system: &str, step: &Step) -> Option<String> {

@@ -12,6 +12,7 @@ pub(crate) mod doc;
 pub(crate) mod etcd;
 pub(crate) mod examples;
 pub(crate) mod fetch;
+pub(crate) mod file_systems;
 pub(crate) mod fix;
 pub(crate) mod format;
 pub(crate) mod fuzz;

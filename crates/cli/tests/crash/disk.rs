@@ -1,4 +1,4 @@
-//! The real program fills a disk of 64 MiB, a `tmpfs` in a mount namespace, to the last block.
+//! The real program fills a disk of 64 MiB in a mount namespace to the last block.
 //!
 //! The visible test mounts the disk and starts this binary again, with its temporary files on the disk. An
 //! ignored test then does the work and prints `finished` at its end.
@@ -23,43 +23,53 @@ pub(crate) const ELSEWHERE: &str = "PENTAD_CRASH_ELSEWHERE";
 const DISK_BYTES: u64 = 64 << 20;
 const VALUE_BYTES: usize = 16 << 10;
 
-/// Mounts a disk on the directory `$1` and runs the remaining arguments in it.
-const MOUNT: &str = "mount -t tmpfs -o size=64m tmpfs \"$1\" && shift && exec \"$@\"";
+const MOUNT: &str = include_str!("mount.sh");
+
+/// The file system of the small disks.
+pub(crate) fn file_system() -> String {
+    env::var("PENTAD_CRASH_FILE_SYSTEM").unwrap_or_else(|_| "tmpfs".to_owned())
+}
 
 /// Ways to a shell that may mount and has its own mounts: without privileges, or as root where that is not
 /// allowed.
 const NAMESPACES: &[&[&str]] = &[&["--user", "--map-root-user", "--mount"], &["--mount"]];
 
-fn shell(namespace: &[&str], directory: &Path, command: &[&str]) -> Command {
+fn shell(namespace: &[&str], file_system: &str, directory: &Path, command: &[&str]) -> Command {
     let mut shell = Command::new("unshare");
-    shell.args(namespace).args(["sh", "-c", MOUNT, "sh"]).arg(directory).args(command);
+    shell.args(namespace).args(["sh", "-c", MOUNT, "sh", file_system, "small"]).arg(directory).args(command);
     shell
 }
 
 /// The first way that works on this machine, or why none does.
-fn namespace(directory: &Path) -> Result<&'static [&'static str], String> {
+fn namespace(file_system: &str, directory: &Path) -> Result<&'static [&'static str], String> {
     let mut why = String::new();
-    for namespace in NAMESPACES {
-        match shell(namespace, directory, &["true"]).output() {
+    // Only root can mount a loop device.
+    for namespace in &NAMESPACES[usize::from(file_system != "tmpfs")..] {
+        match shell(namespace, file_system, directory, &["true"]).output() {
             Ok(output) if output.status.success() => return Ok(namespace),
             Ok(output) => why.push_str(&String::from_utf8_lossy(&output.stderr)),
             Err(error) => return Err(format!("unshare cannot be started: {error}")),
         }
     }
-    Err(format!("no tmpfs can be mounted in a namespace here: {why}"))
+    Err(format!("no {file_system} can be mounted in a namespace here: {why}"))
 }
 
 /// Runs the ignored test `inner` on a disk of its own, or reports why that is impossible.
 pub(crate) fn on_a_small_disk(name: &str, inner: &str) {
+    on_a_small_disk_with(&file_system(), name, inner);
+}
+
+/// The same on a certain file system.
+pub(crate) fn on_a_small_disk_with(file_system: &str, name: &str, inner: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let namespace = match namespace(directory.path()) {
+    let namespace = match namespace(file_system, directory.path()) {
         Ok(namespace) => namespace,
         Err(why) => return skip(name, &why),
     };
     let elsewhere = tempfile::tempdir().unwrap();
     let this = env::current_exe().unwrap();
     let command = [this.to_str().unwrap(), inner, "--exact", "--ignored", "--nocapture", "--test-threads=1"];
-    let output = shell(namespace, directory.path(), &command)
+    let output = shell(namespace, file_system, directory.path(), &command)
         .env("TMPDIR", directory.path())
         .env(ELSEWHERE, elsewhere.path())
         .stderr(Stdio::inherit())
@@ -84,7 +94,13 @@ fn f08_f09_a_disk_that_reserves_nothing_is_full_amid_a_write_and_loses_nothing()
     on_a_small_disk("disk::unreserved", "disk::fill_without_reserving");
 }
 
+/// Writes all changed pages of the disk. Btrfs counts its free blocks only then.
+pub(crate) fn write_back(path: &Path) {
+    assert!(Command::new("sync").arg("--file-system").arg(path).status().unwrap().success());
+}
+
 pub(crate) fn free_bytes(path: &Path) -> u64 {
+    write_back(path);
     let disk = statvfs(path).unwrap();
     disk.f_bavail * disk.f_frsize
 }

@@ -2,7 +2,7 @@
 
 use std::env;
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use pentad_testkit::{Process, until};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
-use crate::disk::{ELSEWHERE, free_bytes, import_without_end, on_a_small_disk};
+use crate::disk::{ELSEWHERE, free_bytes, import_without_end, on_a_small_disk, write_back};
 use crate::support::Sandbox;
 
 /// openraft stops a node after any error of its log. Such a node ended, and did not start again.
@@ -30,8 +30,18 @@ fn f09_a_node_without_a_free_block_purges_its_log() {
 /// Takes the last blocks of the disk. Returns the file that has them.
 pub(crate) fn fill_up(sandbox: &Sandbox) -> PathBuf {
     let filler = sandbox.path("filler");
-    let mut file = File::options().create(true).append(true).open(&filler).unwrap();
-    while file.write_all(&[7; 4096]).is_ok() {}
+    let mut file = match File::options().create(true).append(true).open(&filler) {
+        // XFS creates no file in its last blocks, so a file of `mount.sh` takes them.
+        Err(e) if e.kind() == ErrorKind::StorageFull => {
+            File::options().append(true).open(sandbox.path("../surplus")).unwrap()
+        }
+        file => file.unwrap(),
+    };
+    // The first writeback frees blocks that the file system has set aside.
+    for _ in 0..2 {
+        while file.write_all(&[7; 4096]).is_ok() {}
+        write_back(&sandbox.path(""));
+    }
     filler
 }
 
@@ -84,7 +94,7 @@ fn fill_a_node() {
     node.kill();
     // The node may have freed some blocks meanwhile.
     let filler = fill_up(&sandbox);
-    assert_eq!(free_bytes(&sandbox.path("")), 0);
+    assert!(free_bytes(&sandbox.path("")) < 64 << 10, "XFS keeps only a few blocks from the filler");
     let (mut node, address) = start(&sandbox);
     assert!(ask(&address, &["get", "round0/000000"]).0, "it has started again");
 
@@ -106,9 +116,11 @@ fn purge_on_a_full_disk() {
     let Some(elsewhere) = env::var_os(ELSEWHERE) else { return };
     let sandbox = Sandbox::new();
     let (node, address) = start(&sandbox);
-    // The last segment of the store becomes longer than the ballast.
+    // The last segment of the store becomes longer than the ballast. A segment has 1 MiB for each 32 MiB of the disk.
+    let disk = rustix::fs::statvfs(sandbox.path("")).unwrap();
+    let count = 900 * (disk.f_blocks * disk.f_frsize / (32 << 20));
     let rows = PathBuf::from(elsewhere).join("rows.tsv");
-    fs::write(&rows, (0..1_800).map(|row| format!("{row}\t{row:01000}\n")).collect::<String>()).unwrap();
+    fs::write(&rows, (0..count).map(|row| format!("{row}\t{row:01000}\n")).collect::<String>()).unwrap();
     assert!(asking(&address, &["import", "--batch", "100"]).arg(rows).status().unwrap().success());
     let is_purged = || {
         let status = asking(&address, &["--json", "cluster", "status"]).output().unwrap().stdout;

@@ -11,6 +11,7 @@
 mod support;
 
 mod disk;
+mod file_systems;
 mod full_node;
 mod full_server;
 mod health;
