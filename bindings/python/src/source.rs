@@ -8,6 +8,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use pentad_keyspace::{At, Bytes, Consistency::Linearizable, Info, KeyRange, Lookup, Scan, Values, View};
+use pentad_local_backend::DirectoryView;
 use pyo3::PyResult;
 
 use crate::arguments::Key;
@@ -128,9 +129,16 @@ impl Source {
     }
 
     pub(crate) fn rows(&self, scan: Scan) -> PyResult<Rows> {
-        Ok(match (self.direct()?.filter(|_| scan.values == Values::All), &self.snapshot) {
+        let has_values = scan.values == Values::All;
+        Ok(match (self.direct()?.filter(|_| has_values), &self.snapshot) {
             (Some(store), _) => Rows::InPlace(store.snapshot().map_err(of_engine)?, scan),
-            (None, Some(_)) => Rows::of_stream(self.view()?.scan(scan)),
+            (None, Some(_)) => {
+                let view = self.view()?;
+                match view.implementation().and_then(|view| view.downcast_ref::<DirectoryView>()) {
+                    Some(DirectoryView(snapshot)) if has_values => Rows::InPlace(snapshot.clone(), scan),
+                    _ => Rows::of_stream(view.scan(scan)),
+                }
+            }
             (None, None) => Rows::of_stream(wait(self.handle.keyspace()?.scan(scan, Linearizable))?.1),
         })
     }

@@ -26,6 +26,20 @@ def test_a_snapshot_stays_as_it_was(db: pentad.Store) -> None:
         snapshot["a"]
 
 
+def test_a_long_range_of_a_snapshot_keeps_its_view_in_both_directions(db: pentad.Store) -> None:
+    """The rows come in several chunks, and each chunk begins a new range."""
+    rows = [(b"row:%03d" % number, b"old") for number in range(50)]
+    for key, value in rows:
+        db[key] = value
+    with db.snapshot() as snapshot:
+        db[b"row:030"] = b"new"
+        forward = iter(snapshot.prefix(b"row:"))
+        assert next(forward) == rows[0]
+        del db[b"row:040"]
+        assert list(forward) == rows[1:]
+        assert list(reversed(snapshot.prefix(b"row:"))) == rows[::-1]
+
+
 def test_snapshots_and_transactions_show_no_expired_key(db: pentad.Store) -> None:
     """On a cluster they read the last commit at its own time, so they saw keys that had expired since."""
     db["stays"] = b"1"
