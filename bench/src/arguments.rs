@@ -45,6 +45,10 @@ pub(crate) enum Command {
     #[cfg(feature = "cluster")]
     #[command(hide = true)]
     ClusterBare,
+    /// Serves a directory to Redis clients
+    #[cfg(feature = "cluster")]
+    #[command(hide = true)]
+    ServedDirectory { directory: PathBuf },
 }
 
 /// Arguments of a cluster run.
@@ -84,7 +88,7 @@ pub(crate) struct NodeArguments {
 #[command(group = ArgGroup::new("workloads_of_hours").multiple(true).args(["long", "workloads", "sizes", "shapes", "memory_part"]))]
 pub(crate) struct RunArguments {
     /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, crash, node,
-    /// etcd, d-engine. Only on request: paths, random, tenfold, transactions. In most groups, GROUP/TEXT chooses
+    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions. In most groups, GROUP/TEXT chooses
     /// the rows whose names contain TEXT
     #[arg(long, value_delimiter = ',', value_name = "GROUPS", conflicts_with = "workloads_of_hours")]
     pub(crate) rows: Vec<String>,

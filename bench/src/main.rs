@@ -48,6 +48,8 @@ fn perform(arguments: &Arguments) -> Result<()> {
         Some(Command::ClusterNode(node)) => cluster::serve_node(node),
         #[cfg(feature = "cluster")]
         Some(Command::ClusterBare) => cluster::serve_bare(),
+        #[cfg(feature = "cluster")]
+        Some(Command::ServedDirectory { directory }) => cluster::serve_directory(directory),
         Some(Command::Application(run)) => application::perform(run),
         Some(Command::Pairs(pairs)) => headline::run_pairs(pairs),
         Some(Command::Overwrite(overwrite)) => headline::overwrite_until_killed(overwrite),

@@ -107,7 +107,7 @@ enum Task {
     /// Test Pentad against the published crates of the systems that its interfaces come from
     Interop(interop::Arguments),
     /// Install published programs for Redis, and run them on one node and on three
-    Redis(redis::Arguments),
+    Redis,
     /// Install Kubernetes, Patroni and CoreDNS, and run them on three nodes with TLS
     Etcd(etcd::Arguments),
     /// Build every example, and run those that need no input
@@ -140,7 +140,7 @@ impl Task {
             Self::FileSystems(_) => "file-systems",
             Self::Chaos(_) => "chaos",
             Self::Interop(_) => "interop",
-            Self::Redis(_) => "redis",
+            Self::Redis => "redis",
             Self::Etcd(_) => "etcd",
             Self::Examples => "examples",
             Self::Python(_) => "python",
@@ -217,7 +217,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Planted(arguments) => commands::print_passed(planted::perform(workspace, arguments)),
         Task::Bench(arguments) => bench::perform(workspace, arguments),
         Task::Interop(arguments) => commands::print_passed(interop::perform(workspace, arguments)),
-        Task::Redis(arguments) => commands::print_passed(redis::perform(workspace, arguments)),
+        Task::Redis => commands::print_passed(redis::check(workspace)),
         Task::Etcd(arguments) => commands::print_passed(etcd::perform(workspace, arguments)),
         Task::Examples => commands::print_passed(examples::check(workspace)),
         Task::Python(arguments) => commands::print_passed(python::perform(workspace, arguments)),

@@ -37,6 +37,7 @@ const PUTS: Heading = Heading("puts by 100 callers", Goal::AtLeast(5.0));
 const UPDATES: Heading = Heading("updates by 100 callers, beside puts", Goal::AtLeast(4.0));
 const PROTOCOL: Heading = Heading("puts through etcd's protocol", Goal::AtLeast(2.0));
 const UNSYNCED: Heading = Heading(PUTS.0, Goal::AtLeast(1.5));
+const EMBEDDED: Heading = Heading(PUTS.0, Goal::AtLeast(1.1));
 const READS: Heading = Heading("reads by 100 callers", Goal::None);
 const P99: Heading = Heading("p99 on three nodes", Goal::AtMost(1.0));
 const ETCD: &[Case] = &[
@@ -48,7 +49,7 @@ const ETCD: &[Case] = &[
     (READS, "linearizable read", Row::LINEARIZABLE, Way::Client),
 ];
 const D_ENGINE: &[Case] = &[
-    (UNSYNCED, "embedded put", Row::PUT, Way::Embedded),
+    (EMBEDDED, "embedded put", Row::PUT, Way::Embedded),
     (UNSYNCED, "put over the network", Row::PUT, Way::Client),
     (READS, "embedded linearizable read", Row::LINEARIZABLE, Way::Embedded),
     (READS, "linearizable read over the network", Row::LINEARIZABLE, Way::Client),

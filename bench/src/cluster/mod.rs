@@ -12,6 +12,7 @@
 //! | `node` | the process of one node, which also drives the callers that are embedded in it |
 //! | `trio` | three of those |
 //! | `etcd`, `d_engine` | three nodes of etcd, and of d-engine |
+//! | `redis` | a served directory and a node of one beside Redis |
 //! | `bare` | a gRPC service that does nothing, and an echo over TCP |
 //! | `rows`, `page` | the loads and the systems; their tables and targets |
 
@@ -23,6 +24,7 @@ mod load;
 mod node;
 mod page;
 mod program;
+mod redis;
 mod rows;
 mod session;
 mod trio;
@@ -30,4 +32,5 @@ mod trio;
 pub(crate) use bare::perform as serve_bare;
 pub(crate) use headline::perform as headline;
 pub(crate) use node::perform as serve_node;
+pub(crate) use redis::{perform as beside_redis, serve_directory};
 pub(crate) use session::perform;

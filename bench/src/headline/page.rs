@@ -21,6 +21,9 @@ fn text(report: &Report) -> String {
     for (group, part) in embedded_parts(report) {
         text += &format!("## {}\n\n{}\n", group.name(), embedded_figures(&part));
     }
+    for (group, _, part) in server_parts(report) {
+        text += &format!("## {}\n\n{}\n", group.name(), server_figures(&part));
+    }
     text + &other_part(report).map(|part| figures(&part)).unwrap_or_default()
 }
 
@@ -36,6 +39,9 @@ pub(super) fn publish_measured(report: &Report, root: &Path) -> Result<()> {
             std::fs::write(&path, image).map_err(Error::file(&path))?;
         }
     }
+    for (group, page, part) in server_parts(report).filter(|(.., part)| !part.results.rows.is_empty()) {
+        publish(&root.join(page), group.name(), &server_figures(&part))?;
+    }
     if let Some(part) = other_part(report).filter(|part| !part.results.rows.is_empty()) {
         publish(&root.join("docs/benchmarks.md"), "", &figures(&part))?;
     }
@@ -46,8 +52,27 @@ fn embedded_parts(report: &Report) -> impl Iterator<Item = (Group, Report)> {
     Group::EMBEDDED.into_iter().filter_map(|group| Some((group, report.only(|name| name == group.name())?)))
 }
 
+fn server_parts(report: &Report) -> impl Iterator<Item = (Group, &'static str, Report)> {
+    Group::SERVERS
+        .into_iter()
+        .filter_map(|(group, page)| Some((group, page, report.only(|name| name == group.name())?)))
+}
+
 fn other_part(report: &Report) -> Option<Report> {
-    report.only(|name| Group::EMBEDDED.iter().all(|group| group.name() != name))
+    let separate = || Group::EMBEDDED.into_iter().chain(Group::SERVERS.map(|(group, _)| group));
+    report.only(|name| separate().all(|group| group.name() != name))
+}
+
+/// One group of servers: a table for each heading, the costs last, and its run.
+fn server_figures(report: &Report) -> String {
+    let mut headings = report.results.by_heading();
+    headings.sort_by_key(|rows| !is_speed(rows[0]));
+    let tables = headings.iter().map(|rows| {
+        let Sample { heading, rival, .. } = rows[0].first();
+        let lines = rows.iter().map(|row| format!("{} | {}", row.first().name, cells(row)));
+        table("", &format!("{heading} | Pentad | ÷ {rival} | range"), lines)
+    });
+    String::from_iter(tables) + &report.list_conditions(|_| true)
 }
 
 /// The speeds of one group of embedded stores. Each line has a row for each rival, in the same order.
@@ -149,6 +174,17 @@ mod tests {
     use pentad_bench_results::{Heading, Unit};
 
     use super::*;
+
+    #[test]
+    fn a_group_of_servers_has_its_own_tables_and_leaves_the_headline_alone() {
+        let mut report = Report::new("/tmp".as_ref()).unwrap();
+        let sample =
+            Heading("one node", Goal::None).sample("GET", Unit::PerSecond, 100.0, "Redis", Some(200.0));
+        report.results.add("redis", sample);
+        assert!(other_part(&report).is_none());
+        let lines = ["GET | 100 /s | **0.50** | 0.50–0.50".to_owned()];
+        assert!(text(&report).contains(&table("", "one node | Pentad | ÷ Redis | range", lines)));
+    }
 
     #[test]
     fn a_line_shows_its_worst_row_with_the_median_and_the_range_of_the_passes() {

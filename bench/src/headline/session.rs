@@ -38,12 +38,17 @@ pub(crate) enum Group {
     Node,
     Etcd,
     DEngine,
+    Redis,
 }
 
 impl Group {
     /// The groups that compare embedded stores. Each has its own table, so each can come from another run.
     pub(super) const EMBEDDED: [Self; 6] =
         [Self::Engines, Self::Application, Self::Paths, Self::Random, Self::Tenfold, Self::Transactions];
+
+    /// The groups of servers that have their own tables, each with its page.
+    pub(super) const SERVERS: [(Self, &str); 2] =
+        [(Self::DEngine, "docs/benchmarks.md"), (Self::Redis, "docs/benchmarks/servers.md")];
 
     /// Whether a run without `--rows` measures it.
     fn is_default(self) -> bool {
@@ -68,6 +73,7 @@ impl Group {
             Self::Node => "node",
             Self::Etcd => "etcd",
             Self::DEngine => "d-engine",
+            Self::Redis => "redis",
         }
     }
 }
@@ -116,8 +122,10 @@ impl Pass<'_> {
             Group::Crash => crash::run(self)?,
             #[cfg(feature = "cluster")]
             Group::Node | Group::Etcd | Group::DEngine => crate::cluster::headline(self, group)?,
+            #[cfg(feature = "cluster")]
+            Group::Redis => crate::cluster::beside_redis(self)?,
             #[cfg(not(feature = "cluster"))]
-            Group::Node | Group::Etcd | Group::DEngine => {
+            Group::Node | Group::Etcd | Group::DEngine | Group::Redis => {
                 self.missing("the program was built without the feature `cluster`");
             }
         }
@@ -208,7 +216,7 @@ mod tests {
 
     #[test]
     fn rows_choose_groups_and_an_unknown_group_is_named() {
-        assert_eq!(chosen(&[]).unwrap().len(), 11);
+        assert_eq!(chosen(&[]).unwrap().len(), 12);
         let rows = ["etcd", "methods/read", "methods/set"].map(str::to_owned);
         assert_eq!(chosen(&rows).unwrap(), [(Group::Methods, vec!["read", "set"]), (Group::Etcd, vec![""])]);
         let error = chosen(&["lmdb".to_owned()]).unwrap_err().to_string();

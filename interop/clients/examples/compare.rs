@@ -1,12 +1,11 @@
-//! Measures Pentad beside Redis and etcd with the same clients, and prints a table of the medians.
+//! Measures Pentad beside etcd with the same client, and prints a table of the medians.
 
 use std::time::{Duration, Instant};
 
 use etcd_client::Client;
-use pentad_interop_clients::{KEYS, Rates, Servers, VALUE_BYTES, compare, compare_with_redis};
+use pentad_interop_clients::{KEYS, Rates, Servers, VALUE_BYTES, compare};
 
 fn main() {
-    compare_with_redis();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let measure = |servers| runtime.block_on(etcd(&servers)).unwrap();
     compare("etcd", || measure(Servers::pentad(3)), || measure(Servers::real_etcd(3)));

@@ -4,4 +4,4 @@ mod servers;
 mod speed;
 
 pub use servers::{Servers, output};
-pub use speed::{KEYS, Rates, VALUE_BYTES, compare, compare_with_redis};
+pub use speed::{KEYS, Rates, VALUE_BYTES, compare};

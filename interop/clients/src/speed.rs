@@ -2,8 +2,6 @@
 //!
 //! Every server syncs a write before it answers. The two sides take turns, each with new data.
 
-use crate::servers::{Servers, output};
-
 const PASSES: usize = 3;
 /// The number of keys in a load.
 pub const KEYS: u64 = 10_000;
@@ -12,14 +10,6 @@ pub const VALUE_BYTES: usize = 100;
 
 /// Names of loads with their operations per second.
 pub type Rates = Vec<(String, f64)>;
-
-/// Prints the tables of a served directory and of one node beside Redis.
-pub fn compare_with_redis() {
-    println!("\nA served directory:");
-    compare("Redis", || redis(&Servers::standalone()), || redis(&Servers::real_redis()));
-    println!("\nOne node:");
-    compare("Redis", || redis(&Servers::pentad(1)), || redis(&Servers::real_redis()));
-}
 
 /// Prints a table of the medians.
 pub fn compare(name: &str, ours: impl Fn() -> Rates, theirs: impl Fn() -> Rates) {
@@ -33,22 +23,4 @@ pub fn compare(name: &str, ours: impl Fn() -> Rates, theirs: impl Fn() -> Rates)
         });
         println!("| {load} | {ours:.0} | {theirs:.0} | {:.2} |", ours / theirs);
     }
-}
-
-fn redis(servers: &Servers) -> Rates {
-    let mut rates = Rates::new();
-    for (clients, pipeline, requests) in [(1, 1, 3_000), (50, 1, 30_000), (50, 16, 160_000)] {
-        let line = format!(
-            "--csv -t set,get,incr -r {KEYS} -d {VALUE_BYTES} -c {clients} -P {pipeline} -n {requests}"
-        );
-        let table = output(servers.redis_tool("redis-benchmark", 0).args(line.split(' '))).unwrap();
-        for row in table.replace('"', "").lines().skip(1) {
-            let fields: Vec<_> = row.split(',').collect();
-            rates.push((
-                format!("{}, clients: {clients}, pipeline: {pipeline}", fields[0]),
-                fields[1].parse().unwrap(),
-            ));
-        }
-    }
-    rates
 }
