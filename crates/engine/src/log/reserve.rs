@@ -441,8 +441,7 @@ impl Reserve {
     /// Frees all blocks but `kept` bytes. The sync is needed because a journal may keep the blocks until
     /// then.
     fn shrink_to(&self, held: &mut Allocation, kept: u64) -> io::Result<()> {
-        // Btrfs frees only whole extents, and the file may have a single one.
-        let length = if self.file_system == FileSystem::Btrfs { 0 } else { kept };
+        let length = self.file_system.extent_start(&*self.disk, &self.dir, names::RESERVE, kept);
         self.set_bytes(held, length);
         let file = self.disk.open(&self.path, Access::Write)?;
         file.set_length(length)?;

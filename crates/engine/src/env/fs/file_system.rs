@@ -7,6 +7,10 @@ use crate::env::Disk;
 /// XFS creates a file only while about 200 KiB are free.
 const XFS_CREATION_BYTES: u64 = 256 << 10;
 
+/// On Btrfs, no preallocated extent crosses a multiple of this length.
+#[cfg(all(unix, not(target_vendor = "apple")))]
+pub(super) const EXTENT_BYTES_MAX: u64 = 256 << 10;
+
 /// The kind of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux identifies its file systems"))]
@@ -44,6 +48,24 @@ impl FileSystem {
     /// The free space that the creation of an empty file needs for a moment.
     pub(crate) fn creation_bytes(self) -> u64 {
         if self == Self::Xfs { XFS_CREATION_BYTES } else { 0 }
+    }
+
+    /// The length to which the preallocated file `name` must be cut, so that all blocks after `offset` become free.
+    /// Btrfs frees only whole extents. A file without the attribute `C` is older, and may have a single one.
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux has Btrfs"))]
+    pub(crate) fn extent_start(self, disk: &dyn Disk, dir: &Path, name: &str, offset: u64) -> u64 {
+        #[cfg(target_os = "linux")]
+        if self == Self::Btrfs
+            && let Some(descriptor) = disk.descriptor(dir)
+        {
+            use rustix::fs::{IFlags, Mode, OFlags, ioctl_getflags, openat};
+
+            let file = openat(descriptor, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
+            let has_short_extents =
+                file.and_then(ioctl_getflags).is_ok_and(|flags| flags.contains(IFlags::NOCOW));
+            return if has_short_extents { offset - offset % EXTENT_BYTES_MAX } else { 0 };
+        }
+        offset
     }
 
     /// Brings [`Disk::free_bytes`] up to date if little space is left. Btrfs counts allocated and freed blocks only

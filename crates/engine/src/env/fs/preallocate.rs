@@ -75,8 +75,8 @@ fn allocated_prefix(file: &fs::File) -> Result<u64, Errno> {
 #[cfg(not(target_vendor = "apple"))]
 fn extent_end(start: u64, at: u64) -> u64 {
     const BLOCK_BYTES: u64 = 4096;
-    const EXTENT_BYTES_MAX: u64 = 256 << 10;
-    (at + ((at - start) / 16).clamp(1, EXTENT_BYTES_MAX)).next_multiple_of(BLOCK_BYTES)
+    let end = (at + ((at - start) / 16).max(1)).next_multiple_of(BLOCK_BYTES);
+    end.min((at + 1).next_multiple_of(super::file_system::EXTENT_BYTES_MAX))
 }
 
 /// Lets Btrfs overwrite the blocks of a new file in place, like `chattr +C`. Otherwise only the first write of a
@@ -146,7 +146,7 @@ mod tests {
     fn extents_are_short_beside_the_bytes_before_them_and_still_few() {
         let start = 10_000_100;
         let mut at = start;
-        for _ in 0..330 {
+        for _ in 0..360 {
             let end = super::extent_end(start, at);
             assert!(end.is_multiple_of(4096) && end - at <= (at - start) / 16 + 4096, "{at}..{end}");
             at = end;
