@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 use pentad_testkit::{Process, free_address, until};
 
-use crate::disk::{ELSEWHERE, on_a_small_disk};
+use crate::disk::{ELSEWHERE, file_system, on_a_small_disk};
 use crate::full_node::fill_up;
 use crate::support::Sandbox;
 
@@ -119,7 +119,8 @@ impl Server {
 
     /// The oldest rows stay, so compaction has to get past them.
     fn fill(&self) {
-        assert!(self.import("wanted/", 300));
+        // A node wants an eighth of its disk free, and Btrfs counts its metadata into that size. So it needs a larger delete.
+        assert!(self.import("wanted/", if file_system() == "btrfs" { 150 } else { 300 }));
         assert_eq!(self.statuses(), [false; 5]);
         assert!(!self.import("logs/0/", 1_000));
         let mut round = 0;
@@ -215,5 +216,6 @@ fn start_a_full_node() {
     let server = Server::start_in(sandbox, elsewhere.into(), STORE, &[]);
     until("the log reports the full disk", || server.has_logged_a_full_disk());
     server.follow_the_recipe(&format!("--endpoints {}", server.address));
-    println!("\nfinished: a node started on a full disk, and was emptied");
+    let [free, kept] = ["free", "kept"].map(|name| server.metric(&format!("pentad_disk_{name}_bytes")) >> 10);
+    println!("\nfinished: a node started on a full disk, and has {free} KiB free, of which it keeps {kept}");
 }
