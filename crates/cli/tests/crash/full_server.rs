@@ -120,7 +120,7 @@ impl Server {
     /// The oldest rows stay, so compaction has to get past them.
     fn fill(&self) {
         // A node wants an eighth of its disk free, and Btrfs counts its metadata into that size. So it needs a larger delete.
-        assert!(self.import("wanted/", if file_system() == "btrfs" { 150 } else { 300 }));
+        assert!(self.import("wanted/", if file_system() == "btrfs" { 60 } else { 300 }));
         assert_eq!(self.statuses(), [false; 5]);
         assert!(!self.import("logs/0/", 1_000));
         let mut round = 0;
