@@ -55,7 +55,9 @@ impl Guest {
         self.access.narrow_and_check(&mut *kind)?;
         self.access.count()?;
         let _reservation = match &*kind {
-            call::Kind::Write(WriteRequest { write: Some(write), .. }) if uses_quota(write) => {
+            call::Kind::Write(WriteRequest { write: Some(write), .. })
+                if uses_quota(write) && !self.access.covers_all_keys() =>
+            {
                 within(Some(limit), self.reserve_quota(write, limit)).boxed().await?
             }
             _ => None,
