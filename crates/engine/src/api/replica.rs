@@ -88,6 +88,12 @@ impl Store {
         self.state().published.tail()
     }
 
+    /// For the command: the bytes of the retained commits. It searches the log for the oldest one.
+    #[doc(hidden)]
+    pub fn retained_bytes(&self) -> Result<u64> {
+        Ok(self.state().retained_bytes(self.tail())?.unwrap_or(0))
+    }
+
     /// The next store time at which an entry of any keyspace expires; `None` if no entry has a deadline. It
     /// can be the deadline of an entry that has been replaced since; such a deadline is reported at most
     /// once, and forgotten when it has passed. The call takes time in proportion to the deadlines that have

@@ -109,10 +109,15 @@ impl StoreState {
         }
     }
 
+    /// The bytes of the retained commits before `tail`; `None` if there is none.
+    pub(crate) fn retained_bytes(&self, tail: LogOffset) -> Result<Option<u64>> {
+        let Some(oldest) = self.oldest_place(&mut self.batches.oldest_place())? else { return Ok(None) };
+        Ok(Some(tail.0.saturating_sub(oldest.log_offset.0) + self.linked_bytes_from(oldest.segment)))
+    }
+
     /// Drops commits until only the window before `tail` is left. `window` gets the number of retained bytes.
     fn drop_outside_bytes(&self, tail: LogOffset, window: impl Fn(u64) -> u64) -> Result<()> {
-        let Some(oldest) = self.oldest_place(&mut self.batches.oldest_place())? else { return Ok(()) };
-        let kept = tail.0.saturating_sub(oldest.log_offset.0) + self.linked_bytes_from(oldest.segment);
+        let Some(kept) = self.retained_bytes(tail)? else { return Ok(()) };
         let window = window(kept);
         if kept <= window.saturating_add(window / LAG_DIVISOR) {
             return Ok(());
