@@ -73,6 +73,8 @@ impl Task {
     pub(crate) fn program(program: impl AsRef<OsStr>, arguments: &[&str]) -> Self {
         let mut command = Command::new(program.as_ref());
         command.args(arguments).stdin(Stdio::null());
+        // No check may reach the developer's own store.
+        command.env_remove("PENTAD_STORE");
         let name = Path::new(program.as_ref()).file_name().unwrap_or(program.as_ref()).to_string_lossy();
         let mut shown = quoted(&name);
         for argument in arguments {

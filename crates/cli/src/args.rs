@@ -17,7 +17,9 @@ mod limits;
 mod namespaces;
 mod scan;
 mod security;
+mod size;
 mod synonyms;
+mod tables;
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -41,9 +43,10 @@ pub(crate) use self::copy::CopyArgs;
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
 pub(crate) use self::files::{ExportArgs, ImportArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
-pub(crate) use self::scan::ScanArgs;
+pub(crate) use self::scan::{ScanArgs, key_range};
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
+pub(crate) use self::tables::{Codec, TableArgs};
 use crate::error::{Failure, Result};
 use crate::output::warn;
 use crate::text::escape::{needless_escape, unescape};
@@ -65,7 +68,7 @@ pub(crate) struct Arguments {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Options of every verb")]
 pub(crate) struct Global {
-    /// The store: a directory, pentad://HOST:PORT,HOST:PORT or s3://BUCKET/PREFIX
+    /// The store: a directory, pentad://HOST:PORT,HOST:PORT or s3://BUCKET/PREFIX [also: PENTAD_STORE]
     #[arg(long, value_name = "DIR", global = true)]
     store: Option<PathBuf>,
     /// A cluster instead of a directory: the addresses of some nodes, HOST:PORT,HOST:PORT
@@ -79,9 +82,9 @@ pub(crate) struct Global {
     lock_timeout: Duration,
     /// Compress the values that are written or compacted, with LZ4
     #[arg(long, global = true, conflicts_with = "endpoints")]
-    compress: bool,
+    pub(crate) compress: bool,
     /// Memory for the ordered index before it uses files [default: RAM/16, at most 512 MiB]
-    #[arg(long, value_name = "BYTES", global = true, conflicts_with = "endpoints")]
+    #[arg(long, value_name = "BYTES", value_parser = size::bytes, global = true, conflicts_with = "endpoints")]
     pub(crate) index_memory_bytes: Option<u64>,
     /// Print results as JSON, one object on each line
     #[arg(long, global = true)]
@@ -106,7 +109,7 @@ pub(crate) enum Verb {
     #[command(after_help = COPY_AFTER_HELP)]
     Copy(CopyArgs),
     /// Write the value of a key to standard output, byte for byte
-    #[command(after_help = "With --json, one object: {\"key\", \"value\"}, as in the jsonl format.")]
+    #[command(after_help = help::GET)]
     Get(GetArgs),
     /// Store a value under a key, and create the store if necessary
     #[command(after_help = help::PUT)]
@@ -141,7 +144,7 @@ pub(crate) enum Verb {
     /// Show sizes and counts
     #[command(after_help = help::STATS)]
     Stats(StatsArgs),
-    /// Bound the size of the store, with or without eviction
+    /// Show or set the size bound of the store, with or without eviction
     #[command(after_help = BOUND_AFTER_HELP)]
     Bound(BoundArgs),
     /// Read everything and check every checksum
@@ -221,13 +224,22 @@ pub(crate) struct Selection {
     pub(crate) at: Option<u64>,
     /// Only keys with this prefix
     #[arg(long, value_name = "P")]
-    prefix: Option<OsString>,
+    pub(crate) prefix: Option<OsString>,
+    /// Only keys from this one on
+    #[arg(long, value_name = "K")]
+    pub(crate) from_key: Option<OsString>,
+    /// Only keys up to and including this one
+    #[arg(long, value_name = "K")]
+    pub(crate) to_key: Option<OsString>,
 }
 
 impl Selection {
     pub(crate) fn range(&self, global: &Global) -> Result<KeyRange> {
         let prefix = global.key("prefix", self.prefix.as_deref())?.filter(|prefix| !prefix.is_empty());
-        Ok(prefix.map_or(KeyRange::ALL, KeyRange::prefix))
+        let from = global.key("--from-key", self.from_key.as_deref())?;
+        let to = global.key("--to-key", self.to_key.as_deref())?;
+        let is_all = prefix.is_none() && from.is_none() && to.is_none();
+        Ok(if is_all { KeyRange::ALL } else { key_range(prefix, from, to) })
     }
 }
 
@@ -276,7 +288,7 @@ pub(crate) struct PruneArgs {
     #[arg(long, value_name = "N")]
     pub(crate) keep: Option<u64>,
     /// Keep the commits in the last BYTES of the log
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = size::bytes)]
     pub(crate) keep_bytes: Option<u64>,
     /// Keep the commits of the last SECONDS
     #[arg(long, value_name = "SECONDS")]
@@ -324,6 +336,20 @@ fn no_lock_timeout() -> clap::Arg {
     clap::Arg::new("lock_timeout").long("wait-for-store").hide(true).value_parser(wait_time)
 }
 
+impl Arguments {
+    /// Takes the store from `PENTAD_STORE`, if the verb works on one and no option names it.
+    pub(crate) fn find_store(&mut self, variables: &[(OsString, OsString)]) -> Result<()> {
+        let needs_store = !matches!(
+            self.verb,
+            Verb::Copy(_) | Verb::Backups(_) | Verb::Config(_) | Verb::Completions(_) | Verb::Certs(_)
+        );
+        if needs_store && self.global.store.is_none() && self.global.endpoints.is_empty() {
+            self.global.store = crate::settings::default_store(variables)?.map(PathBuf::from);
+        }
+        self.global.find_endpoints()
+    }
+}
+
 impl Global {
     /// The store's directory.
     ///
@@ -343,8 +369,8 @@ impl Global {
         }
         self.check_no_endpoints()?;
         self.store.as_deref().ok_or_else(|| {
-            let text = "no store was given; name a directory with --store DIR, or a cluster with --endpoints \
-                 HOST:PORT,…";
+            let text = "no store was given; name a directory with --store DIR or PENTAD_STORE, or a cluster \
+                 with --endpoints HOST:PORT,…";
             Failure::Usage(text.to_owned())
         })
     }

@@ -1,5 +1,6 @@
 //! Runs the verb that the arguments select, and converts its result to an exit code.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use crate::args::{Arguments, Verb};
@@ -11,11 +12,11 @@ pub fn main() -> ExitCode {
     pentad_engine::report_bus_errors();
     let variables: Vec<_> = std::env::vars_os().collect();
     let line = settings::command_line(std::env::args_os().collect(), &variables);
-    exit::report(line.and_then(|line| run(Arguments::parse_or_exit(&line))))
+    exit::report(line.and_then(|line| run(Arguments::parse_or_exit(&line), &variables)))
 }
 
-fn run(mut arguments: Arguments) -> Result<()> {
-    arguments.global.find_endpoints()?;
+fn run(mut arguments: Arguments, variables: &[(OsString, OsString)]) -> Result<()> {
+    arguments.find_store(variables)?;
     let global = &arguments.global;
     match &arguments.verb {
         Verb::Import(arguments) => verbs::import::run(global, arguments),

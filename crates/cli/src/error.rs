@@ -38,7 +38,7 @@ pub(crate) enum Failure {
     #[error("{}{}", .0, remote_hint(.0))]
     Remote(#[from] pentad_client::Failure),
     /// There is no store at the path, and this verb does not create one.
-    #[error("{0}; `import` and `put` create a store, the other verbs never do")]
+    #[error("{0}; `put`, `incr`, `txn`, `import`, `bound BYTES`, `copy`, `restore` and `serve` create one")]
     NoStore(Error),
     /// A node refused a change of the cluster, or could not be reached.
     #[error("{0}")]
@@ -102,6 +102,11 @@ impl Failure {
     pub(crate) fn is_missing(&self) -> bool {
         matches!(self, Self::Absent(_))
             || matches!(self, Self::Store(e) if e.kind() == ErrorKind::StoreNotFound)
+    }
+
+    /// Whether the token lacks a right.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self, Self::Store(error) if error.kind() == ErrorKind::PermissionDenied)
     }
 
     /// Whether the failed operation may have taken effect.

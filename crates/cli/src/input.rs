@@ -15,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::error::{Failure, Result};
+use crate::gzip::{Broken, Gzip};
 use crate::interrupt;
 use crate::progress::Progress;
 
@@ -44,7 +45,7 @@ pub(crate) struct Input {
 
 impl Input {
     /// Starts reading `origin`.
-    pub(crate) fn start(origin: Origin, progress: Progress) -> Result<Self> {
+    pub(crate) fn start(origin: Origin, gzip: Gzip, progress: Progress) -> Result<Self> {
         if matches!(origin, Origin::Standard) && io::stdin().is_terminal() {
             let end = if cfg!(windows) { "Ctrl-Z" } else { "Ctrl-D" };
             progress.note(&format!("reading from the terminal; {end} on a line of its own ends the input"));
@@ -52,7 +53,7 @@ impl Input {
         let (sender, chunks) = sync_channel(CHUNKS_AHEAD);
         thread::Builder::new()
             .name("pentad-input".to_owned())
-            .spawn(move || read_ahead(origin, &sender))
+            .spawn(move || read_ahead(origin, gzip, &sender))
             .map_err(|error| Failure::Io { doing: "cannot start reading".to_owned(), error })?;
         Ok(Self { chunks, chunk: Vec::new(), position: 0, progress })
     }
@@ -82,9 +83,15 @@ impl Input {
     }
 }
 
-/// The failure for an error while reading `name`: an interruption or an error of the operating system.
+/// The failure for an error while reading `name`: an interruption, bad gzip, or an error of the system.
 pub(crate) fn failure(name: &Path, error: io::Error) -> Failure {
-    if interrupt::requested() { Failure::Interrupted } else { Failure::io("read", name, error) }
+    if interrupt::requested() {
+        Failure::Interrupted
+    } else if error.get_ref().is_some_and(|cause| cause.is::<Broken>()) {
+        Failure::Input(format!("cannot read {}: {error}", name.display()))
+    } else {
+        Failure::io("read", name, error)
+    }
 }
 
 impl BufRead for Input {
@@ -122,18 +129,19 @@ impl Read for Input {
     }
 }
 
-fn read_ahead(origin: Origin, sender: &SyncSender<io::Result<Vec<u8>>>) {
-    let mut source: Box<dyn Read> = match origin {
-        Origin::Standard => Box::new(io::stdin()),
-        Origin::File(file) => Box::new(file),
-        Origin::Waiting(path) => match File::open(&path) {
-            Ok(file) => Box::new(file),
-            Err(error) => {
-                // If the receiver is gone, nobody needs the error.
-                let _gone = sender.send(Err(error));
-                return;
-            }
-        },
+fn read_ahead(origin: Origin, gzip: Gzip, sender: &SyncSender<io::Result<Vec<u8>>>) {
+    let opened = match origin {
+        Origin::Standard => gzip.reader(io::stdin()),
+        Origin::File(file) => gzip.reader(file),
+        Origin::Waiting(path) => File::open(path).and_then(|file| gzip.reader(file)),
+    };
+    let mut source = match opened {
+        Ok(source) => source,
+        Err(error) => {
+            // If the receiver is gone, nobody needs the error.
+            let _gone = sender.send(Err(error));
+            return;
+        }
     };
     loop {
         let mut chunk = vec![0; CHUNK_BYTES];
@@ -165,7 +173,8 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&expected).unwrap();
         file.rewind().unwrap();
-        let mut input = Input::start(Origin::File(file), Progress::new("testing", None)).unwrap();
+        let mut input =
+            Input::start(Origin::File(file), Gzip::Unpack, Progress::new("testing", None)).unwrap();
         let mut read = Vec::new();
         input.read_to_end(&mut read).unwrap();
         assert!(read == expected);
@@ -174,7 +183,8 @@ mod tests {
     #[test]
     fn an_error_of_the_input_is_not_its_end() {
         let missing = tempfile::tempdir().unwrap().path().join("missing");
-        let mut input = Input::start(Origin::Waiting(missing), Progress::new("testing", None)).unwrap();
+        let mut input =
+            Input::start(Origin::Waiting(missing), Gzip::Keep, Progress::new("testing", None)).unwrap();
         let error = input.read_to_end(&mut Vec::new()).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
     }

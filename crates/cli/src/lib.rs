@@ -18,6 +18,7 @@ mod exit;
 mod formats;
 #[cfg(feature = "fuzz")]
 pub mod fuzzing;
+mod gzip;
 mod input;
 mod interrupt;
 mod loader;
@@ -33,6 +34,7 @@ mod real_path;
 mod session;
 mod settings;
 mod spill_buffer;
+mod terminal;
 mod text;
 mod verbs;
 

@@ -3,6 +3,7 @@
 //! Invariant: a closed pipe on standard output always becomes [`Failure::ClosedPipe`], wherever it is
 //! noticed. Errors of standard error are ignored, because there is no other place to report them.
 
+use std::ffi::OsStr;
 use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
 
 use pentad_client::security::redact;
@@ -30,11 +31,6 @@ impl Output {
     /// Writes a JSON object on a line of its own.
     pub(crate) fn json(&mut self, object: &serde_json::Value) -> Result<()> {
         self.line(&object.to_string())
-    }
-
-    /// The stream itself. [`failure`] converts its errors.
-    pub(crate) fn stream(&mut self) -> &mut dyn Write {
-        &mut self.stream
     }
 
     /// Calls `write` with the stream and converts its error.
@@ -92,6 +88,41 @@ pub(crate) fn shell_key(key: &[u8]) -> String {
     // A leading dash would make it an option.
     let text = text.strip_prefix('-').map(|rest| format!("\\x2d{rest}")).unwrap_or(text);
     shell_word(&text)
+}
+
+/// The name by which the command was called, so that the examples can be typed as shown.
+pub(crate) fn program() -> String {
+    match std::env::args_os().next().and_then(|name| name.into_string().ok()) {
+        Some(name) if name.contains(std::path::is_separator) => match shell_word(&name) {
+            // PowerShell runs a quoted name only after this operator.
+            quoted if cfg!(windows) && quoted != name => format!("& {quoted}"),
+            word => word,
+        },
+        _ => "pentad".to_owned(),
+    }
+}
+
+/// A path or a name as a shell argument. No byte is lost, and none can control the terminal.
+pub(crate) fn shell_name(name: &OsStr) -> String {
+    if cfg!(windows) || name.to_str().is_some_and(|text| !text.contains(char::is_control)) {
+        return shell_word(&name.to_string_lossy());
+    }
+    // Octal escapes have a fixed length in every shell.
+    let mut word = "$'".to_owned();
+    for &byte in name.as_encoded_bytes() {
+        if byte.is_ascii_alphanumeric() || b"-_./".contains(&byte) {
+            word.push(byte.into());
+        } else {
+            word.push_str(&format!("\\{byte:03o}"));
+        }
+    }
+    word + "'"
+}
+
+/// An option with its value, for a shell.
+pub(crate) fn shell_option(option: &str, value: &OsStr) -> String {
+    let separator = if value.as_encoded_bytes().starts_with(b"-") { '=' } else { ' ' };
+    format!("{option}{separator}{}", shell_name(value))
 }
 
 #[cfg(test)]

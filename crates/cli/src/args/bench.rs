@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum, value_parser};
 use pentad_ycsb::{Distribution, Workload};
 
-use super::{ConsistencyLevel, entries};
+use super::{ConsistencyLevel, entries, size};
 
 pub(super) const BENCH_AFTER_HELP: &str = "\
 Workloads of YCSB:
@@ -33,7 +33,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1..=10_000_000_000))]
     pub(crate) rows: u64,
     /// The length of a value
-    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = value_parser!(u32).range(..=1 << 20))]
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = size::within::<u32>(0..=1 << 20))]
     pub(crate) value_bytes: u32,
     /// The shape of the keys
     #[arg(long, value_enum, value_name = "SHAPE", default_value_t = KeyShape::Random16)]

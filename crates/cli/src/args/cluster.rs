@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use pentad_keyspace::{Address, Consistency};
 
-use super::Global;
 use super::limits::LimitArgs;
+use super::{Global, size};
 use crate::error::{Failure, Result};
 
 pub(super) const SERVE_AFTER_HELP: &str = "\
@@ -116,13 +116,13 @@ pub(crate) struct ServeArgs {
     #[arg(long, conflicts_with = "wait")]
     pub(crate) moved: bool,
     /// Take a snapshot after this many bytes of writes, and purge the log that it covers
-    #[arg(long, value_name = "BYTES", default_value_t = 256 << 20, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "BYTES", default_value_t = 256 << 20, value_parser = size::within::<u64>(1..=u64::MAX))]
     pub(crate) snapshot_bytes: u64,
     /// Keep this many log entries that a snapshot covers, for nodes that lag a little
     #[arg(long, value_name = "ENTRIES", default_value_t = 10_000)]
     pub(crate) log_entries_kept: u64,
     /// Keep fewer of those entries if they take more than this many bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, value_parser = size::bytes)]
     pub(crate) log_bytes_kept: u64,
     /// Write long values to the log and again to the store, so that older nodes can read this one's snapshots
     #[arg(long)]

@@ -10,10 +10,11 @@ The file is TOML. Its keys are the long options of `serve`, and `store`:
   store = \"/var/lib/pentad\"
   listen = \"127.0.0.1:7420\"
   join = [\"127.0.0.1:7421\", \"127.0.0.1:7422\"]
+  size-max = \"10GB\"
   insecure = true
 
 Environment variables override the file: PENTAD_SERVE_ and the name of the option in capitals, as in PENTAD_SERVE_SNAPSHOT_BYTES. Options
-on the command line of `serve` override both.
+on the command line of `serve` override both. PENTAD_STORE applies only if none of them names a store.
 
 With --json, `show` prints one object for each setting: {\"key\", \"value\" (null if unset or secret), \"from\"}.";
 

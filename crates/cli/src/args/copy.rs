@@ -20,7 +20,7 @@ changed. At the end the command counts the entries of the target; if the count i
 
 --at copies an older commit, also into the source itself. That undoes a delete, and keeps the deadlines. A namespace that
 was dropped since comes back only if --namespace names it.
-  pentad copy orders orders --at 1041 --prefix user: --force
+  pentad copy orders orders --at 1041 --prefix user: --no-namespaces --force
 
 After a failure or Ctrl-C the target is incomplete. Repeat the command with --force. That deletes nothing, so begin with
 an empty target if keys were deleted from the source since.
@@ -40,6 +40,9 @@ pub(crate) struct CopyArgs {
     /// Add to a target that has entries, and replace those with the same keys
     #[arg(long)]
     pub(crate) force: bool,
+    /// Copy only the main keyspace
+    #[arg(long)]
+    pub(crate) no_namespaces: bool,
     #[command(flatten)]
     pub(crate) selection: Selection,
     /// Like --certs, for the source only
@@ -62,6 +65,9 @@ impl CopyArgs {
         if global.store.is_some() || global.endpoints().is_some() {
             let text = "copy takes its stores as FROM and TO, not with --store or --endpoints";
             return Err(Failure::Usage(text.to_owned()));
+        }
+        if self.no_namespaces && global.namespace().is_some() {
+            return Err(Failure::Usage("--no-namespaces and --namespace cannot be used together".to_owned()));
         }
         let session = |address: &PathBuf, certs: &Option<PathBuf>, token_file: &Option<PathBuf>| {
             let session = Session::new(global, Address::resolve(address)?);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::Reading;
+use super::{Reading, TableArgs};
 
 /// A human-readable duration.
 pub(super) fn time(text: &str) -> Result<Duration, String> {
@@ -36,6 +36,8 @@ pub(crate) struct PutArgs {
     /// Only if this commit wrote the key last, see `info`
     #[arg(long, value_name = "SEQ", conflicts_with_all = ["if_absent", "if_value"])]
     pub(crate) if_sequence: Option<u64>,
+    #[command(flatten)]
+    pub(crate) table: TableArgs,
 }
 
 /// Arguments of `del`.
@@ -53,6 +55,12 @@ pub(crate) struct DelArgs {
     /// All keys up to and including this one
     #[arg(long, value_name = "K")]
     pub(crate) to: Option<OsString>,
+    /// Delete rows of a typed table; commas separate the parts of a key
+    #[arg(long, value_name = "NAME")]
+    pub(crate) table: Option<String>,
+    /// On a terminal, do not ask before deleting every key
+    #[arg(long, short)]
+    pub(crate) yes: bool,
 }
 
 /// Arguments of `info`.
@@ -95,4 +103,7 @@ pub(crate) struct IncrArgs {
 pub(crate) struct TxnArgs {
     /// A file with one object on each line; - is standard input
     pub(crate) path: PathBuf,
+    /// On a terminal, do not ask before deleting every key
+    #[arg(long, short)]
+    pub(crate) yes: bool,
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::Reading;
+use super::{Reading, TableArgs};
 use crate::decode;
 use crate::formats::Format;
 
@@ -20,7 +20,7 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     pub(crate) all: bool,
     /// lines, tsv, csv: read \xNN and \\ in keys and values
-    #[arg(long)]
+    #[arg(long, conflicts_with = "table")]
     pub(crate) escaped: bool,
     /// tsv, csv, jsonl, json: the column of the keys, by name, or by number from 1
     #[arg(long, value_name = "COLUMN")]
@@ -55,6 +55,8 @@ pub(crate) struct ImportArgs {
     /// The largest number of rows in one commit
     #[arg(long, value_name = "ROWS", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub(crate) batch: u64,
+    #[command(flatten)]
+    pub(crate) table: TableArgs,
 }
 
 /// Arguments of `export`.
@@ -86,6 +88,9 @@ pub(crate) struct ExportArgs {
     /// lines: write only the values, for any keys
     #[arg(long)]
     pub(crate) drop_keys: bool,
+    /// Only the rows of a typed table; commas separate the parts of its keys
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["all_namespaces", "escaped"])]
+    pub(crate) table: Option<String>,
     #[command(flatten)]
     pub(crate) selection: super::Selection,
     #[command(flatten)]
@@ -121,6 +126,12 @@ Formats. Without --format, the extension of PATH decides:
          `get` and `scan` do not find its entries. --keys FILE names keys, one on each line, with escapes as in `scan`. Their
          entries get these keys, also if you repeat the import. Every checksum is verified; damaged regions are listed and
          skipped, and the import then ends with exit code 3.
+
+Rows in gzip are unpacked, also from standard input; rows.csv.gz has the format csv. With --exact, only a PATH that ends in
+.gz is unpacked.
+
+--table reads the rows of `export --table`. A new table needs --key-type:
+  pentad --store demo import orders.jsonl --table orders --key-type str,u64
 
 Columns. --key and --value choose among the columns of tsv and csv, or the fields of jsonl and json; the others are skipped
 with a note. A name implies a header. Fields of tsv may then be quoted, as in csv. --row-as-json stores all columns as one JSON
@@ -166,7 +177,10 @@ Exports the keyspace of the store, or with --namespace NAME that namespace. A no
 
 The formats are those of import, and import reads them back. A note says if the import needs an option for that, or if
 deadlines or entries without keys are lost. Without --format, the extension of PATH decides; a path without one becomes
-a directory. PATH - writes to standard output.
+a directory. PATH - writes to standard output. A file such as rows.jsonl.gz is compressed with gzip. The extensions of
+other compressors are refused; pipe the output into them.
+
+--table writes the rows of one typed table, with keys as in `scan --table`. A note gives the options for their import.
 
 A spreadsheet runs a cell of tsv or csv that begins with =, +, - or @ as a formula, unless it is a number. The export
 warns of such cells. --formulas-as-text puts an apostrophe before them, and the same option of import removes it.

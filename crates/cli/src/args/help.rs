@@ -9,12 +9,19 @@ turns \\xNN and \\\\ off everywhere.
 --store s3://BUCKET/PREFIX (also gs://, az://) is a store on object storage, in a build with the feature s3, gcs or
 azure. Credentials come from the environment. A verb that writes fences off any other writer of this store.
 
+BYTES is a number, or a size with a unit: kB, MB, GB and TB are powers of 1,000, and KiB, MiB, GiB and TiB of 1,024.
+
 Exit codes:
   0    success (also when the reader of a pipe closes it)
   1    a key does not exist, or a condition does not hold
   2    wrong usage, or unusable input
   3    the store or the operating system reported an error, `verify` found damage, or `repair` skipped something
   130  interrupted (Ctrl-C, SIGTERM, SIGHUP)";
+
+pub(super) const GET: &str = "\
+On a terminal, a newline follows a value that does not end with one, unless you pass --raw.
+
+With --json, one object: {\"key\", \"value\"}, as in the jsonl format.";
 
 pub(super) const LOG: &str = "\
 Shows one commit on each line, oldest first: sequence, time (UTC), number of changes, and the first keys, with + for a stored
@@ -36,6 +43,9 @@ With --json, one object for each commit: {\"sequence\", \"time\" (RFC 3339), \"t
 key did not exist. \"key_base64\", \"value_base64\" and \"previous_base64\" replace fields that are not UTF-8.";
 
 pub(super) const STATS: &str = "\
+On a terminal, bars follow. They compare live data, garbage and the retained log with the whole store, and show the
+largest prefixes of the keyspace. A prefix ends with : or / or |, or is a table. The search for them stops after two seconds.
+
 With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no commit is retained), \"oldest_readable\"
 (the oldest commit that --at can read; null if there is no commit), \"tail\", \"disk_bytes\", \"reserve_bytes\",
 \"live_bytes\", \"held_bytes\" (of these, entries that are visible only at older commits), \"dead_bytes\", \"segments\",
@@ -114,7 +124,10 @@ With --json, one object: {\"sequence\"}.";
 
 pub(super) const DEL: &str = "\
 Deletes the given keys, names those that do not exist, and then exits with 1. With --prefix, --from or --to it deletes all keys in
-that range and prints their number.
+that range and prints their number. Standard error then names the command that undoes the delete. It works while the store
+retains the commit before, and it replaces later values of the deleted keys.
+
+If the range is everything, as with --prefix \"\", a terminal asks first. After a no, the exit code is 1.
 
 With --json, one object: {\"deleted\", \"absent\", \"sequence\"}; the sequence is null if nothing was deleted.
 If a token may only write, and only some of the keys existed, \"absent\" is null.";
@@ -151,13 +164,14 @@ all conditions hold:
 Write times as \"90s\", \"15m\", \"1h 30m\", \"7d\". For bytes that are not UTF-8, add _base64 to the name of the field, as in
 \"key_base64\".
 
-If a condition does not hold, nothing changes, and the exit code is 1.
+If a condition does not hold, nothing changes, and the exit code is 1. Like `del --prefix`, delete_prefix names the command
+that undoes it, and a terminal asks before an empty prefix.
 
 With --json, one object: {\"applied\", \"sequence\", \"deleted\", \"renewed\", \"counter\"}.";
 
 pub(super) const SCAN: &str = "\
 A row is key, tab, value, with \\xNN for unprintable bytes and \\\\ for a backslash. `import --format tsv --escaped` reads these rows,
-and `import --format jsonl` those of --json.
+and `import --format jsonl` those of --json. A terminal shortens long values to its width, unless you pass --full, --raw or --json.
 
 With --json, one object for each row: {\"key\", \"value\"}; \"key_base64\" and \"value_base64\" replace fields that are not UTF-8. With
 --count {\"count\"}, with --estimate {\"keys\", \"bytes\"}. With --paged the last object is {\"next\": TOKEN}, null after the last page;
@@ -173,9 +187,11 @@ pub(super) const TABLES: &str = "\
 Lists the tables of one namespace that have rows. A table of an earlier version appears after a program has written it again.
   pentad --store shop scan --table orders --prefix ada
   pentad --store shop get --table orders ada,42
+  pentad --store shop put --table orders ada,43 '{\"item\":\"tea\"}'
+  pentad --store shop del --table orders --prefix ada
 
 Commas separate the parts of a key, and \\x2c is a comma within a part. Byte arrays are hexadecimal. These keys keep their escapes with
---raw and --json. --prefix and --from may omit the last parts. To move rows, use export or copy: import does not read these keys.
+--raw and --json. --prefix and --from may omit the last parts. export and import take --table too.
 
 With --json, one object for each table: {\"table\", \"key_type\", \"rows\"}.";
 

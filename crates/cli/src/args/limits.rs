@@ -5,6 +5,7 @@ use pentad_engine::{Retention, SizeBound};
 use pentad_server::ServerBuilder;
 
 use super::bound::{size_bound, size_max};
+use super::size;
 
 /// Limits of `serve`.
 #[derive(Args, Clone, Copy, Debug)]
@@ -17,7 +18,7 @@ pub(crate) struct LimitArgs {
     #[arg(long, value_name = "STREAMS", default_value_t = 1_024, value_parser = value_parser!(u32).range(1..))]
     streams_max: u32,
     /// Memory for the requests and replies of all ports; large calls wait
-    #[arg(long, value_name = "BYTES", default_value_t = 256 << 20, value_parser = value_parser!(u64).range(64 << 20..1 << 32))]
+    #[arg(long, value_name = "BYTES", default_value_t = 256 << 20, value_parser = size::within::<u64>(64 << 20..=(1 << 32) - 1))]
     call_bytes_max: u64,
     /// Maximum change streams; further ones are refused
     #[arg(long, value_name = "WATCHES", default_value_t = 1_024)]
@@ -36,10 +37,12 @@ pub(crate) struct LimitArgs {
     evict: bool,
 }
 
-fn retention(text: &str) -> Result<Retention, &'static str> {
+fn retention(text: &str) -> Result<Retention, String> {
     match text {
         "all" => Ok(Retention::All),
-        bytes => bytes.parse().map(Retention::Bytes).map_err(|_| "expected `all` or a number of bytes"),
+        bytes => {
+            size::bytes(bytes).map(Retention::Bytes).map_err(|why| format!("{why}; `all` sets no limit"))
+        }
     }
 }
 

@@ -1,8 +1,10 @@
-//! The arguments of `scan`.
+//! The arguments of `scan`, and the range that a prefix and two bounds select.
 
 use std::ffi::OsString;
+use std::ops::Bound;
 
 use clap::Args;
+use pentad_keyspace::{Bytes, KeyRange};
 
 use super::{AsOf, Reading};
 
@@ -30,6 +32,9 @@ pub(crate) struct ScanArgs {
     /// Show only keys
     #[arg(long)]
     pub(crate) keys: bool,
+    /// On a terminal, do not shorten long values
+    #[arg(long)]
+    pub(crate) full: bool,
     /// Show only the number of keys
     #[arg(long, conflicts_with_all = ["limit", "reverse", "keys", "at"])]
     pub(crate) count: bool,
@@ -49,4 +54,50 @@ pub(crate) struct ScanArgs {
     pub(crate) as_of: AsOf,
     #[command(flatten)]
     pub(crate) reading: Reading,
+}
+
+/// The keys that begin with `prefix` and lie between `from` and `to`, both included.
+pub(crate) fn key_range(prefix: Option<Bytes>, from: Option<Bytes>, to: Option<Bytes>) -> KeyRange {
+    let prefix = prefix.unwrap_or_default();
+    let end = match (to, KeyRange::prefix(&prefix).end) {
+        (Some(to), Bound::Excluded(past)) if to >= past => Bound::Excluded(past),
+        (Some(to), _) => Bound::Included(to),
+        (None, end) => end,
+    };
+    KeyRange { start: Bound::Included(from.unwrap_or_default().max(prefix)), end }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn key() -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(prop::sample::select(&[0, b'a', 0xfe, 0xff][..]), 0..4).prop_map(Bytes::from)
+    }
+
+    proptest! {
+        #[test]
+        fn f16_bounds_hold_exactly_the_keys_that_every_option_allows(
+            prefix in prop::option::of(key()),
+            from in prop::option::of(key()),
+            to in prop::option::of(key()),
+            key in key(),
+        ) {
+            let expected = prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
+                && from.as_ref().is_none_or(|from| *from <= key)
+                && to.as_ref().is_none_or(|to| key <= *to);
+            let held = key_range(prefix, from, to).holds(&key);
+            prop_assert_eq!(held, expected);
+        }
+    }
+
+    #[test]
+    fn f16_bounds_that_cross_hold_nothing() {
+        let (a, b) = (Some(Bytes::from("a")), Some(Bytes::from("b")));
+        for range in [key_range(None, b.clone(), a.clone()), key_range(a, b, None)] {
+            assert!(!["", "a", "ab", "b", "c"].iter().any(|key| range.holds(key.as_bytes())));
+        }
+    }
 }

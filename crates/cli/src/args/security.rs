@@ -52,11 +52,11 @@ With --json, one object: create {\"id\", \"token\"}, or {\"id\", \"file\"} with 
 pub(crate) struct SecurityArgs {
     /// Encrypt connections with the certificates in this directory [also: PENTAD_CERTS]
     #[arg(long, value_name = "DIR", global = true)]
-    certs: Option<PathBuf>,
+    pub(crate) certs: Option<PathBuf>,
     /// Authenticate with the token in this file [also: PENTAD_TOKEN_FILE, or the token itself in
     /// PENTAD_TOKEN]
     #[arg(long, value_name = "FILE", global = true)]
-    token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
 }
 
 impl SecurityArgs {

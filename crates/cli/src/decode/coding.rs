@@ -19,12 +19,14 @@ pub(crate) struct Coding {
 }
 
 /// The first bytes of files that are not text, and advice for each.
-const OTHERS: [(&[u8], &str); 8] = [
+const OTHERS: [(&[u8], &str); 10] = [
     (b"PK\x03\x04", "a workbook or a ZIP archive; save the table as CSV"),
     (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "an Excel workbook; save the table as CSV"),
     (b"\x1f\x8b", "compressed with gzip; unpack it first"),
     (b"\xfd7zXZ\0", "compressed with xz; unpack it first"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd; unpack it first"),
+    (b"BZh91AY&SY", "compressed with bzip2; unpack it first"),
+    (b"\x04\x22\x4d\x18", "compressed with LZ4; unpack it first"),
     (b"%PDF-", "a PDF document"),
     (b"SQLite format 3\0", "an SQLite database; `sqlite3 -json` writes a table that can be imported"),
     (b"\xff\xfe\0\0", "UTF-32; save it as UTF-8"),

@@ -25,8 +25,9 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format that the extension of `path` selects.
+    /// The format that the extension of `path` selects, or the one before `.gz`.
     pub(crate) fn of_extension(path: &Path) -> Option<Self> {
+        let path = if crate::gzip::is_named(path) { Path::new(path.file_stem()?) } else { path };
         let extension = path.extension()?.to_str()?.to_ascii_lowercase();
         match extension.as_str() {
             "lines" | "txt" => Some(Self::Lines),
@@ -57,6 +58,16 @@ impl Format {
     }
 }
 
+/// The extension of `path`, if it promises a compressor or an archive other than plain gzip.
+pub(crate) fn other_compression(path: &Path) -> Option<&'static str> {
+    const EXTENSIONS: [&str; 16] = [
+        "7z", "br", "bz2", "lz", "lz4", "lzma", "lzo", "rar", "snappy", "sz", "tgz", "xz", "Z", "zip", "zst",
+        "zstd",
+    ];
+    let extension = path.extension()?;
+    EXTENSIONS.into_iter().find(|other| extension.eq_ignore_ascii_case(other))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,6 +80,8 @@ mod tests {
             ("a.ndjson", Some(Format::Jsonl)),
             ("a.txt", Some(Format::Lines)),
             ("a.json", Some(Format::Json)),
+            ("a.csv.GZ", Some(Format::Csv)),
+            ("a.tar.gz", None),
             ("a.md", None),
             ("tsv", None),
             (".tsv", None),

@@ -23,7 +23,7 @@ mod table;
 mod tsv;
 
 pub(crate) use columns::Choice;
-pub(crate) use format::Format;
+pub(crate) use format::{Format, other_compression};
 pub(crate) use formulas::Formulas;
 pub(crate) use members::is_object_of_entries;
 pub(crate) use rows::{

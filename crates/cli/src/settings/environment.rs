@@ -10,6 +10,8 @@ use crate::error::{Failure, Result};
 const PREFIX: &str = "PENTAD_SERVE_";
 /// Names the file with settings, and is not a setting itself.
 const CONFIG: &str = "PENTAD_SERVE_CONFIG";
+/// Names the store of any verb, unless an option or a setting does.
+pub(super) const STORE: &str = "PENTAD_STORE";
 
 /// A variable with its setting.
 #[derive(Clone, Debug)]
@@ -50,6 +52,15 @@ pub(super) fn settings(variables: &[(OsString, OsString)], known: &Known) -> Res
 /// The settings file that the environment names.
 pub(super) fn config(variables: &[(OsString, OsString)]) -> Option<&OsString> {
     variables.iter().find(|(name, _)| name == CONFIG).map(|(_, value)| value)
+}
+
+/// The store that `PENTAD_STORE` names. An empty variable names none.
+pub(crate) fn default_store(variables: &[(OsString, OsString)]) -> Result<Option<&OsString>> {
+    let Some((_, store)) = variables.iter().find(|(name, value)| name == STORE && !value.is_empty()) else {
+        return Ok(None);
+    };
+    super::secrets::check_value(STORE, store)?;
+    Ok(Some(store))
 }
 
 #[cfg(test)]

@@ -18,5 +18,6 @@ mod known;
 mod secrets;
 mod sources;
 
+pub(crate) use environment::default_store;
 pub(crate) use known::{Known, Setting};
 pub(crate) use sources::{Sources, command_line};

@@ -59,6 +59,13 @@ impl Sources {
                 }
             }
         }
+        // A variable in the operator's shell must not move a node away from the directory in its file.
+        if !settings.iter().any(|(name, ..)| name == "store")
+            && let Some(store) = environment::default_store(variables)?
+        {
+            let origin = Origin::Environment(environment::STORE.to_owned());
+            settings.push(("store".to_owned(), Some(store.clone()), origin));
+        }
         Ok(Self { settings })
     }
 

@@ -112,6 +112,21 @@ impl KeyFormat {
         Ok(bytes)
     }
 
+    /// The bytes of a key to store. A program could not read a `str` that is not UTF-8.
+    pub(crate) fn parse_new(&self, text: &[u8]) -> Result<Vec<u8>, String> {
+        for (part, (name, _)) in text.splitn(self.0.len(), |byte| *byte == b',').zip(&self.0) {
+            if name == "str" && String::from_utf8(unescape(part)?).is_err() {
+                return Err("a part of the type str must be UTF-8".to_owned());
+            }
+        }
+        self.parse(text, true)
+    }
+
+    /// The name of a part whose type the command does not know.
+    pub(crate) fn unknown_part(&self) -> Option<&str> {
+        self.0.iter().map(|(name, _)| &**name).find(|name| Part::named(name).is_none())
+    }
+
     /// The printable text of a key. `None` if the key has another type.
     pub(crate) fn show(&self, mut key: &[u8]) -> Option<String> {
         let parts = (1..).zip(&self.0).map(|(number, (_, part))| part.show(&mut key, number == self.0.len()));

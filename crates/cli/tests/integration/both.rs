@@ -56,6 +56,7 @@ impl Both {
     /// Replaces the address of the node in a text, as if it were the directory.
     fn as_local(&self, text: &str) -> String {
         text.replace(&format!("--endpoints {}", self.address), "--store store")
+            .replace(&format!("pentad://{}", self.address), "store")
             .replace(&self.address, "store")
     }
 

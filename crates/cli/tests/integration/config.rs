@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use crate::both::Both;
+use crate::run::Ran;
 use crate::support::Sandbox;
 
 #[test]
@@ -47,4 +49,37 @@ fn shells_get_completions() {
         let ran = Sandbox::new().done(&["completions", shell]);
         assert!(ran.text().contains("snapshot-bytes"), "{shell}");
     }
+}
+
+#[test]
+fn the_store_of_the_environment_yields_to_options_and_settings() {
+    let both = Both::new();
+    let run = |store: &str, line: &str| {
+        let mut command = both.sandbox.program(env!("CARGO_BIN_EXE_pentad"));
+        let ran = Ran::from(command.env("PENTAD_STORE", store).args(line.split(' ')).output().unwrap());
+        assert_eq!(ran.code, 0, "{line}: {}", ran.errors);
+        ran.text().to_owned()
+    };
+    let server = format!("pentad://{}", both.address);
+    run("own", "put first own");
+    run(&server, "put first remote");
+    assert_eq!(run(&server, "get first --store own"), "own");
+    assert_eq!(run("own", &format!("get first --endpoints {}", both.address)), "remote");
+    for line in ["cluster status", "copy own other", "backup saved --store own", "backups saved"] {
+        run(&server, line);
+    }
+    both.sandbox.write("named.toml", "store = \"n1\"\ninsecure = true\nsize-max = \"64 MiB\"\n");
+    both.sandbox.write("unnamed.toml", "insecure = true\n");
+    assert!(run(&server, "config show named.toml").starts_with("store = \"n1\""));
+    assert!(run("own", "config show unnamed.toml").contains("# PENTAD_STORE"));
+}
+
+#[test]
+fn bound_without_a_value_shows_the_bound() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["bound", "64MiB", "--evict"]);
+    #[cfg(unix)]
+    let _writer = pentad_engine::Store::open(sandbox.path("store")).unwrap();
+    assert!(sandbox.done(&["bound"]).text().contains("at most 64.0 MiB; the store then evicts"));
+    assert_eq!(sandbox.run(&["bound", "--evict"]).code, 2);
 }

@@ -35,7 +35,11 @@ mod repair;
 mod restorable;
 mod run;
 mod tables;
+#[cfg(target_os = "linux")]
+mod terminal;
 mod transfer;
 mod typed;
+#[cfg(unix)]
+mod undo;
 mod watch;
 mod without_object;

@@ -11,6 +11,8 @@ fn reading_never_creates_a_store() {
         &["scan"],
         &["log"],
         &["stats"],
+        &["bound"],
+        &["put", "--table", "t", "k", "1"],
         &["verify"],
         &["compact"],
         &["export", "out"],
@@ -23,14 +25,28 @@ fn reading_never_creates_a_store() {
     }
 }
 
+/// The message said that only `import` and `put` create a store.
+#[test]
+fn a_missing_store_names_the_verbs_that_create_one() {
+    for line in
+        ["put k v", "incr k", "txn -", "import - --format tsv", "bound 1MB", "del k", "expire k --never"]
+    {
+        let sandbox = Sandbox::new();
+        let words = Vec::from_iter(line.split(' '));
+        let is_named = sandbox.run(&["get", "k"]).errors.contains(&format!("`{}", words[0]));
+        sandbox.run(&words);
+        assert_eq!(sandbox.path("store").exists(), is_named, "{line}");
+    }
+}
+
 #[test]
 fn a_store_must_be_named() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pentad"));
-    let output = command.args(["get", "k"]).output().unwrap();
+    let output = command.env("PENTAD_STORE", "").args(["get", "k"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     insta::assert_snapshot!(
         String::from_utf8(output.stderr).unwrap(),
-        @"pentad: no store was given; name a directory with --store DIR, or a cluster with --endpoints HOST:PORT,…"
+        @"pentad: no store was given; name a directory with --store DIR or PENTAD_STORE, or a cluster with --endpoints HOST:PORT,…"
     );
 }
 

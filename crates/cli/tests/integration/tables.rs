@@ -95,3 +95,56 @@ fn a_copy_keeps_the_key_types_and_ignores_the_records_of_dropped_tables() {
     );
     assert_eq!(sandbox.done(&["tables"]).text(), "blobs\t[2]\t1\norders\tstr,i32\t3\n");
 }
+
+#[test]
+fn a_program_reads_the_rows_that_the_command_writes() {
+    let both = Both::new();
+    let places = [both.sandbox.path("store").into_os_string(), format!("pentad://{}", both.address).into()];
+    places.iter().for_each(|place| fill(place).close().unwrap());
+    both.sandbox.write("bad.tsv", "eve,1\t1\neve,x\t2\n");
+    for (line, code, message) in [
+        ("put --table orders bob,-3 9", 0, ""),
+        ("put --table orders bob,4", 0, ""),
+        ("put --table blobs 0102", 0, ""),
+        ("put --table blobs 0102 text --if-value 7", 0, ""),
+        ("put --table orders bob,5 text", 2, "not JSON"),
+        (r"put --table orders \xff,5 1", 2, "UTF-8"),
+        ("put --table orders 1 1 --key-type u8", 2, "has keys of the type"),
+        ("put --table new 1 1 --key-type int", 2, "not a key type"),
+        ("put --table new 1 1", 1, "--key-type creates it"),
+        ("import bad.tsv --table orders", 2, "line 2"),
+        ("del --table orders ada,42 ada,5", 1, "no key \"ada,5\""),
+        ("del --table orders --prefix ada", 0, "to undo"),
+    ] {
+        let ran = both.same_with(&Vec::from_iter(line.split(' ')), b"7");
+        assert!(ran.code == code && ran.errors.contains(message), "{line}: {ran:?}");
+    }
+    for place in places {
+        let store = Store::open(place).unwrap();
+        assert_eq!(Vec::from_iter(store.table(ORDERS).iter().map(|row| row.unwrap().1)), [3, 9, 7]);
+        assert_eq!(store.table(ORDERS).get(("bob", -3)).unwrap(), Some(9));
+        assert_eq!(store.table(BLOBS).get([1, 2]).unwrap().unwrap(), "text");
+    }
+}
+
+#[test]
+fn an_exported_table_imports_with_the_options_of_its_note() {
+    let sandbox = Sandbox::new();
+    let source = fill(sandbox.path("source"));
+    source
+        .table(ORDERS.with_codec(pentad_any::Codec::Postcard))
+        .named("compact")
+        .unwrap()
+        .put(("\\\n", 1), 300)
+        .unwrap();
+    source.close().unwrap();
+    let on_source = |verb: &[&str]| Ran::from(sandbox.pentad_on("source", verb).output().unwrap());
+    for (table, file) in [("orders", "o.csv.gz"), ("blobs", "b.jsonl"), ("compact", "c.json")] {
+        let note = on_source(&["export", file, "--table", table]).errors.replace('\'', "");
+        let (_, options) = note.split_once("import these rows with ").unwrap();
+        sandbox.done(&Vec::from_iter(["import", file].into_iter().chain(options.split_whitespace())));
+    }
+    for verb in ["scan", "tables"] {
+        assert_eq!(sandbox.done(&[verb]).text(), on_source(&[verb]).text());
+    }
+}

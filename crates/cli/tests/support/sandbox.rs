@@ -26,8 +26,15 @@ impl Sandbox {
 
     /// The same on another store.
     pub(crate) fn pentad_on(&self, store: &str, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
-        command.current_dir(self.directory.path()).args(["--store", store]).args(arguments);
+        let mut command = self.program(env!("CARGO_BIN_EXE_pentad"));
+        command.args(["--store", store]).args(arguments);
+        command
+    }
+
+    /// Any program in the directory. It does not see the developer's own store.
+    pub(crate) fn program(&self, name: &str) -> Command {
+        let mut command = Command::new(name);
+        command.current_dir(self.directory.path()).env_remove("PENTAD_STORE");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }

@@ -45,10 +45,11 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     interrupt::watch()?;
     let begun = Instant::now();
     let (as_of, range) = (AsOf { at: arguments.selection.at }, arguments.selection.range(global)?);
+    let is_whole = global.namespace().is_none() && !arguments.no_namespaces;
     let (copied, sequence, has_changed) = source.read(Reading::default(), as_of, |from| {
         let sequence = from.held()?.sequence();
         let from = &from.limited_to(range);
-        let copied = copy_store(from, &target, global.namespace().is_none(), arguments.force)?;
+        let copied = copy_store(from, &target, is_whole, arguments.force)?;
         // The copy is complete, also if the source no longer answers.
         Ok((copied, sequence, as_of.at.is_none() && from.extent().is_ok_and(|now| now.sequence > sequence)))
     })?;
@@ -74,7 +75,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
         ))?;
         output.line(match as_of.at {
             None => "sequences, history and tokens are not copied; the source is unchanged",
-            Some(_) if global.namespace().is_some() => "sequences and history are not copied",
+            Some(_) if !is_whole => "sequences and history are not copied",
             Some(_) => "sequences, history and tokens are not copied; a namespace that was dropped since needs --namespace",
         })?;
     }

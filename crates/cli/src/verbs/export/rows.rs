@@ -17,12 +17,14 @@ use crate::progress::Progress;
 use crate::real_path::real_path;
 use crate::verbs::export::caveats::Caveats;
 use crate::verbs::export::run::is_standard;
+use crate::verbs::keys::tables::TableRows;
 
 /// An export of rows in progress.
 struct Export<'e> {
     rows: Box<dyn WriteRows>,
     format: Format,
     dialect: Dialect,
+    table: Option<&'e TableRows>,
     target: Target,
     policy: Policy,
     progress: &'e Progress,
@@ -33,6 +35,7 @@ struct Export<'e> {
 /// Writes the entries of `place` and, with `--all-namespaces`, those of its namespaces.
 pub(super) fn write_rows(
     place: &Place,
+    table: Option<&TableRows>,
     rows: Box<dyn WriteRows>,
     (format, dialect): (Format, Dialect),
     arguments: &ExportArgs,
@@ -52,7 +55,7 @@ pub(super) fn write_rows(
         Target::file(path, policy.force)?
     };
     let (exported, caveats) = (Unpacked::default(), Caveats::new(format, dialect));
-    let mut export = Export { rows, format, dialect, target, policy, progress, exported, caveats };
+    let mut export = Export { rows, format, dialect, table, target, policy, progress, exported, caveats };
     match export.write_all(place, arguments.all_namespaces) {
         Ok(()) => {}
         Err(Failure::ClosedPipe) => return Err(Failure::ClosedPipe),
@@ -113,6 +116,10 @@ impl Export<'_> {
                     self.exported.leave_out(failure, self.policy, self.progress)?;
                     continue;
                 }
+            };
+            let (key, value) = match self.table {
+                Some(table) => table.exported(&key, value).map_err(|why| refused(&key, why))?,
+                None => (key, value),
             };
             let entry = Entry { key: &key, value: &value, deadline: deadline.map(Timestamp), namespace };
             match write_entry(&mut *self.rows, self.dialect, entry, &mut self.caveats, self.target.stream()) {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use pentad_keyspace::{Address, Namespaces, escape_key, wait};
 use serde_json::{Map, json};
 
-use crate::args::{AsOf, ExportArgs, Global};
+use crate::args::{AsOf, ExportArgs, Global, Selection};
 use crate::error::{Failure, Result};
 use crate::formats::dir::{Policy, Unpacked, unpack};
-use crate::formats::{Dialect, Format, Formulas, writer};
+use crate::formats::{Dialect, Format, Formulas, other_compression, writer};
 use crate::interrupt;
 use crate::output::{Output, warn};
 use crate::place::Place;
@@ -19,6 +19,7 @@ use crate::text::human;
 use crate::text::json::insert_bytes;
 use crate::verbs::copy::{Copied, copy_store, leased_keys_of};
 use crate::verbs::export::rows::write_rows;
+use crate::verbs::keys::tables::{Table, TableRows};
 
 /// Writes all entries.
 pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
@@ -31,7 +32,7 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
     }
     if let address @ (Address::Cluster(_) | Address::Bucket(_)) = Address::resolve(&arguments.path)? {
         let target = Session { namespace: None, ..Session::new(global, address) };
-        return export(global, arguments, |place| write_store(place, &target, arguments));
+        return export(global, arguments, |place, _| write_store(place, &target, arguments));
     }
     let format = format(arguments)?;
     let dialect = Dialect {
@@ -42,15 +43,21 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         ..Dialect::EXACT
     };
     let policy = Policy { force: arguments.force, skip_damaged: arguments.skip_damaged };
-    export(global, arguments, |place| {
+    export(global, arguments, |place, table| {
+        let table = table.map(|table| TableRows::of(place, table)).transpose()?;
         let progress = Progress::new("exporting", None);
         let exported = match writer(format, dialect) {
             None => unpack(place, &arguments.path, policy, &progress),
-            Some(rows) => write_rows(place, rows, (format, dialect), arguments, policy, &progress),
+            Some(rows) => {
+                write_rows(place, table.as_ref(), rows, (format, dialect), arguments, policy, &progress)
+            }
         };
         progress.clear();
         let mut exported = exported?;
         exported.warnings.extend(lost_leases(place));
+        if let (Some(table), Some(name), false) = (&table, &arguments.table, arguments.drop_keys) {
+            exported.warnings.push(table.import_note(name));
+        }
         Ok(exported)
     })
 }
@@ -74,7 +81,7 @@ fn lost_leases(place: &Place) -> Option<String> {
 fn export(
     global: &Global,
     arguments: &ExportArgs,
-    write: impl FnOnce(&Place) -> Result<Unpacked>,
+    write: impl FnOnce(&Place, Option<Table>) -> Result<Unpacked>,
 ) -> Result<()> {
     interrupt::watch()?;
     let begun = Instant::now();
@@ -82,8 +89,15 @@ fn export(
     let (exported, sequence, Namespaces { names: others, fault }) =
         session::read(global, arguments.reading, AsOf { at: arguments.selection.at }, |place| {
             let sequence = place.held()?.sequence();
-            let exported = write(&place.limited_to(range))?;
-            let omits_others = global.namespace().is_none() && !arguments.all_namespaces;
+            let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
+            let Selection { prefix, from_key, to_key, .. } = &arguments.selection;
+            let range = match &table {
+                Some(table) => table.range(prefix.as_deref(), from_key.as_deref(), to_key.as_deref())?,
+                None => range,
+            };
+            let exported = write(&place.limited_to(range), table)?;
+            let omits_others =
+                global.namespace().is_none() && !arguments.all_namespaces && arguments.table.is_none();
             let others = if omits_others {
                 wait(place.namespaces(place.consistency()))?.of_users()
             } else {
@@ -167,6 +181,16 @@ fn report(
 
 fn format(arguments: &ExportArgs) -> Result<Format> {
     let standard = is_standard(&arguments.path);
+    if let Some(extension) = other_compression(&arguments.path)
+        && arguments.format != Some(Format::Dir)
+        && !arguments.path.is_dir()
+    {
+        return Err(Failure::Usage(format!(
+            "cannot export to {}: export writes .gz, but not .{extension}; pipe `export - --format FORMAT` into \
+             the compressor",
+            arguments.path.display()
+        )));
+    }
     let format = match arguments.format {
         Some(Format::Dir) if standard => {
             return Err(Failure::Usage(
@@ -200,6 +224,9 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
     if arguments.escaped && !format.can_be_escaped() {
         return unfit("--escaped", "lines, tsv and csv");
     }
+    if arguments.table.is_some() && format == Format::Dir {
+        return unfit("--table", "rows");
+    }
     if arguments.no_header && format != Format::Csv {
         return unfit("--no-header", "csv");
     }
@@ -217,10 +244,9 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
 
 /// Whether `path` has the extension of an unsupported file type. The user then does not expect a directory.
 fn is_other_file(path: &Path) -> bool {
-    const EXTENSIONS: [&str; 28] = [
-        "7z", "avro", "bin", "bson", "bz2", "cbor", "dat", "db", "gz", "htm", "html", "ini", "log", "md",
-        "ods", "parquet", "pdf", "sql", "sqlite", "tar", "tgz", "toml", "xls", "xlsx", "xml", "yaml", "yml",
-        "zip",
+    const EXTENSIONS: [&str; 25] = [
+        "avro", "bin", "bson", "cbor", "dat", "db", "gz", "gzip", "htm", "html", "ini", "log", "md", "ods",
+        "parquet", "pdf", "sql", "sqlite", "tar", "toml", "xls", "xlsx", "xml", "yaml", "yml",
     ];
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     !path.is_dir() && EXTENSIONS.iter().any(|other| extension.eq_ignore_ascii_case(other))

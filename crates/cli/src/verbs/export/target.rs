@@ -9,16 +9,19 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process;
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use pentad_engine::env::{Disk as _, RealDisk};
 
 use crate::error::{Failure, Result};
+use crate::gzip;
 use crate::output;
 
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// An output of rows.
 pub(crate) struct Target {
-    stream: BufWriter<Box<dyn Write>>,
+    stream: BufWriter<Box<dyn Sink>>,
     /// The name in messages; `None` for standard output.
     name: Option<PathBuf>,
     partial: Option<PathBuf>,
@@ -30,7 +33,7 @@ impl Target {
         Self { stream: buffered(io::stdout().lock()), name: None, partial: None }
     }
 
-    /// The file at `path`. An existing file is replaced only with `force`.
+    /// The file at `path`, in gzip if its name says so. An existing file is replaced only with `force`.
     pub(crate) fn file(path: &Path, force: bool) -> Result<Self> {
         let refused =
             |why: &str| Err(Failure::Refused(format!("cannot export to {}: {why}", path.display())));
@@ -46,7 +49,11 @@ impl Target {
                     .write(true)
                     .open(path)
                     .map_err(|error| Failure::io("open", path, error))?;
-                return Ok(Self { stream: buffered(file), name: Some(path.to_owned()), partial: None });
+                return Ok(Self {
+                    stream: file_stream(path, file),
+                    name: Some(path.to_owned()),
+                    partial: None,
+                });
             }
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -57,7 +64,7 @@ impl Target {
         };
         let partial = path.with_file_name(format!(".{}.{}.partial", name.display(), process::id()));
         let file = File::create_new(&partial).map_err(|error| Failure::io("create", &partial, error))?;
-        Ok(Self { stream: buffered(file), name: Some(path.to_owned()), partial: Some(partial) })
+        Ok(Self { stream: file_stream(path, file), name: Some(path.to_owned()), partial: Some(partial) })
     }
 
     /// The stream for the rows.
@@ -76,7 +83,7 @@ impl Target {
 
     /// Gives the complete file its name.
     pub(crate) fn complete(mut self) -> Result<()> {
-        if let Err(error) = self.stream.flush() {
+        if let Err(error) = self.stream.flush().and_then(|()| self.stream.get_mut().end()) {
             return Err(self.failure(error));
         }
         if let (Some(partial), Some(name)) = (&self.partial, &self.name) {
@@ -108,7 +115,28 @@ impl Drop for Target {
     }
 }
 
-fn buffered(stream: impl Write + 'static) -> BufWriter<Box<dyn Write>> {
+/// A stream that may need a trailer.
+trait Sink: Write {
+    fn end(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Sink for File {}
+
+impl Sink for io::StdoutLock<'_> {}
+
+impl Sink for GzEncoder<File> {
+    fn end(&mut self) -> io::Result<()> {
+        self.try_finish()
+    }
+}
+
+fn file_stream(path: &Path, file: File) -> BufWriter<Box<dyn Sink>> {
+    if gzip::is_named(path) { buffered(GzEncoder::new(file, Compression::default())) } else { buffered(file) }
+}
+
+fn buffered(stream: impl Sink + 'static) -> BufWriter<Box<dyn Sink>> {
     BufWriter::with_capacity(BUFFER_BYTES, Box::new(stream))
 }
 

@@ -15,6 +15,7 @@ use crate::progress::Progress;
 use crate::text::human::count;
 use crate::verbs::import::remarks::Remarks;
 use crate::verbs::import::report::Examples;
+use crate::verbs::keys::tables::TableRows;
 
 /// How many skipped files are named; further ones are only counted.
 const NOTES_MAX: u64 = 10;
@@ -37,6 +38,7 @@ pub(crate) struct Skipped {
 /// Imports every row.
 pub(crate) fn feed_rows(
     rows: &mut dyn ReadRows,
+    table: Option<&TableRows>,
     remarks: &mut Remarks,
     name: &Path,
     loader: &mut Loader<'_>,
@@ -55,8 +57,7 @@ pub(crate) fn feed_rows(
             }
         };
         remarks.see(&row);
-        let Row { key, value, expiry, line, namespace } = row;
-        check_lengths(key.len(), value.len()).map_err(|what| malformed(name, line, &what))?;
+        let Row { key, value, expiry, line, namespace } = stored_row(row, table, name)?;
         // The example commands name no namespace.
         if namespace.is_none() {
             examples.offer(&key);
@@ -64,6 +65,21 @@ pub(crate) fn feed_rows(
         loader.enter(namespace)?;
         loader.add(&key, value.into(), expiry, Position::Line(line))?;
     }
+}
+
+/// Checks a row, and converts it if it belongs to a table.
+pub(super) fn stored_row(mut row: Row, table: Option<&TableRows>, name: &Path) -> Result<Row> {
+    let line = row.line;
+    let refused = |what: String| malformed(name, line, &what);
+    if let Some(table) = table {
+        if row.namespace.is_some() {
+            return Err(refused("with --table, a row cannot name a namespace".to_owned()));
+        }
+        row.key = table.stored_key(&row.key).map_err(refused)?;
+        row.value = table.stored_value(row.value).map_err(refused)?;
+    }
+    check_lengths(row.key.len(), row.value.len()).map_err(refused)?;
+    Ok(row)
 }
 
 /// Imports every file of a tree; long ones as streams. Unreadable files are named and counted, and the import

@@ -6,6 +6,7 @@
 
 mod container;
 mod feed;
+mod file;
 mod first_entry;
 mod plan;
 mod remarks;

@@ -4,13 +4,10 @@
 //! the beginning is examined. If a later row is refused, the rows before it are in the store, and the message
 //! says so.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, Read as _};
 use std::path::Path;
 
 use encoding_rs::Encoding;
-
-use pentad_engine::env::FileExt as _;
 
 use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
@@ -20,9 +17,9 @@ use crate::formats::{
 };
 use crate::input;
 use crate::interrupt;
-use crate::progress::Progress;
 use crate::text::human::count;
 use crate::verbs::import::feed::{check_lengths, malformed};
+use crate::verbs::import::file::RowFile;
 use crate::verbs::import::remarks::Remarks;
 
 /// How many bytes at the beginning are examined.
@@ -61,8 +58,8 @@ struct Survey {
 
 impl Wanted {
     /// Reads `file` to its end, and decides how to read it again.
-    pub(crate) fn settle_file(&self, name: &Path, file: &File, progress: &Progress) -> Result<Plan> {
-        let again = || BufReader::with_capacity(START_BYTES, FromStart { file, offset: 0, progress });
+    pub(super) fn settle_file(&self, name: &Path, file: &RowFile<'_>) -> Result<Plan> {
+        let again = || file.contents();
         let mut start = Vec::new();
         let read = again().take(START_BYTES as u64).read_to_end(&mut start);
         read.map_err(|error| input::failure(name, error))?;
@@ -265,7 +262,7 @@ pub(crate) fn reads_as_written(
         .is_ok_and(|plan| plan.coding == Coding::EXACT && entries(plan.dialect) == entries(written))
 }
 
-fn failure(name: &Path, error: RowError) -> Failure {
+pub(super) fn failure(name: &Path, error: RowError) -> Failure {
     match error {
         RowError::Io(error) => input::failure(name, error),
         RowError::Malformed { line, what } | RowError::NotText { line, what } => malformed(name, line, &what),
@@ -284,30 +281,5 @@ fn has_control_bytes(mut input: impl BufRead, name: &Path) -> Result<bool> {
         }
         let length = chunk.len();
         input.consume(length);
-    }
-}
-
-/// Reads a file from its beginning without moving the file's own position.
-struct FromStart<'f> {
-    file: &'f File,
-    offset: u64,
-    progress: &'f Progress,
-}
-
-impl Read for FromStart<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // On Windows a read at an offset moves the position.
-        let position = io::Seek::stream_position(&mut self.file)?;
-        let read = loop {
-            match self.file.read_at(buffer, self.offset) {
-                // Some of the readers above do not retry.
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                read => break read?,
-            }
-        };
-        io::Seek::seek(&mut self.file, io::SeekFrom::Start(position))?;
-        self.offset += read as u64;
-        self.progress.set_position(self.offset);
-        Ok(read)
     }
 }

@@ -1,12 +1,11 @@
 //! The final report of an import: its result, and commands to try next.
 
-use std::env;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
 use crate::loader::Loaded;
-use crate::output::{shell_key, shell_word};
+use crate::output::{program, shell_key, shell_option, shell_word};
 use crate::text::human;
 use crate::text::json::insert_bytes;
 use crate::verbs::import::feed::Skipped;
@@ -26,6 +25,8 @@ pub(crate) struct Examples {
     readme: Option<Vec<u8>>,
     /// A key of several parts, whose first part is a useful prefix.
     parts: Option<Vec<u8>>,
+    /// The table that got the rows.
+    pub(super) table: Option<String>,
 }
 
 impl Examples {
@@ -45,6 +46,10 @@ impl Examples {
 
     /// Three example commands for the target. `program` is the name by which this command was called.
     fn commands(&self, program: &str, place: &str) -> [String; 3] {
+        if let Some(table) = &self.table {
+            let scan = format!("scan {} --limit 10", shell_option("--table", table.as_ref()));
+            return [&scan, "tables", "stats"].map(|verb| format!("{program} {place} {verb}"));
+        }
         let Some(first) = &self.first else {
             return ["put hello world", "get hello", "stats"].map(|verb| format!("{program} {place} {verb}"));
         };
@@ -121,18 +126,6 @@ pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, place: &
     object.insert("unnamed".to_owned(), skipped.unnamed.into());
     insert_bytes(&mut object, "store", place.name.as_bytes());
     object.into()
-}
-
-/// The name by which the command was called, so that the examples can be typed as shown.
-fn program() -> String {
-    match env::args().next() {
-        Some(name) if name.contains(std::path::is_separator) => match shell_word(&name) {
-            // PowerShell runs a quoted name only after this operator.
-            quoted if cfg!(windows) && quoted != name => format!("& {quoted}"),
-            word => word,
-        },
-        _ => "pentad".to_owned(),
-    }
 }
 
 #[cfg(test)]

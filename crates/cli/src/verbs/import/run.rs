@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use pentad_keyspace::Address;
 
-use crate::args::{Global, ImportArgs};
+use crate::args::{Global, ImportArgs, TableArgs};
 use crate::error::{Failure, Result};
 use crate::formats::dir::Tree;
 use crate::input::{self, Input, Origin};
@@ -21,10 +21,12 @@ use crate::real_path::real_path;
 use crate::session::{Access, Session};
 use crate::text::human;
 use crate::verbs::copy::{copy_entries, copy_key_types, forget_empty_tables};
-use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree};
-use crate::verbs::import::plan::{Plan, START_BYTES};
+use crate::verbs::import::feed::{Skipped, feed_rows, feed_tree, stored_row};
+use crate::verbs::import::file::RowFile;
+use crate::verbs::import::plan::{self, Plan, START_BYTES};
 use crate::verbs::import::report::{self, Examples};
 use crate::verbs::import::source::Source;
+use crate::verbs::keys::tables::TableRows;
 
 /// How long to wait for the beginning of a pipe after its first bytes.
 const LOOK_AHEAD_MAX: Duration = Duration::from_millis(250);
@@ -39,9 +41,12 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     let begun = Instant::now();
     let nothing = |failure: Failure| failure.after("nothing was imported".to_owned());
     let plan = match &mut source {
-        Source::Rows { name, origin: Origin::File(file), length, wanted } => {
+        Source::Rows { name, origin: Origin::File(file), length, gzip, wanted } => {
             let progress = Progress::new("checking", *length);
-            let plan = wanted.settle_file(name, file, &progress);
+            let plan = RowFile::new(name, file, *gzip, &progress).and_then(|file| {
+                *length = file.check_gzip(name)?.or(*length);
+                wanted.settle_file(name, &file)
+            });
             progress.clear();
             Some(plan.map_err(nothing)?)
         }
@@ -52,7 +57,7 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
         _ => None,
     };
     let mut examples = Examples::default();
-    let (loaded, skipped, named) = target(global)?.open(Access::Create, |place| {
+    let (loaded, skipped, named) = target(global)?.open(arguments.table.access(), |place| {
         if let Some(directory) = place.directory() {
             source.check_outside(&real_path(directory)?)?;
         }
@@ -78,6 +83,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
         value: None,
         row_as_json: false,
         formulas_as_text: false,
+        table: TableArgs { name: None, .. },
         ..
     } = arguments
     else {
@@ -152,18 +158,42 @@ fn load(
     examples: &mut Examples,
 ) -> Result<(Loaded, Skipped)> {
     let acknowledgements = global.json.then(Output::new);
-    forget_empty_tables(place)?;
+    let table = TableRows::target(place, &arguments.table)?;
+    if let Some(table) = &table {
+        check_table_rows(&source, plan.as_ref(), table)
+            .map_err(|failure| failure.after("nothing was imported".to_owned()))?;
+        table.record(place)?;
+        examples.table.clone_from(&arguments.table.name);
+    } else {
+        forget_empty_tables(place)?;
+    }
     let mut loader = Loader::new(place, arguments.batch, acknowledgements);
     let progress = Progress::new("importing", source.length());
-    let fed = feed(arguments, (source, plan), place, &mut loader, &progress, examples);
+    let fed = feed(arguments, (source, plan), table.as_ref(), place, &mut loader, &progress, examples);
     let result = loader.finish(fed);
     progress.clear();
     result
 }
 
+/// Checks that all rows of a file fit the table. Only the open store knows its key type.
+fn check_table_rows(source: &Source, plan: Option<&Plan>, table: &TableRows) -> Result<()> {
+    let (Source::Rows { name, origin: Origin::File(file), gzip, .. }, Some(plan)) = (source, plan) else {
+        return Ok(());
+    };
+    let progress = Progress::hidden();
+    let file = RowFile::new(name, file, *gzip, &progress)?;
+    let mut rows = plan.reader(file.contents())?;
+    while let Some(row) = rows.next_row().map_err(|error| plan::failure(name, error))? {
+        interrupt::check()?;
+        stored_row(row, Some(table), name)?;
+    }
+    Ok(())
+}
+
 fn feed(
     arguments: &ImportArgs,
     (source, plan): (Source, Option<Plan>),
+    table: Option<&TableRows>,
     place: &Place,
     loader: &mut Loader<'_>,
     progress: &Progress,
@@ -180,8 +210,8 @@ fn feed(
             Ok(skipped)
         }
         Source::Container(container) => container.feed(loader, progress, examples),
-        Source::Rows { name, origin, wanted, .. } => {
-            let mut input = Input::start(origin, progress.clone())?;
+        Source::Rows { name, origin, gzip, wanted, .. } => {
+            let mut input = Input::start(origin, gzip, progress.clone())?;
             let plan = match plan {
                 Some(plan) => plan,
                 None => {
@@ -194,7 +224,7 @@ fn feed(
             loader.begin();
             let mut remarks = plan.remarks();
             let mut rows = plan.reader(input)?;
-            feed_rows(&mut *rows, &mut remarks, &name, loader, examples)?;
+            feed_rows(&mut *rows, table, &mut remarks, &name, loader, examples)?;
             let left_out = rows.left_out().map(|what| format!("left out {what}"));
             let notes = rows.notes().into_iter().chain(remarks.notes(&*rows));
             plan.note.iter().cloned().chain(left_out).chain(notes).for_each(|note| progress.note(&note));

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use crate::args::{Global, ImportArgs};
 use crate::error::{Failure, Result};
-use crate::formats::{Choice, Dialect, Format, Formulas};
+use crate::formats::{Choice, Dialect, Format, Formulas, other_compression};
+use crate::gzip::{self, Gzip};
 use crate::input::Origin;
 use crate::real_path::real_path;
 use crate::verbs::import::container::Container;
@@ -25,6 +26,7 @@ pub(crate) enum Source {
         origin: Origin,
         /// The length in bytes, for a file.
         length: Option<u64>,
+        gzip: Gzip,
         wanted: Wanted,
     },
     /// A container of simd-r-drive.
@@ -84,6 +86,13 @@ impl Source {
                 return Err(Failure::Usage(text));
             }
             Some(format) => format,
+            None if let Some(extension) = other_compression(&arguments.path) => {
+                let text = format!(
+                    "cannot import {}: import unpacks .gz, but not .{extension}; unpack it first",
+                    name.display()
+                );
+                return Err(Failure::Usage(text));
+            }
             None => {
                 return Err(Failure::Usage(format!(
                     "cannot infer the format of {} from its name; use --format lines, tsv, csv, jsonl or \
@@ -108,10 +117,14 @@ impl Source {
             row_as_json: arguments.row_as_json,
         };
         let (separator, encoding) = (arguments.separator, arguments.encoding);
+        // Exact rows may begin with any bytes, so only their name can tell.
+        let gzip =
+            if arguments.exact && !gzip::is_named(&arguments.path) { Gzip::Keep } else { Gzip::Unpack };
         Ok(Self::Rows {
             name,
             origin,
             length,
+            gzip,
             wanted: Wanted { format, dialect, choice, separator, encoding },
         })
     }
@@ -175,6 +188,9 @@ fn check_options(arguments: &ImportArgs, format: Format) -> Result<()> {
     }
     if arguments.encoding.is_some() && matches!(format, Format::Dir | Format::SimdRDrive) {
         return unfit("--encoding", "rows");
+    }
+    if arguments.table.name.is_some() && matches!(format, Format::Dir | Format::SimdRDrive) {
+        return unfit("--table", "rows");
     }
     if arguments.keys.is_some() && format != Format::SimdRDrive {
         return unfit("--keys", "simd-r-drive");

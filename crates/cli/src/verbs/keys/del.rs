@@ -1,12 +1,14 @@
 //! `del`: deletes keys in one commit and reports missing ones.
 
 use std::collections::HashSet;
-use std::ops::Bound;
+use std::ffi::OsStr;
 
-use pentad_keyspace::{At, Batch, ErrorKind, KeyRange, Lookup, Outcome, escape_key, wait};
+use pentad_keyspace::{At, Batch, Bytes, ErrorKind, KeyRange, Lookup, Outcome, escape_key, wait};
 use serde_json::{Map, Value, json};
 
-use crate::args::{DelArgs, Global};
+use super::range_delete::{Undo, confirm, holds_all};
+use super::tables::Table;
+use crate::args::{DelArgs, Global, key_range};
 use crate::error::{Failure, Result};
 use crate::output::Output;
 use crate::place::Place;
@@ -20,9 +22,19 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
         return delete_range(global, arguments);
     }
     let mut keys = arguments.keys.iter().map(|key| global.bytes("key", key)).collect::<Result<Vec<_>>>()?;
-    let mut seen = HashSet::new();
-    keys.retain(|key| seen.insert(key.clone()));
     session::open(global, Access::Write, |place| {
+        let table = open_table(place, arguments)?;
+        if let Some(table) = &table {
+            keys = arguments
+                .keys
+                .iter()
+                .map(|key| table.key("key", key, true).map(Vec::from))
+                .collect::<Result<_>>()?;
+        }
+        let name =
+            |key: &Vec<u8>| table.as_ref().map_or_else(|| key.clone(), |table| table.show(key).into_bytes());
+        let mut seen = HashSet::new();
+        keys.retain(|key| seen.insert(key.clone()));
         let found = find_absent(place, &keys)?;
         let mut batch = Batch::new();
         for key in keys.iter().filter(|key| found.as_ref().is_none_or(|absent| !absent.contains(key))) {
@@ -37,9 +49,9 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
             _ => None,
         });
         let absent: Option<Vec<_>> =
-            absent.map(|absent| keys.iter().filter(|key| absent.contains(key)).collect());
+            absent.map(|absent| keys.iter().filter(|key| absent.contains(key)).map(name).collect());
         if global.json {
-            let row = |key: &&Vec<u8>| {
+            let row = |key: &Vec<u8>| {
                 let mut row = Map::new();
                 insert_bytes(&mut row, "key", key);
                 Value::from(row)
@@ -89,21 +101,44 @@ fn find_absent<'k>(place: &Place, keys: &'k [Vec<u8>]) -> Result<Option<HashSet<
 
 /// Deletes all keys that match the options, and prints how many they were.
 fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
-    let bound = |key: Option<_>| key.map_or(Bound::Unbounded, Bound::Included);
-    let mut batch = Batch::new();
-    batch.delete_range(match global.key("--prefix", arguments.prefix.as_deref())? {
-        Some(prefix) => KeyRange::prefix(prefix),
-        None => KeyRange {
-            start: bound(global.key("--from", arguments.from.as_deref())?),
-            end: bound(global.key("--to", arguments.to.as_deref())?),
-        },
-    });
-    let done = session::open(global, Access::Write, |place| Ok(place.commit_blocking(batch)?))?;
+    let prefix = arguments.prefix.as_deref();
+    let from = arguments.from.as_deref();
+    let to = arguments.to.as_deref();
+    let plain =
+        key_range(global.key("--prefix", prefix)?, global.key("--from", from)?, global.key("--to", to)?);
+    // The range, and the beginning of all keys that the options could have selected.
+    let select = |place: &Place| -> Result<(KeyRange, Bytes)> {
+        let Some(table) = open_table(place, arguments)? else { return Ok((plain.clone(), Bytes::new())) };
+        Ok((table.range(prefix, from, to)?, table.start))
+    };
+    // A prefix that is not empty says what it deletes, even if the store has no other keys.
+    if !arguments.yes && prefix.is_none_or(OsStr::is_empty) {
+        confirm(global, arguments.table.as_deref(), |place| {
+            let (range, start) = select(place)?;
+            holds_all(place, &range, &start)
+        })?;
+    }
+    let (done, undo) = session::open(global, Access::Write, |place| {
+        let (range, _) = select(place)?;
+        let mut batch = Batch::new();
+        batch.delete_range(range.clone());
+        let done = place.commit_blocking(batch)?;
+        let undo = Undo::of(place, &done, vec![range]);
+        Ok((done, undo))
+    })?;
     let mut output = Output::new();
     if global.json {
         output.json(&json!({ "deleted": done.deleted, "absent": [], "sequence": done.sequence }))?;
     } else {
         output.line(&format!("deleted {}", human::counted(done.deleted, "key", "keys")))?;
     }
-    output.finish()
+    let printed = output.finish();
+    if let Some(undo) = undo {
+        undo.report(global, global.namespace())?;
+    }
+    printed
+}
+
+fn open_table(place: &Place, arguments: &DelArgs) -> Result<Option<Table>> {
+    arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()
 }

@@ -1,14 +1,13 @@
 //! `get`: writes the value of a key to standard output, byte for byte and with bounded memory.
 
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use pentad_keyspace::{Bytes, Lookup, wait};
+use pentad_keyspace::{Blocking, Bytes, Lookup, escape_key, wait};
 
 use super::tables::{Table, marker_length};
 use crate::args::{GetArgs, Global};
-use crate::error::Result;
-use crate::output::{Output, failure};
-use crate::payload::copy_out;
+use crate::error::{Failure, Result};
+use crate::output::Output;
 use crate::session;
+use crate::terminal;
 use crate::text::json::write_row;
 
 /// Writes the value to standard output.
@@ -35,7 +34,15 @@ pub(crate) fn run(global: &Global, arguments: &GetArgs) -> Result<()> {
             return output.finish();
         }
         let value = place.pieces(Lookup::Key(&key))?.ok_or_else(absent)?;
-        copy_out(&name, value.map_ok(contents).boxed(), output.stream(), &failure)?;
+        let mut ends_line = false;
+        for piece in Blocking(value) {
+            let piece = contents(piece.map_err(|error| Failure::value(&escape_key(&name), error.into()))?);
+            ends_line = piece.last().map_or(ends_line, |byte| *byte == b'\n');
+            output.with(|out| out.write_all(&piece))?;
+        }
+        if !ends_line && !global.raw && terminal::columns().is_some() {
+            output.line("")?;
+        }
         output.finish()
     })
 }

@@ -7,6 +7,7 @@ pub(crate) mod incr;
 pub(crate) mod info;
 pub(crate) mod namespaces;
 pub(crate) mod put;
+mod range_delete;
 pub(crate) mod scan;
 pub(crate) mod tables;
 pub(crate) mod txn;

@@ -1,8 +1,9 @@
 //! `namespaces`: lists the namespaces of a store, or drops one.
 
-use pentad_keyspace::{Batch, Namespaces, escape_key, wait};
+use pentad_keyspace::{Batch, KeyRange, Namespaces, escape_key, wait};
 use serde_json::json;
 
+use super::range_delete::Undo;
 use crate::args::{Global, NamespacesArgs};
 use crate::error::Result;
 use crate::output::{Output, warn};
@@ -37,11 +38,12 @@ fn list(global: &Global) -> Result<()> {
 }
 
 fn drop(global: &Global, name: &str) -> Result<()> {
-    let done = session::open(global, Access::Write, |place| {
+    let (done, undo) = session::open(global, Access::Write, |place| {
         let mut batch = Batch::new();
         batch.drop_namespace(name);
         let done = place.commit_blocking(batch)?;
-        if done.deleted > 0 { Ok(done) } else { Err(place.not_found("namespace", name.as_bytes())) }
+        let undo = Undo::of(place, &done, vec![KeyRange::ALL]);
+        if done.deleted > 0 { Ok((done, undo)) } else { Err(place.not_found("namespace", name.as_bytes())) }
     })?;
     let mut output = Output::new();
     if global.json {
@@ -49,5 +51,9 @@ fn drop(global: &Global, name: &str) -> Result<()> {
     } else {
         output.line(&format!("dropped the namespace {}", escape_key(name.as_bytes())))?;
     }
-    output.finish()
+    let printed = output.finish();
+    if let Some(undo) = undo {
+        undo.report(global, Some(name))?;
+    }
+    printed
 }

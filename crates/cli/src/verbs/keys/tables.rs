@@ -1,4 +1,6 @@
-//! `tables`, and the option `--table` of `get` and `scan`.
+//! `tables`, and the option `--table` of the other verbs.
+
+mod rows;
 
 use std::ffi::OsStr;
 
@@ -6,7 +8,8 @@ use pentad_any::{TableInfo, recorded_key_type, tables_in};
 use pentad_keyspace::{Bytes, KeyRange, Scan, wait};
 use serde_json::json;
 
-use crate::args::Global;
+pub(crate) use self::rows::TableRows;
+use crate::args::{Global, key_range};
 use crate::error::{Failure, Result};
 use crate::output::{Output, warn};
 use crate::place::Place;
@@ -48,14 +51,16 @@ pub(super) fn marker_length(value: &[u8]) -> usize {
 }
 
 /// The table of `--table`.
-pub(super) struct Table {
+pub(crate) struct Table {
     /// The common prefix of its keys.
     pub(super) start: Bytes,
+    /// `None` if it is not recorded.
+    key_type: Option<String>,
     format: KeyFormat,
 }
 
 impl Table {
-    pub(super) fn open(place: &Place, name: &str) -> Result<Self> {
+    pub(crate) fn open(place: &Place, name: &str) -> Result<Self> {
         let start = start_of(name);
         let key_type = wait(recorded_key_type(place.held()?, place.name(), name))?;
         if key_type.is_none() {
@@ -63,7 +68,21 @@ impl Table {
             rows.next().ok_or_else(|| place.not_found("table", name.as_bytes()))??;
             warn("the table has no recorded key type until a program writes it, so its keys are plain bytes");
         }
-        Ok(Self { start, format: KeyFormat::new(key_type.as_deref().unwrap_or("bytes")) })
+        Ok(Self { start, format: KeyFormat::new(key_type.as_deref().unwrap_or("bytes")), key_type })
+    }
+
+    /// The stored keys that begin with `prefix`, and lie between `from` and `to`.
+    pub(crate) fn range(
+        &self,
+        prefix: Option<&OsStr>,
+        from: Option<&OsStr>,
+        to: Option<&OsStr>,
+    ) -> Result<KeyRange> {
+        let key = |what, text: Option<&OsStr>, is_whole| {
+            text.map(|text| self.key(what, text, is_whole)).transpose()
+        };
+        let prefix = key("prefix", prefix, false)?.unwrap_or_else(|| self.start.clone());
+        Ok(key_range(Some(prefix), key("--from", from, false)?, key("--to", to, true)?))
     }
 
     /// The stored key for the argument `what`. It may lack its last parts, unless it `is_whole`.

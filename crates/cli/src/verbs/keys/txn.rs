@@ -6,9 +6,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
+use pentad_keyspace::{KeyRange, Step};
 use serde_json::json;
 
 use self::parse::batch_of;
+use super::range_delete::{Undo, confirm, holds_all};
 use crate::args::{Global, TxnArgs};
 use crate::decode::{Coding, Decoded};
 use crate::error::{Failure, Result};
@@ -23,7 +25,19 @@ pub(crate) fn run(global: &Global, arguments: &TxnArgs) -> Result<()> {
     let batch = batch_of(&text).map_err(|(line, what)| {
         Failure::Input(format!("{} line {line}: {what}; nothing was changed", shown(&arguments.path)))
     })?;
-    let outcome = session::open(global, Access::Create, |place| Ok(place.commit_blocking(batch)?))?;
+    let ranges = Vec::from_iter(batch.steps.iter().filter_map(|step| match step {
+        Step::DeleteRange { range } => Some(range.clone()),
+        _ => None,
+    }));
+    let all = KeyRange::prefix("");
+    if !arguments.yes && ranges.contains(&all) {
+        confirm(global, None, |place| holds_all(place, &all, b""))?;
+    }
+    let (outcome, undo) = session::open(global, Access::Create, |place| {
+        let outcome = place.commit_blocking(batch)?;
+        let undo = Undo::of(place, &outcome, ranges);
+        Ok((outcome, undo))
+    })?;
     let mut output = Output::new();
     if global.json {
         output.json(&json!({
@@ -42,7 +56,11 @@ pub(crate) fn run(global: &Global, arguments: &TxnArgs) -> Result<()> {
     } else if outcome.applied {
         output.line("applied; there was nothing to change")?;
     }
-    output.finish()?;
+    let printed = output.finish();
+    if let Some(undo) = undo {
+        undo.report(global, global.namespace())?;
+    }
+    printed?;
     if outcome.applied {
         Ok(())
     } else {

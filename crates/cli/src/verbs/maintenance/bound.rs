@@ -1,8 +1,8 @@
-//! `bound`: sets or removes the size bound of a directory.
+//! `bound`: shows, sets or removes the size bound of a directory.
 //!
 //! Invariant: the verb deletes nothing. A store that evicts does so at its next write.
 
-use pentad_engine::{ErrorKind, SizeBound};
+use pentad_engine::{ErrorKind, SizeBound, Store};
 use pentad_keyspace::Address;
 use serde_json::{Value, json};
 
@@ -16,12 +16,18 @@ use crate::text::human;
 const RUNNING: &str = "the bound is unchanged, because another process writes to the store; stop it first. A server \
                        takes its bound from `pentad serve --size-max`";
 
-/// Records the bound in the store.
+/// Records the bound in the store, if one is given, and prints the bound.
 pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
     let refuse = |text: &str| Err(Failure::Usage(text.to_owned()));
+    let wanted = arguments.bound()?;
     match global.address()? {
+        Address::Cluster(_) if wanted.is_none() => {
+            return refuse(
+                "a server shows its size bound in the metric pentad_store_size_max_bytes; see `pentad serve --http`",
+            );
+        }
         Address::Cluster(_) => return refuse("a server takes its size bound from `pentad serve --size-max`"),
-        Address::Directory(path) if is_node(&path)? => {
+        Address::Directory(path) if wanted.is_some() && is_node(&path)? => {
             return refuse(
                 "this is the directory of a node, which takes its size bound from `pentad serve --size-max`",
             );
@@ -32,15 +38,18 @@ pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
         }
         Address::Directory(_) => {}
     }
-    let options = global.options().size_bound(arguments.bound()?);
-    let (bound, size) = session::files(global, options, Access::Create, |store| {
-        // Only the process that leads a shared store records settings.
-        store.check_options().map_err(|error| match error.kind() {
-            ErrorKind::Locked => Failure::Refused(RUNNING.to_owned()),
-            _ => error.into(),
-        })?;
-        Ok((store.size_bound(), store.size_bytes()?))
-    })?;
+    let measure = |store: &Store| Ok((store.size_bound(), store.size_bytes()?));
+    let (bound, size) = match wanted {
+        None => session::files(global, global.options(), Access::Read, measure)?,
+        Some(bound) => session::files(global, global.options().size_bound(bound), Access::Create, |store| {
+            // Only the process that leads a shared store records settings.
+            store.check_options().map_err(|error| match error.kind() {
+                ErrorKind::Locked => Failure::Refused(RUNNING.to_owned()),
+                _ => error.into(),
+            })?;
+            measure(store)
+        })?,
+    };
     let mut output = Output::new();
     if global.json {
         output.json(&object(bound, size))?;

@@ -3,8 +3,10 @@
 pub(crate) mod backup;
 pub(crate) mod backups;
 pub(crate) mod bound;
+mod charts;
 pub(crate) mod compact;
 pub(crate) mod follow;
+mod prefixes;
 pub(crate) mod repair;
 pub(crate) mod restore;
 mod space;

@@ -12,9 +12,9 @@ use crate::text::human;
 pub(super) struct Space {
     /// Empty for the main keyspace.
     name: String,
-    keys: u64,
+    pub(super) keys: u64,
     /// An estimate; `None` in a bucket.
-    bytes: Option<u64>,
+    pub(super) bytes: Option<u64>,
 }
 
 impl Space {

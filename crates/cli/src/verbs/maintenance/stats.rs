@@ -10,6 +10,7 @@ use pentad_keyspace::{ErrorKind, Status, wait};
 use serde_json::{Value, json};
 
 use super::bound;
+use super::charts;
 use super::space::Space;
 use super::verify::{damage_line, damage_object};
 use crate::args::{AsOf, Global, StatsArgs};
@@ -17,6 +18,7 @@ use crate::error::Result;
 use crate::output::Output;
 use crate::place::Place;
 use crate::session;
+use crate::terminal;
 use crate::text::human;
 use crate::text::time::rfc3339;
 
@@ -27,6 +29,9 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
         let spaces = Space::of_all(place)?;
         lines.extend(spaces.iter().map(Space::row).map(line));
         object["namespaces"] = spaces.iter().map(Space::object).collect();
+        if let Some(columns) = terminal::columns().filter(|_| !global.json) {
+            lines.extend(charts::lines(place, &spaces, columns));
+        }
         Ok((lines, object))
     })?;
     let mut output = Output::new();

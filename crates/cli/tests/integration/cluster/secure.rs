@@ -174,3 +174,34 @@ fn certificates_are_replaced_while_nodes_run_and_bad_ones_are_not_taken() {
     });
     done(&cluster.pentad(&["put", "a", "3"]));
 }
+
+#[test]
+fn a_limited_token_undoes_its_range_delete() {
+    let certs = Certs::new();
+    let mut cluster = Processes::with_certs(certs.path("node"));
+    cluster.add(&["--new-cluster"]);
+    let client = certs.client();
+    for (scope, place) in [("read,write", "--raw"), ("read,write", "--namespace=n"), ("write", "--raw")] {
+        let token = certs.keep(
+            "shop",
+            &cluster.pentad(&["token", "create", "--scope", scope, "--prefix", "shop:", place]),
+        );
+        let run = |verb: &[&str]| {
+            pentad_at(
+                &cluster.endpoints(),
+                &[&["--certs", &client, "--token-file", &token, place], verb].concat(),
+            )
+        };
+        done(&cluster.pentad(&["put", "shop:tea", "3", place]));
+        let deleted = run(&["del", "--prefix", "shop:"]);
+        done(&deleted);
+        let messages = errors(&deleted);
+        assert!(!messages.contains(fs::read_to_string(&token).unwrap().trim()));
+        if scope == "write" {
+            assert!(messages.contains("a token that may also read"), "{messages}");
+        } else {
+            crate::undo::paste(&crate::support::Sandbox::new(), &messages);
+            assert_eq!(done(&run(&["get", "shop:tea"])), "3");
+        }
+    }
+}

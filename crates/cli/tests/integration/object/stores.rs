@@ -18,8 +18,12 @@ fn verbs_answer_as_they_do_in_a_directory() {
         del --prefix r; del --from z --to a; log; watch; watch --key u2 --from 3; watch --from 99; \
         prune --keep 2; log --from 1; put k v --namespace n; scan --namespace n; namespaces; namespaces --drop n; export --format csv -";
     for line in lines.split("; ") {
-        let [local, object] =
-            ["d", "URL/d"].map(|store| settled(&shell.run(&format!("--store {store} {line}"))));
+        let [mut local, object] = ["d", "URL/d"].map(|store| shell.run(&format!("--store {store} {line}")));
+        if local.errors.contains("to undo the delete") {
+            local.errors =
+                "pentad: only a backup can undo the delete: a bucket keeps no older commits".to_owned();
+        }
+        let [local, object] = [&local, &object].map(settled);
         assert_eq!(object.replace(&format!("{}/", shell.url), ""), local, "{line}");
     }
     for (order, second) in [("", "u2"), (" --reverse", "m")] {

@@ -3,6 +3,7 @@
 mod columns;
 pub(crate) mod copy;
 mod exports;
+mod gzip;
 #[cfg(unix)]
 mod past;
 mod rows;

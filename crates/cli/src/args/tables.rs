@@ -1,0 +1,35 @@
+//! The arguments of the verbs that write the rows of a typed table.
+
+use clap::{Args, ValueEnum};
+
+use crate::session::Access;
+
+/// The table of `put` and `import`.
+#[derive(Args, Debug)]
+pub(crate) struct TableArgs {
+    /// Write to a typed table; commas separate the parts of a key
+    #[arg(id = "table", long = "table", value_name = "NAME")]
+    pub(crate) name: Option<String>,
+    /// With --table: the key type of a new table, such as str,u64
+    #[arg(long, value_name = "TYPE", requires = "table")]
+    pub(crate) key_type: Option<String>,
+    /// With --table: the values are json or raw [default: as in the table's first row, or json]
+    #[arg(long, value_enum, requires = "table", hide_possible_values = true)]
+    pub(crate) codec: Option<Codec>,
+}
+
+impl TableArgs {
+    /// A missing store has no table, so it is created only for a new table or for plain keys.
+    pub(crate) fn access(&self) -> Access {
+        if self.name.is_some() && self.key_type.is_none() { Access::Write } else { Access::Create }
+    }
+}
+
+/// The form of a table's values outside the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Codec {
+    /// JSON, or the stored bytes of another codec with their marker
+    Json,
+    /// Any bytes
+    Raw,
+}

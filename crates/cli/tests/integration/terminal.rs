@@ -1,0 +1,89 @@
+//! The command on a pseudo-terminal of 80 columns, which `script` of util-linux provides.
+
+use std::io::Write as _;
+use std::process::Stdio;
+
+use console::{measure_text_width, strip_ansi_codes};
+
+use crate::both::Both;
+use crate::run::Ran;
+use crate::support::Sandbox;
+
+/// Runs a line of the shell, types `typed`, and returns the exit code and the screen.
+pub(crate) fn on_terminal(sandbox: &Sandbox, line: &str, typed: &str) -> (i32, String) {
+    let mut script = sandbox.program("script");
+    script.args(["-qec", &format!("stty cols 80 rows 24; \"$PROGRAM\" {line}"), "/dev/null"]);
+    script.env("PROGRAM", env!("CARGO_BIN_EXE_pentad")).env("PENTAD_STORE", "store").env("SHELL", "/bin/sh");
+    let mut child = script.stdin(Stdio::piped()).spawn().expect("`script` of util-linux is installed");
+    child.stdin.take().unwrap().write_all(typed.as_bytes()).unwrap();
+    let ran = Ran::from(child.wait_with_output().unwrap());
+    (ran.code, strip_ansi_codes(ran.text()).replace("\r\n", "\n"))
+}
+
+#[test]
+fn only_a_terminal_gets_ended_and_shortened_lines() {
+    let sandbox = Sandbox::new();
+    let long = "茶".repeat(100);
+    for (key, value) in [("a", "1"), ("b", "2\n"), ("c", &long)] {
+        sandbox.done(&["put", key, value]);
+    }
+    let whole = format!("a\t1\nb\t2\\x0a\nc\t{long}\n");
+    let short = format!("a\t1\nb\t2\\x0a\nc\t{}… (300 bytes)\n", "茶".repeat(29));
+    for (line, expected) in [
+        ("get a", "1\n"),
+        ("get b", "2\n"),
+        ("get a --raw", "1"),
+        ("get a | cat", "1"),
+        ("scan", &short),
+        ("scan --full", &whole),
+        ("scan | cat", &whole),
+    ] {
+        assert_eq!(on_terminal(&sandbox, line, "").1, expected, "{line}");
+    }
+}
+
+#[test]
+fn stats_draws_bars_that_fit() {
+    let both = Both::new();
+    both.same(&["put", "user:1", &"v".repeat(493)]);
+    both.same(&["put", &format!("\n{}/1", "茶".repeat(50)), "v"]);
+    let screen = |line: &str| on_terminal(&both.sandbox, line, "").1;
+    for text in [screen("stats"), screen(&format!("stats --endpoints {}", both.address))] {
+        assert!(
+            text.lines().all(|line| measure_text_width(line) <= 80) && text.contains("live data"),
+            "{text}"
+        );
+        let largest = text.lines().skip_while(|line| !line.starts_with("Largest")).nth(1).unwrap();
+        assert!(largest.starts_with("user: ") && largest.ends_with("499 bytes  1 key"), "{text}");
+    }
+    let has_log =
+        || screen("stats").lines().find(|line| line.starts_with("retained log")).unwrap().contains('█');
+    assert!(has_log());
+    both.sandbox.done(&["prune", "--keep", "0"]);
+    assert!(!has_log());
+    assert!(!screen("stats | cat").contains('░') && !screen("stats --json").contains('░'));
+}
+
+/// `del --prefix "$UNSET"` emptied the store without a word.
+#[test]
+fn a_terminal_asks_before_every_key_is_deleted() {
+    let sandbox = Sandbox::new();
+    sandbox.write("all", r#"{"delete_prefix":""}"#);
+    sandbox.write("rows.tsv", "a\t1\nb\t2\n");
+    for (line, typed, asks, left) in [
+        ("del --prefix ''", "\n", true, "2\n"),
+        ("del --from ''", "no\n", true, "2\n"),
+        ("del --from a --to z", "\x04", true, "2\n"),
+        ("txn all", "n\n", true, "2\n"),
+        ("del --prefix ''", "y\n", true, "0\n"),
+        ("del --prefix '' --yes", "", false, "0\n"),
+        ("del --prefix '' </dev/null", "", false, "0\n"),
+        ("del --from b", "", false, "1\n"),
+    ] {
+        sandbox.done(&["import", "rows.tsv", "--no-header"]);
+        let (code, screen) = on_terminal(&sandbox, line, typed);
+        assert_eq!(screen.contains("delete every key in store? [y/N]"), asks, "{line}: {screen}");
+        assert_eq!(code, i32::from(left == "2\n"), "{line}: {screen}");
+        assert_eq!(sandbox.done(&["scan", "--count"]).text(), left, "{line}");
+    }
+}
