@@ -82,6 +82,8 @@ pub use table::{
 #[doc(hidden)]
 pub use table::{OwnedValueSuchAsString, recorded_key_type, tables_in};
 pub use transaction::{AsyncTransaction, AsyncTransactionReader, Transaction, TransactionReader};
+#[doc(hidden)]
+pub use transaction::{Holders, Holding};
 pub use watch::{AsyncWatch, Watch};
 
 #[cfg(feature = "cluster")]

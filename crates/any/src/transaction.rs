@@ -15,8 +15,7 @@ use pentad_keyspace::{
     yield_periodically,
 };
 
-pub(crate) use self::holders::Holders;
-use self::holders::Holding;
+pub use self::holders::{Holders, Holding};
 pub use self::reader::{AsyncTransactionReader, TransactionReader};
 use crate::blocking::with_blocking;
 use crate::range::Source;

@@ -21,9 +21,9 @@ use pentad_keyspace::{Error, ErrorKind, Result};
 const IDLE_TIME_MAX: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 30_000 });
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
 
-/// The exclusive transactions of a store.
+/// The exclusive transactions of a store. The package for Python uses this too.
 #[derive(Debug, Default)]
-pub(crate) struct Holders {
+pub struct Holders {
     state: Mutex<State>,
     /// The number of locks, so that other writes take no mutex.
     count: AtomicUsize,
@@ -42,19 +42,20 @@ struct Lock {
     namespaces: Vec<String>,
 }
 
+#[doc(hidden)]
 impl Holders {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.count.load(Relaxed) == 0
     }
 
     /// If the caller holds a lock, waits for the locks on `namespaces`. Their holders may wait for the caller in turn.
     #[inline]
-    pub(crate) async fn wait_for_own(
+    pub async fn wait_for_own(
         self: &Arc<Self>,
         blocks_thread: bool,
         namespaces: impl FnOnce() -> Vec<String>,
@@ -133,13 +134,14 @@ impl Holders {
 
 /// The entry of one transaction among the [`Holders`].
 #[derive(Debug)]
-pub(super) struct Holding {
+pub struct Holding {
     holders: Arc<Holders>,
     lease: Arc<Lease>,
 }
 
+#[doc(hidden)]
 impl Holding {
-    pub(super) fn new(holders: &Arc<Holders>, lease: &Arc<Lease>, namespaces: Vec<String>) -> Self {
+    pub fn new(holders: &Arc<Holders>, lease: &Arc<Lease>, namespaces: Vec<String>) -> Self {
         lease.track_callers(current_task);
         holders.change(|state| state.locks.push(Lock { lease: Arc::clone(lease), namespaces }));
         Self { holders: Arc::clone(holders), lease: Arc::clone(lease) }
