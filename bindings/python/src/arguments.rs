@@ -1,13 +1,13 @@
 //! Arguments from Python: keys, values, times to live, ranges of keys.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use pentad_keyspace::{Batch, Bytes, Expect, Expiry, KeyRange};
+use pentad_keyspace::{Batch, Bytes, Durability, Expect, Expiry, KeyRange};
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
-use pyo3::types::{PyBytes, PyDelta, PyMemoryView, PySlice, PyString};
+use pyo3::types::{PyBytes, PyDateTime, PyDelta, PyMemoryView, PySlice, PyString};
 
 /// A batch borrows values of at least this length from Python until its commit, and copies shorter ones.
 const SHARED_BYTES: usize = 4096;
@@ -99,16 +99,19 @@ fn kind_of(object: Borrowed<'_, '_, PyAny>) -> String {
     object.get_type().name().map_or_else(|_| "this type".to_owned(), |name| name.to_string())
 }
 
-/// A time to live: a number of seconds, or a `timedelta`.
+/// A time to live: a number of seconds, a `timedelta`, or the deadline as a `datetime`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TimeToLive(Duration);
+pub(crate) struct TimeToLive(Expiry);
 
 impl FromPyObject<'_, '_> for TimeToLive {
     type Error = PyErr;
 
     fn extract(object: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
         if object.is_instance_of::<PyDelta>() {
-            return object.extract().map(Self);
+            return object.extract().map(Expiry::After).map(Self);
+        }
+        if object.is_instance_of::<PyDateTime>() {
+            return Ok(Self(time_of_datetime(&object, "ttl")?.into()));
         }
         let seconds: f64 = object.extract().map_err(|_| {
             let kind = kind_of(object);
@@ -116,13 +119,31 @@ impl FromPyObject<'_, '_> for TimeToLive {
                 "a time to live must be a number of seconds or a timedelta, not {kind}"
             ))
         })?;
-        seconds_of(seconds).map(Self)
+        seconds_of(seconds).map(Expiry::After).map(Self)
     }
 }
 
 /// The expiry for a time to live; without one, the entry never expires.
 pub(crate) fn expiry_of(ttl: Option<TimeToLive>) -> Expiry {
-    ttl.map_or(Expiry::Never, |ttl| Expiry::After(ttl.0))
+    ttl.map_or(Expiry::Never, |ttl| ttl.0)
+}
+
+/// Converts the `datetime` of the argument `name`.
+pub(crate) fn time_of_datetime(time: &Bound<'_, PyAny>, name: &str) -> PyResult<SystemTime> {
+    if time.call_method0("utcoffset")?.is_none() {
+        let text = format!("`{name}` needs a time zone; use .astimezone() for a local time");
+        return Err(PyValueError::new_err(text));
+    }
+    time.extract()
+}
+
+/// Converts the keyword `durability`.
+pub(crate) fn durability_of(name: &str) -> PyResult<Durability> {
+    match name {
+        "disk" => Ok(Durability::Durable),
+        "os" => Ok(Durability::Deferred),
+        other => Err(PyValueError::new_err(format!("durability is \"disk\" or \"os\", not {other:?}"))),
+    }
 }
 
 /// Converts seconds to a duration.

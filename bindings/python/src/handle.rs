@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use pentad_any::ContinuousBackup;
+use pentad_any::{AsyncStore, ContinuousBackup, Holders};
 use pentad_client::Client;
 use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Batch, Keyspace, Outcome};
@@ -17,8 +17,8 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 
 use crate::errors::{
-    ClosedError, ForkedError, InputError, MissingKeyError, NotSharedError, ReadOnlyError, UnsupportedError,
-    of_engine, of_keyspace,
+    ClosedError, ForkedError, InputError, MissingKeyError, NotSharedError, ReadOnlyError, of_engine,
+    of_keyspace,
 };
 use crate::origin::Origin;
 use crate::process::fork::PerProcess;
@@ -37,17 +37,20 @@ pub(crate) enum Place {
 /// A keyspace that is open in this process.
 #[derive(Clone)]
 pub(crate) struct Open {
-    pub(crate) keyspace: Arc<dyn Keyspace>,
+    pub(crate) store: AsyncStore,
     pub(crate) place: Place,
 }
 
 impl Open {
     pub(crate) fn of_directory(store: pentad_engine::Store) -> Self {
-        Self { keyspace: Arc::new(Directory::new(store.clone())), place: Place::Directory(store) }
+        Self {
+            store: AsyncStore::new(Arc::new(Directory::new(store.clone()))),
+            place: Place::Directory(store),
+        }
     }
 
-    fn namespace(&self, name: &str, create: bool) -> PyResult<Self> {
-        let found = match &self.place {
+    fn namespace(&self, name: &str, create: bool) -> PyResult<Option<Self>> {
+        Ok(match &self.place {
             Place::Directory(store) => {
                 let found = if create { store.namespace(name).map(Some) } else { store.find_namespace(name) };
                 found.map_err(of_engine)?.map(Self::of_directory)
@@ -55,10 +58,9 @@ impl Open {
             _ if name.is_empty() => {
                 return Err(InputError::new_err("the name of a namespace cannot be empty"));
             }
-            place => wait(self.keyspace.namespace(name, create))?
-                .map(|keyspace| Self { keyspace, place: place.clone() }),
-        };
-        found.ok_or_else(|| MissingKeyError::new_err(format!("the namespace {name:?} was dropped")))
+            place if create => Some(Self { store: wait(self.store.namespace(name))?, place: place.clone() }),
+            place => wait(self.store.find_namespace(name))?.map(|store| Self { store, place: place.clone() }),
+        })
     }
 }
 
@@ -73,6 +75,7 @@ struct Root {
     /// Keeps the store of an inherited or unpickled handle open.
     reopened: PerProcess<Mutex<Option<Arc<Reopened>>>>,
     snapshots: PerProcess<Snapshots>,
+    holders: PerProcess<Arc<Holders>>,
     backups: PerProcess<Mutex<Vec<Arc<ContinuousBackup>>>>,
 }
 
@@ -92,6 +95,7 @@ impl Handle {
             is_original: PerProcess::with(true),
             reopened: PerProcess::with(Mutex::default()),
             snapshots: PerProcess::with(Snapshots::default()),
+            holders: PerProcess::with(Arc::default()),
             backups: PerProcess::with(Mutex::default()),
             ..Root::default()
         };
@@ -140,7 +144,8 @@ impl Handle {
         })?);
         let mut open = store.open()?;
         if !self.name.is_empty() {
-            open = open.namespace(&self.name, false)?;
+            let dropped = || MissingKeyError::new_err(format!("the namespace {:?} was dropped", self.name));
+            open = open.namespace(&self.name, false)?.ok_or_else(dropped)?;
         }
         self.hold(Some(store));
         Ok(self.open.get().get_or_init(|| open))
@@ -151,7 +156,23 @@ impl Handle {
     }
 
     pub(crate) fn keyspace(&self) -> PyResult<&Arc<dyn Keyspace>> {
-        Ok(&self.open()?.keyspace)
+        Ok(self.store()?.keyspace())
+    }
+
+    pub(crate) fn store(&self) -> PyResult<&AsyncStore> {
+        Ok(&self.open()?.store)
+    }
+
+    pub(crate) fn holders(&self) -> &Arc<Holders> {
+        self.root.holders.get()
+    }
+
+    /// Fails if a write to `namespaces` would wait for ever for an exclusive transaction of this thread.
+    pub(crate) fn wait_for_own_lock<'n>(
+        &self,
+        namespaces: impl IntoIterator<Item = &'n str>,
+    ) -> PyResult<()> {
+        wait(self.holders().wait_for_own(true, || namespaces.into_iter().map(str::to_owned).collect()))
     }
 
     pub(crate) fn snapshots(&self) -> &Snapshots {
@@ -166,20 +187,10 @@ impl Handle {
     /// The directory, the addresses of the nodes, or the URL.
     pub(crate) fn describe(&self) -> String {
         match (self.open.get().get(), &self.root.origin) {
-            (Some(open), _) => open.keyspace.place(),
+            (Some(open), _) => open.store.keyspace().place(),
             (None, Some(origin)) => origin.describe(),
             (None, None) => "of another process".to_owned(),
         }
-    }
-
-    /// The engine's store, for a call about its files.
-    pub(crate) fn directory(&self) -> PyResult<&pentad_engine::Store> {
-        let cause = match self.place()? {
-            Place::Directory(store) => return Ok(store),
-            Place::Cluster(_) => "the nodes of a cluster manage their own files",
-            Place::Bucket => "a store in a bucket has none",
-        };
-        Err(UnsupportedError::new_err(format!("this operation needs the files of a local store; {cause}")))
     }
 
     /// The engine's store, if this process has a directory open already. This never waits.
@@ -194,7 +205,11 @@ impl Handle {
     }
 
     pub(crate) fn commit(&self, batch: Batch) -> PyResult<Outcome> {
-        self.explain(match self.commits_blocking()? {
+        let may_wait_for_lock = !self.holders().is_empty();
+        if may_wait_for_lock {
+            self.wait_for_own_lock(batch.written_keys(&self.name).namespaces().map(|(name, _)| name))?;
+        }
+        self.explain(match self.commits_blocking()? && !may_wait_for_lock {
             true => self.keyspace()?.commit_blocking(batch).map_err(of_keyspace),
             false => wait(self.keyspace()?.commit(batch)),
         })
@@ -216,10 +231,14 @@ impl Handle {
         })
     }
 
-    /// A namespace, which is created if it does not exist.
-    pub(crate) fn namespace(&self, name: &str) -> PyResult<Self> {
-        let open = self.explain(self.open()?.namespace(name, true))?;
-        Ok(Self { root: Arc::clone(&self.root), name: name.to_owned(), open: PerProcess::with(open.into()) })
+    /// A namespace, or `None` if it is missing and `create` is not set.
+    pub(crate) fn namespace(&self, name: &str, create: bool) -> PyResult<Option<Self>> {
+        let open = self.explain(self.open()?.namespace(name, create))?;
+        Ok(open.map(|open| Self {
+            root: Arc::clone(&self.root),
+            name: name.to_owned(),
+            open: PerProcess::with(open.into()),
+        }))
     }
 
     /// The continuous backups that this process runs for the store.
@@ -245,7 +264,9 @@ impl Handle {
         self.hold(None);
         let closed = self.root.origin.as_ref().map_or(Ok(()), reopened::close_idle).and(stopped);
         match self.open.get().get() {
-            Some(open) if self.is_original() => open.keyspace.close().map_err(of_keyspace).and(closed),
+            Some(open) if self.is_original() => {
+                open.store.keyspace().close().map_err(of_keyspace).and(closed)
+            }
             _ => closed,
         }
     }

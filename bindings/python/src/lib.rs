@@ -6,6 +6,7 @@
 //! | `origin`, `process` | another process opens the store again after a fork, or from a pickle |
 //! | `handle`, `source` | an open keyspace, and the state of it that a reader shows |
 //! | `store`, `reader`, `snapshot`, `batch`, … | one Python class each |
+//! | `encoding` | the bytes of the keys and values of `pentad.Cache` |
 //!
 //! Invariant: no thread waits for a disk, a lock or a network while it is attached to the interpreter.
 
@@ -16,6 +17,7 @@ mod batch;
 mod bucket;
 mod buffer;
 mod chunk;
+mod encoding;
 mod errors;
 mod handle;
 mod info;
@@ -29,5 +31,6 @@ mod rows;
 mod snapshot;
 mod source;
 mod store;
+mod stream;
 mod transaction;
 mod watch;

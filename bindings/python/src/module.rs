@@ -12,6 +12,8 @@ mod _pentad {
     #[pymodule_export]
     use crate::batch::Batch;
     #[pymodule_export]
+    use crate::encoding::{_decode, _encode_key, _encode_value};
+    #[pymodule_export]
     use crate::info::{BackupInfo, EntryInfo};
     #[pymodule_export]
     use crate::open::{_unpickle, connect, in_memory, open};

@@ -14,7 +14,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 
-use crate::arguments::seconds_of;
+use crate::arguments::{durability_of, seconds_of};
 use crate::bucket;
 use crate::errors::{InputError, of_engine, of_keyspace};
 use crate::handle::{Handle, Open, Place};
@@ -39,11 +39,16 @@ pub(crate) struct Settings {
     pub(crate) alignment_64: bool,
     pub(crate) keep_commits: Option<u64>,
     pub(crate) whole_history: bool,
-    // The pickles of earlier versions lack these two.
+    // The pickles of earlier versions lack the fields with a default.
     #[pyo3(default)]
     pub(crate) size_max: Option<u64>,
     #[pyo3(default)]
     pub(crate) evict: bool,
+    /// The `size_max` of the handle that this one was inherited or unpickled from.
+    #[pyo3(default)]
+    pub(crate) original_size_max: Option<u64>,
+    #[pyo3(default)]
+    pub(crate) compression: bool,
     pub(crate) certs: Option<PathBuf>,
     pub(crate) token: Option<String>,
     pub(crate) token_file: Option<PathBuf>,
@@ -71,7 +76,7 @@ impl Settings {
             (_, Some(client)) => Place::Cluster(client.clone()),
             (None, None) => Place::Bucket,
         };
-        Ok(Open { keyspace: Arc::clone(store.keyspace()), place })
+        Ok(Open { store, place })
     }
 
     /// Rejects a non-default keyword that the backend does not support.
@@ -93,6 +98,7 @@ impl Settings {
             ("whole_history", self.whole_history, &[directory]),
             ("size_max", self.size_max.is_some(), &[directory]),
             ("evict", self.evict, &[directory]),
+            ("compression", self.compression, &[directory]),
             ("certs", self.certs.is_some(), &[cluster]),
             ("token", self.token.is_some(), &[cluster]),
             ("token_file", self.token_file.is_some(), &[cluster]),
@@ -134,13 +140,14 @@ impl Settings {
 /// - `size_max`: the most bytes of live entries, at least 65,536. At that size, writes that add data raise DiskFullError.
 ///   The store remembers it, and 0 removes it.
 /// - `evict`: at `size_max`, deletes the entries that were written longest ago instead. The store remembers both together.
+/// - `compression`: compresses values with LZ4. Every open reads them, also without this keyword.
 ///
 /// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
 /// seconds a failing request is repeated; 30 by default.
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, shared=false, follow=false, create=true, durability="disk",
     lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, size_max=None, evict=false,
-    certs=None, token=None, token_file=None, deadline=None))]
+    compression=false, certs=None, token=None, token_file=None, deadline=None))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
@@ -156,6 +163,7 @@ pub(crate) fn open(
     whole_history: bool,
     size_max: Option<u64>,
     evict: bool,
+    compression: bool,
     certs: Option<PathBuf>,
     token: Option<String>,
     token_file: Option<PathBuf>,
@@ -165,13 +173,7 @@ pub(crate) fn open(
         true => Address::resolve(path.extract::<OsString>()?).map_err(of_keyspace)?,
         false => Address::Directory(path.extract()?),
     };
-    let durability_os = match durability {
-        "disk" => false,
-        "os" => true,
-        other => {
-            return Err(PyValueError::new_err(format!("durability is \"disk\" or \"os\", not {other:?}")));
-        }
-    };
+    let durability_os = durability_of(durability)? == pentad_keyspace::Durability::Deferred;
     let alignment_64 = match alignment {
         8 => false,
         64 => true,
@@ -189,6 +191,8 @@ pub(crate) fn open(
         whole_history,
         size_max,
         evict,
+        original_size_max: None,
+        compression,
         certs,
         token,
         token_file,
@@ -227,7 +231,14 @@ fn directory_options(settings: &Settings) -> Options {
         Some(bytes) if settings.evict => options.size_bound(SizeBound::evicting(bytes)),
         Some(bytes) => options.size_bound(SizeBound::refusing(bytes)),
     };
-    Options::new().directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)))
+    if let Some(bytes) = settings.original_size_max.filter(|bytes| *bytes < 512 << 20) {
+        // The engine shortens its files like this only for an open that states the bound.
+        let file_bytes = (bytes / 8).max(1 << 20);
+        options = options.segment_bytes(file_bytes).checkpoint_bytes(file_bytes);
+    }
+    Options::new()
+        .compression(settings.compression)
+        .directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)))
 }
 
 /// Repeats `open` while another process has the store open.

@@ -47,6 +47,7 @@ impl Origin {
             keep_commits: None,
             size_max: None,
             evict: false,
+            original_size_max: settings.size_max.filter(|bytes| *bytes > 0),
             certs: settings.certs.map(path::absolute).transpose()?,
             token_file: settings.token_file.map(path::absolute).transpose()?,
             ..settings
@@ -104,7 +105,7 @@ impl Origin {
 
 /// Bytes that are equal in all processes that have this store open.
 fn identity(open: &Open) -> Vec<u8> {
-    let Place::Directory(store) = &open.place else { return open.keyspace.store_id() };
+    let Place::Directory(store) = &open.place else { return open.store.keyspace().store_id() };
     // A copy of a directory has the same incarnation.
     #[cfg(unix)]
     if let Ok(directory) = store.path().metadata() {

@@ -7,6 +7,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple};
 
 use crate::array;
+use crate::process::interrupt::wait;
 use crate::rows::{Part, RowIterator};
 use crate::source::Source;
 
@@ -29,10 +30,13 @@ impl Range {
         Self::new(&self.source, self.range.clone(), part)
     }
 
-    pub(crate) fn rows(&self, py: Python<'_>, reverse: bool) -> PyResult<RowIterator> {
+    fn scan(&self, reverse: bool) -> Scan {
         let values = if self.part == Part::Keys { Values::None } else { Values::All };
-        let rows =
-            py.detach(|| self.source.rows(Scan { reverse, values, ..Scan::new(self.range.clone()) }))?;
+        Scan { reverse, values, ..Scan::new(self.range.clone()) }
+    }
+
+    pub(crate) fn rows(&self, py: Python<'_>, reverse: bool) -> PyResult<RowIterator> {
+        let rows = py.detach(|| self.source.rows(self.scan(reverse)))?;
         Ok(RowIterator::new(rows, Arc::clone(&self.source.handle), self.part))
     }
 }
@@ -50,6 +54,29 @@ impl Range {
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
         let count = py.detach(|| self.source.count(self.range.clone()))?;
         Ok(usize::try_from(count).unwrap_or(usize::MAX))
+    }
+
+    /// The approximate number of keys, and their bytes on the disk. The cost does not depend on the size of the range.
+    fn estimate(&self, py: Python<'_>) -> PyResult<(u64, u64)> {
+        let estimate = py.detach(|| wait(self.source.view()?.estimate(self.range.clone())))?;
+        Ok((estimate.keys, estimate.bytes))
+    }
+
+    /// A list of at most `limit` rows, and the token for the next page; None on the last one. A token works in any
+    /// process, for the same range and direction.
+    #[pyo3(signature = (limit, token=None, *, reverse=false))]
+    fn page<'py>(
+        &self,
+        py: Python<'py>,
+        limit: usize,
+        token: Option<&[u8]>,
+        reverse: bool,
+    ) -> PyResult<Bound<'py, PyTuple>> {
+        let scan = Scan { limit, ..self.scan(reverse) };
+        let page = py.detach(|| wait(pentad_keyspace::page(&*self.source.view()?, scan, token)))?;
+        let rows =
+            page.rows.iter().map(|row| self.part.of(py, &row.key, row.value.as_deref().unwrap_or_default()));
+        (rows.collect::<PyResult<Vec<_>>>()?, page.next.as_deref()).into_pyobject(py)
     }
 
     /// Only the keys. Values are not read.

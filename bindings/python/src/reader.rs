@@ -8,18 +8,18 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyMemoryView, PySlice, PyType};
 
 use crate::arguments::{Key, range_of, range_of_slice};
-use crate::array;
 use crate::buffer::Buffer;
 use crate::info::EntryInfo;
 use crate::range::Range;
 use crate::rows::{Part, RowIterator};
 use crate::source::Source;
+use crate::{array, stream};
 
 /// The reads that stores and snapshots have in common: a mapping in the order of its keys, ranges, prefixes, and many
 /// values at once.
 ///
 /// Keys are str or bytes. A str counts as its UTF-8 bytes, and keys always come back as bytes.
-#[pyclass(frozen, subclass, module = "pentad", name = "Reader")]
+#[pyclass(frozen, subclass, weakref, module = "pentad", name = "Reader")]
 pub(crate) struct Reader {
     pub(crate) source: Arc<Source>,
 }
@@ -93,6 +93,12 @@ impl Reader {
     fn view<'py>(&self, py: Python<'py>, key: Key) -> PyResult<Option<Bound<'py, PyMemoryView>>> {
         let Some(value) = py.detach(|| self.source.get(key.as_ref()))? else { return Ok(None) };
         PyMemoryView::from(Bound::new(py, Buffer(value.into()))?.as_any()).map(Some)
+    }
+
+    /// Writes the value of a key to a binary file, in bounded memory. Returns whether the key exists.
+    #[pyo3(signature = (key, file, /))]
+    fn get_file(&self, key: Key, file: &Bound<'_, PyAny>) -> PyResult<bool> {
+        stream::download(&self.source, key.as_ref(), file)
     }
 
     /// The values of many keys in the given order, with None for absent keys. All come from one snapshot.

@@ -25,6 +25,18 @@ pub(crate) enum Part {
     Items,
 }
 
+impl Part {
+    /// This part of a row.
+    #[inline]
+    pub(crate) fn of<'py>(self, py: Python<'py>, key: &[u8], value: &[u8]) -> PyResult<Bound<'py, PyAny>> {
+        Ok(match self {
+            Self::Keys => PyBytes::new(py, key).into_any(),
+            Self::Values => PyBytes::new(py, value).into_any(),
+            Self::Items => PyTuple::new(py, [PyBytes::new(py, key), PyBytes::new(py, value)])?.into_any(),
+        })
+    }
+}
+
 /// The remaining rows of a scan.
 pub(crate) enum Rows {
     /// The mutex is never locked. A Python class has to be `Sync`. The number limits the next chunk.
@@ -124,10 +136,6 @@ impl RowIterator {
     fn __next__<'py>(&mut self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
         let part = self.part;
         let Some((key, value)) = self.next_row(py)? else { return Ok(None) };
-        Ok(Some(match part {
-            Part::Keys => PyBytes::new(py, key).into_any(),
-            Part::Values => PyBytes::new(py, value).into_any(),
-            Part::Items => PyTuple::new(py, [PyBytes::new(py, key), PyBytes::new(py, value)])?.into_any(),
-        }))
+        part.of(py, key, value).map(Some)
     }
 }

@@ -37,11 +37,21 @@ impl Source {
 
     pub(crate) fn snapshot(handle: Arc<Handle>, at: At) -> PyResult<Self> {
         let view = wait(handle.keyspace()?.view(at))?;
-        handle.snapshots().register(&view);
-        Ok(Self { snapshot: Some(OfProcess::new(RwLock::new(Some(view)))), handle })
+        Ok(Self::of_view(handle, view))
     }
 
-    fn view(&self) -> PyResult<Arc<dyn View>> {
+    fn of_view(handle: Arc<Handle>, view: Arc<dyn View>) -> Self {
+        handle.snapshots().register(&view);
+        Self { snapshot: Some(OfProcess::new(RwLock::new(Some(view)))), handle }
+    }
+
+    /// The same state of another namespace, if that exists.
+    pub(crate) fn namespace(&self, name: &str) -> PyResult<Option<Self>> {
+        let view = wait(self.view()?.namespace(name))?;
+        Ok(view.map(|view| Self::of_view(Arc::clone(&self.handle), view)))
+    }
+
+    pub(crate) fn view(&self) -> PyResult<Arc<dyn View>> {
         let keyspace = self.handle.keyspace()?;
         let Some(held) = &self.snapshot else { return wait(keyspace.view(At::NOW)) };
         let view = held.get()?.read().unwrap_or_else(PoisonError::into_inner).clone();

@@ -1,32 +1,34 @@
 //! `Store`: a mapping in a directory, a cluster or a bucket.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::turns::holding;
 use pentad_keyspace::{
-    At, Batch as Contents, Consistency, Expect, KeyRange, Outcome, Scan, WatchFilter, WatchRequest,
+    At, Batch as Contents, Consistency, ErrorKind, Expect, KeyRange, Outcome, Scan, WatchFilter, WatchRequest,
 };
 use pyo3::exceptions::{PyKeyError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PySlice, PyTuple};
+use pyo3::types::{IntoPyDict as _, PyBytes, PyDict, PySlice, PyTuple};
 
 use crate::arguments::{Key, TimeToLive, Value, expect_of, expiry_of, range_of_slice};
-use crate::array;
 use crate::backup::continuous::ContinuousBackup;
 use crate::backup::files::describe;
 use crate::backup::options::{Seconds, options_of, subject_of};
 use crate::batch::Batch;
-use crate::errors::of_engine;
+use crate::errors::{of_engine, of_keyspace};
 use crate::handle::{Handle, Place};
 use crate::info::BackupInfo;
-use crate::process::interrupt::{run_long, run_observed, wait};
+use crate::process::interrupt::{run_long, run_observed, wait, wait_on_thread};
 use crate::reader::Reader;
 use crate::snapshot::Snapshot;
 use crate::source::Source;
 use crate::transaction::Transaction;
 use crate::watch::Watch;
+use crate::{array, stream};
 
 /// A mapping from bytes to bytes that is kept on the disk, in the order of its keys.
 ///
@@ -84,10 +86,31 @@ impl Store {
         }
     }
 
-    /// Stores a value. With `ttl`, it expires in that many seconds.
+    /// Stores a value. With `ttl`, it expires in that many seconds, or at that `datetime`.
     #[pyo3(signature = (key, value, *, ttl=None))]
     fn put(&self, py: Python<'_>, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
         self.write(py, |batch| value.put_into(batch, key, ttl)).map(drop)
+    }
+
+    /// Like `put`, and returns the previous value; None if the key was absent.
+    #[pyo3(signature = (key, value, *, ttl=None))]
+    fn replace<'py>(
+        &self,
+        py: Python<'py>,
+        key: Key,
+        value: Value,
+        ttl: Option<TimeToLive>,
+    ) -> PyResult<Option<Bound<'py, PyBytes>>> {
+        let mut outcome = self.write(py, |batch| value.put_into(batch, key, ttl).with_previous())?;
+        Ok(outcome.previous.pop().flatten().map(|value| PyBytes::new(py, &value)))
+    }
+
+    /// Stores the rest of a binary file as one value, of any length and in bounded memory. If the file raises, nothing
+    /// is stored.
+    #[pyo3(signature = (key, file, /, *, ttl=None))]
+    fn put_file(&self, key: Key, file: &Bound<'_, PyAny>, ttl: Option<TimeToLive>) -> PyResult<()> {
+        let staged = self.handle.explain(stream::upload(&self.handle, file))?;
+        self.write(file.py(), |batch| batch.put_content(key, staged, expiry_of(ttl))).map(drop)
     }
 
     /// Deletes a key and returns whether it existed.
@@ -199,15 +222,16 @@ impl Store {
     }
 
     /// Stores `value` if the key has the value `expected`; with None, if the key is absent. Returns whether it did.
-    #[pyo3(signature = (key, expected, value))]
+    #[pyo3(signature = (key, expected, value, *, ttl=None))]
     fn compare_and_set(
         &self,
         py: Python<'_>,
         key: Key,
         expected: Option<Value>,
         value: Value,
+        ttl: Option<TimeToLive>,
     ) -> PyResult<bool> {
-        Ok(self.write(py, |batch| value.put_into(batch.when(&key, expect_of(expected)), key, None))?.applied)
+        Ok(self.write(py, |batch| value.put_into(batch.when(&key, expect_of(expected)), key, ttl))?.applied)
     }
 
     /// Adds to the decimal number at a key and returns the sum. An absent key counts as 0.
@@ -243,6 +267,17 @@ impl Store {
     /// Begins a transaction, which is committed at the end of a `with` block.
     fn transaction(&self, py: Python<'_>) -> PyResult<Transaction> {
         Transaction::begin(py, &self.handle, std::convert::identity)
+    }
+
+    /// Begins a transaction that cannot conflict, for code that must run only once. It waits for earlier ones. All
+    /// other writes to this namespace, and to the namespaces with the names `others`, then wait for its end.
+    ///
+    /// Write only through the transaction: another write of the same thread raises LockedError after 30 seconds. An
+    /// idle transaction can lose its lock after 7 seconds in a cluster, and after 60 in a shared directory or a bucket.
+    /// It then raises ConflictError.
+    #[pyo3(signature = (*others))]
+    fn begin_write(&self, py: Python<'_>, others: Vec<String>) -> PyResult<Transaction> {
+        py.detach(|| Transaction::begin_exclusive(&self.handle, &others))
     }
 
     /// Calls `function` with a transaction, commits it, and returns the result of the function. After a
@@ -307,7 +342,15 @@ impl Store {
     /// as long as the store that it belongs to.
     #[pyo3(signature = (name, /))]
     fn namespace(&self, py: Python<'_>, name: &str) -> PyResult<Py<Self>> {
-        Self::of(py, Arc::new(py.detach(|| self.handle.namespace(name))?))
+        let handle = py.detach(|| self.handle.namespace(name, true))?;
+        Self::of(py, Arc::new(handle.expect("a missing namespace is created")))
+    }
+
+    /// Like `namespace`, but returns None if it does not exist.
+    #[pyo3(signature = (name, /))]
+    fn find_namespace(&self, py: Python<'_>, name: &str) -> PyResult<Option<Py<Self>>> {
+        let found = py.detach(|| self.handle.namespace(name, false))?;
+        found.map(|handle| Self::of(py, Arc::new(handle))).transpose()
     }
 
     /// The names of all namespaces.
@@ -322,6 +365,23 @@ impl Store {
     #[pyo3(signature = (name, /))]
     fn drop_namespace(&self, py: Python<'_>, name: &str) -> PyResult<bool> {
         Ok(self.write(py, |batch| batch.drop_namespace(name))?.deleted > 0)
+    }
+
+    /// The typed tables of Rust programs that have rows in this namespace: each name with its key type, such as
+    /// "str,u64".
+    fn tables(&self, py: Python<'_>) -> PyResult<BTreeMap<String, String>> {
+        let tables = py.detach(|| wait(self.handle.store()?.tables()))?;
+        Ok(tables.into_iter().map(|table| (table.name, table.key_type)).collect())
+    }
+
+    /// Deletes all rows of a typed table, and returns their number.
+    #[pyo3(signature = (name, /))]
+    fn drop_table(&self, py: Python<'_>, name: &str) -> PyResult<u64> {
+        self.handle.explain(py.detach(|| {
+            let store = self.handle.store()?;
+            self.handle.wait_for_own_lock([store.keyspace().name()])?;
+            wait(store.drop_table(name))
+        }))
     }
 
     /// Takes a verified backup into the directory or the bucket `to`, while others write. Later backups there are
@@ -372,26 +432,69 @@ impl Store {
         }))
     }
 
-    /// Frees the disk space of deleted and overwritten entries. The store also does this automatically.
+    /// When this directory was last restored from a backup; None if it never was.
+    fn restored_at(&self, py: Python<'_>) -> PyResult<Option<SystemTime>> {
+        py.detach(|| self.handle.store()?.restored_at().map_err(of_keyspace))
+    }
+
+    /// Whether the backend has a "history" for `at` and makes "estimates", and its "key_bytes_max".
+    fn capabilities<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let capabilities = py.detach(|| self.handle.store().map(|store| store.capabilities()))?;
+        let named = PyDict::new(py);
+        named.set_item("history", capabilities.history)?;
+        named.set_item("estimates", capabilities.estimates)?;
+        named.set_item("key_bytes_max", capabilities.key_bytes_max)?;
+        Ok(named)
+    }
+
+    /// The oldest commit that is retained for watches; None if there is none.
+    fn oldest_batch(&self, py: Python<'_>) -> PyResult<Option<u64>> {
+        py.detach(|| wait(self.handle.store()?.oldest_batch()))
+    }
+
+    /// Drops the retained commits before the commit `before`, or all of them, and returns their number. The entries
+    /// stay, but `watch` and `at` no longer reach those commits.
+    #[pyo3(signature = (before=None))]
+    fn prune(&self, py: Python<'_>, before: Option<u64>) -> PyResult<u64> {
+        self.handle.explain(py.detach(|| wait(self.handle.store()?.prune(before.unwrap_or(u64::MAX)))))
+    }
+
+    /// Frees the disk space of deleted and overwritten entries. The store also does this automatically. Retained
+    /// commits stay, so call `prune` first to free everything. Only a directory reports `progress`.
     #[pyo3(signature = (*, progress=None))]
     fn compact(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<()> {
-        let store = self.handle.directory()?;
+        let Place::Directory(store) = self.handle.place()? else {
+            let store = self.handle.store()?.to_blocking();
+            return self.handle.explain(py.detach(|| wait_on_thread(move || store.compact())));
+        };
         self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress))).map(drop)
     }
 
     /// Reads everything and verifies the checksums. Returns one description for each damaged region; an empty
-    /// list means that the store is intact.
+    /// list means that the store is intact. A cluster or a bucket reports only its first damage, and no `progress`.
     #[pyo3(signature = (*, progress=None))]
     fn verify(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<Vec<String>> {
-        let store = self.handle.directory()?;
+        let Place::Directory(store) = self.handle.place()? else {
+            let store = self.handle.store()?.to_blocking();
+            let verify = move || match store.verify() {
+                Err(error) if error.kind() == ErrorKind::Damaged => Ok(vec![error.to_string()]),
+                verified => verified.map(|()| Vec::new()),
+            };
+            return py.detach(|| wait_on_thread(verify));
+        };
         let report = run_long(py, progress, |on_progress| store.verify(on_progress))?;
         Ok(report.damage.iter().map(describe).collect())
     }
 
-    /// Sizes and counts of the store on this machine; sizes are in bytes. A store with a `size_max` also reports it,
-    /// and the "size_bytes" that it limits.
+    /// Sizes and counts of the store; sizes are in bytes. A store with a `size_max` also reports it,
+    /// and the "size_bytes" that it limits. A cluster or a bucket reports only "keys", "sequence" and "disk_bytes".
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        let store = self.handle.directory()?;
+        let Place::Directory(store) = self.handle.place()? else {
+            let stats = py.detach(|| wait(self.handle.store()?.stats()))?;
+            let numbers =
+                [("keys", stats.keys), ("sequence", stats.sequence), ("disk_bytes", stats.stored_bytes)];
+            return numbers.into_py_dict(py);
+        };
         let stats = py.detach(|| store.stats());
         let numbers = PyDict::new(py);
         for (name, number) in [

@@ -1,15 +1,18 @@
 //! `Transaction`: reads and writes that take effect as if no other commit had come between them.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use pentad_keyspace::{KeyRange, Lookup, Row, Scan, Transaction as Running};
+use pentad_any::Holding;
+use pentad_keyspace::{Expiry, KeyRange, Lookup, Row, Scan, Transaction as Running};
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PySlice, PyType};
 
-use crate::arguments::{Key, TimeToLive, Value, expiry_of, range_of, range_of_slice};
+use crate::arguments::{Key, TimeToLive, Value, durability_of, expiry_of, range_of, range_of_slice};
 use crate::errors::{ClosedError, ConflictError, of_keyspace};
 use crate::handle::Handle;
+use crate::info::time_of;
 use crate::process::fork::OfProcess;
 use crate::process::interrupt::wait;
 use crate::rows::{Part, RowIterator, Rows};
@@ -25,6 +28,8 @@ type Pair<'py> = (Bound<'py, PyBytes>, Bound<'py, PyBytes>);
 pub(crate) struct Transaction {
     /// `None` after the commit.
     running: Option<OfProcess<Running>>,
+    /// `Some` while an exclusive transaction runs.
+    holding: Option<OfProcess<Holding>>,
     handle: Arc<Handle>,
 }
 
@@ -35,7 +40,23 @@ impl Transaction {
         prepare: fn(Running) -> Running,
     ) -> PyResult<Self> {
         let running = prepare(py.detach(|| wait(Running::begin(Arc::clone(handle.keyspace()?))))?);
-        Ok(Self { running: Some(OfProcess::new(running)), handle: Arc::clone(handle) })
+        Ok(Self::new(running, handle))
+    }
+
+    fn new(running: Running, handle: &Arc<Handle>) -> Self {
+        Self { running: Some(OfProcess::new(running)), holding: None, handle: Arc::clone(handle) }
+    }
+
+    /// Waits for the lock on the namespace of `handle` and on the `others`.
+    pub(crate) fn begin_exclusive(handle: &Arc<Handle>, others: &[String]) -> PyResult<Self> {
+        let keyspace = handle.keyspace()?;
+        let others = Vec::from_iter(others.iter().map(String::as_str));
+        let locked = others.iter().copied().chain([keyspace.name()]);
+        handle.wait_for_own_lock(locked.clone())?;
+        let running = handle.explain(wait(Running::begin_exclusive(Arc::clone(keyspace), &others)))?;
+        let locked = locked.map(str::to_owned).collect();
+        let holding = running.lease().map(|lease| Holding::new(handle.holders(), lease, locked));
+        Ok(Self { holding: holding.map(OfProcess::new), ..Self::new(running, handle) })
     }
 
     /// Commits, or else returns the next attempt after a conflict.
@@ -44,7 +65,7 @@ impl Transaction {
         match commit(py, &self.handle, running.get_mut()?) {
             Err(error) if error.is_instance_of::<ConflictError>(py) => {
                 let again = py.detach(|| wait(running.into_inner()?.again()))?;
-                Ok(Some(Self { running: Some(OfProcess::new(again)), handle: Arc::clone(&self.handle) }))
+                Ok(Some(Self::new(again, &self.handle)))
             }
             committed => committed.map(|_| None),
         }
@@ -94,9 +115,15 @@ impl Transaction {
 }
 
 fn commit(py: Python<'_>, handle: &Handle, running: &mut Running) -> PyResult<Option<u64>> {
-    let outcome = py.detach(|| match handle.commits_blocking()? {
-        true => running.commit_blocking().map_err(of_keyspace),
-        false => wait(running.commit()),
+    let outcome = py.detach(|| {
+        let may_wait_for_lock = running.lease().is_none() && !handle.holders().is_empty();
+        if may_wait_for_lock {
+            handle.wait_for_own_lock(running.written_namespaces())?;
+        }
+        match handle.commits_blocking()? && !may_wait_for_lock {
+            true => running.commit_blocking().map_err(of_keyspace),
+            false => wait(running.commit()),
+        }
     });
     Ok(handle.explain(outcome)?.sequence)
 }
@@ -137,7 +164,8 @@ impl Transaction {
     /// Whether `pentad.aio` may read these values on the thread of the loop.
     #[pyo3(signature = (keys, /))]
     fn _is_quick(&mut self, py: Python<'_>, keys: Vec<Key>) -> PyResult<bool> {
-        if self.handle.open_directory().is_none() {
+        // The thread of the last call counts as the holder of a lock.
+        if self.handle.open_directory().is_none() || self.holding.is_some() {
             return Ok(false);
         }
         let view = self.running()?.view();
@@ -162,6 +190,36 @@ impl Transaction {
     fn put(&mut self, key: Key, value: Value, ttl: Option<TimeToLive>) -> PyResult<()> {
         self.running()?.put(key, value.shared(), expiry_of(ttl));
         Ok(())
+    }
+
+    /// Makes a key expire `ttl` seconds after the commit, or never with None, if the key exists.
+    fn expire(&mut self, key: Key, ttl: Option<TimeToLive>) -> PyResult<()> {
+        self.running()?.set_expiry(key, expiry_of(ttl));
+        Ok(())
+    }
+
+    /// For `Cache`: the deadline of a key that this transaction has not written.
+    #[pyo3(signature = (key, /))]
+    fn _deadline(&mut self, py: Python<'_>, key: Key) -> PyResult<Option<SystemTime>> {
+        let running = self.running()?;
+        Ok(match py.detach(|| wait(running.expiry(key.as_ref())))? {
+            Expiry::At(nanoseconds) => Some(time_of(nanoseconds)),
+            Expiry::Never | Expiry::After(_) => None,
+        })
+    }
+
+    /// The number of keys from `start` (inclusive) to `stop` (exclusive). The commit depends on the whole range.
+    #[pyo3(signature = (start=None, stop=None))]
+    fn count(&mut self, py: Python<'_>, start: Option<Key>, stop: Option<Key>) -> PyResult<u64> {
+        let range = range_of(start, stop);
+        let running = self.running()?;
+        py.detach(move || wait(running.count(range)))
+    }
+
+    /// The number of the last commit that the transaction sees.
+    #[getter]
+    fn sequence(&mut self) -> PyResult<u64> {
+        Ok(self.running()?.view().sequence())
     }
 
     /// Deletes a key if it exists. The commit does not depend on whether it does.
@@ -244,13 +302,20 @@ impl Transaction {
     }
 
     /// Commits the transaction and returns the number of the commit; None if nothing was written.
-    fn commit(&mut self, py: Python<'_>) -> PyResult<Option<u64>> {
+    /// `durability` overrides that of the store; see `pentad.open`.
+    #[pyo3(signature = (*, durability=None))]
+    fn commit(&mut self, py: Python<'_>, durability: Option<&str>) -> PyResult<Option<u64>> {
+        if let Some(name) = durability {
+            self.running()?.durability(durability_of(name)?);
+        }
+        let _holding = self.holding.take();
         commit(py, &self.handle, self.running.take().ok_or_else(ended)?.get_mut()?)
     }
 
     /// Discards the writes.
     pub(crate) fn discard(&mut self) {
         self.running = None;
+        self.holding = None;
     }
 
     fn __enter__(slf: Py<Self>) -> Py<Self> {
@@ -266,7 +331,7 @@ impl Transaction {
         _traceback: Option<Bound<'_, PyAny>>,
     ) -> PyResult<()> {
         if kind.is_none() && self.running.is_some() {
-            return self.commit(py).map(drop);
+            return self.commit(py, None).map(drop);
         }
         self.discard();
         Ok(())

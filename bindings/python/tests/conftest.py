@@ -47,6 +47,15 @@ def until(expected: str, holds: Callable[[], object]) -> None:
         time.sleep(0.02)
 
 
+def disk_bytes(directory: Path) -> int:
+    """The space that the files take. A compaction may remove some meanwhile."""
+    total = 0
+    for path in directory.rglob("*"):
+        with suppress(FileNotFoundError):
+            total += path.stat().st_blocks * 512
+    return total
+
+
 def the_command() -> str:
     """The program `pentad`, which runs the nodes."""
     command = os.environ.get("PENTAD_COMMAND") or shutil.which("pentad")

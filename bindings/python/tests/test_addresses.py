@@ -75,9 +75,11 @@ if HAS_BUCKETS:
             pentad.open(url, create=False)
         with pentad.open(url, keep_commits=10, deadline=30) as db:
             db["a"] = b"1"
-            for call in (db.verify, db.compact, db.stats, lambda: db.backup_continuously(tmp_path / "backups")):
-                with pytest.raises(pentad.UnsupportedError, match="bucket"):
-                    call()
+            db.compact()
+            assert db.verify() == []
+            assert db.stats()["keys"] == 1
+            with pytest.raises(pentad.UnsupportedError, match="bucket"):
+                db.backup_continuously(tmp_path / "backups")
         with pytest.raises(pentad.ClosedError):
             db["a"]
         db.close()

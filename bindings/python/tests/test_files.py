@@ -103,9 +103,13 @@ def test_errors_are_also_those_that_python_has_for_them(tmp_path: Path) -> None:
             use()
 
 
-def test_a_cluster_refuses_what_is_about_files(cluster: pentad.Store) -> None:
-    with pytest.raises(NotImplementedError, match="nodes of a cluster"):
-        cluster.verify()
+def test_a_cluster_compacts_and_verifies_its_nodes(cluster: pentad.Store) -> None:
+    cluster["a"] = b"1"
+    cluster.compact()
+    assert cluster.verify() == []
+    assert cluster.stats()["keys"] == 1
+    with pytest.raises(NotImplementedError, match="only a directory"):
+        cluster.restored_at()
 
 
 def test_a_node_that_is_not_there_is_a_connection_error() -> None:

@@ -22,7 +22,8 @@ import pytest
 import pentad
 
 README = Path(__file__).parent.parent / "README.md"
-BLOCKS = re.findall(r"^```python\n(.*?)^```$", README.read_text(), re.DOTALL | re.MULTILINE)
+BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+BLOCKS = BLOCK.findall(README.read_text())
 PROGRAMS = {name[1]: block for block in BLOCKS if (name := re.match(r"# (\w+\.py)\n", block))}
 
 # A request with a query holds its worker until the test sends a byte.
@@ -60,6 +61,21 @@ def test_the_examples_of_the_readme(node: str, tmp_path: Path, monkeypatch: pyte
         run(block.replace("127.0.0.1:7420", node), names) for block in BLOCKS if block not in PROGRAMS.values()
     )
     assert compared >= 30
+
+
+def test_the_memoized_function(tmp_path: Path) -> None:
+    (tmp_path / "fibonacci.py").write_text(BLOCKS[0])
+    for _ in range(2):
+        output = subprocess.check_output([sys.executable, "fibonacci.py"], cwd=tmp_path, timeout=120)
+        assert output == b"354224848179261915075\n"
+    with pentad.open(tmp_path / "cache" / "cache.pentad") as db:
+        assert db.sequence == 101, "the second run computes nothing"
+
+
+def test_the_examples_of_the_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    page = (README.parents[2] / "docs" / "guide" / "python-cache.md").read_text()
+    assert run("".join(BLOCK.findall(page)), {}) >= 8
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])

@@ -207,3 +207,23 @@ def test_entries_expire(db: pentad.Store) -> None:
         db.put("a", b"", ttl=-1)
     with pytest.raises(TypeError, match="timedelta"):
         db.put("a", b"", ttl="soon")  # type: ignore[arg-type]
+
+
+def test_replace_returns_the_previous_value_and_takes_a_deadline(db: pentad.Store) -> None:
+    assert db.replace("a", b"1", ttl=datetime(2100, 1, 1, tzinfo=UTC)) is None
+    assert db.replace("a", b"2", ttl=datetime(2000, 1, 1, tzinfo=UTC)) == b"1"
+    assert "a" not in db
+    with pytest.raises(ValueError, match="time zone"):
+        db.put("a", b"", ttl=datetime(2100, 1, 1))
+
+
+def test_a_transaction_counts_and_sets_deadlines(db: pentad.Store) -> None:
+    db.update(a=b"", b=b"")
+    with db.transaction() as transaction:
+        transaction["c"] = b""
+        assert (transaction.count("b"), transaction.sequence) == (2, db.sequence)
+        transaction.expire("a", 3600)
+        transaction.commit(durability="os")
+    info = db.info("a")
+    assert info is not None
+    assert info.deadline is not None

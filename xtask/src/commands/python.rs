@@ -84,6 +84,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     if arguments.bench {
         environment.install(&home, &["--group", "bench"])?;
         environment.run(&home, &[&["bench/compare.py"], &others[..]].concat()).run()?;
+        environment.run(&home, &["bench/cache.py"]).run()?;
         return Ok("measured".to_owned());
     }
     // The types are those of the compiled module.

@@ -9,11 +9,13 @@
 
 ``Store`` has everything else: ranges, batches, transactions, snapshots, times to live, counters, watches, namespaces
 and backups. Every exception of a store is a ``pentad.Error``. ``pentad.aio`` is the form for asyncio.
+``Cache`` keeps Python objects and the results of functions.
 """
 
 import atexit
 from collections.abc import Mapping, MutableMapping
 
+from pentad._cache import Cache
 from pentad._errors import (
     AccessError,
     CancelledError,
@@ -70,6 +72,7 @@ __all__ = [
     "AccessError",
     "BackupInfo",
     "Batch",
+    "Cache",
     "CancelledError",
     "Change",
     "ClosedError",

@@ -12,7 +12,9 @@ import itertools
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import copy_context
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
@@ -57,6 +59,30 @@ _QUICK_KEYS_MAX = 128
 # Reads on the thread of the loop never suspend, so every 64th lets the other tasks run.
 _must_yield = itertools.cycle([False] * 63 + [True]).__next__
 
+# A task in `begin_write` makes all its calls on a thread of its own. The writes that wait for its lock may fill the
+# default executor. The store also recognises the holder of a lock by its thread.
+_OWN_THREADS: dict[object, ThreadPoolExecutor] = {}
+
+
+async def _on_thread(call: Callable[[], _T], task: object) -> _T:
+    if task not in _OWN_THREADS:
+        return await asyncio.to_thread(call)
+    context = copy_context()
+    return await asyncio.get_running_loop().run_in_executor(_OWN_THREADS[task], lambda: context.run(call))
+
+
+@contextmanager
+def _own_thread() -> Iterator[None]:
+    task = asyncio.current_task()
+    if task in _OWN_THREADS:
+        yield
+        return
+    _OWN_THREADS[task] = ThreadPoolExecutor(1, "pentad-lock")
+    try:
+        yield
+    finally:
+        _OWN_THREADS.pop(task).shutdown(wait=False)
+
 
 class _Wrapper(Generic[_T]):
     def __init__(self, blocking: _T) -> None:
@@ -66,7 +92,7 @@ class _Wrapper(Generic[_T]):
         return f"pentad.aio.{type(self).__name__}({self.blocking!r})"
 
     async def _run(self, call: Callable[[], _U]) -> _U:
-        return await asyncio.to_thread(call)
+        return await _on_thread(call, asyncio.current_task())
 
 
 def _awaitable(method: Callable[Concatenate[Any, _P], _T]) -> Callable[Concatenate[Any, _P], Coroutine[Any, Any, _T]]:
@@ -133,6 +159,7 @@ class Range(_Wrapper["pentad.Range[_Row]"], Generic[_Row]):
     """The rows between two keys, for ``async for``. Each iteration sees one snapshot."""
 
     count = _awaitable(pentad.Range.__len__)
+    estimate = _awaitable(pentad.Range.estimate)
     to_array = _awaitable(pentad.Range.to_array)
 
     def __aiter__(self) -> AsyncIterator[_Row]:
@@ -141,6 +168,12 @@ class Range(_Wrapper["pentad.Range[_Row]"], Generic[_Row]):
     def reversed(self) -> AsyncIterator[_Row]:
         """The rows in descending order."""
         return _Rows(self, self.blocking.__reversed__)
+
+    async def page(
+        self, limit: int, token: bytes | None = None, *, reverse: bool = False
+    ) -> tuple[list[_Row], bytes | None]:
+        """Some rows, and the token for the next page; see ``pentad.Range.page``."""
+        return await self._run(lambda: self.blocking.page(limit, token, reverse=reverse))
 
     def keys(self) -> Range[bytes]:
         """Only the keys. Values are not read."""
@@ -186,6 +219,7 @@ class Reader(_Lookups[_Reader]):
     """The reads that stores and snapshots have in common. ``blocking`` is the wrapped object."""
 
     count = _awaitable(pentad.Reader.__len__)
+    get_file = _awaitable(pentad.Reader.get_file)
     get_array = _awaitable(pentad.Reader.get_array)
     close = _awaitable(pentad.Reader.close)
 
@@ -219,12 +253,19 @@ class Reader(_Lookups[_Reader]):
 class Snapshot(Reader[pentad.Snapshot]):
     """A read-only view of a store at one commit."""
 
+    async def find_namespace(self, name: str, /) -> Snapshot | None:
+        """A snapshot of a namespace at the same commit, or None if it did not exist."""
+        found = await self._run(lambda: self.blocking.find_namespace(name))
+        return None if found is None else Snapshot(found)
+
 
 class Transaction(_Lookups[pentad.Transaction]):
     """Reads and writes that take effect together; see ``Store.transaction``."""
 
     put = _awaitable(pentad.Transaction.put)
     delete = _awaitable(pentad.Transaction.delete)
+    expire = _awaitable(pentad.Transaction.expire)
+    count = _awaitable(pentad.Transaction.count)
     first = _awaitable(pentad.Transaction.first)
     last = _awaitable(pentad.Transaction.last)
     pop_first = _awaitable(pentad.Transaction.pop_first)
@@ -240,6 +281,12 @@ class Transaction(_Lookups[pentad.Transaction]):
         self._lock = threading.Lock()
         # The calls in the executor. A read on the loop must not overtake them.
         self._calls = 0
+        # The task that began the transaction. Its subtasks may use the transaction too.
+        self._task: object = None
+
+    async def sequence(self) -> int:
+        """The number of the last commit that the transaction sees."""
+        return await self._run(lambda: self.blocking.sequence)
 
     async def _run(self, call: Callable[[], _U]) -> _U:
         def locked() -> _U:
@@ -249,7 +296,7 @@ class Transaction(_Lookups[pentad.Transaction]):
 
         self._calls += 1
         try:
-            return await asyncio.to_thread(locked)
+            return await _on_thread(locked, self._task)
         finally:
             self._calls -= 1
 
@@ -329,9 +376,17 @@ class Store(Reader[pentad.Store]):
     compare_and_set = _awaitable(pentad.Store.compare_and_set)
     increment = _awaitable(pentad.Store.increment)
     expire = _awaitable(pentad.Store.expire)
+    replace = _awaitable(pentad.Store.replace)
+    put_file = _awaitable(pentad.Store.put_file)
     put_array = _awaitable(pentad.Store.put_array)
     namespaces = _awaitable(pentad.Store.namespaces)
     drop_namespace = _awaitable(pentad.Store.drop_namespace)
+    tables = _awaitable(pentad.Store.tables)
+    drop_table = _awaitable(pentad.Store.drop_table)
+    restored_at = _awaitable(pentad.Store.restored_at)
+    capabilities = _awaitable(pentad.Store.capabilities)
+    oldest_batch = _awaitable(pentad.Store.oldest_batch)
+    prune = _awaitable(pentad.Store.prune)
     backup = _awaitable(pentad.Store.backup)
     sync = _awaitable(pentad.Store.sync)
     compact = _awaitable(pentad.Store.compact)
@@ -358,7 +413,35 @@ class Store(Reader[pentad.Store]):
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[Transaction]:
         """A transaction that is committed at the end of an ``async with`` block, or raises ConflictError there."""
-        transaction = Transaction(await self._run(self.blocking.transaction))
+        async with self._transaction(self.blocking.transaction) as transaction:
+            yield transaction
+
+    @asynccontextmanager
+    async def begin_write(self, *others: str) -> AsyncIterator[Transaction]:
+        """Like ``transaction``, but other writes wait for it; see ``pentad.Store.begin_write``."""
+        with _own_thread():
+            begun: list[pentad.Transaction] = []
+
+            def begin() -> pentad.Transaction:
+                begun.append(self.blocking.begin_write(*others))
+                return begun[0]
+
+            def release() -> None:
+                if begun:
+                    begun[0].discard()
+
+            thread = _OWN_THREADS[asyncio.current_task()]
+            try:
+                async with self._transaction(begin) as transaction:
+                    yield transaction
+            finally:
+                # A cancellation can skip the end of the transaction, or come before it has its lock.
+                thread.submit(release)
+
+    @asynccontextmanager
+    async def _transaction(self, begin: Callable[[], pentad.Transaction]) -> AsyncIterator[Transaction]:
+        transaction = Transaction(await self._run(begin))
+        transaction._task = asyncio.current_task()
         try:
             yield transaction
         except BaseException:
@@ -396,6 +479,11 @@ class Store(Reader[pentad.Store]):
     async def namespace(self, name: str, /) -> Store:
         """A separate keyspace in the same store, created if it does not exist."""
         return Store(await self._run(lambda: self.blocking.namespace(name)))
+
+    async def find_namespace(self, name: str, /) -> Store | None:
+        """Like ``namespace``, but returns None if it does not exist."""
+        found = await self._run(lambda: self.blocking.find_namespace(name))
+        return None if found is None else Store(found)
 
     async def watch(
         self, prefix: _Key | None = None, *, key: _Key | None = None, start: int | None = None, previous: bool = False

@@ -6,11 +6,11 @@ use std::time::SystemTime;
 
 use pentad_any::{Address, Backups, RestorePoint};
 use pentad_engine::Damage;
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDateTime, PyDelta};
 
 use super::options::reaching;
+use crate::arguments::time_of_datetime;
 use crate::errors::of_keyspace;
 use crate::info::BackupInfo;
 use crate::process::interrupt::{run_observed, wait_on_thread};
@@ -89,8 +89,5 @@ fn point_of(at: &Bound<'_, PyAny>) -> PyResult<RestorePoint> {
     if !at.is_instance_of::<PyDateTime>() {
         return Ok(RestorePoint::sequence(at.extract()?));
     }
-    if at.call_method0("utcoffset")?.is_none() {
-        return Err(PyValueError::new_err("`at` needs a time zone; use .astimezone() for a local time"));
-    }
-    Ok(RestorePoint::time(at.extract()?))
+    Ok(RestorePoint::time(time_of_datetime(at, "at")?))
 }

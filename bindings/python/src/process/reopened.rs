@@ -67,6 +67,7 @@ pub(crate) fn close_idle(origin: &Origin) -> PyResult<()> {
 /// Closes the stores that `filter` selects.
 pub(crate) fn close(filter: impl FnMut(&mut Arc<Reopened>) -> bool) -> PyResult<()> {
     let stores = Vec::from_iter(cache().extract_if(.., filter));
-    let results = stores.iter().filter_map(|store| store.open.get()).map(|open| open.keyspace.close());
+    let results =
+        stores.iter().filter_map(|store| store.open.get()).map(|open| open.store.keyspace().close());
     results.fold(Ok(()), Result::and).map_err(of_keyspace)
 }

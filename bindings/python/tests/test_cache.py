@@ -1,0 +1,170 @@
+"""`Cache`: its types, its files, and its threads and processes."""
+
+import asyncio
+import json
+import math
+import multiprocessing
+import pickle
+import random
+import shutil
+from collections import OrderedDict
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from fractions import Fraction
+from http import HTTPStatus
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+import pentad
+from conftest import disk_bytes, until
+from pentad._pentad import _decode
+
+SAMPLE = [None, True, False, -65, 2**64, 1.5, "é", b"x", (), {1: 2}]
+SAMPLE_BYTES = b"[NTFi\x81\x01I\x130x10000000000000000f\0\0\0\0\0\0\xf8?s\x02\xc3\xa9b\x01x(.{i\x02i\x04.."
+
+
+def test_the_bytes_on_the_disk_stay_the_same(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        cache["k"] = SAMPLE
+    # An open without `shared` also shows that the cache has released its files.
+    with pentad.open(tmp_path / "cache.pentad") as db:
+        assert db == {b"s\x01k": SAMPLE_BYTES}
+        db[b"s\x01k"] = pickle.dumps(SAMPLE)
+    with cache, pytest.raises(pentad.WrongTypeError, match="not written by"):
+        cache.get("k")
+
+
+def test_malformed_bytes_raise_one_error() -> None:
+    for data in [b"[" * 100_000, b"{[.N.", *(SAMPLE_BYTES[:end] for end in range(len(SAMPLE_BYTES)))]:
+        with pytest.raises(pentad.WrongTypeError):
+            _decode(data, None)
+    dice = random.Random(1)
+    for _ in range(5000):
+        with suppress(pentad.WrongTypeError):
+            _decode(bytes(dice.randrange(256) if dice.random() < 0.05 else byte for byte in SAMPLE_BYTES), None)
+
+
+def test_other_types_are_refused_by_name(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        for other in [{1}, Fraction(1), OrderedDict(a=1), HTTPStatus.OK, bytearray()]:
+            with pytest.raises(TypeError, match=f"a value .*{type(other).__name__};"):
+                cache["k"] = {"deep": [other]}
+            with pytest.raises(TypeError, match=f"a key .*{type(other).__name__};"):
+                cache[other] = 1
+        endless: list[object] = []
+        endless.append(endless)
+        with pytest.raises(ValueError, match="contains itself"):
+            cache["k"] = endless
+        assert len(cache) == 0
+
+
+def test_a_codec_converts_values_and_foreign_keys(tmp_path: Path) -> None:
+    third = Fraction(1, 3)
+    with pentad.Cache(tmp_path, codec=SimpleNamespace(dumps=str, loads=Fraction)) as cache:
+        cache["a"] = cache["b", third] = third
+        assert cache.incr("a") == cache["a"] == third + 1
+        with pytest.raises(pentad.WrongTypeError, match="codec"):
+            pentad.Cache(tmp_path).pop("a")
+        assert list(cache) == ["a", ("b", third)]
+
+
+def test_a_counter_keeps_its_deadline(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        cache.set("n", 0, expire=3600)
+        _, deadline = cache.get("n", expire_time=True)
+        for _ in range(1000):
+            cache.incr("n")
+        assert cache.get("n", expire_time=True) == (1000, pytest.approx(deadline, abs=0.01))
+        assert cache.touch("n", math.inf)
+        assert cache.touch("n", 0.01)
+        until("the key expires", lambda: "n" not in cache)
+
+
+def test_memoize_takes_methods_and_coroutine_functions(tmp_path: Path) -> None:
+    cache = pentad.Cache(tmp_path)
+    calls = []
+
+    class Client:
+        @cache.memoize(ignore={0})
+        async def fetch(self, page: int) -> None:
+            calls.append(page)
+
+    for page in 1, 2, 1:
+        asyncio.run(Client().fetch(page))
+    assert calls == [1, 2]
+
+
+def test_a_missing_directory_is_created_again(tmp_path: Path) -> None:
+    directory = tmp_path / "a" / "b"
+    with pentad.Cache(directory) as cache:
+        cache["old"] = 1
+        pickled = pickle.dumps(cache)
+        shutil.rmtree(tmp_path / "a")
+        assert list(pentad.Cache(directory)) == []
+    shutil.rmtree(tmp_path / "a")
+    pickle.loads(pickled)["new"] = 2
+    assert list(cache) == ["new"]
+
+
+def test_only_a_durable_cache_waits_for_the_disk(tmp_path: Path) -> None:
+    def syncs(cache: pentad.Cache) -> int:
+        for number in range(50):
+            cache[number] = number
+        return cache._open().stats()["syncs"]
+
+    assert syncs(pentad.Cache(tmp_path / "a")) < 50 <= syncs(pentad.Cache(tmp_path / "b", durability="disk"))
+
+
+@pytest.mark.parametrize("is_unpickled", [False, True])
+def test_the_files_keep_to_the_limit(tmp_path: Path, is_unpickled: bool) -> None:
+    """A worker that took over a bounded store used to write segments of 64 MiB."""
+    limit = 16 << 20
+    cache = pentad.Cache(tmp_path, size_limit=limit)
+    if is_unpickled:
+        cache = pickle.loads(pickle.dumps(cache))
+    for number in range(4000):
+        cache[number] = bytes(10_000)
+        if number == 700:
+            assert cache._open().stats()["segments"] >= 4
+    assert 3999 in cache
+    assert 0 not in cache
+    until("the files shrink", lambda: disk_bytes(tmp_path) < limit * 1.25)
+    assert cache.clear() > 700
+    assert cache.volume() < limit / 4
+
+
+def compete(cache: pentad.Cache) -> int:
+    """Counts the races that this worker wins."""
+    wins = 0
+    for number in range(50):
+        cache.incr("count")
+        wins += cache.add(("lock", number), True) + cache.pop(("job", number), 0)
+    assert cache.set("huge", "x" * cache.size_limit)
+    cache.close()
+    return wins
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.parametrize("method", ["threads", "fork", "spawn"])
+def test_each_race_has_one_winner(tmp_path: Path, method: str) -> None:
+    with pentad.Cache(tmp_path, size_limit=1 << 20, codec=json) as cache:
+        for number in range(50):
+            cache["job", number] = 1
+        with ThreadPoolExecutor(3) if method == "threads" else multiprocessing.get_context(method).Pool(3) as pool:
+            assert sum(pool.map(compete, [cache] * 6)) == 100
+        assert cache["count"] == 300
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_children_go_on_after_their_parent_has_closed(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path, size_limit=1 << 20) as cache:
+        children = [multiprocessing.get_context("fork").Process(target=compete, args=[cache]) for _ in range(3)]
+        for child in children:
+            child.start()
+    for child in children:
+        child.join(120)
+        assert child.exitcode == 0
+    assert cache["count"] == 150
+    assert pickle.loads(pickle.dumps(cache)).clear() == 51

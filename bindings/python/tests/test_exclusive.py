@@ -1,0 +1,99 @@
+"""`begin_write`: transactions that run once, and the waits for their locks."""
+
+import asyncio
+import signal
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+
+import pentad
+from conftest import until
+from pentad import aio
+
+WRITES: list[Callable[[pentad.Store], object]] = [
+    lambda db: db.put("k", b""),
+    lambda db: db.transact(lambda inner: inner.put("k", b"")),
+    lambda db: db.drop_table("users"),
+    lambda db: db.begin_write(),
+]
+
+
+def test_exclusive_transactions_never_conflict(db: pentad.Store) -> None:
+    archive = db.namespace("archive")
+
+    def count(_: int) -> None:
+        archive.increment("n")
+        with db.begin_write("archive") as transaction:
+            for name in "", "archive":
+                transaction.in_namespace(name)
+                transaction["n"] = b"%d" % (int(transaction.get("n", b"0")) + 1)
+
+    with suppress(ZeroDivisionError), db.begin_write() as failed:
+        failed["n"] = b"100"
+        raise ZeroDivisionError
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(count, range(24)))
+    assert (db["n"], archive["n"]) == (b"24", b"48")
+
+
+def test_nobody_waits_for_ever_for_the_own_lock() -> None:
+    """Each case sleeps for 30 seconds, so all run at once."""
+    refused: list[object] = []
+
+    def in_thread(write: Callable[[pentad.Store], object]) -> None:
+        with pentad.in_memory() as db, db.begin_write(), pytest.raises(pentad.LockedError) as error:
+            write(db)
+        refused.append(error)
+
+    async def in_task() -> None:
+        async with await aio.in_memory() as db, db.begin_write() as transaction:
+            await transaction.get("k")
+            with pytest.raises(pentad.LockedError) as error:
+                await db.put("k", b"")
+        refused.append(error)
+
+    for write in WRITES:
+        threading.Thread(target=in_thread, args=[write], daemon=True).start()
+    threading.Thread(target=asyncio.run, args=[in_task()], daemon=True).start()
+    until("every write is refused", lambda: len(refused) == len(WRITES) + 1)
+
+
+def test_a_signal_ends_the_wait_for_a_lock(local: pentad.Store) -> None:
+    previous = signal.signal(signal.SIGALRM, signal.default_int_handler)
+    try:
+        with local.begin_write():
+            local.namespace("other")["k"] = b"free"
+            for write in WRITES:
+                with pytest.raises(KeyboardInterrupt):
+                    signal.setitimer(signal.ITIMER_REAL, 0.05)
+                    write(local)
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
+    local["later"] = b""
+    assert list(local) == [b"later"]
+
+
+def test_waiting_tasks_do_not_starve_the_holder(db: pentad.Store) -> None:
+    store = aio.Store(db)
+
+    async def count() -> None:
+        async with store.begin_write() as transaction:
+            await transaction.put("n", b"%d" % (int(await transaction.get("n", b"0")) + 1))
+
+    async def main() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        async with store.begin_write() as transaction:
+            cancelled = asyncio.create_task(count())
+            waiting = asyncio.gather(store.increment("n"), store.increment("n"), count(), count())
+            assert await store.count() == 0
+            cancelled.cancel()
+            await asyncio.gather(transaction.put("n", b"10"))
+        await waiting
+        await count()
+
+    asyncio.run(asyncio.wait_for(main(), 120))
+    assert db["n"] == b"15"
