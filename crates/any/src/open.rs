@@ -150,7 +150,10 @@ impl Options {
         self
     }
 
-    /// Compresses new values in a directory with LZ4, if they have 64 bytes to 1 MiB. A read then copies them.
+    /// Compresses the values of a directory with LZ4. A read then copies them.
+    ///
+    /// Long values shrink at their commit. Short ones need a dictionary, so they shrink in the background once their
+    /// commits have left the batch log, or at once with `prune` and `compact`.
     #[cfg(feature = "directory")]
     pub fn compression(mut self, is_compressed: bool) -> Self {
         self.is_compressed = Some(is_compressed);

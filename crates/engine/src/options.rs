@@ -210,6 +210,9 @@ impl Options {
 
     /// Compresses the values that commits write and compactions move. Default [`Compression::None`].
     ///
+    /// Short values shrink only in a compaction, which samples a dictionary from them. An idle store does that by
+    /// itself, for all commits that have left the batch log.
+    ///
     /// Each read expands a compressed value into memory of its own, [`Store::entry_info`](crate::Store::entry_info) too. Any open can
     /// read such values; versions of Pentad without this option refuse the store.
     pub fn compression(mut self, compression: Compression) -> Self {

@@ -24,6 +24,20 @@ impl Value {
         Self { bytes: map.share(start, length) }
     }
 
+    /// A value with memory of its own. Copies the bytes if they lack the alignment, which is a power of two.
+    #[inline]
+    pub(crate) fn owning(bytes: Vec<u8>, alignment: usize) -> Self {
+        let padding_for = |memory: &[u8]| memory.as_ptr().addr().wrapping_neg() & (alignment - 1);
+        if padding_for(&bytes) == 0 {
+            return Self { bytes: bytes.into() };
+        }
+        let mut memory = Vec::with_capacity(bytes.len() + alignment);
+        let start = padding_for(&memory);
+        memory.resize(start, 0);
+        memory.extend_from_slice(&bytes);
+        Self { bytes: Bytes::from(memory).slice(start..) }
+    }
+
     /// The value as a slice of `T`, without a copy. Returns `None` if the length is not a multiple of the
     /// size of `T`, or if the start is not aligned for `T`. Values are aligned as the store is: the default
     /// of 8 bytes suits every type up to `u64` and `f64`;

@@ -76,7 +76,7 @@ fn stores_of_older_formats_grow() {
         let store = Options::new().open_read_only(dir).unwrap();
         (store.sequence(), store.oldest_batch(), store.len(), store.namespaces())
     };
-    for name in ["v1-killed", "v1-compacted", "v1-named", "v2-compressed", "v3-ranges"] {
+    for name in ["v1-killed", "v1-compacted", "v1-named", "v2-compressed", "v2-dictionary", "v3-ranges"] {
         let (dir, golden) = (tempdir().unwrap(), Path::new("../engine/tests/golden").join(name));
         for file in fs::read_dir(&golden).unwrap().map(Result::unwrap) {
             fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();

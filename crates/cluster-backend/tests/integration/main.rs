@@ -2,6 +2,7 @@
 
 mod alone;
 mod client;
+mod compression;
 mod conformance;
 mod connection_limit;
 mod data_store;

@@ -127,7 +127,9 @@ impl Store {
         let maintenance = &state.0.maintenance;
         let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
         let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
+        let mut dictionary_bytes = 0;
         for segment in state.log.segments.all() {
+            dictionary_bytes += segment.dictionary_bytes();
             touched_bytes += segment.memory_bytes();
             hiding_bytes += segment.hiding_bytes();
             let (count, bytes) = match segment.kind {
@@ -165,7 +167,8 @@ impl Store {
             live_bytes,
             held_bytes: state.index.held_bytes(),
             snapshot_bytes: state.snapshot_bytes(),
-            dead_bytes: (log_bytes + compacted_bytes + linked_bytes).saturating_sub(live_bytes),
+            dead_bytes: (log_bytes + compacted_bytes + linked_bytes)
+                .saturating_sub(live_bytes + dictionary_bytes),
             hiding_bytes,
             log_bytes,
             compacted_bytes,

@@ -102,6 +102,7 @@ impl<'a> Cut<'a> {
         let io = |e| Error::io("read", path, &e);
         let mut frames = FrameReader {
             source: FileSource::new(file, None),
+            kind: SegmentKind::Log,
             nonce: segment.nonce,
             alignment: self.identity.alignment.bytes(),
             end: length_of(segment),

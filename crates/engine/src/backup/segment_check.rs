@@ -198,6 +198,7 @@ impl SegmentCheck {
         self.last_frame = Some(header.number);
         let mut frames = FrameReader {
             source: FrameBytes { start, bytes },
+            kind: self.segment.kind,
             nonce: self.segment.nonce,
             alignment: self.identity.alignment.bytes(),
             end: start + header.frame_length(),
@@ -219,6 +220,9 @@ impl SegmentCheck {
                 let fault = frames.body_fault(start, &header).map_err(io)?;
                 return Err(self.damage(format!("the keys of frame {} {fault}", header.number)));
             }
+        }
+        if let Some((offset, what)) = frames.dictionary_damage(&header).map_err(io)? {
+            return Err(CheckError::at(&self.path, offset, what));
         }
         if let Some(values) = &mut self.linked_values {
             let visited = frames.entries(start, &header, &mut |head, _| {

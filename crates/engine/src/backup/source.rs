@@ -185,7 +185,7 @@ impl BackupSource {
         let file = self.options.environment.disk.open(&path, Access::Read).map_err(io)?;
         let (source, end) = (FileSource::new(&*file, None), file.length().map_err(io)?);
         // The alignment matters only for entries.
-        let mut frames = FrameReader { source, nonce: active.nonce, alignment: UNIT, end };
+        let mut frames = FrameReader { source, kind: active.kind, nonce: active.nonce, alignment: UNIT, end };
         while tail.end.last_frame < last {
             let header = frames.header(tail.end.length).map_err(io)?.map(|(header, _)| header);
             let Some(header) = header.filter(|header| header.number == tail.end.last_frame.next()) else {

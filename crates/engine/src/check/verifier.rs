@@ -210,7 +210,7 @@ impl<'a> Verifier<'a> {
         'a: 'f,
     {
         let source = FileSource::new(file, self.input.throttle);
-        FrameReader { source, nonce: record.nonce, alignment: self.input.alignment, end }
+        FrameReader { source, kind: record.kind, nonce: record.nonce, alignment: self.input.alignment, end }
     }
 
     /// Reads all frames up to `end`, which were acknowledged.
@@ -427,6 +427,9 @@ impl<'a> Verifier<'a> {
             }
             FrameStatus::Valid(header) => header,
         };
+        if let Some((offset, what)) = frames.dictionary_damage(header)? {
+            self.add_damage(path, offset, None, None, what);
+        }
         let known = self.input.catalog.epoch;
         if header.epoch > known && !std::mem::replace(&mut self.reported_stale_catalog, true) {
             let what = format!(

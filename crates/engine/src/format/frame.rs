@@ -36,10 +36,12 @@ pub(crate) enum FrameKind {
     Truncate,
     /// Small records of a record log, each with its key.
     Small,
+    /// The [dictionary](super::dictionary) of a compacted segment.
+    Dictionary,
 }
 
 impl FrameKind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Commit,
         Self::SyncMarker,
         Self::RetentionWatermark,
@@ -48,6 +50,7 @@ impl FrameKind {
         Self::Moved,
         Self::Truncate,
         Self::Small,
+        Self::Dictionary,
     ];
 
     /// Whether the body consists of entries.
@@ -64,7 +67,7 @@ impl FrameKind {
     pub(crate) fn belongs_in(self, log: LogKind) -> bool {
         match self {
             Self::SyncMarker | Self::RetentionWatermark => true,
-            Self::Commit | Self::Metadata | Self::Moved => log == LogKind::Commits,
+            Self::Commit | Self::Metadata | Self::Moved | Self::Dictionary => log == LogKind::Commits,
             Self::Small | Self::Records | Self::Truncate => log == LogKind::Records,
         }
     }
@@ -79,6 +82,7 @@ impl FrameKind {
             Self::Moved => 6,
             Self::Truncate => 7,
             Self::Small => 8,
+            Self::Dictionary => 9,
         }
     }
 

@@ -103,13 +103,16 @@ impl Features {
     pub(crate) const LINKED_SEGMENTS: u64 = 1 << 4;
     /// Incompatible: the system entries of a replica may describe bundles.
     pub(crate) const BUNDLES: u64 = 1 << 5;
+    /// Incompatible: compacted segments may have dictionaries.
+    pub(crate) const DICTIONARIES: u64 = 1 << 6;
     /// The incompatible features that this version knows.
     const KNOWN: u64 = Self::NAMED_ENTRIES
         | Self::RECORD_LOG
         | Self::PACKED_ENTRIES
         | Self::COMPRESSED_VALUES
         | Self::LINKED_SEGMENTS
-        | Self::BUNDLES;
+        | Self::BUNDLES
+        | Self::DICTIONARIES;
 
     /// The features of a new directory.
     pub(crate) fn of(kind: LogKind) -> Self {
@@ -275,8 +278,8 @@ mod tests {
     #[test]
     fn unknown_incompatible_features_are_refused() {
         let mut identity = sample();
-        identity.features.incompatible = 64;
-        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(64)));
+        identity.features.incompatible = 128;
+        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(128)));
         identity.features = Features { compatible: 1, read_only_compatible: 2, incompatible: 0 };
         assert_eq!(Identity::decode(&identity.encode()), Ok(identity));
     }

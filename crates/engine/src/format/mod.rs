@@ -3,7 +3,7 @@
 //! | part | modules |
 //! | --- | --- |
 //! | whole files | [`identity`], [`catalog`], [`checkpoint`], [`backup`], and their [`names`] |
-//! | contents of a segment | [`segment_header`], [`frame`], [`entry`], [`range`] |
+//! | contents of a segment | [`segment_header`], [`frame`], [`dictionary`], [`entry`], [`range`] |
 //! | keys and positions | [`keyspace`], [`space`], [`address`] |
 //! | basics | [`bytes`], [`checksum`], [`limits`], [`units`] |
 //!
@@ -16,6 +16,7 @@ pub(crate) mod bytes;
 pub(crate) mod catalog;
 pub(crate) mod checkpoint;
 pub(crate) mod checksum;
+pub(crate) mod dictionary;
 pub(crate) mod entry;
 pub(crate) mod frame;
 pub(crate) mod identity;

@@ -32,10 +32,12 @@ pub(crate) enum Feature {
     LinkedSegments,
     /// The store is a replica that has applied bundles. An older node would misread their results.
     Bundles,
+    /// Compacted segments can have dictionaries.
+    Dictionaries,
 }
 
 impl Feature {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::NamedEntries,
         Self::KeyRevisions,
         Self::RangeTombstones,
@@ -43,6 +45,7 @@ impl Feature {
         Self::CompressedValues,
         Self::LinkedSegments,
         Self::Bundles,
+        Self::Dictionaries,
     ];
 
     fn is_in(self, identity: &Identity) -> bool {
@@ -52,6 +55,7 @@ impl Feature {
             Self::CompressedValues => identity.features.incompatible & Features::COMPRESSED_VALUES != 0,
             Self::LinkedSegments => identity.features.has_linked_segments(),
             Self::Bundles => identity.features.incompatible & Features::BUNDLES != 0,
+            Self::Dictionaries => identity.features.incompatible & Features::DICTIONARIES != 0,
             Self::KeyRevisions => identity.version >= FormatVersion::KEY_REVISIONS,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
@@ -64,6 +68,7 @@ impl Feature {
             Self::CompressedValues => identity.features.incompatible |= Features::COMPRESSED_VALUES,
             Self::LinkedSegments => identity.features.incompatible |= Features::LINKED_SEGMENTS,
             Self::Bundles => identity.features.incompatible |= Features::BUNDLES,
+            Self::Dictionaries => identity.features.incompatible |= Features::DICTIONARIES,
             Self::KeyRevisions => identity.version = identity.version.max(FormatVersion::KEY_REVISIONS),
             Self::RangeTombstones => identity.version = identity.version.max(FormatVersion::RANGE_TOMBSTONES),
         }

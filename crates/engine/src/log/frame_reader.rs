@@ -13,7 +13,8 @@ use crate::format::bytes::{leading_zeros, length_u64};
 use crate::format::checksum::{BufferedHasher, Nonce, finish_salted};
 use crate::format::entry::{EntryFault, EntryHead, Layout, Place, Plain, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::format::{CHUNK_BYTES, UNIT, checksum, frame};
+use crate::format::segment_header::SegmentKind;
+use crate::format::{CHUNK_BYTES, UNIT, checksum, dictionary, frame};
 use crate::numbers::{FrameNumber, Sequence};
 
 /// The length of the body of a frame that contains a number.
@@ -126,6 +127,7 @@ pub(crate) enum VerifyDepth {
 #[derive(Debug)]
 pub(crate) struct FrameReader<S> {
     pub(crate) source: S,
+    pub(crate) kind: SegmentKind,
     pub(crate) nonce: Nonce,
     pub(crate) alignment: u64,
     /// Nothing is read from this offset on.
@@ -135,7 +137,7 @@ pub(crate) struct FrameReader<S> {
 impl<'m> FrameReader<MapSource<'m>> {
     /// The frames of a segment up to `end`, read through its map.
     pub(crate) fn up_to(segment: &Segment, map: &'m StoreMap, alignment: u64, end: u64) -> Self {
-        Self { source: MapSource { map, end }, nonce: segment.nonce, alignment, end }
+        Self { source: MapSource { map, end }, kind: segment.kind, nonce: segment.nonce, alignment, end }
     }
 }
 
@@ -146,7 +148,32 @@ impl<S: Source> FrameReader<S> {
             return Ok(None);
         }
         let nonce = self.nonce;
-        Ok(FrameHeader::decode(self.source.slice(offset, frame::LENGTH)?, nonce, offset))
+        let header = FrameHeader::decode(self.source.slice(offset, frame::LENGTH)?, nonce, offset);
+        if header.is_none() && self.may_have_dictionary_at(offset) {
+            return Ok(FrameHeader::decode(
+                self.source.slice(dictionary::SECOND_START, frame::LENGTH)?,
+                nonce,
+                offset,
+            ));
+        }
+        Ok(header)
+    }
+
+    fn may_have_dictionary_at(&self, offset: u64) -> bool {
+        self.kind == SegmentKind::Compacted
+            && offset == dictionary::START
+            && offset + dictionary::FRAME_LENGTH <= self.end
+    }
+
+    /// The damage in a frame if it is a dictionary. [`Self::verify`] ignores that, because no key depends on it.
+    pub(crate) fn dictionary_damage(
+        &mut self,
+        header: &FrameHeader,
+    ) -> io::Result<Option<(u64, &'static str)>> {
+        if header.kind != FrameKind::Dictionary {
+            return Ok(None);
+        }
+        Ok(dictionary::damage(self.source.slice(dictionary::START, dictionary::FRAME_LENGTH)?, self.nonce))
     }
 
     /// Verifies the frame at `offset`.
@@ -258,6 +285,12 @@ impl<S: Source> FrameReader<S> {
             kind if kind.has_number() => {
                 hasher.update(self.source.slice(body, header.body_length.min(NUMBER_BODY))?);
                 header.body_length == NUMBER_BODY && header.entries == 0
+            }
+            FrameKind::Dictionary => {
+                let fits = self.may_have_dictionary_at(offset)
+                    && header.frame_length() == dictionary::FRAME_LENGTH
+                    && header.entries == 0;
+                return Ok(if fits { FrameStatus::Valid(header) } else { FrameStatus::BadBody(header) });
             }
             _ => header.body_length == 0 && header.entries == 0,
         };

@@ -72,13 +72,39 @@ pub(crate) struct MappedValue<'a> {
     pub(crate) checksum: u32,
     /// The offset under which the segment remembers that the value was verified.
     pub(crate) entry_start: u64,
+    /// If so, the other fields describe the stored bytes.
+    pub(crate) is_compressed: bool,
 }
 
 impl<'a> MappedValue<'a> {
-    /// The bytes if they match their checksum. If not, the caller takes the general path, which reports the
-    /// error.
+    /// The value in place. `None` if it is compressed or fails its checksum; the general path reports the error.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verified(&self, policy: VerifyReads) -> Option<&'a [u8]> {
+        if self.is_compressed { None } else { self.stored(policy) }
+    }
+
+    /// The value, expanded if necessary. `None` if it is damaged.
+    #[inline(never)]
+    pub(crate) fn to_value(self, policy: VerifyReads, alignment: u64) -> Option<Value> {
+        let stored = self.stored(policy)?;
+        if self.is_compressed {
+            self.segment.expand(stored, alignment).ok()
+        } else {
+            Some(Value::new(self.map, self.start, self.length))
+        }
+    }
+
+    /// The length of the value, without a verification.
+    pub(crate) fn length_hint(&self) -> Option<u64> {
+        if !self.is_compressed {
+            return Some(self.length);
+        }
+        compression::expanded_length(self.map.slice(self.start, self.length)?).map(|length| length as u64)
+    }
+
+    /// The stored bytes, if they match their checksum.
+    #[cfg_attr(optimized, inline(always))]
+    fn stored(&self, policy: VerifyReads) -> Option<&'a [u8]> {
         let bytes = self.map.slice(self.start, self.length)?;
         will_read_value(bytes);
         let holds = match policy {
@@ -115,8 +141,8 @@ impl PayloadRef {
     /// Verifies and expands a compressed value.
     pub(crate) fn expanded(mut self) -> Result<Self> {
         if let Encoding::Compressed = self.form {
-            let value = compression::expand(self.piece(0)?, self.alignment).ok_or_else(|| {
-                let text = format!("the value of {} cannot be expanded", escape_key(&self.name));
+            let value = self.segment.expand(self.piece(0)?, self.alignment).map_err(|why| {
+                let text = format!("the value of {} {why}", escape_key(&self.name));
                 Error::damaged(self.path(), self.start, text)
             })?;
             self.form = Encoding::Expanded(value);

@@ -435,6 +435,12 @@ fn replay_sealed(
                 continue;
             }
         };
+        if policy.skips()
+            && let Some((offset, what)) = frames.dictionary_damage(&header).map_err(io)?
+        {
+            let made_up_for = segment.dictionary().is_some();
+            policy.report(Skipped { made_up_for, ..Skipped::at(&segment.path, offset, what) })?;
+        }
         if advance(segment, offset, &header, identity, state, policy)? {
             replay_frame(segment, &mut frames, offset, &header, state, replay)?;
         }
@@ -457,7 +463,8 @@ fn advance(
     state: &mut LogState,
     policy: &mut RecoveryPolicy,
 ) -> Result<bool> {
-    if (header.kind == FrameKind::Moved) != (segment.kind == SegmentKind::Compacted)
+    if matches!(header.kind, FrameKind::Moved | FrameKind::Dictionary)
+        != (segment.kind == SegmentKind::Compacted)
         || !header.kind.belongs_in(identity.log_kind())
     {
         let what = format!("frame {} has the wrong kind for this segment", header.number);

@@ -1,10 +1,11 @@
 //! A segment in memory: the map of its file, its counters, and the record of its verified parts.
 //!
 //! [`verified_keys`] and [`verified_values`] track the verified keys and values. [`frame_starts`] is a sparse
-//! index of the frames. [`preload`] fills a cold page cache.
+//! index of the frames. [`preload`] fills a cold page cache. [`dictionary`] expands compressed values.
 //!
 //! Invariant: the bytes before the published end never change, and readers use no later byte.
 
+mod dictionary;
 pub(crate) mod frame_starts;
 mod preload;
 pub(crate) mod verified_keys;
@@ -63,7 +64,7 @@ pub(crate) struct Segment {
     linked_end: AtomicU64,
     /// The linked segment that is removed together with this one.
     linked: OnceLock<Arc<Segment>>,
-    /// The length and checksum of the value, in a stream segment.
+    /// The length and checksum of the value, in a stream segment. A compacted one has the length of its dictionary.
     pub(crate) payload_length: u64,
     pub(crate) payload_checksum: u32,
     /// While this can be upgraded, a commit may still refer to the stream segment.
@@ -78,6 +79,8 @@ pub(crate) struct Segment {
     verified_keys: Option<VerifiedKeys>,
     preload: SegmentPreload,
     verified_values: VerifiedValues,
+    /// A verified copy, from its first use on.
+    dictionary: OnceLock<Box<[u8]>>,
     map: Mapping,
 }
 
@@ -142,6 +145,7 @@ impl Segment {
             verified_keys: None,
             preload: SegmentPreload::new(if let Mapping::Kept(map) = &map { map.length() } else { 0 }),
             verified_values,
+            dictionary: OnceLock::new(),
             map,
         }
     }
@@ -198,6 +202,7 @@ impl Segment {
             verified_keys: None,
             preload: SegmentPreload::new(0),
             verified_values: VerifiedValues::new(0, SHORT_BYTES),
+            dictionary: OnceLock::new(),
             map: Mapping::Released,
         }
     }
@@ -301,9 +306,10 @@ impl Segment {
         starts
     }
 
-    /// The memory of its frame starts, its checksums, and the record of its verified values.
+    /// The memory of its frame starts, its checksums, its dictionary, and the record of its verified values.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.verified_values.memory_bytes()
+            + self.dictionary.get().map_or(0, |bytes| bytes.len() as u64)
             + self.frame_starts.get().map_or(0, FrameStarts::memory_bytes)
             + self.page_sums.get().map_or(0, |_| self.page_sums().memory_bytes())
     }
@@ -405,7 +411,9 @@ impl Segment {
 
     /// The bytes that a compaction of this segment either copies or frees.
     pub(crate) fn input_bytes(&self) -> u64 {
-        self.disk_bytes() - segment_header::LENGTH + self.dead_stream_bytes.load(Ordering::Relaxed)
+        let entry_bytes =
+            (self.disk_bytes() - segment_header::LENGTH).saturating_sub(self.dictionary_bytes());
+        entry_bytes + self.dead_stream_bytes.load(Ordering::Relaxed)
     }
 
     /// The stream and linked segments to which entries in this segment refer.

@@ -118,7 +118,7 @@ impl<'a> PointReader<'a> {
     /// The length of the newest value of `key`, visible or not. The value is not read.
     pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
         let target = Target::Key(key);
-        match self.with_newest(target, target.hash(), |entry, _| Some(entry?.value?.length)) {
+        match self.with_newest(target, target.hash(), |entry, _| entry?.value?.length_hint()) {
             None => Ok(0),
             Some(Some(length)) => Ok(length),
             Some(None) => Ok(self.info(target)?.map_or(0, |info| info.length)),
@@ -399,6 +399,11 @@ impl<'a> PointReader<'a> {
     #[cfg_attr(optimized, inline(always))]
     fn verified<'e>(self, entry: &Entry<'e>) -> Option<Found<'e>> {
         let place = entry.value?;
+        if place.is_compressed {
+            std::hint::cold_path();
+            let alignment = self.state.log.identity.alignment.bytes();
+            return place.to_value(self.state.options.verify_reads, alignment).map(Found::Owned);
+        }
         Some(Found::Borrowed(place, place.verified(self.state.options.verify_reads)?))
     }
 

@@ -325,8 +325,8 @@ pub(crate) fn plain_parts(
     } else {
         CommitPosition::Offset(segment.log_offset(offset))
     };
-    let Plain { payload: start, payload_length: length, checksum, .. } = plain;
-    let value = MappedValue { segment, map, start, length, checksum, entry_start: offset };
+    let Plain { payload: start, payload_length: length, checksum, is_compressed, .. } = plain;
+    let value = MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed };
     Some((plain, commit_position, map.slice(plain.key, plain.key_length)?, value))
 }
 
@@ -411,14 +411,19 @@ pub(crate) fn entry_of<'a>(
             CommitPosition::Sequence(moved.sequence)
         });
     let value = match (head.place, segment.kept_map()) {
-        (Place::Inline { length, checksum }, Some(map)) if layout.table.is_none() => Some(MappedValue {
-            segment,
-            map,
-            start: layout.payload,
-            length,
-            checksum,
-            entry_start: layout.start,
-        }),
+        (Place::Inline { length, checksum } | Place::Compressed { length, checksum }, Some(map))
+            if layout.table.is_none() =>
+        {
+            Some(MappedValue {
+                segment,
+                map,
+                start: layout.payload,
+                length,
+                checksum,
+                entry_start: layout.start,
+                is_compressed: matches!(head.place, Place::Compressed { .. }),
+            })
+        }
         _ => None,
     };
     let (kind, bytes, revision) = (VersionKind::of(head), head.disk_bytes(layout), head.revision);

@@ -12,6 +12,7 @@
 
 mod backups;
 mod compressed;
+mod dictionary;
 mod histories;
 mod linked;
 mod ranges;

@@ -3,14 +3,14 @@
 //! Invariant: it accepts only plain entries, and returns the same layout as the general decoder.
 
 use super::packed::Packed;
-use super::{FIXED, KeyRevision, Layout, MOVED, MOVED_BYTES, PACKED_REVISION, REVISION};
+use super::{FIXED, KeyRevision, Layout, MOVED, MOVED_BYTES, PACKED_CODEC, PACKED_REVISION, REVISION};
 use crate::format::bytes::{put_at, u16_at, u32_at};
 use crate::format::{CHUNKED_ABOVE, NUMBERS_END, UNIT, align_up};
 use crate::numbers::Sequence;
 
 /// The offsets of the parts of a plain entry in its segment. Nearly every entry is plain: a value in one
-/// piece under a user key, without a deadline. This decoder exists for speed; `EntryHead::decode` returns
-/// the same facts.
+/// piece under a user key, without a deadline. A packed one may be compressed. This decoder exists for speed;
+/// `EntryHead::decode` returns the same facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plain {
     pub(crate) key: u64,
@@ -18,6 +18,7 @@ pub(crate) struct Plain {
     pub(crate) payload: u64,
     pub(crate) payload_length: u64,
     pub(crate) checksum: u32,
+    pub(crate) is_compressed: bool,
     commit: Commit,
     /// The offset of the key revision, if the entry records it.
     pub(crate) revision: Option<u64>,
@@ -44,6 +45,7 @@ impl Plain {
         let flags = u16_at(fixed, 0);
         let mut key_length = u64::from(u16_at(fixed, 2));
         let mut payload_length = u64::from(u32_at(fixed, 4));
+        let mut is_compressed = false;
         let optional = start + FIXED as u64;
         let (key, commit, revision) = match flags {
             0 => (optional, Commit::Frame, None),
@@ -58,6 +60,12 @@ impl Plain {
                 match word.flags() {
                     0 => (behind, Commit::Packed(word), None),
                     PACKED_REVISION => (behind + KeyRevision::BYTES, Commit::Packed(word), Some(behind)),
+                    flags if flags & !PACKED_REVISION == PACKED_CODEC && payload_length > 0 => {
+                        is_compressed = true;
+                        let revision = (flags != PACKED_CODEC).then_some(behind);
+                        let codec = behind + revision.map_or(0, |_| KeyRevision::BYTES);
+                        (codec + 2, Commit::Packed(word), revision)
+                    }
                     _ => return None,
                 }
             }
@@ -66,7 +74,16 @@ impl Plain {
             return None;
         }
         let payload = align_up(key + key_length, if payload_length == 0 { UNIT } else { alignment });
-        Some(Self { key, key_length, payload, payload_length, checksum: u32_at(fixed, 8), commit, revision })
+        Some(Self {
+            key,
+            key_length,
+            payload,
+            payload_length,
+            checksum: u32_at(fixed, 8),
+            is_compressed,
+            commit,
+            revision,
+        })
     }
 
     /// Whether compaction has moved the entry here. Without a recorded key revision it is then the first

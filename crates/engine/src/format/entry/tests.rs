@@ -85,6 +85,7 @@ proptest! {
         (key, length, sequence, ordinal) in (number(16), number(20), number(42), number(20)),
         (kind, is_tombstone, ends, is_first) in (0..5, any::<bool>(), any::<bool>(), any::<bool>()),
         flipped in 0..64_usize,
+        is_compressed in any::<bool>(),
     ) {
         let full = vec![7; 4 + usize::try_from(key).unwrap()];
         let subject = match kind {
@@ -98,7 +99,11 @@ proptest! {
         let is_value = kind < 4 && !is_tombstone;
         let logged = EntryHead {
             subject,
-            place: if is_tombstone { Place::None } else { Place::Inline { length, checksum: 9 } },
+            place: match length {
+                _ if is_tombstone => Place::None,
+                1.. if is_compressed && is_value => Place::Compressed { length, checksum: 9 },
+                _ => Place::Inline { length, checksum: 9 },
+            },
             deadline: (ends && is_value).then_some(Timestamp(3)),
             moved: None,
             revision: (is_value && !is_first).then(|| KeyRevision::first(Sequence(1)).next()),

@@ -51,7 +51,7 @@ impl Maintenance {
         let sources = self.read_sources(inputs, damaged, limiter)?;
         let mut tombstones =
             if damaged.is_empty() { Tombstones::new() } else { self.needed_tombstones(inputs, damaged)? };
-        self.write(inputs, damaged, limiter, |output, damaged| {
+        self.write(inputs, None, damaged, limiter, |output, damaged| {
             let live_bytes: u64 = inputs.iter().map(|input| input.live_bytes()).sum();
             let copied_bytes = self.write_indexed(&sources, &mut tombstones, output, damaged, limiter)?;
             self.verify_inputs(&sources, damaged, limiter)?;

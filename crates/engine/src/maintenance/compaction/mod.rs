@@ -15,16 +15,22 @@
 //! that make range scans slow. [`sort`] rewrites them with an external merge sort, which reads each
 //! [`sorted_run`].
 //!
+//! With compression, [`dictionaries`] chooses a dictionary for each new segment from a [`sample`] of the values.
+//! [`savings`] finds the cold segments that still need one, and a sort takes them too.
+//!
 //! In memory, a compaction needs 32 bytes per kept entry, 16 per moved entry, and about 6 per entry of an
 //! input from the log.
 
 mod copy;
+mod dictionaries;
 mod full;
 mod key_range;
 mod locality;
 mod output;
 mod picker;
 mod rewrite;
+mod sample;
+mod savings;
 mod scan;
 mod sort;
 mod sorted_run;

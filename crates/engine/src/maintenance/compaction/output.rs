@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::copy::EntryCopy;
-use crate::compression::Compression;
+use super::dictionaries::{Dictionaries, compress};
+use crate::compression::{Compression, DICTIONARY_LENGTHS, Encoder};
 use crate::env::SpillVec;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
@@ -15,7 +16,7 @@ use crate::format::catalog::{Sealed, SegmentRecord};
 use crate::format::entry::{EntryHead, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
-use crate::format::{UNIT, checksum, frame, names, segment_header};
+use crate::format::{UNIT, dictionary, frame, names, segment_header};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::log::checkpoint::page_sums::PageSums;
 use crate::log::create::{Lengths, NewSegment, SegmentPlan, create_segment, discard, grow};
@@ -97,7 +98,10 @@ pub(super) struct Output<'a> {
     stays_in_memory: bool,
     /// Whether entries are packed.
     packs: bool,
-    compression: Compression,
+    /// Whether plain values are compressed.
+    compresses: bool,
+    /// The runs of a sort have none. They keep each value as it is stored in its input.
+    pub(super) dictionaries: Option<Dictionaries<'a>>,
     /// The finished segments.
     pub(super) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// The copied entries and their new addresses.
@@ -166,7 +170,8 @@ impl<'a> Output<'a> {
             base,
             stays_in_memory: state.log.segments.now().fits_in_memory(),
             packs,
-            compression: if compresses { state.options.compression } else { Compression::None },
+            compresses,
+            dictionaries: None,
             may_use_reserve: bytes <= context.reserve.compaction_budget_bytes(),
             segments: Vec::new(),
             moved: SpillVec::new(&state.scratch),
@@ -180,6 +185,24 @@ impl<'a> Output<'a> {
             pending_streams: Vec::new(),
             buffers: Buffers::default(),
         })
+    }
+
+    /// An output for a run of a sort. Only the merge compresses.
+    pub(super) fn for_run(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
+        Ok(Self { compresses: false, ..Self::new(committer, base, bytes)? })
+    }
+
+    /// Gives each segment one of these dictionaries.
+    pub(super) fn use_dictionaries(&mut self, dictionaries: Dictionaries<'a>, inputs: &[Arc<Segment>]) {
+        // A dictionary would not pay in a shorter segment, and the values that have one would grow.
+        self.segment_bytes = self.segment_bytes.max(4 * dictionary::FRAME_LENGTH);
+        if let [input] = inputs
+            && input.dictionary_bytes() > 0
+        {
+            // A second dictionary could take all the space that this step frees on a full disk.
+            self.segment_bytes = self.segment_bytes.max(input.end() + FRAME_BYTES);
+        }
+        self.dictionaries = Some(dictionaries);
     }
 
     /// Reserves capacity in an empty output, so that its list of moved entries is not copied as it grows.
@@ -203,17 +226,59 @@ impl<'a> Output<'a> {
         let is_of_a_commit = !matches!(head.subject, Subject::System(_));
         if let Some(moved) = &mut head.moved {
             moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
-            if is_of_a_commit {
-                self.pending_sequence = self.pending_sequence.max(moved.sequence);
-            }
         }
-        let may_compress = is_of_a_commit && matches!(head.place, Place::Inline { .. });
-        let compressed = if may_compress { self.compression.apply(value) } else { None };
-        if let Some(stored) = &compressed {
+        if self.dictionaries.is_some() {
+            self.prepare_segment(head.subject, value)?;
+        }
+        if is_of_a_commit && let Some(moved) = head.moved {
+            self.pending_sequence = self.pending_sequence.max(moved.sequence);
+        }
+        let recoded = match (head.place, origin, &mut self.dictionaries) {
+            (Place::Compressed { .. }, Origin::Indexed(from), Some(dictionaries)) => {
+                dictionaries.recode(value, from)?
+            }
+            (Place::Inline { .. }, ..) if self.compresses && is_of_a_commit => {
+                compress(self.encoder(), value)
+            }
+            _ => None,
+        };
+        if let Some((place, stored)) = &recoded {
+            head.place = *place;
             value = stored;
-            head.place = Place::Compressed { length: value.len() as u64, checksum: checksum::plain(value) };
         }
         limiter.step(self.push(&head, value, origin)?)
+    }
+
+    /// The dictionary that the pending entries use.
+    fn encoder(&self) -> Option<&Encoder> {
+        self.dictionaries.as_ref()?.encoder.as_ref()
+    }
+
+    /// Chooses the next dictionary if this entry begins a segment. That must be known before its value is compressed.
+    fn prepare_segment(&mut self, subject: Subject<'_>, value: &[u8]) -> Result<()> {
+        let entry = FrameEntry { subject, ..FrameEntry::plain(b"", value) };
+        // A short value may lose its compression.
+        let bytes = entry.bytes_max(self.committer.state.log.identity.alignment.bytes())
+            + *DICTIONARY_LENGTHS.end() as u64;
+        let start = self
+            .current
+            .as_ref()
+            .map_or(segment_header::LENGTH + self.dictionary_bytes(), |current| current.end);
+        let has_begun = self.current.is_some() || !self.pending.is_empty();
+        if has_begun && start + frame::LENGTH + self.pending_bytes + bytes <= self.segment_bytes {
+            return Ok(());
+        }
+        self.finish()?;
+        let Some(dictionaries) = &mut self.dictionaries else { return Ok(()) };
+        dictionaries.encoder = match dictionaries.choose(subject, self.segment_bytes) {
+            Some(encoder) if enable_feature(self.committer, Feature::Dictionaries)? => Some(encoder),
+            _ => None,
+        };
+        Ok(())
+    }
+
+    fn dictionary_bytes(&self) -> u64 {
+        self.encoder().map_or(0, |_| dictionary::FRAME_LENGTH)
     }
 
     /// Adds an entry to the next frame, and writes that frame if it is full. Returns the most bytes of the entry.
@@ -280,26 +345,17 @@ impl<'a> Output<'a> {
         if !self.make_space(needed)? {
             self.seal()?;
         }
-        let mut current = match self.current.take() {
-            Some(current) => current,
-            None => self.begin(needed)?,
-        };
+        if self.current.is_none() {
+            self.current = Some(self.begin(self.dictionary_bytes() + needed)?);
+            self.write_dictionary()?;
+        }
+        let mut current = self.current.take().expect("a segment has begun");
         let alignment = self.committer.state.log.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
         let mut frames = FrameWriter::with_buffers(buffers, current.new.record.nonce, alignment, current.end);
         current.frame = current.frame.next();
         current.frame_starts.push(current.end);
-        let header = FrameHeader {
-            kind: FrameKind::Moved,
-            entries: 0,
-            number: current.frame,
-            sequence: Sequence(0),
-            time: self.committer.state.time.now(),
-            durable_watermark: FrameNumber(0),
-            body_length: 0,
-            epoch: self.epoch,
-            records_revisions: false,
-        };
+        let header = self.header(current.frame);
         let number =
             u32::try_from(self.segments.len()).map_err(|_| self.committer.state.lifecycle.closed_error())?;
         self.pending_bytes = 0;
@@ -334,6 +390,40 @@ impl<'a> Output<'a> {
         let written = written.map_err(|e| Error::io("write to", &self.path(&current.new.record), &e));
         self.current = Some(current);
         written
+    }
+
+    fn header(&self, number: FrameNumber) -> FrameHeader {
+        FrameHeader {
+            kind: FrameKind::Moved,
+            entries: 0,
+            number,
+            sequence: Sequence(0),
+            time: self.committer.state.time.now(),
+            durable_watermark: FrameNumber(0),
+            body_length: 0,
+            epoch: self.epoch,
+            records_revisions: false,
+        }
+    }
+
+    /// Writes the first frame of a new segment, if its values use a dictionary.
+    fn write_dictionary(&mut self) -> Result<()> {
+        let (Some(encoder), Some(current)) = (self.encoder(), &self.current) else { return Ok(()) };
+        let path = self.path(&current.new.record);
+        let frame =
+            dictionary::encode(self.header(FrameNumber(1)), encoder.dictionary(), current.new.record.nonce);
+        let current = self.current.as_mut().expect("a segment has begun");
+        let written = match &mut current.aligned {
+            Some(aligned) => aligned.append(&*current.new.file, &frame),
+            None => current.new.file.write_all_at(&frame, current.end),
+        };
+        current.new.record.payload_length = dictionary::BYTES as u64;
+        current.frame = FrameNumber(1);
+        current.frame_starts.push(current.end);
+        current.page_sums.append(current.end, &frame);
+        current.end += dictionary::FRAME_LENGTH;
+        self.committer.state.counters.compaction_wrote(dictionary::FRAME_LENGTH);
+        written.map_err(|e| Error::io("write to", &path, &e))
     }
 
     /// Extends the current segment by `bytes` if necessary. Returns `false` if they need a new segment.

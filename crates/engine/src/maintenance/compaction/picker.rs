@@ -155,7 +155,7 @@ impl Maintenance {
     }
 
     /// The active segment, if it has no retained commit and all earlier log segments are in `inputs`.
-    fn compactable_active(&self, inputs: &[Arc<Segment>]) -> Option<Arc<Segment>> {
+    pub(super) fn compactable_active(&self, inputs: &[Arc<Segment>]) -> Option<Arc<Segment>> {
         let table = self.state.log.segments.held();
         let (last, sealed) = table.logs().split_last()?;
         let before = inputs.iter().filter(|segment| segment.kind == SegmentKind::Log).count();
@@ -250,7 +250,9 @@ impl Maintenance {
 
     pub(super) fn is_worthwhile(&self, inputs: &[Arc<Segment>]) -> bool {
         let (total, live) = self.sizes(inputs);
-        inputs.iter().any(|segment| segment.kind == SegmentKind::Log) || total > live + total / 8
+        inputs.iter().any(|segment| segment.kind == SegmentKind::Log)
+            || total > live + total / 8
+            || inputs.iter().any(|segment| segment.has_damaged_dictionary())
     }
 
     /// Seals the active segment if it has no retained commit, so that it can be compacted.

@@ -13,8 +13,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::dictionaries::Dictionaries;
 use super::output::Output;
 use super::picker::{Choice, GarbageLimit};
+use super::savings::Savings;
 use super::scan::Scan;
 use super::source::note_damage;
 use crate::error::{Error, ErrorKind, Result};
@@ -143,7 +145,9 @@ impl Maintenance {
     ) -> Result<Option<CompactReport>> {
         loop {
             let inputs = self.inputs(damaged);
-            if !self.is_worthwhile(&inputs) {
+            if !self.is_worthwhile(&inputs)
+                && self.compressible_segments(&inputs, &mut Savings::new(), limiter)?.is_empty()
+            {
                 // While puts are refused, less garbage is worth the work.
                 let is_full = self.state.log.reserve.disk_space().is_full;
                 return Ok((!is_full).then(CompactReport::default));
@@ -251,7 +255,7 @@ impl Maintenance {
         let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
         self.report_start(inputs);
         let scan = Scan::read(&self.state, inputs, tombstones, limiter, failed)?;
-        self.write(inputs, damaged, limiter, |output, damaged| {
+        self.write(inputs, Some(&scan), damaged, limiter, |output, damaged| {
             self.write_kept(&scan, output, damaged, limiter)
         })
     }
@@ -281,19 +285,25 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Creates an output, lets `fill` write the entries, and swaps it for the inputs.
+    /// Creates an output, lets `fill` write the entries, and swaps it for the inputs. A `scan` of them spares
+    /// the dictionaries a pass over the whole index.
     pub(super) fn write(
         &self,
         inputs: &[Arc<Segment>],
+        scan: Option<&Scan>,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
         fill: impl FnOnce(&mut Output<'_>, &mut BTreeSet<SegmentId>) -> Result<()>,
     ) -> Result<CompactReport> {
         let base = inputs.iter().map(|segment| segment.base).min().unwrap_or_default();
         let mut output = Output::new(&self.committer, base, self.sizes(inputs).1)?;
+        if let Some(dictionaries) = Dictionaries::new(&self.state, inputs, scan, limiter)? {
+            output.use_dictionaries(dictionaries, inputs);
+        }
         let written = fill(&mut output, damaged).and_then(|()| output.finish());
         if let Err(error) = written {
             output.discard();
+            damaged.extend(output.dictionaries.and_then(|dictionaries| dictionaries.damaged));
             return Err(error);
         }
         self.swap(inputs, output, damaged, limiter)

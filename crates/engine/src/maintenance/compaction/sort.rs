@@ -2,7 +2,8 @@
 //!
 //! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A sort
 //! compacts each segment into a sorted run, and merges all runs into the output. Both steps read the disk
-//! sequentially, and need the page cache for only one segment.
+//! sequentially, and need the page cache for only one segment. An idle store also sorts the segments that
+//! [a dictionary would shrink](super::savings).
 //!
 //! Invariants:
 //! - The runs never enter the catalog, so the next open removes the runs that a crash leaves.
@@ -16,9 +17,11 @@ use std::sync::Arc;
 
 use super::output::{Origin, Output};
 use super::rewrite::CompactReport;
+use super::savings::Savings;
 use super::scan::Scan;
 use super::sorted_run::SortedRun;
 use super::source::note_damage;
+use crate::compression::Compression;
 use crate::error::{Error, Result};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -32,12 +35,15 @@ use crate::progress::Wait;
 const WRITE_BUDGET: u64 = 4;
 /// Up to this many segments are sorted in one step, without runs.
 const DIRECT_SEGMENTS: usize = 2;
+/// The active segment is examined again after each of this many parts.
+const CHECKS_PER_SEGMENT: u64 = 64;
 
 /// The sorts of an open store so far.
 #[derive(Debug, Default)]
 pub(super) struct SortState {
-    /// The cold segments at the last check. Nothing is due until they change.
-    seen: Vec<SegmentId>,
+    /// The cold segments at the last check, and their rough lengths. Nothing is due until they change.
+    seen: Vec<(SegmentId, u64)>,
+    savings: Savings,
     /// The live bytes from before the open, estimated at the first check.
     inherited_bytes: Option<u64>,
     spent_bytes: u64,
@@ -59,19 +65,23 @@ fn first_part(inputs: &[Arc<Segment>], bytes_max: u64) -> usize {
 }
 
 impl Maintenance {
-    /// Sorts the cold segments that make ranges slow, if there are enough of them.
+    /// Sorts the cold segments that make ranges slow or need a dictionary, if there are enough of them.
     pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Option<Result<()>> {
         let state = &self.state;
-        if !state.options.auto_compact || !state.options.auto_sort {
+        let compresses = state.options.compression != Compression::None;
+        if !state.options.auto_compact || !(state.options.auto_sort || compresses) {
             return None;
         }
         let _compacting = state.exclude_compaction();
         let mut compaction_state = self.compaction_state();
         state.lifecycle.check_writable().and_then(|()| state.verify_checkpoint()).ok()?;
         let sorts = &mut compaction_state.sorts;
-        let inputs = self.choose_sort(sorts)?;
-        let known = sorts.damaged.len();
         let limiter = RateLimiter::new(state, wait);
+        let inputs = match self.choose_sort(sorts, &limiter) {
+            Ok(inputs) => inputs?,
+            Err(error) => return Some(Err(error)),
+        };
+        let known = sorts.damaged.len();
         let sorted =
             state.copy_hash_index().and_then(|()| self.sort(&inputs, true, &mut sorts.damaged, &limiter));
         state.counters.compaction_ended();
@@ -93,26 +103,48 @@ impl Maintenance {
     }
 
     /// Chooses the inputs of a sort that the budget and the disk allow, and charges the budget.
-    fn choose_sort(&self, sorts: &mut SortState) -> Option<Vec<Arc<Segment>>> {
+    fn choose_sort(
+        &self,
+        sorts: &mut SortState,
+        limiter: &RateLimiter<'_>,
+    ) -> Result<Option<Vec<Arc<Segment>>>> {
         let state = &self.state;
-        let cold = self.inputs(&sorts.damaged);
-        let ids: Vec<_> = cold.iter().map(|segment| segment.id).collect();
-        if ids == sorts.seen {
-            return None;
+        let sealed = self.inputs(&sorts.damaged);
+        let active =
+            self.compactable_active(&sealed).filter(|_| state.options.compression != Compression::None);
+        let cold = Vec::from_iter(sealed.iter().chain(&active).cloned());
+        let part_bytes = state.options.segment_bytes / CHECKS_PER_SEGMENT;
+        let seen = Vec::from_iter(cold.iter().map(|segment| (segment.id, segment.end() / part_bytes)));
+        if seen == sorts.seen {
+            return Ok(None);
         }
-        sorts.seen = ids;
         let appended = state.counters.appended(state.published.tail());
         let inherited = *sorts.inherited_bytes.get_or_insert(state.live_bytes().saturating_sub(appended));
-        let inputs = self.unsorted_segments(cold, |inputs| {
-            // Key order is not worth a full disk, so the runs and the output may take half of the free space.
+        // A sort is not worth a full disk, so the runs and the output may take half of the free space.
+        let fitting = |inputs: &[Arc<Segment>]| {
             state.log.reserve.free_bytes().map_or(inputs.len(), |free| first_part(inputs, free / 2))
-        });
+        };
+        let mut inputs = self.compressible_segments(&cold, &mut sorts.savings, limiter)?;
+        if !inputs.is_empty() {
+            inputs.truncate(fitting(&inputs));
+        }
+        if let Some(active) = active.filter(|active| inputs.last().is_some_and(|last| last.id == active.id)) {
+            self.roll_if_compactable()?;
+            // A new commit or a backup may hold the segment back.
+            if self.inputs(&sorts.damaged).iter().all(|input| input.id != active.id) {
+                inputs.pop();
+            }
+        }
+        sorts.seen = seen;
+        if inputs.is_empty() && state.options.auto_sort {
+            inputs = self.unsorted_segments(sealed, fitting);
+        }
         let write_cost = write_cost(&inputs);
         if inputs.is_empty() || sorts.spent_bytes + write_cost > WRITE_BUDGET * (inherited + appended) {
-            return None;
+            return Ok(None);
         }
         sorts.spent_bytes += write_cost;
-        Some(inputs)
+        Ok(Some(inputs))
     }
 
     /// Whether a full compaction should use a sort, and the disk has space for that. Otherwise it reads all
@@ -139,7 +171,7 @@ impl Maintenance {
         }
         let (bytes, live) = self.sizes(inputs);
         self.state.counters.compaction_began(bytes, 2 * live);
-        self.write(inputs, damaged, limiter, |output, damaged| {
+        self.write(inputs, None, damaged, limiter, |output, damaged| {
             let mut runs = Vec::new();
             let merged = self
                 .write_runs(inputs, keeps_tombstones, &mut runs, damaged, limiter)
@@ -178,7 +210,7 @@ impl Maintenance {
             let map = input.kept_map().filter(|_| is_memory_short);
             // The scan may have displaced its own first pages.
             map.inspect(|map| map.fetch(0, input.end()));
-            let mut run = Output::new(&self.committer, input.base, self.sizes(part).1)?;
+            let mut run = Output::for_run(&self.committer, input.base, self.sizes(part).1)?;
             let written = self.write_kept(&scan, &mut run, damaged, limiter).and_then(|()| run.finish());
             map.inspect(|map| map.evict_first());
             runs.push(run);

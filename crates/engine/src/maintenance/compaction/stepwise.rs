@@ -113,7 +113,9 @@ impl Pass<'_, '_> {
         let mut compacted = self.inputs(SegmentKind::Compacted);
         let merges = compacted.iter().filter(|segment| is_short(segment)).count() > 1;
         compacted.retain(|segment| {
-            pays(garbage_bytes(segment), segment.disk_bytes()) || (merges && is_short(segment))
+            pays(garbage_bytes(segment), segment.disk_bytes())
+                || (merges && is_short(segment))
+                || segment.has_damaged_dictionary()
         });
         self.rewrite(compacted, logs)
     }

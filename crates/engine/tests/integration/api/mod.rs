@@ -6,6 +6,7 @@ mod by_hash;
 mod cancellation;
 mod compression;
 mod concurrency;
+mod dictionaries;
 mod former_paths;
 mod futures;
 mod history;

@@ -226,6 +226,12 @@ pub(crate) fn check_feature_flags(image: &super::images::Image, context: &str) {
     let (Some(identity), Some(catalog)) = (file("identity"), file("catalog.0")) else { return };
     for record in catalog.get(256..).unwrap_or_default().chunks_exact(96) {
         let id = u64::from_le_bytes(*record.first_chunk().expect("a record begins with its id"));
+        let has_dictionary =
+            file(&format!("{id:016x}.compacted")).is_some_and(|bytes| bytes.get(128 + 8) == Some(&9));
+        assert!(
+            !has_dictionary || identity[40] & 64 != 0,
+            "{context}: segment {id} has a dictionary unannounced"
+        );
         let flags = file(&format!("{id:016x}.compacted")).and_then(|bytes| bytes.get(128 + 64 + 1));
         let is_packed = flags.is_some_and(|flags| flags & 0x80 != 0);
         assert!(!is_packed || identity[40] & 4 != 0, "{context}: segment {id} is packed unannounced");

@@ -13,6 +13,7 @@ pub(crate) mod images;
 pub(crate) mod model;
 pub(crate) mod program;
 pub(crate) mod record_logs;
+pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod scenarios;
 pub(crate) mod small_programs;

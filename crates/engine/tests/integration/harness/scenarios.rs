@@ -463,6 +463,7 @@ pub(crate) fn cut_everywhere(
     for operations in 0.. {
         let mut world = World::on(operations, base.disk.kill(), base.past.clone(), base.clock.wall_ns());
         world.window = base.window;
+        world.compresses = base.compresses;
         world.segment_bytes = base.segment_bytes;
         world.checkpoint_bytes = base.checkpoint_bytes;
         world.probes = base.probes.clone();

@@ -1,0 +1,107 @@
+//! Finds the cold segments that a dictionary would shrink, so that an idle store compresses itself.
+//!
+//! Invariants: the chosen log segments are a prefix of the log. A segment with a dictionary is never chosen.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::sample::{Trial, sample};
+use crate::compression::Compression;
+use crate::error::Result;
+use crate::format::dictionary;
+use crate::format::segment_header::SegmentKind;
+use crate::log::segment::Segment;
+use crate::maintenance::rate_limiter::RateLimiter;
+use crate::maintenance::tasks::Maintenance;
+use crate::numbers::SegmentId;
+
+/// The sampled entries of each segment.
+const SAMPLES: u64 = 64;
+/// A rewrite pays if it saves this fraction of its segments.
+const SEGMENT_DIVISOR: u64 = 8;
+/// It must also save this fraction of the store, because a checkpoint follows.
+const STORE_DIVISOR: u64 = 32;
+/// A smaller saving might be an error of the estimate.
+const SAVED_BYTES_MIN: u64 = 3 * dictionary::FRAME_LENGTH;
+
+/// The estimates so far, so that segments which do not shrink are sampled only once.
+pub(super) type Savings = BTreeMap<SegmentId, Saving>;
+
+/// The bytes that a dictionary saves in a segment of this length.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Saving {
+    bytes: u64,
+    segment_bytes: u64,
+}
+
+impl Maintenance {
+    /// The segments among `cold` that are worth a rewrite with dictionaries; often none.
+    pub(super) fn compressible_segments(
+        &self,
+        cold: &[Arc<Segment>],
+        savings: &mut Savings,
+        limiter: &RateLimiter<'_>,
+    ) -> Result<Vec<Arc<Segment>>> {
+        let options = &self.state.options;
+        let mut cold = cold.to_vec();
+        cold.retain(|segment| segment.dictionary_bytes() == 0);
+        let saved_min = SAVED_BYTES_MIN.max(self.state.live_bytes() / STORE_DIVISOR);
+        if options.compression == Compression::None
+            || options.segment_bytes < SAVED_BYTES_MIN
+            || self.sizes(&cold).1 < saved_min
+        {
+            return Ok(Vec::new());
+        }
+        self.estimate_savings(&cold, savings, limiter)?;
+        let saved = |segment: &Arc<Segment>| savings[&segment.id].bytes.min(segment.live_bytes());
+        let (logs, mut chosen): (Vec<_>, Vec<_>) =
+            cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
+        chosen.retain(|segment| saved(segment) > segment.live_bytes() / SEGMENT_DIVISOR);
+        // A log segment must also pay for the ones before it.
+        let mut waiting = Vec::new();
+        let mut waiting_bytes = 0;
+        let mut saved_bytes = 0;
+        for segment in logs {
+            waiting_bytes += segment.live_bytes();
+            saved_bytes += saved(&segment);
+            waiting.push(segment);
+            if saved_bytes > waiting_bytes / SEGMENT_DIVISOR {
+                chosen.append(&mut waiting);
+                waiting_bytes = 0;
+                saved_bytes = 0;
+            }
+        }
+        Ok(if chosen.iter().map(saved).sum::<u64>() >= saved_min { chosen } else { Vec::new() })
+    }
+
+    /// Leaves an estimate for exactly these segments in `savings`.
+    fn estimate_savings(
+        &self,
+        segments: &[Arc<Segment>],
+        savings: &mut Savings,
+        limiter: &RateLimiter<'_>,
+    ) -> Result<()> {
+        let known = std::mem::take(savings);
+        let mut unknown = Vec::new();
+        for segment in segments {
+            // The active segment grows.
+            match known.get(&segment.id).filter(|saving| saving.segment_bytes == segment.end()) {
+                Some(saving) => _ = savings.insert(segment.id, *saving),
+                None => unknown.push(Arc::clone(segment)),
+            }
+        }
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        let sample = sample(&self.state, &unknown, None, SAMPLES, limiter)?;
+        let parts = sample.chunk_by(|one, next| one.address.segment_slot() == next.address.segment_slot());
+        let by_slot = BTreeMap::from_iter(parts.map(|part| (part[0].address.segment_slot(), part)));
+        for segment in unknown {
+            let part = by_slot.get(&(segment.slot() as usize));
+            let bytes = part.map_or(0, |part| Trial::run(&self.state, part, None).saved_bytes());
+            savings.insert(segment.id, Saving { bytes, segment_bytes: segment.end() });
+            limiter.step(dictionary::FRAME_LENGTH)?;
+        }
+        Ok(())
+    }
+}
