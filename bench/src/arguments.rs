@@ -104,7 +104,7 @@ pub(crate) struct RunArguments {
     /// Only these engines, in any order; Pentad is added, because everything is compared with it
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) engines: Vec<EngineKind>,
-    /// Only these workloads: W1 to W10, mixed, churn, queue, sessions, stream, ordinary, ycsb, large, documents
+    /// Only these workloads: W1 to W10, mixed, churn, queue, sessions, stream, ordinary, ycsb, large, documents, records
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) workloads: Vec<String>,
     /// Only these sizes

@@ -21,7 +21,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
         directory,
         data: DataSet {
             // Caches and maps are sized by the data set.
-            size: if matches!(arguments.stage, Stage::Documents | Stage::Compressed) {
+            size: if matches!(arguments.stage, Stage::Documents | Stage::Compressed | Stage::Records) {
                 Size::V1k
             } else {
                 arguments.size
@@ -35,6 +35,7 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
             arguments.stage,
             Stage::Overwrite
                 | Stage::Short
+                | Stage::Records
                 | Stage::Mixed
                 | Stage::Churn
                 | Stage::Queue

@@ -87,6 +87,11 @@ pub(crate) trait Engine: Sized + Send + Sync {
     /// Makes everything written by now durable.
     fn sync(&self) -> Result<()>;
 
+    /// Makes the files as small as it can. Does nothing in a store without such a call.
+    fn compact(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Writes one large value that is on the disk when this returns, by the best way that the store has for it.
     fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()>;
 

@@ -101,6 +101,11 @@ impl Engine for Fjall {
         self.database.persist(PersistMode::SyncAll).during(NAME, "persisting")
     }
 
+    fn compact(&mut self) -> Result<()> {
+        self.rows.rotate_memtable_and_wait().during(NAME, "flushing")?;
+        self.rows.major_compact().during(NAME, "compacting")
+    }
+
     fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.put(key, value)?;
         self.sync()

@@ -109,6 +109,10 @@ impl Engine for PentadEngine {
         self.store.sync().during(NAME, "syncing")
     }
 
+    fn compact(&mut self) -> Result<()> {
+        self.store.compact().map(drop).during(NAME, "compacting")
+    }
+
     fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
         let mut stream = self.store.stream().during(NAME, "starting a stream")?;
         for piece in value.chunks(PIECE_BYTES) {

@@ -42,7 +42,7 @@ impl Redb {
 
 impl Engine for Redb {
     const SETTINGS: &'static str = "cache of 1 GiB (its default); Durability::None and one Immediate commit at the end where \
-                                    nothing has to be durable before, else Immediate; no compact()";
+                                    nothing has to be durable before, else Immediate; compact() only in `records`";
 
     type Reader<'a> = RedbReader;
 
@@ -94,6 +94,10 @@ impl Engine for Redb {
 
     fn sync(&self) -> Result<()> {
         self.write(Durability::Immediate, |_| Ok(()))
+    }
+
+    fn compact(&mut self) -> Result<()> {
+        self.database.compact(redb::CompactionMode::Maximum).map(drop).during(NAME, "compacting")
     }
 
     fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {

@@ -109,6 +109,12 @@ impl Engine for RocksDb {
         self.database.flush_wal(true).during(NAME, "syncing its log")
     }
 
+    fn compact(&mut self) -> Result<()> {
+        self.database.flush().during(NAME, "flushing")?;
+        self.database.compact_range::<&[u8], &[u8]>(None, None);
+        Ok(())
+    }
+
     fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.put(key, value)?;
         self.sync()

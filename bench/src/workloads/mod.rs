@@ -9,6 +9,7 @@ mod large;
 mod mixed;
 mod ordinary;
 mod queue;
+mod records;
 mod sessions;
 mod short;
 mod stages;

@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use super::basic::{
     w01_load, w02_durable_puts, w03_get, w04_absent, w05_ranges, w06_overwrite, w07_get_many, w08_open,
 };
-use super::{churn, documents, large, mixed, ordinary, queue, sessions, short, stream, ycsb};
+use super::{churn, documents, large, mixed, ordinary, queue, records, sessions, short, stream, ycsb};
 use crate::data::{DataSet, Size};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
@@ -18,7 +18,7 @@ use crate::measure::warm;
 use crate::outcome::Outcome;
 
 /// The names that `--workloads` takes.
-pub(crate) const WORKLOADS: [&str; 19] = [
+pub(crate) const WORKLOADS: [&str; 20] = [
     "W1",
     "W2",
     "W3",
@@ -38,6 +38,7 @@ pub(crate) const WORKLOADS: [&str; 19] = [
     "ycsb",
     "large",
     "documents",
+    "records",
 ];
 
 /// The work of one process.
@@ -88,13 +89,15 @@ pub(crate) enum Stage {
     Documents,
     /// The same with compression.
     Compressed,
+    /// Compacts and reads real records, with and without compression.
+    Records,
     /// The workload of the headline, which no long run has.
     Short,
 }
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 22] = [
+    pub(crate) const ALL: [Self; 23] = [
         Self::Load,
         Self::Open,
         Self::Read,
@@ -117,6 +120,7 @@ impl Stage {
         Self::LargeRead,
         Self::Documents,
         Self::Compressed,
+        Self::Records,
     ];
 
     /// The workloads that it has figures of.
@@ -138,6 +142,7 @@ impl Stage {
             Self::YcsbLoad | Self::Ycsb => &["ycsb"],
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => &["large"],
             Self::Documents | Self::Compressed => &["documents"],
+            Self::Records => &["records"],
             Self::Short => &[short::NAME],
         }
     }
@@ -154,6 +159,7 @@ impl Stage {
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => "large",
             Self::Documents => "documents",
             Self::Compressed => "compressed",
+            Self::Records => "records",
             _ => "rows",
         }
     }
@@ -167,6 +173,7 @@ impl Stage {
             Self::Durable
             | Self::Documents
             | Self::Compressed
+            | Self::Records
             | Self::Churn
             | Self::Queue
             | Self::Sessions
@@ -221,6 +228,7 @@ impl Stage {
             Self::Ycsb => ycsb::run::<E>(place, &mut outcome)?,
             Self::LargeLoad => large::load::<E>(place, &mut outcome)?,
             Self::Documents | Self::Compressed => documents::run::<E>(place, &mut outcome)?,
+            Self::Records => records::run::<E>(place, &mut outcome)?,
             Self::LargeFill => large::fill::<E>(place)?,
             Self::LargeRead => large::read::<E>(place, &mut outcome)?,
         }

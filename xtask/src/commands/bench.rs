@@ -39,7 +39,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     engines: Vec<String>,
     /// Only these workloads, separated by commas: W1 to W10, mixed, churn, queue, sessions, stream,
-    /// ordinary, ycsb, large, documents
+    /// ordinary, ycsb, large, documents, records
     #[arg(long, value_name = "NAMES")]
     workloads: Option<String>,
     /// Only these value sizes, separated by commas: v100, v8, v1k, v4k, v100-10m
