@@ -23,10 +23,14 @@ impl Snapshot {
             true => (Vec::new(), u64::MAX),
             false => (state.index.dividers(keyspace.keys(), (lower, upper), PLACES), ENTRIES_PER_PLACE),
         };
-        let (mut entries, mut bytes) = (0, 0);
-        for start in [lower].into_iter().chain(dividers.iter().map(|key| Bound::Included(&key[..]))) {
+        let mut entries = 0;
+        let mut bytes = 0;
+        let starts = [lower].into_iter().chain(dividers.iter().map(|key| Bound::Included(&key[..])));
+        // Without these ends, all places in a deleted range would sample the same entries behind it.
+        let ends = dividers.iter().map(|key| Bound::Excluded(&key[..])).chain([upper]);
+        for part in starts.zip(ends) {
             let last = entries_max.saturating_add(entries);
-            state.index.scan(keyspace.keys(), (start, upper), view, Direction::Forward, |_, entry| {
+            state.index.scan(keyspace.keys(), part, view, Direction::Forward, |_, entry| {
                 entries += 1;
                 bytes += entry.bytes;
                 if entries < last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -41,5 +45,23 @@ impl Snapshot {
         }
         bytes += state.stream_bytes(|of| of == keyspace);
         state.lifecycle.check_open().map(|()| bytes)
+    }
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use crate::{Batch, Options};
+
+    #[test]
+    fn the_entry_behind_a_deleted_range_counts_once() {
+        let store = Options::new().range_tombstone_keys(1).open_in_memory().unwrap();
+        let mut batch = Batch::new();
+        for number in 0..30_000 {
+            batch.put(format!("{number:05}"), vec![0; if number == 25_000 { 20_000 } else { 100 }]);
+        }
+        store.commit(batch).unwrap();
+        store.delete_range(.."25000").unwrap();
+        let bytes = store.snapshot().unwrap().estimate::<&str>(..).unwrap().bytes;
+        assert!((500_000..1_000_000).contains(&bytes), "{bytes}");
     }
 }
