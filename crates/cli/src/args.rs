@@ -345,6 +345,12 @@ impl Arguments {
         );
         if needs_store && self.global.store.is_none() && self.global.endpoints.is_empty() {
             self.global.store = crate::settings::default_store(variables)?.map(PathBuf::from);
+            // It would shut out the writer of a bucket, or push the older commits out of a cluster.
+            if self.global.store.is_some() && matches!(self.verb, Verb::Bench(_)) {
+                let text = "bench disturbs a store that is in use, so it ignores PENTAD_STORE; name a place with \
+                            --store or --endpoints";
+                return Err(Failure::Usage(text.to_owned()));
+            }
         }
         self.global.find_endpoints()
     }

@@ -67,7 +67,9 @@ pub(crate) fn warn(text: &str) {
 /// Quotes `word` for a shell, if necessary.
 pub(crate) fn shell_word(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:,+@%=".contains(&byte) || !byte.is_ascii();
-    let is_special = cfg!(windows) && (word.contains(['@', ',']) || !word.is_ascii());
+    // zsh replaces `=name` by the path of that program.
+    let is_special =
+        if cfg!(windows) { word.contains(['@', ',']) || !word.is_ascii() } else { word.starts_with('=') };
     if !word.is_empty()
         && !is_special
         && word.bytes().all(|byte| plain(byte) || std::path::is_separator(byte.into()))
@@ -135,6 +137,7 @@ mod tests {
         assert_eq!(shell_key(b"it's $HOME"), "'it'\\''s $HOME'");
         assert_eq!(shell_key(b"-n"), "'\\x2dn'");
         assert_eq!(shell_key(b"\x00"), "'\\x00'");
+        assert_eq!(shell_key(b"=ls"), "'=ls'");
         assert_eq!(shell_key(b""), "''");
     }
 }

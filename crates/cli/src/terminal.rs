@@ -29,7 +29,8 @@ pub(crate) fn can_ask() -> bool {
 /// Asks a question. Every answer but yes means no.
 pub(crate) fn confirm(question: &str) -> Result<bool> {
     let ask = || -> io::Result<bool> {
-        write!(io::stderr(), "pentad: {question} [y/N] ")?;
+        // In one write, so that the echo of an early answer cannot split it.
+        io::stderr().write_all(format!("pentad: {question} [y/N] ").as_bytes())?;
         let mut answer = String::new();
         if io::stdin().read_line(&mut answer)? == 0 {
             writeln!(io::stderr())?;

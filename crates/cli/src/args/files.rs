@@ -177,8 +177,8 @@ Exports the keyspace of the store, or with --namespace NAME that namespace. A no
 
 The formats are those of import, and import reads them back. A note says if the import needs an option for that, or if
 deadlines or entries without keys are lost. Without --format, the extension of PATH decides; a path without one becomes
-a directory. PATH - writes to standard output. A file such as rows.jsonl.gz is compressed with gzip. The extensions of
-other compressors are refused; pipe the output into them.
+a directory. PATH - writes to standard output. A file such as rows.jsonl.gz is compressed with gzip. For other
+compressors, pipe the output into them.
 
 --table writes the rows of one typed table, with keys as in `scan --table`. A note gives the options for their import.
 

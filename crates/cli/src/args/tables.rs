@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
+use crate::error::Failure;
 use crate::session::Access;
 
 /// The table of `put` and `import`.
@@ -22,6 +23,14 @@ impl TableArgs {
     /// A missing store has no table, so it is created only for a new table or for plain keys.
     pub(crate) fn access(&self) -> Access {
         if self.name.is_some() && self.key_type.is_none() { Access::Write } else { Access::Create }
+    }
+
+    /// Adds the reason that a verb which usually creates the store has not done so.
+    pub(crate) fn explain(failure: Failure) -> Failure {
+        match failure {
+            Failure::NoStore(_) => failure.after("with --table, a new store needs --key-type".to_owned()),
+            failure => failure,
+        }
     }
 }
 

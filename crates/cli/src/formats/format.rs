@@ -65,7 +65,11 @@ pub(crate) fn other_compression(path: &Path) -> Option<&'static str> {
         "zstd",
     ];
     let extension = path.extension()?;
-    EXTENSIONS.into_iter().find(|other| extension.eq_ignore_ascii_case(other))
+    let found = EXTENSIONS.into_iter().find(|other| extension.eq_ignore_ascii_case(other))?;
+    // These also end the names of directories, such as `shop.com.br`.
+    let is_ambiguous = matches!(found, "br" | "lz" | "sz" | "Z");
+    let names_rows = Format::of_extension(Path::new(path.file_stem()?)).is_some();
+    (names_rows || !is_ambiguous).then_some(found)
 }
 
 #[cfg(test)]

@@ -83,3 +83,13 @@ fn bound_without_a_value_shows_the_bound() {
     assert!(sandbox.done(&["bound"]).text().contains("at most 64.0 MiB; the store then evicts"));
     assert_eq!(sandbox.run(&["bound", "--evict"]).code, 2);
 }
+
+/// A bare `pentad bench` put its load on the store that the shell happened to name.
+#[test]
+fn bench_refuses_the_store_of_the_environment() {
+    let sandbox = Sandbox::new();
+    let mut command = sandbox.program(env!("CARGO_BIN_EXE_pentad"));
+    command.env("PENTAD_STORE", "store").args(["bench", "--rows", "1", "--time", "1ms"]);
+    let ran = Ran::from(command.output().unwrap());
+    assert!(ran.code == 2 && ran.errors.contains("ignores PENTAD_STORE"), "{ran:?}");
+}

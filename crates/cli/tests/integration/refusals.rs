@@ -39,6 +39,15 @@ fn a_missing_store_names_the_verbs_that_create_one() {
     }
 }
 
+/// `put --table` failed with nothing but the advice that `put` creates a store.
+#[test]
+fn a_missing_store_asks_for_the_key_type_of_a_table() {
+    for line in ["put --table t k 1", "import - --format tsv --table t"] {
+        let ran = Sandbox::new().run(&Vec::from_iter(line.split(' ')));
+        assert!(ran.code == 3 && ran.errors.contains("needs --key-type"), "{line}: {ran:?}");
+    }
+}
+
 #[test]
 fn a_store_must_be_named() {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_pentad"));

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::process::Stdio;
 
 use console::{measure_text_width, strip_ansi_codes};
+use pentad_engine::{Batch, Options};
 
 use crate::both::Both;
 use crate::run::Ran;
@@ -62,6 +63,34 @@ fn stats_draws_bars_that_fit() {
     both.sandbox.done(&["prune", "--keep", "0"]);
     assert!(!has_log());
     assert!(!screen("stats | cat").contains('░') && !screen("stats --json").contains('░'));
+}
+
+/// After a checkpoint, the bars and `bound` counted the entries of a deleted range as live.
+#[test]
+fn a_deleted_range_is_garbage() {
+    let sandbox = Sandbox::new();
+    let store = Options::new().range_tombstone_keys(1).open(sandbox.path("store")).unwrap();
+    let mut batch = Batch::new();
+    for number in 0..6_000 {
+        batch.put(format!("{number:04}"), vec![0; if number < 1_000 { 2_000 } else { 10 }]);
+    }
+    store.commit(batch).unwrap();
+    store.namespace("other").unwrap().put("key", vec![0; 100_000]).unwrap();
+    assert!(!sandbox.done(&["bound"]).text().contains("about"));
+    // It keeps the writer from sweeping the range.
+    let _snapshot = store.snapshot().unwrap();
+    store.delete_range(.."1000").unwrap();
+    store.checkpoint().unwrap();
+    let exact = store.size_bytes().unwrap();
+    store.close().unwrap();
+
+    let shown = sandbox.done(&["bound", "--json"]).json()[0]["size_bytes"].as_u64().unwrap();
+    assert!(shown.abs_diff(exact) < exact / 10, "{shown}, {exact}");
+    for line in ["stats", "stats --namespace other"] {
+        let (_, screen) = on_terminal(&sandbox, line, "");
+        let live = screen.lines().find(|line| line.starts_with("live data")).unwrap();
+        assert!(live.ends_with("KiB  estimated"), "{screen}");
+    }
 }
 
 /// `del --prefix "$UNSET"` emptied the store without a word.

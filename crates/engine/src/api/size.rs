@@ -28,6 +28,13 @@ impl Store {
         store.state.lifecycle.check_open().map(|()| bytes)
     }
 
+    /// For the command: whether [`Store::size_bytes`] may include the entries of a deleted range. A checkpoint does
+    /// not record their bytes, and only a writer sweeps them.
+    #[doc(hidden)]
+    pub fn size_includes_deleted(&self) -> bool {
+        self.state().index.range_tombstones().iter().any(|range| !range.is_swept && range.bytes == 0)
+    }
+
     /// For servers: the state at the last measurement; `None` without a bound. It never waits.
     #[doc(hidden)]
     pub fn size_status(&self) -> Option<SizeStatus> {

@@ -185,11 +185,15 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
         && arguments.format != Some(Format::Dir)
         && !arguments.path.is_dir()
     {
-        return Err(Failure::Usage(format!(
-            "cannot export to {}: export writes .gz, but not .{extension}; pipe `export - --format FORMAT` into \
-             the compressor",
-            arguments.path.display()
-        )));
+        let path = arguments.path.display();
+        let advice = format!(
+            "export writes .gz, but not .{extension}; pipe `export - --format FORMAT` into the compressor"
+        );
+        if arguments.format.is_none() {
+            return Err(Failure::Usage(format!("cannot export to {path}: {advice}")));
+        }
+        // Existing scripts rely on such a file, for example as their backup.
+        warn(&format!("{path} will not be compressed: {advice}"));
     }
     let format = match arguments.format {
         Some(Format::Dir) if standard => {

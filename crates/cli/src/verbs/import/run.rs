@@ -57,13 +57,14 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
         _ => None,
     };
     let mut examples = Examples::default();
-    let (loaded, skipped, named) = target(global)?.open(arguments.table.access(), |place| {
+    let imported = target(global)?.open(arguments.table.access(), |place| {
         if let Some(directory) = place.directory() {
             source.check_outside(&real_path(directory)?)?;
         }
         let (loaded, skipped) = load(global, arguments, (source, plan), place, &mut examples)?;
         Ok((loaded, skipped, name_of(global, place)))
-    })?;
+    });
+    let (loaded, skipped, named) = imported.map_err(TableArgs::explain)?;
     conclude(global, (loaded, skipped), begun.elapsed(), &named, &examples)
 }
 

@@ -7,7 +7,7 @@ use pentad_keyspace::{Batch, Content, Expect, Expiry, escape_key};
 use serde_json::json;
 
 use super::tables::TableRows;
-use crate::args::{Global, PutArgs};
+use crate::args::{Global, PutArgs, TableArgs};
 use crate::error::{Failure, Result};
 use crate::formats::ROW_VALUE_BYTES_MAX;
 use crate::gzip::Gzip;
@@ -76,6 +76,7 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
         }
         Ok(())
     })
+    .map_err(TableArgs::explain)
 }
 
 fn from_standard_input(place: &Place, table: Option<&TableRows>) -> Result<Content> {

@@ -2,10 +2,11 @@
 //!
 //! Invariant: the verb deletes nothing. A store that evicts does so at its next write.
 
-use pentad_engine::{ErrorKind, SizeBound, Store};
+use pentad_engine::{ErrorKind, SizeBound};
 use pentad_keyspace::Address;
 use serde_json::{Value, json};
 
+use super::space::LiveSize;
 use crate::args::{BoundArgs, Global};
 use crate::error::{Failure, Result};
 use crate::node_directory::is_node;
@@ -38,23 +39,25 @@ pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
         }
         Address::Directory(_) => {}
     }
-    let measure = |store: &Store| Ok((store.size_bound(), store.size_bytes()?));
     let (bound, size) = match wanted {
-        None => session::files(global, global.options(), Access::Read, measure)?,
+        None => session::files(global, global.options(), Access::Read, |store| {
+            Ok((store.size_bound(), LiveSize::of(store)?))
+        })?,
         Some(bound) => session::files(global, global.options().size_bound(bound), Access::Create, |store| {
             // Only the process that leads a shared store records settings.
             store.check_options().map_err(|error| match error.kind() {
                 ErrorKind::Locked => Failure::Refused(RUNNING.to_owned()),
                 _ => error.into(),
             })?;
-            measure(store)
+            Ok((store.size_bound(), LiveSize { bytes: store.size_bytes()?, is_estimate: false }))
         })?,
     };
     let mut output = Output::new();
     if global.json {
-        output.json(&object(bound, size))?;
+        output.json(&object(bound, size.bytes))?;
     } else {
-        output.line(&describe(bound, size))?;
+        let about = if size.is_estimate { "about " } else { "" };
+        output.line(&format!("{about}{}", describe(bound, size.bytes)))?;
     }
     output.finish()
 }

@@ -9,7 +9,7 @@ use console::{Alignment, Color, measure_text_width, pad_str, style};
 use pentad_keyspace::wait;
 
 use super::prefixes::{Count, Survey};
-use super::space::Space;
+use super::space::{LiveSize, Space};
 use crate::error::Result;
 use crate::place::Place;
 use crate::terminal::shortened;
@@ -17,8 +17,6 @@ use crate::text::human;
 
 const SURVEY_TIME_MAX: Duration = Duration::from_secs(2);
 const PREFIXES_SHOWN: usize = 5;
-/// Up to this many keys, the size of a keyspace is not sampled.
-const EXACT_KEYS_MAX: u64 = 4_096;
 /// With a space, this matches the labels of the other rows.
 const LABEL_COLUMNS_MIN: usize = 15;
 const BAR_COLUMNS_MAX: usize = 30;
@@ -84,10 +82,9 @@ fn space(place: &Place, spaces: &[Space]) -> Result<Option<Chart>> {
         color,
         note: note.to_owned(),
     };
-    let estimate: Option<u64> = spaces.iter().map(|space| space.bytes).sum();
-    let estimate = estimate.filter(|_| place.name().is_empty());
     let Some(store) = &place.store else {
-        let Some(live) = estimate else { return Ok(None) };
+        let estimate: Option<u64> = spaces.iter().map(|space| space.bytes).sum();
+        let Some(live) = estimate.filter(|_| place.name().is_empty()) else { return Ok(None) };
         let total = wait(place.stored_bytes())?;
         let bars = vec![
             bar("live data", live.min(total), Color::Green, "estimated"),
@@ -101,14 +98,11 @@ fn space(place: &Place, spaces: &[Space]) -> Result<Option<Chart>> {
     };
     let stats = store.stats();
     let total = stats.live_bytes + stats.dead_bytes + stats.stream_bytes;
-    // The store's own figure includes the rows of a large range delete until a writer has cleaned them up.
-    let live = match estimate {
-        Some(exact) if spaces.iter().map(|space| space.keys).sum::<u64>() <= EXACT_KEYS_MAX => exact,
-        _ => store.size_bytes()?,
-    };
+    let live = LiveSize::of(store)?;
+    let note = if live.is_estimate { "estimated" } else { "" };
     let bars = vec![
-        bar("live data", live, Color::Green, ""),
-        bar("garbage", total.saturating_sub(live), Color::Yellow, ""),
+        bar("live data", live.bytes, Color::Green, note),
+        bar("garbage", total.saturating_sub(live.bytes), Color::Yellow, note),
         bar("retained log", store.retained_bytes()?, Color::Blue, "part of both"),
     ];
     Ok(Some(Chart { title: format!("Space: {} in all segments", human::bytes(total)), total, bars }))

@@ -1,5 +1,6 @@
-//! The space of each namespace, for `stats`.
+//! The space of each namespace, and of the whole store.
 
+use pentad_engine::Store;
 use pentad_keyspace::tables::CATALOG;
 use pentad_keyspace::{ErrorKind, KeyRange, escape_key, wait};
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use crate::text::human;
 pub(super) struct Space {
     /// Empty for the main keyspace.
     name: String,
-    pub(super) keys: u64,
+    keys: u64,
     /// An estimate; `None` in a bucket.
     pub(super) bytes: Option<u64>,
 }
@@ -63,5 +64,31 @@ impl Space {
 
     pub(super) fn object(&self) -> Value {
         json!({ "name": self.name, "keys": self.keys, "bytes": self.bytes })
+    }
+}
+
+/// The size of the live entries in all namespaces of a directory.
+pub(super) struct LiveSize {
+    pub(super) bytes: u64,
+    pub(super) is_estimate: bool,
+}
+
+impl LiveSize {
+    /// Samples only if the store's own figure is too high, because a sample can miss a few long values.
+    pub(super) fn of(store: &Store) -> Result<Self> {
+        let is_estimate = store.size_includes_deleted();
+        let counted = store.size_bytes()?;
+        if !is_estimate {
+            return Ok(Self { bytes: counted, is_estimate });
+        }
+        let mut keyspaces = vec![store.own_keyspace()];
+        for name in store.namespaces() {
+            keyspaces.extend(store.find_namespace(&name)?);
+        }
+        let mut sampled = 0;
+        for keyspace in keyspaces {
+            sampled += keyspace.snapshot()?.estimate::<&str>(..)?.bytes;
+        }
+        Ok(Self { bytes: counted.min(sampled), is_estimate })
     }
 }

@@ -23,7 +23,7 @@ fn an_export_is_compressed_as_its_name_says_or_refused() {
     let mut text = Vec::new();
     GzDecoder::new(&*sandbox.read("out.csv.gz")).read_to_end(&mut text).unwrap();
     assert_eq!(text, sandbox.done(&["export", "-", "--format", "csv"]).bytes);
-    for line in ["export o.jsonl.zst", "export o.XZ --format tsv", "export o.tar.gz"] {
+    for line in ["export o.jsonl.zst", "export o.XZ", "export o.csv.br", "export o.tar.gz"] {
         let words = Vec::from_iter(line.split(' '));
         assert_eq!(sandbox.run(&words).code, 2, "{line}");
         assert!(!sandbox.path(words[1]).exists());
@@ -72,4 +72,15 @@ fn truncated_and_damaged_gzip_is_refused() {
         assert!(!sandbox.path("store").exists());
         assert_eq!(sandbox.run_with(&["import", "-", "--format", "tsv"], bytes).code, 2);
     }
+}
+
+/// The check for other compressors refused these exports of existing scripts.
+#[test]
+fn a_named_format_and_a_directory_are_exported_despite_their_extensions() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "a", "1"]);
+    assert!(sandbox.done(&["export", "o.zst", "--format", "tsv"]).errors.contains("will not be compressed"));
+    assert_eq!(sandbox.read("o.zst"), b"a\t1\n");
+    sandbox.done(&["export", "shop.com.br"]);
+    assert_eq!(sandbox.read("shop.com.br/a"), b"1");
 }
