@@ -9,7 +9,9 @@ use pyo3::types::{PyBytes, PyList, PyMemoryView, PySlice, PyType};
 
 use crate::arguments::{Key, range_of, range_of_slice};
 use crate::buffer::Buffer;
+use crate::encoding::_decode;
 use crate::info::EntryInfo;
+use crate::process::fork::OfProcess;
 use crate::range::Range;
 use crate::rows::{Part, RowIterator};
 use crate::source::Source;
@@ -83,6 +85,21 @@ impl Reader {
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
         let value = py.detach(|| self.source.get(key.as_ref()))?;
         Ok(value.map(|value| PyBytes::new(py, value.as_ref()).into_any()).or(default))
+    }
+
+    /// For `Cache`: like `get`, but decodes the value straight from the file, which saves a copy.
+    #[pyo3(signature = (key, default, loads, /))]
+    fn _get_decoded<'py>(
+        &self,
+        py: Python<'py>,
+        key: &[u8],
+        default: Bound<'py, PyAny>,
+        loads: Option<&Bound<'py, PyAny>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let Some(value) = py.detach(|| self.source.get(key))? else { return Ok(default) };
+        // A codec may fork, and a child has no map of the value.
+        let value = OfProcess::new(value);
+        _decode(py, value.get()?, loads)
     }
 
     /// The value of a key as a read-only memoryview, or None if the key is absent.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::turns::holding;
@@ -430,6 +430,11 @@ impl Store {
             Place::Directory(store) => store.sync().map_err(of_engine),
             Place::Cluster(_) | Place::Bucket => wait(self.handle.keyspace()?.sync()),
         }))
+    }
+
+    /// For tests: a write that waits for its own `begin_write` fails at once.
+    fn _skip_own_lock_wait(&self) {
+        self.handle.holders().set_idle_time_max(Duration::ZERO);
     }
 
     /// When this directory was last restored from a backup; None if it never was.

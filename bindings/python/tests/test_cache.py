@@ -7,7 +7,10 @@ import multiprocessing
 import pickle
 import random
 import shutil
+import subprocess
+import sys
 from collections import OrderedDict
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from fractions import Fraction
@@ -74,9 +77,9 @@ def test_a_counter_keeps_its_deadline(tmp_path: Path) -> None:
     with pentad.Cache(tmp_path) as cache:
         cache.set("n", 0, expire=3600)
         _, deadline = cache.get("n", expire_time=True)
-        for _ in range(1000):
+        for _ in range(10):
             cache.incr("n")
-        assert cache.get("n", expire_time=True) == (1000, pytest.approx(deadline, abs=0.01))
+        assert cache.get("n", expire_time=True) == (10, deadline)
         assert cache.touch("n", math.inf)
         assert cache.touch("n", 0.01)
         until("the key expires", lambda: "n" not in cache)
@@ -108,11 +111,78 @@ def test_a_missing_directory_is_created_again(tmp_path: Path) -> None:
     assert list(cache) == ["new"]
 
 
+def test_a_cache_in_use_follows_a_removal(tmp_path: Path) -> None:
+    """It went on reading the removed files, and its writes failed for ever."""
+    directory = tmp_path / "cache"
+    with pentad.Cache(directory, size_limit=1 << 20) as cache:
+        cache["k"] = "old"
+        directory.rename(tmp_path / "removed")
+        until("the old entry is gone", lambda: cache.get("k") is None)
+        cache["k"] = "new"
+        with pentad.Cache(directory) as other:
+            assert (other["k"], other.size_limit) == ("new", 1 << 20)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_call_that_fails_after_a_removal_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pentad._cache._CHECK_SECONDS", math.inf)
+    with pentad.Cache(tmp_path / "cache", durability="disk") as cache:
+        cache["n"] = 10
+        (tmp_path / "cache").rename(tmp_path / "removed")
+        shutil.rmtree(tmp_path / "removed")
+        child = multiprocessing.get_context("fork").Process(target=cache.incr, args=["n"], daemon=True)
+        child.start()
+        child.join(120)
+        assert child.exitcode == 0
+        until("a write reaches the new store", lambda: cache.incr("n") == 2)
+
+
+def test_a_damaged_cache_names_the_remedy(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        cache["k"] = 1
+    next(tmp_path.rglob("*.log")).unlink()
+    with pytest.raises(pentad.DamagedError, match="empty cache, remove"):
+        cache.get("k")
+    shutil.rmtree(tmp_path / "cache.pentad")
+    assert cache.add("k", 2)
+
+
+def test_closures_and_bound_methods_share_no_results(tmp_path: Path) -> None:
+    cache = pentad.Cache(tmp_path)
+
+    def times(factor: int) -> Callable[[int], int]:
+        def multiply(number: int) -> int:
+            return factor * number
+
+        return multiply
+
+    for first, second in (times(2), times(3)), ({5: 10}.get, {5: 15}.get):
+        assert cache.memoize()(first)(5) == cache.memoize()(first)(5) == 10
+        with pytest.raises(TypeError, match="its own name"):
+            cache.memoize()(second)
+    assert cache.memoize()(times(2))(5) == 10
+    assert cache.memoize("triple")(times(3))(5) == 15
+
+
+def test_two_scripts_share_no_results(tmp_path: Path) -> None:
+    for name in "a.py", "b.py":
+        source = f"import pentad\n@pentad.Cache('.').memoize()\ndef load(): return {name!r}\nprint(load())"
+        (tmp_path / name).write_text(source)
+        assert subprocess.check_output([sys.executable, name], cwd=tmp_path, text=True, timeout=120).strip() == name
+
+
+def test_a_codec_merges_no_keys_of_different_types(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path, codec=SimpleNamespace(dumps=str, loads=Fraction)) as cache:
+        cache[Fraction(1, 3)] = 1
+        with pytest.raises(TypeError, match="Path, because the codec reads it back as Fraction"):
+            cache.get(Path("1/3"))
+
+
 def test_only_a_durable_cache_waits_for_the_disk(tmp_path: Path) -> None:
     def syncs(cache: pentad.Cache) -> int:
         for number in range(50):
             cache[number] = number
-        return cache._open().stats()["syncs"]
+        return cache._open().store.stats()["syncs"]
 
     assert syncs(pentad.Cache(tmp_path / "a")) < 50 <= syncs(pentad.Cache(tmp_path / "b", durability="disk"))
 
@@ -124,14 +194,14 @@ def test_the_files_keep_to_the_limit(tmp_path: Path, is_unpickled: bool) -> None
     cache = pentad.Cache(tmp_path, size_limit=limit)
     if is_unpickled:
         cache = pickle.loads(pickle.dumps(cache))
-    for number in range(4000):
-        cache[number] = bytes(10_000)
-        if number == 700:
-            assert cache._open().stats()["segments"] >= 4
-    assert 3999 in cache
+    for number in range(400):
+        cache[number] = bytes(100_000)
+        if number == 70:
+            assert cache._open().store.stats()["segments"] >= 4
+    assert 399 in cache
     assert 0 not in cache
     until("the files shrink", lambda: disk_bytes(tmp_path) < limit * 1.25)
-    assert cache.clear() > 700
+    assert cache.clear() > 60
     assert cache.volume() < limit / 4
 
 

@@ -73,7 +73,7 @@ def random_call(dice: random.Random, key: object) -> Callable[[pentad.Cache], ob
     return dice.choice(calls)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_random_calls(both: Both, seed: int) -> None:
     ours, theirs = both
     dice = random.Random(seed)

@@ -40,16 +40,17 @@ def test_exclusive_transactions_never_conflict(db: pentad.Store) -> None:
 
 
 def test_nobody_waits_for_ever_for_the_own_lock() -> None:
-    """Each case sleeps for 30 seconds, so all run at once."""
     refused: list[object] = []
 
     def in_thread(write: Callable[[pentad.Store], object]) -> None:
         with pentad.in_memory() as db, db.begin_write(), pytest.raises(pentad.LockedError) as error:
+            db._skip_own_lock_wait()
             write(db)
         refused.append(error)
 
     async def in_task() -> None:
         async with await aio.in_memory() as db, db.begin_write() as transaction:
+            db.blocking._skip_own_lock_wait()
             await transaction.get("k")
             with pytest.raises(pentad.LockedError) as error:
                 await db.put("k", b"")

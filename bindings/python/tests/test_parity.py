@@ -1,6 +1,7 @@
 """Every call that `pentad-any` defines is in Python, or is an exception with a reason.
 
-The test reads the sources of the crate, as rustfmt lays them out. It skips hidden items and re-exported types.
+The test reads the sources of the crate, as rustfmt lays them out. It skips hidden items.
+Of the re-exported types it reads `Batch`; the others are arguments, results and builders.
 """
 
 import inspect
@@ -12,8 +13,12 @@ from pathlib import Path
 import pentad.aio
 
 SOURCES = Path(__file__).parents[3] / "crates" / "any" / "src"
+BATCH = SOURCES.parents[1] / "keyspace" / "src" / "batch.rs"
 
 EXCEPTIONS = {
+    "Batch.copy Batch.push Batch.written_keys Batch.*_hashed": "they serve the backends and Rust's traits",
+    "Batch.when Batch.when_range Batch.with_previous": "a batch of Python has no outcome; use ensure or a transaction",
+    "Batch.put_content Batch.drop_namespace": "Python has them only as commits of their own",
     "Table* *.table *.table_named BatchTables.* PageRequest.*": "Rust's types define the bytes of a table's rows",
     "Database.* Store.traits Store.keyspace Store.new Watch.into_stream": "they convert to and from Rust's traits",
     "Cursor.* Range.cursor Transaction.read": "they serve Rust's borrows; Python seeks with a new range",
@@ -43,7 +48,9 @@ SPELLINGS = {
     "*.set_expiry": ".expire",
     "*.reader": ".get_file",
     "Store.stream StreamWriter.finish": "Store.put_file",
-    "Store.len Store.is_empty": ".__len__",
+    "Batch.new": "Store.batch",
+    "Batch.in_namespace": ".within",
+    "Store.len Store.is_empty Batch.len Batch.is_empty": ".__len__",
     "Store.count Snapshot.count": "Range.__len__",
     "Store.page Snapshot.page": "Range.page",
     "Snapshot.estimate": "Range.estimate",
@@ -51,7 +58,7 @@ SPELLINGS = {
     "Range.rev": ".__reversed__",
     "Store.commit": "Batch.commit",
     "Store.take": ".pop",
-    "Store.delete_range": ".__delitem__",
+    "Store.delete_range Batch.delete_range": ".__delitem__",
     "Store.try_transact": ".transact",
     "Store.begin_write_across": ".begin_write.others",
     "Transaction.durability": ".commit.durability",
@@ -99,7 +106,8 @@ def calls_in(source: str, hidden_types: set[str]) -> Iterator[str]:
 def rust_calls() -> set[str]:
     sources = [path.read_text(encoding="utf-8") for path in SOURCES.rglob("*.rs")]
     hidden_types = set(re.findall(r"#\[doc\(hidden\)]\n(?:#.*\n)*pub (?:struct|enum) (\w+)", "".join(sources)))
-    return {call for source in sources for call in calls_in(source, hidden_types)}
+    batch = {call for call in calls_in(BATCH.read_text(encoding="utf-8"), set()) if call.startswith("Batch.")}
+    return batch | {call for source in sources for call in calls_in(source, hidden_types)}
 
 
 def matches(call: str, patterns: str) -> bool:

@@ -7,7 +7,7 @@ Invariant: this module takes no lock, so a fork may come at any time.
 """
 
 # ruff: noqa: ANN401 - the caller knows the types of the values
-# ruff: noqa: ARG002 - `retry` exists for the callers of diskcache
+# ruff: noqa: ARG002 - `retry` and `typed` exist for the callers of diskcache
 
 import hashlib
 import os
@@ -15,13 +15,15 @@ import sys
 import tempfile
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar
+from time import monotonic
+from typing import Any, Concatenate, Literal, NamedTuple, ParamSpec, Protocol, Self, TypeVar
 from weakref import WeakValueDictionary
 
 from pentad import _pentad
-from pentad._errors import DiskFullError, MismatchError, StoreNotFoundError
-from pentad._memoize import Memoized, memoized
+from pentad._errors import DamagedError, DiskFullError, Error, MismatchError, StoreNotFoundError
+from pentad._memoize import Definition, Memoized, memoized
 from pentad._pentad import Store, Transaction, _decode, _encode_key, _encode_value
 
 _P = ParamSpec("_P")
@@ -35,14 +37,21 @@ _LENGTH_BYTES = 8
 # A longer time to live, about 300 years, means no deadline.
 _SECONDS_MAX = 1e10
 _ABSENT = object()
+# Open files outlive their removal, so a cache in use looks at its directory this often.
+_CHECK_SECONDS = 1.0
 
 # The caches of one directory share a store, because a second store would send its writes through a socket.
-_STORES: WeakValueDictionary[tuple[int, ...], Store] = WeakValueDictionary()
+_STORES: WeakValueDictionary[tuple[object, ...], Store] = WeakValueDictionary()
 
 
 class _Codec(Protocol):
     def dumps(self, value: Any, /) -> bytes | str: ...
     def loads(self, data: Any, /) -> Any: ...
+
+
+class _OpenStore(NamedTuple):
+    store: Store
+    identity: tuple[int, int] | None
 
 
 class Cache:
@@ -57,7 +66,7 @@ class Cache:
         size_limit: The approximate bytes on the disk. The entries take up to half of them, and then the oldest writes
             are evicted. By default, the last limit of this directory, or 1 GiB.
         codec: An object with ``dumps`` and ``loads``, such as the module ``json``. It converts every value, and the
-            parts of a key that have other types.
+            parts of a key that have other types. Those must come back from ``loads`` with their type.
         durability: With "disk", every write waits for the disk, and so survives a power cut.
     """
 
@@ -75,15 +84,19 @@ class Cache:
         # A module cannot travel to a worker process, but its functions can.
         self._dumps = None if codec is None else codec.dumps
         self._loads = None if codec is None else codec.loads
+        self._key_dumps = None if codec is None else partial(_dump_key, codec.dumps, codec.loads)
         if directory is None:
             directory = tempfile.mkdtemp(prefix="pentad-")
         self._directory = Path(os.path.expandvars(directory)).expanduser().absolute()
         self._directory.mkdir(parents=True, exist_ok=True)
-        self._size_limit = _remember_limit(self._directory / "cache.pentad.limit", size_limit)
+        self._path = self._directory / "cache.pentad"
+        self._limit_file = self._directory / "cache.pentad.limit"
+        self._size_limit = _remember_limit(self._limit_file, size_limit)
         self._timeout = timeout
         self._durability = durability
-        self._store: Store | None = None
-        self._unpickled: Store | None = None
+        self._current: _OpenStore | None = None
+        self._next_check = 0.0
+        self._definitions: dict[str, Definition] = {}
         self._open()
 
     @property
@@ -100,26 +113,26 @@ class Cache:
         """The value of a key, or ``default``. ``expire_time`` pairs it with its deadline as a timestamp, or None."""
         if expire_time:
             return self._with_deadline(key, default, delete=False)
-        # This repeats `_name` and `_open`, to save two calls.
-        name = _encode_key(key, self._dumps)
-        if len(name) > _KEY_BYTES_MAX:
-            name = _hashed(name)
-        store = self._store
-        if store is None:
-            store = self._open()
-        data = store.get(name)
-        return default if data is None else _decode(data, self._loads)
+        name = self._name(key)
+        # The fast path of `_run`, repeated here to save a call.
+        current = self._current
+        if current is not None and monotonic() < self._next_check:
+            try:
+                return current.store._get_decoded(name, default, self._loads)
+            except Error:
+                self._next_check = 0.0
+        return self._run(Store._get_decoded, name, default, self._loads)
 
     def set(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
         """Stores a value, and returns True. A value that exceeds the cache counts as evicted at once."""
-        self._put(_encode_key(key, self._dumps), value, expire)
+        self._put(_encode_key(key, self._key_dumps), value, expire)
         return True
 
     def add(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
         """Stores a value if the key is absent, atomically. Returns whether the key was absent."""
-        name, data = self._entry(_encode_key(key, self._dumps), value)
+        name, data = self._entry(_encode_key(key, self._key_dumps), value)
         try:
-            return self._open().compare_and_set(name, None, data, ttl=_ttl(expire))
+            return self._run(Store.compare_and_set, name, None, data, ttl=_ttl(expire))
         except DiskFullError as error:
             if not _exceeds_cache(error):
                 raise
@@ -140,10 +153,10 @@ class Cache:
             if isinstance(number, bool):
                 raise TypeError("cannot increment a bool")
             total = number + delta
-            transaction.put(*self._entry(_encode_key(key, self._dumps), total), ttl=transaction._deadline(name))
+            transaction.put(*self._entry(_encode_key(key, self._key_dumps), total), ttl=transaction._deadline(name))
             return total
 
-        return self._open().transact(increment)
+        return self._run(Store.transact, increment)
 
     def decr(self, key: object, delta: float = 1, default: float | None = 0, retry: bool = False) -> Any:
         """Like ``incr``, and subtracts."""
@@ -151,7 +164,7 @@ class Cache:
 
     def touch(self, key: object, expire: float | None = None, retry: bool = False) -> bool:
         """Gives a key a new time to live, or none. Returns whether the key exists."""
-        return self._open().expire(self._name(key), _ttl(expire))
+        return self._run(Store.expire, self._name(key), _ttl(expire))
 
     def pop(self, key: object, default: Any = None, expire_time: bool = False, *, retry: bool = False) -> Any:
         """Like ``get``, and deletes the key atomically."""
@@ -160,19 +173,18 @@ class Cache:
 
     def delete(self, key: object, retry: bool = False) -> bool:
         """Deletes a key, and returns whether it existed."""
-        return self._open().delete(self._name(key))
+        return self._run(Store.delete, self._name(key))
 
     def clear(self, retry: bool = False) -> int:
         """Deletes all entries, frees their space, and returns their number."""
-        store = self._open()
-        count = store.delete_prefix(b"")
-        store.prune()
-        store.compact()
+        count = self._run(Store.delete_prefix, b"")
+        self._run(Store.prune)
+        self._run(Store.compact)
         return count
 
     def volume(self) -> int:
         """The approximate bytes that the cache takes on the disk."""
-        return self._open().stats()["disk_bytes"]
+        return self._run(Store.stats)["disk_bytes"]
 
     def memoize(
         self,
@@ -186,17 +198,17 @@ class Cache:
 
         Args:
             name: Functions with the same name share their results. By default, the module and the qualified name.
-            typed: Adds the types of the arguments to the key. Only a codec needs this: 1 and 1.0 always differ.
+            typed: Has no effect, because arguments of different types always differ.
             expire: The time to live of a result.
             ignore: The positions and the keywords of the arguments that are no part of the key.
         """
         if callable(name):
             raise TypeError("memoize needs parentheses: @cache.memoize()")
-        return lambda function: memoized(self, function, name, typed, expire, ignore)
+        return lambda function: memoized(self, function, name, expire, ignore)
 
     def close(self) -> None:
         """Releases the files, once the calls of other threads have ended. The next call opens them again."""
-        self._store = self._unpickled = None
+        self._current = None
 
     def __getitem__(self, key: object) -> Any:
         value = self.get(key, _ABSENT)
@@ -212,10 +224,10 @@ class Cache:
             raise KeyError(key)
 
     def __contains__(self, key: object) -> bool:
-        return self._name(key) in self._open()
+        return self._run(Store.__contains__, self._name(key))
 
     def __len__(self) -> int:
-        return len(self._open())
+        return self._run(len)
 
     def __iter__(self) -> Iterator[Any]:
         return iter(self._keys())
@@ -234,44 +246,64 @@ class Cache:
 
     def __getstate__(self) -> dict[str, object]:
         # Through the handle of the store, a worker opens the files once for all its tasks.
-        return {**vars(self), "_store": None, "_unpickled": self._open()}
+        return {**vars(self), "_current": self._open(), "_next_check": 0.0, "_definitions": {}}
 
-    def _open(self) -> Store:
-        store = self._store
-        if store is None:
-            store = self._store = self._find_store()
-        return store
+    def _run(self, call: Callable[Concatenate[Store, _P], _T], *args: _P.args, **keywords: _P.kwargs) -> _T:
+        """Makes a call on the store. If that was removed, repeats the call on a new one."""
+        current = self._current
+        if current is None or monotonic() >= self._next_check:
+            current = self._open()
+        try:
+            return call(current.store, *args, **keywords)
+        except (StoreNotFoundError, MismatchError):
+            _STORES.pop(self._store_key(current.identity), None)
+            self._current = None
+        except Error:
+            if not self._is_removed(current):
+                raise
+        return call(self._open().store, *args, **keywords)
 
-    def _find_store(self) -> Store:
-        if (store := self._unpickled) is not None:
-            # The first call opens the handle. The cache may have been removed since it was pickled.
-            with suppress(StoreNotFoundError, MismatchError):
-                store.capabilities()
-                return store
-        path = self._directory / "cache.pentad"
-        with suppress(FileNotFoundError, KeyError):
-            return _STORES[self._identity(path)]
+    def _open(self) -> _OpenStore:
+        current = self._current
+        if current is None or self._is_removed(current):
+            current = self._current = self._find_store()
+        self._next_check = monotonic() + _CHECK_SECONDS
+        return current
+
+    def _is_removed(self, current: _OpenStore) -> bool:
+        return current.identity is None or current.identity != _identity(self._path)
+
+    def _store_key(self, identity: object) -> tuple[object, ...]:
+        return identity, os.getpid(), self._size_limit, self._durability
+
+    def _find_store(self) -> _OpenStore:
+        identity = _identity(self._path)
+        if identity is not None and (store := _STORES.get(self._store_key(identity))) is not None:
+            return _OpenStore(store, identity)
         self._directory.mkdir(parents=True, exist_ok=True)
-        store = _pentad.open(
-            path,
-            shared=sys.platform != "win32",
-            durability=self._durability,
-            lock_timeout=self._timeout,
-            keep_commits=0,
-            # The other half is for the garbage that waits for a compaction.
-            size_max=max(self._size_limit // 2, _SIZE_BOUND_MIN),
-            evict=True,
-        )
-        _STORES[self._identity(path)] = store
-        return store
-
-    def _identity(self, path: Path) -> tuple[int, ...]:
-        status = path.stat()
-        return (os.getpid(), status.st_dev, status.st_ino, self._size_limit, self._durability == "os")
+        if not self._limit_file.exists():
+            _remember_limit(self._limit_file, self._size_limit)
+        try:
+            store = _pentad.open(
+                self._path,
+                shared=sys.platform != "win32",
+                durability=self._durability,
+                lock_timeout=self._timeout,
+                keep_commits=0,
+                # The other half is for the garbage that waits for a compaction.
+                size_max=max(self._size_limit // 2, _SIZE_BOUND_MIN),
+                evict=True,
+            )
+        except DamagedError as error:
+            error.add_note(f"To start with an empty cache, remove {self._path}")
+            raise
+        identity = _identity(self._path)
+        _STORES[self._store_key(identity)] = store
+        return _OpenStore(store, identity)
 
     def _name(self, key: object) -> bytes:
         """The key in the store."""
-        name = _encode_key(key, self._dumps)
+        name = _encode_key(key, self._key_dumps)
         return _hashed(name) if len(name) > _KEY_BYTES_MAX else name
 
     def _entry(self, encoded_key: bytes, value: object) -> tuple[bytes, bytes]:
@@ -283,13 +315,12 @@ class Cache:
 
     def _put(self, encoded_key: bytes, value: object, expire: float | None) -> None:
         name, data = self._entry(encoded_key, value)
-        store = self._open()
         try:
-            store.put(name, data, ttl=_ttl(expire))
+            self._run(lambda store: store.put(name, data, ttl=_ttl(expire)))
         except DiskFullError as error:
             if not _exceeds_cache(error):
                 raise
-            store.delete(name)
+            self._run(Store.delete, name)
 
     def _with_deadline(self, key: object, default: object, *, delete: bool) -> tuple[object, float | None]:
         name = self._name(key)
@@ -303,17 +334,38 @@ class Cache:
                 transaction.delete(name)
             return _decode(data, self._loads), None if deadline is None else deadline.timestamp()
 
-        return self._open().transact(read)
+        return self._run(Store.transact, read)
 
     def _keys(self) -> list[object]:
         """All keys, in the order of their creation."""
         keys = []
-        with self._open().snapshot() as snapshot:
+        with self._run(Store.snapshot) as snapshot:
             for name in snapshot:
                 info = snapshot.info(name)
                 assert info is not None, "a snapshot does not change"
                 keys.append((info.created, _long_key(snapshot[name]) if name.startswith(_HASHED) else name))
         return [_decode(key, self._loads) for _, key in sorted(keys)]
+
+
+def _identity(path: Path) -> tuple[int, int] | None:
+    """The inode of the store. Its open files keep a later directory from getting the same one."""
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    return status.st_dev, status.st_ino
+
+
+def _dump_key(dumps: Callable[[Any], bytes | str], loads: Callable[[Any], object], part: object) -> bytes | str:
+    """A codec that loses the type would give different objects the same key."""
+    data = dumps(part)
+    loaded = type(loads(data))
+    if loaded is not type(part):
+        raise TypeError(
+            f"a key of this cache cannot contain the type {type(part).__qualname__}, "
+            f"because the codec reads it back as {loaded.__qualname__}"
+        )
+    return data
 
 
 def _hashed(name: bytes) -> bytes:

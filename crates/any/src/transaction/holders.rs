@@ -34,6 +34,8 @@ struct State {
     locks: Vec<Lock>,
     wakers: Vec<Waker>,
     has_timer: bool,
+    /// Replaces `IDLE_TIME_MAX`.
+    idle_time_max: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -51,6 +53,11 @@ impl Holders {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.count.load(Relaxed) == 0
+    }
+
+    /// For the tests of the package for Python.
+    pub fn set_idle_time_max(&self, time: Duration) {
+        self.state().idle_time_max = Some(time);
     }
 
     /// If the caller holds a lock, waits for the locks on `namespaces`. Their holders may wait for the caller in turn.
@@ -96,7 +103,8 @@ impl Holders {
                 return Poll::Ready(Ok(()));
             }
             let now = Instant::now();
-            if own.iter_mut().chain(&mut awaited).map(|it| it.idle_time(now)).min() >= Some(IDLE_TIME_MAX) {
+            let idle_time_max = state.idle_time_max.unwrap_or(IDLE_TIME_MAX);
+            if own.iter_mut().chain(&mut awaited).map(|it| it.idle_time(now)).min() >= Some(idle_time_max) {
                 let text = "this thread or task has an open `begin_write`; write through that transaction, or end it first";
                 return Poll::Ready(Err(Error::new(ErrorKind::Locked, text)));
             }
