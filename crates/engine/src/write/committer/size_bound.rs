@@ -1,7 +1,7 @@
 //! Keeps a store within its size bound: refuses the commits that do not fit, or evicts before them.
 //!
 //! Invariants:
-//! - A commit that adds no data is never refused.
+//! - A commit that adds no data is never refused, unless it expands compressed values to twice the bound.
 //! - A commit that does not fit ends the group before it. Only the first commit of a group is refused, or evicts.
 //! - A commit evicts only if it fits beside the entries that must stay.
 //! - An eviction spares the keys that this commit writes, and those of its conditions.
@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use super::Committer;
+use crate::compression::DICTIONARY_LENGTHS;
 use crate::error::{Error, ErrorKind};
 use crate::format::entry::Place;
-use crate::index::{IndexKey, View};
+use crate::index::{Entry, IndexKey, View};
 use crate::log::frame_writer::FrameValue;
 use crate::options::{Durability, SizeBound};
 use crate::state::size::oldest::OldEntry;
@@ -127,7 +128,7 @@ impl StoreState {
         }
         // An earlier commit of the group may have deleted the same entries, and a later one may put them again.
         let needed = if is_first { added.saturating_sub(freed) } else { budget.pending_bytes + added };
-        if needed > free {
+        if needed > free && !(is_first && self.fits_once_compacted(bound, size, needed, plan, view)) {
             let shortfall = match is_first {
                 true => self.shortfall_of(bound, size + needed, batch, plan, view),
                 false => Some(Shortfall::default()),
@@ -143,6 +144,44 @@ impl StoreState {
         budget.pending_bytes += added;
         budget.free_bytes = free.saturating_sub(budget.pending_bytes).min(bound.step_bytes());
         Ok(())
+    }
+
+    /// Whether a plan exceeds the bound only because a compaction has shrunk the values that it replaces. A commit
+    /// cannot use a dictionary, so even a new deadline adds bytes until the next compaction.
+    fn fits_once_compacted(
+        &self,
+        bound: SizeBound,
+        size: u64,
+        needed: u64,
+        plan: &Plan<'_>,
+        view: View,
+    ) -> bool {
+        // The new values may never shrink, so the excess needs a limit.
+        if bound.evicts() || size + needed > bound.bytes().saturating_mul(2) {
+            return false;
+        }
+        let names = plan.items.iter().map(|item| ((item.name().space, item.name().key), item.name()));
+        let names = BTreeMap::from_iter(names).into_values();
+        let saved: u64 = names.filter_map(|name| self.bytes_saved_by_compaction(name, view)).sum();
+        needed <= saved + bound.bytes().saturating_sub(size)
+    }
+
+    /// By how much the published value of a key would grow if a commit wrote it again.
+    fn bytes_saved_by_compaction(
+        &self,
+        IndexKey { space, key, hash }: IndexKey<'_>,
+        view: View,
+    ) -> Option<u64> {
+        let saved = |entry: &Entry<'_>| {
+            let place = entry.value.filter(|place| place.is_compressed)?;
+            place.length_hint().filter(|length| *length <= *DICTIONARY_LENGTHS.end() as u64)?;
+            let value = place.to_value(self.options.verify_reads, 1)?;
+            let length = self.options.compression.apply(&value).map_or(value.len(), |stored| stored.len());
+            (length as u64).checked_sub(place.length)
+        };
+        let attempt = || self.index.show(self.index.find(space, key, hash, view)?.address, saved);
+        // A compaction may move the entry during the first attempt.
+        attempt().or_else(attempt)?
     }
 
     /// The growth by the items that `counts` accepts. It omits the bytes of deleted ranges.
