@@ -5,6 +5,7 @@
 
 use super::checksums::{fix_catalog, fix_frame_header, fix_identity, fix_segment_header};
 use super::source::Source;
+use crate::compression::{expand, expanded_length, uses_dictionary};
 use crate::format::bytes::{u32_at, u64_at};
 use crate::format::catalog::Catalog;
 use crate::format::checksum::Salt;
@@ -95,6 +96,7 @@ fn entry(source: &mut Source<'_>) {
         if source.byte().is_multiple_of(2) { Alignment::Compact } else { Alignment::CacheLine }.bytes();
     let start = align_up(source.number() % OFFSET_MAX, UNIT);
     let bytes = source.rest();
+    compressed_value(bytes, alignment);
     let claimed = EntryHead::head_length_of(bytes);
     let Ok((head, layout)) = EntryHead::decode(bytes, start, alignment) else { return };
     let length = head.head_length();
@@ -118,6 +120,14 @@ fn entry(source: &mut Source<'_>) {
         (Place::None | Place::External { .. } | Place::Linked(_), table) => {
             assert_eq!((table, layout.payload_length), (None, 0))
         }
+    }
+}
+
+/// A value has many stored forms, so only its length can be checked. The bytes are their own dictionary.
+fn compressed_value(stored: &[u8], alignment: u64) {
+    let dictionary = if uses_dictionary(stored) { stored } else { &[] };
+    if let Some(value) = expand(stored, dictionary, alignment) {
+        assert_eq!(expanded_length(stored), Some(value.len()));
     }
 }
 

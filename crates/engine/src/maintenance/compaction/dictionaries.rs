@@ -19,6 +19,8 @@ use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::SegmentId;
 use crate::state::store_state::StoreState;
 
+/// A dictionary would not pay in a shorter segment, and the values that have one would grow.
+pub(super) const SEGMENT_BYTES_MIN: u64 = 4 * dictionary::FRAME_LENGTH;
 /// The sampled entries of each input, and of all inputs together.
 const SAMPLES_PER_INPUT: u64 = 1024;
 const SAMPLES_MAX: u64 = 1 << 18;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::copy::EntryCopy;
-use super::dictionaries::{Dictionaries, compress};
+use super::dictionaries::{Dictionaries, SEGMENT_BYTES_MIN, compress};
 use crate::compression::{Compression, DICTIONARY_LENGTHS, Encoder};
 use crate::env::SpillVec;
 use crate::error::{Error, ErrorKind, Result};
@@ -194,8 +194,7 @@ impl<'a> Output<'a> {
 
     /// Gives each segment one of these dictionaries.
     pub(super) fn use_dictionaries(&mut self, dictionaries: Dictionaries<'a>, inputs: &[Arc<Segment>]) {
-        // A dictionary would not pay in a shorter segment, and the values that have one would grow.
-        self.segment_bytes = self.segment_bytes.max(4 * dictionary::FRAME_LENGTH);
+        self.segment_bytes = self.segment_bytes.max(SEGMENT_BYTES_MIN);
         if let [input] = inputs
             && input.dictionary_bytes() > 0
         {

@@ -22,9 +22,11 @@ use crate::options::VerifyReads;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
+/// A dictionary must save its own length, and a margin for the error of the estimate.
+pub(super) const DICTIONARY_COST_BYTES: u64 = dictionary::FRAME_LENGTH * 5 / 4;
 /// A dictionary takes at most this much of one value, so that it has room for many.
 const PART_BYTES: usize = 1024;
-/// A trial reads at most this many values.
+/// A trial reads up to about this many values.
 const TRIAL_VALUES: usize = 2048;
 /// The rate limiter's cost for one entry: a page.
 const ENTRY_COST_BYTES: u64 = 4096;
@@ -108,11 +110,15 @@ struct ShortValue {
 impl Trial {
     /// Builds a dictionary from half of the values, unless one is given, and tries it on the other half.
     pub(super) fn run(state: &StoreState, sample: &[Sampled], given: Option<&[u8]>) -> Self {
-        let step = sample.len().div_ceil(TRIAL_VALUES).max(1);
+        let step = sample.len().div_ceil(TRIAL_VALUES).max(1) as u64;
         let mut halves = [Vec::new(), Vec::new()];
-        for sampled in sample.iter().step_by(step) {
-            let half = usize::from(key_hash(&sampled.address.get().to_be_bytes()).is_multiple_of(2));
-            halves[half].extend(short_value(state, sampled.address, sampled.weight * 2 * step as u64));
+        for sampled in sample {
+            // Here too, a fixed step could miss a kind of row.
+            let hash = key_hash(&sampled.address.get().to_be_bytes());
+            if (hash / 2).is_multiple_of(step) {
+                let half = usize::from(hash.is_multiple_of(2));
+                halves[half].extend(short_value(state, sampled.address, sampled.weight * 2 * step));
+            }
         }
         let encoder = Encoder::new(given.map_or_else(|| build_dictionary(&halves[0]), <[u8]>::to_vec));
         let mut trial = Self { encoder, present_bytes: 0, bytes_without: 0, bytes_with: 0 };
@@ -128,7 +134,7 @@ impl Trial {
 
     /// Whether the dictionary saves clearly more than its own length, and enough for the slower compactions.
     pub(super) fn pays(&self) -> bool {
-        self.bytes_with + self.bytes_without / 32 + dictionary::FRAME_LENGTH * 5 / 4 < self.bytes_without
+        self.bytes_with + self.bytes_without / 32 + DICTIONARY_COST_BYTES < self.bytes_without
     }
 
     /// By how much the values would shrink from their present form.

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::sample::{Trial, sample};
+use super::dictionaries::SEGMENT_BYTES_MIN;
+use super::sample::{DICTIONARY_COST_BYTES, Trial, sample};
 use crate::compression::Compression;
 use crate::error::Result;
 use crate::format::dictionary;
@@ -54,16 +55,24 @@ impl Maintenance {
         }
         self.estimate_savings(&cold, savings, limiter)?;
         let saved = |segment: &Arc<Segment>| savings[&segment.id].bytes.min(segment.live_bytes());
+        // Each new segment must pay for its dictionary. Otherwise it gets none, and would be chosen again.
+        let output_bytes = self.state.log.reserve.ordinary().segment_bytes.max(SEGMENT_BYTES_MIN);
+        let gain = |segment: &Arc<Segment>| {
+            let saved = saved(segment);
+            saved.saturating_sub(
+                segment.live_bytes().saturating_sub(saved) * DICTIONARY_COST_BYTES / output_bytes,
+            )
+        };
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
             cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
-        chosen.retain(|segment| saved(segment) > segment.live_bytes() / SEGMENT_DIVISOR);
+        chosen.retain(|segment| gain(segment) > segment.live_bytes() / SEGMENT_DIVISOR);
         // A log segment must also pay for the ones before it.
         let mut waiting = Vec::new();
         let mut waiting_bytes = 0;
         let mut saved_bytes = 0;
         for segment in logs {
             waiting_bytes += segment.live_bytes();
-            saved_bytes += saved(&segment);
+            saved_bytes += gain(&segment);
             waiting.push(segment);
             if saved_bytes > waiting_bytes / SEGMENT_DIVISOR {
                 chosen.append(&mut waiting);

@@ -114,7 +114,7 @@ impl Maintenance {
             self.compactable_active(&sealed).filter(|_| state.options.compression != Compression::None);
         let cold = Vec::from_iter(sealed.iter().chain(&active).cloned());
         let part_bytes = state.options.segment_bytes / CHECKS_PER_SEGMENT;
-        let seen = Vec::from_iter(cold.iter().map(|segment| (segment.id, segment.end() / part_bytes)));
+        let mut seen = Vec::from_iter(cold.iter().map(|segment| (segment.id, segment.end() / part_bytes)));
         if seen == sorts.seen {
             return Ok(None);
         }
@@ -130,9 +130,10 @@ impl Maintenance {
         }
         if let Some(active) = active.filter(|active| inputs.last().is_some_and(|last| last.id == active.id)) {
             self.roll_if_compactable()?;
-            // A new commit or a backup may hold the segment back.
+            // A new commit or a backup may hold the segment back. Its release then counts as a change.
             if self.inputs(&sorts.damaged).iter().all(|input| input.id != active.id) {
                 inputs.pop();
+                seen.pop();
             }
         }
         sorts.seen = seen;

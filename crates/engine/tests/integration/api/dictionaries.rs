@@ -4,7 +4,9 @@ use std::io::Read as _;
 use std::time::Duration;
 
 use pentad_engine::env::sim::SimDisk;
-use pentad_engine::{Alignment, Batch, Compression, Expect, Expiry, Retention, Store, key_hash};
+use pentad_engine::{
+    Alignment, Batch, Compression, ErrorKind, Expect, Expiry, Retention, SizeBound, Store, key_hash,
+};
 
 use crate::harness::records::{assert_has, key, load, noise, options, record, with_dictionary};
 use crate::harness::world::STORE;
@@ -79,7 +81,6 @@ fn each_segment_samples_its_own_keys() {
 
 #[test]
 fn later_compactions_keep_the_values_small_and_erase_deleted_ones() {
-    // Without memory for its index, a full compaction of scattered keys is a sort.
     for (compression, index_bytes) in
         [(Compression::None, 0), (Compression::Lz4, 0), (Compression::None, u64::MAX)]
     {
@@ -148,4 +149,39 @@ fn every_read_expands_every_kind_of_entry() {
             assert_eq!(store.take("renamed").unwrap().unwrap(), value);
         }
     }
+}
+
+/// These values shrink by a fifth, which does not pay for a dictionary in each segment. Every open rewrote them.
+#[test]
+fn short_segments_are_not_rewritten_in_vain() {
+    let store = options(&SimDisk::new(1)).segment_bytes(128 << 10).open(STORE).unwrap();
+    load(&store, 0..4000, |number| [&noise(u64::MAX)[..56], &noise(number)].concat());
+    (0..3).for_each(|_| store.maintain().unwrap());
+    assert_eq!(store.stats().compactions, 0);
+}
+
+/// A commit cannot use a dictionary, so even the same value seemed to add data.
+#[test]
+fn a_store_at_its_bound_replaces_shrunk_values_up_to_twice_the_bound() {
+    let disk = SimDisk::new(1);
+    let store = options(&disk).open(STORE).unwrap();
+    load(&store, 0..2000, record);
+    store.compact().unwrap();
+    let bound = store.size_bytes().unwrap();
+    store.close().unwrap();
+
+    let store = options(&disk).size_bound(SizeBound::refusing(bound)).open(STORE).unwrap();
+    assert_eq!(store.put(key(0), record(0) + "longer").unwrap_err().kind(), ErrorKind::DiskFull);
+    assert!(store.set_expiry(key(0), Expiry::After(Duration::from_secs(60))).unwrap());
+    load(&store, 0..600, record);
+    let refusal = (600..2000).find_map(|number| store.put(key(number), record(number)).err());
+    assert_eq!(refusal.unwrap().kind(), ErrorKind::DiskFull);
+    assert!(store.size_bytes().unwrap() < 2 * bound + 1000);
+    store.maintain().unwrap();
+    store.put(key(1999), record(1999)).unwrap();
+    store.close().unwrap();
+
+    let store = options(&disk).size_bound(SizeBound::evicting(bound)).open(STORE).unwrap();
+    load(&store, 1800..2000, record);
+    assert!(store.size_bytes().unwrap() < bound + 5000);
 }

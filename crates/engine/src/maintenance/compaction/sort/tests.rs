@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::env::Environment;
-use crate::{Alignment, Batch, Durability, Options, Retention, Store};
+use crate::maintenance::rate_limiter::RateLimiter;
+use crate::{Alignment, Batch, Compression, Durability, Options, Retention, Store};
 
 fn options() -> Options {
     Options::new()
@@ -171,5 +172,49 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
             "{tenths}: {logs} logs, {pages} of {unsorted} pages"
         );
         assert!(rows().eq(before));
+    }
+}
+
+/// The runs hold the values as their inputs stored them, so the merge must find the dictionary of each input.
+/// Its four kinds of rows alternate, and the new dictionary needs all of them.
+#[test]
+fn a_sort_with_runs_merges_inputs_with_different_dictionaries() {
+    let value = |number: u64| {
+        let words = (0..50).map(|word| mixed(number % 4 * 50 + word)).chain([number]);
+        Vec::from_iter(words.flat_map(u64::to_le_bytes))
+    };
+    for compression in [Compression::None, Compression::Lz4] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options().segment_bytes(1 << 20).auto_sort(false);
+        let store = options.clone().compression(Compression::Lz4).open(dir.path()).unwrap();
+        for first in 0..4 {
+            let mut batch = Batch::new();
+            for number in (first..2400_u64).step_by(4) {
+                batch.put(number.to_be_bytes(), value(number));
+            }
+            store.commit(batch).unwrap();
+            store.maintain().unwrap();
+        }
+        store.close().unwrap();
+
+        let store = options.clone().compression(compression).open(dir.path()).unwrap();
+        let snapshot = store.snapshot().unwrap();
+        store.delete_range(1200_u64.to_be_bytes()..).unwrap();
+        let report = {
+            let locked = store.locked();
+            let _compacting = locked.state.exclude_compaction();
+            let inputs = locked.maintenance.inputs(&BTreeSet::new());
+            assert_eq!(inputs.iter().filter(|input| input.dictionary_bytes() > 0).count(), 4);
+            locked.state.copy_hash_index().unwrap();
+            let limiter = RateLimiter::new(&locked.state, None);
+            let report = locked.maintenance.sort(&inputs, true, &mut BTreeSet::new(), &limiter).unwrap();
+            locked.maintenance.commit_pending().unwrap();
+            report
+        };
+        assert!(report.bytes_after < report.bytes_before, "{report:?}");
+        assert!(snapshot.iter().map(|row| row.unwrap().1.to_vec()).eq((0..2400).map(value)));
+        store.close().unwrap();
+        let store = options.open(dir.path()).unwrap();
+        assert!(store.iter().map(|row| row.unwrap().1.to_vec()).eq((0..1200).map(value)));
     }
 }
