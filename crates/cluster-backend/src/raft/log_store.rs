@@ -253,7 +253,8 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (sender, outcome) = oneshot::channel();
         let record = vote.to_wire().encode_to_vec();
-        let (writes, bytes) = (Arc::clone(&self.writes), record.len() as u64);
+        let writes = Arc::clone(&self.writes);
+        let bytes = record.len() as u64;
         writes.begin(bytes);
         self.queue().put_small(VOTE, record, move |result| {
             writes.finish(bytes);

@@ -68,7 +68,8 @@ impl Group {
 
     /// Serves again after a false report of this node's removal. Call this when a leader counts on this node.
     pub(crate) fn revoke_false_removal(&self) {
-        let (status, me) = (self.me.membership_status(), self.me.now().node_id);
+        let status = self.me.membership_status();
+        let me = self.me.now().node_id;
         if status.is_removed() && self.state().member(me).is_some() && !planted(Bug::FalseRemovalKept) {
             status.note_member(me);
         }

@@ -64,7 +64,9 @@ impl Group {
             if matches!(metrics.state, ServerState::Leader | ServerState::Candidate) {
                 metrics.state = ServerState::Follower;
             }
-            (metrics.replication, metrics.heartbeat, metrics.last_quorum_acked) = (None, None, None);
+            metrics.replication = None;
+            metrics.heartbeat = None;
+            metrics.last_quorum_acked = None;
         }
         let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
         let applied = self.view.progress().applied;

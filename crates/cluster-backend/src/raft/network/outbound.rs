@@ -283,7 +283,8 @@ impl RaftNetworkV2<Types> for PeerLink {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (mut client, message) = (self.vote_client()?, self.vote_message(&rpc));
+        let mut client = self.vote_client()?;
+        let message = self.vote_message(&rpc);
         let answer = self.ask(RPCTypes::Vote, &option, client.vote(message)).await?;
         self.vote_answer(&rpc, answer)
     }
@@ -293,7 +294,8 @@ impl RaftNetworkV2<Types> for PeerLink {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (mut client, message) = (self.vote_client()?, self.vote_message(&rpc));
+        let mut client = self.vote_client()?;
+        let message = self.vote_message(&rpc);
         let answer = self.ask(RPCTypes::Vote, &option, client.pre_vote(message)).await?;
         self.vote_answer(&rpc, answer)
     }
