@@ -36,7 +36,7 @@ impl BoundArgs {
 pub(super) fn size_max(text: &str) -> std::result::Result<u64, String> {
     match text {
         "none" => Ok(SizeBound::NONE.bytes()),
-        bytes => super::size::bytes(bytes).map_err(|why| format!("{why}; `none` removes the bound")),
+        bytes => super::size::bytes_or("none", bytes),
     }
 }
 

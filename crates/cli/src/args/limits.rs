@@ -40,9 +40,7 @@ pub(crate) struct LimitArgs {
 fn retention(text: &str) -> Result<Retention, String> {
     match text {
         "all" => Ok(Retention::All),
-        bytes => {
-            size::bytes(bytes).map(Retention::Bytes).map_err(|why| format!("{why}; `all` sets no limit"))
-        }
+        bytes => size::bytes_or("all", bytes).map(Retention::Bytes),
     }
 }
 

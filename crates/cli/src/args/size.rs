@@ -40,6 +40,11 @@ pub(super) fn bytes(text: &str) -> Result<u64, String> {
     u64::try_from(u128::from(units) * scale + numerator * scale / denominator).map_err(|_| too_large())
 }
 
+/// The same for an argument that also takes `word`, which the error then names.
+pub(super) fn bytes_or(word: &str, text: &str) -> Result<u64, String> {
+    bytes(text).map_err(|why| why.replacen("expected", &format!("expected `{word}` or"), 1))
+}
+
 /// The bytes of one `unit`.
 fn scale(unit: &str) -> Result<u128, String> {
     let lower = unit.to_ascii_lowercase();
