@@ -7,7 +7,7 @@ use pentad_testkit::{Process, free_address, until};
 use crate::run::Ran;
 use crate::support::Sandbox;
 
-const RELEASES: [&str; 2] = ["2ee27d15", "c8317cd5"];
+const RELEASES: [&str; 3] = ["2ee27d15", "c8317cd5", "cfeec004"];
 
 fn unpack(release: &str) -> Sandbox {
     let sandbox = Sandbox::new();
@@ -63,8 +63,23 @@ fn released_stores_and_backups_open_whole() {
 }
 
 #[test]
+fn a_released_dictionary_opens_whole() {
+    let sandbox = unpack("cfeec004");
+    done(&sandbox, "restored", &["restore", "records-backups"]);
+    for store in ["records", "restored"] {
+        check(&sandbox, store, "records.jsonl");
+        done(&sandbox, store, &["compact"]);
+        check(&sandbox, store, "records.jsonl");
+    }
+}
+
+#[test]
 fn f37_released_continuous_backups_restore_their_last_and_earlier_commits() {
-    let sandbox = unpack("c8317cd5");
+    RELEASES[1..].iter().for_each(|release| restore_continuous_backups(release));
+}
+
+fn restore_continuous_backups(release: &str) {
+    let sandbox = unpack(release);
     let mut backups = vec![("store", "store-continuous".to_owned())];
     if cfg!(all(unix, feature = "object")) {
         backups.push(("node", format!("file://{}", sandbox.path("node-continuous").display())));
