@@ -24,9 +24,9 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, crash, dist, doc, etcd, examples, file_systems, fix, fuzz, golden, interop, loom,
-    neighbours, object, over_time, packages, planted, platforms, protobuf, python, redis, sanitize, sim,
-    soak, test, upgrade,
+    bench, chaos, ci, combinations, crash, dist, doc, etcd, examples, file_systems, fix, fuzz, golden,
+    interop, loom, neighbours, object, over_time, packages, planted, platforms, protobuf, python, redis,
+    sanitize, sim, soak, test, upgrade,
 };
 use crate::error::Result;
 use crate::passed::Passed;
@@ -86,6 +86,8 @@ enum Task {
     OverTime(over_time::Arguments),
     /// Age a store in each place, and fail if its size or the cost of its calls grows
     Soak(soak::Arguments),
+    /// Mix random options with maintenance, kills and copies, in every place
+    Combinations(combinations::Arguments),
     /// Run a well-behaved client beside dead, paused and busy ones, on a served directory and on three nodes
     Neighbours(neighbours::Arguments),
     /// Kill the real program, make its system calls fail, and fill its disk
@@ -134,7 +136,7 @@ impl Task {
             Self::Platforms(_) => "platforms",
             Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) | Self::Object(_) => "test-all",
             Self::Test(arguments) if arguments.all => "test-all",
-            Self::Test(_) => "test",
+            Self::Test(_) | Self::Combinations(_) => "test",
             Self::Soak(_) => "soak",
             Self::Crash(_) => "crash",
             Self::FileSystems(_) => "file-systems",
@@ -207,6 +209,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Platforms(arguments) => commands::print_passed(platforms::perform(workspace, arguments)),
         Task::Sim(arguments) => commands::print_passed(sim::perform(workspace, arguments)),
         Task::OverTime(arguments) => commands::print_passed(over_time::perform(workspace, arguments)),
+        Task::Combinations(arguments) => commands::print_passed(combinations::perform(workspace, arguments)),
         Task::Soak(arguments) => commands::print_passed(soak::perform(workspace, arguments)),
         Task::Crash(arguments) => commands::print_passed(crash::perform(workspace, arguments)),
         Task::FileSystems(arguments) => commands::print_passed(file_systems::perform(workspace, arguments)),

@@ -27,6 +27,7 @@ const QUICK: &[&str] = &[
     "--profile=dev",
     "--no-default-features",
     "--package=pentad",
+    "--package=pentad-any",
     "--package=pentad-draft",
     "--package=pentad-engine",
     "--package=pentad-keyspace",

@@ -6,6 +6,7 @@ pub(crate) mod build;
 pub(crate) mod cargo_add;
 pub(crate) mod chaos;
 pub(crate) mod ci;
+pub(crate) mod combinations;
 pub(crate) mod crash;
 pub(crate) mod dist;
 pub(crate) mod doc;

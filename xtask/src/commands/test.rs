@@ -57,6 +57,10 @@ pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Argument
         if !all && names.is_empty() {
             let slow = SLOW.iter().filter(|(directory, _)| program.directory.ends_with(directory));
             arguments.extend(slow.flat_map(|(_, names)| names.split(' ')).flat_map(|name| ["--skip", name]));
+            if program.name == "places" {
+                // The test of combinations.
+                arguments.push("f41_");
+            }
         }
         program
             .test(&arguments)

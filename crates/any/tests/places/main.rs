@@ -15,6 +15,7 @@
 //! | `ports.rs` | the habits of programs that come from redb |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
+//! | `combinations.rs` | that program between maintenance, kills and copies, with the options of `setup.rs` |
 //! | `outages.rs` | ranges, readers and watches of a client whose node stops |
 //! | `listings.rs` | a snapshot, and the watch that continues it |
 //! | `between.rs` | copies between places, addresses, and the example of the README |
@@ -24,6 +25,7 @@ mod asynchronous;
 mod backups;
 mod between;
 mod codecs;
+mod combinations;
 mod conformance;
 mod cursors;
 mod handles;
@@ -35,6 +37,7 @@ mod outages;
 mod ports;
 mod program;
 mod rules;
+mod setup;
 mod site;
 mod state;
 mod turns;

@@ -11,41 +11,51 @@ use pentad_testkit::Random;
 use crate::state::DEADLINE;
 
 const STEPS: usize = 100;
-const NAMESPACES: [&str; 2] = ["program 1", "program 2"];
+pub(crate) const NAMESPACES: [&str; 2] = ["program 1", "program 2"];
 const KEYS: [&[u8]; 8] = [b"", b"\0", b"a", b"a\0", b"ab", b"b", b"\xff", b"\xff\xff"];
 const VALUES: [&[u8]; 5] = [b"", b"\0", b"7", b"-9223372036854775808", b"text"];
 
 pub(crate) struct Program {
     seed: u64,
-    reference: Database,
+    pub(crate) reference: Database,
+    /// Whether the store surely retains its last commit.
+    reads_log: bool,
     /// The steps so far, for the message of a failure.
     done: usize,
 }
 
 impl Program {
+    pub(crate) fn new(seed: u64, reads_log: bool) -> Self {
+        let reference = Database::new(LocalOptions::new().open_in_memory().unwrap().keyspace());
+        Self { seed, reference, reads_log, done: 0 }
+    }
+
     pub(crate) fn begin(store: &Database) -> Self {
         let given =
             std::env::var("PENTAD_SEED").ok().map(|seed| seed.parse().expect("PENTAD_SEED is a number"));
-        let reference = Database::new(LocalOptions::new().open_in_memory().unwrap().keyspace());
-        let mut program = Self { seed: given.unwrap_or(1), reference, done: 0 };
+        let mut program = Self::new(given.unwrap_or(1), true);
         program.finish(store);
         program
     }
 
     /// Runs the next half.
     pub(crate) fn finish(&mut self, store: &Database) {
+        self.advance(store, STEPS);
+    }
+
+    pub(crate) fn advance(&mut self, store: &Database, steps: usize) {
         let stores =
             [store, &self.reference].map(|store| NAMESPACES.map(|name| store.namespace(name).unwrap()));
-        for number in self.done..self.done + STEPS {
+        for number in self.done..self.done + steps {
             let seed = (self.seed << 16) + number as u64;
             let [found, wanted] = stores.each_ref().map(|spaces| {
                 let mut dice = Dice(Random::new(seed));
                 let store = dice.0.pick(&spaces.each_ref());
-                dice.step(store).unwrap_or_else(|error| format!("{:?}", error.kind()))
+                dice.step(store, self.reads_log).unwrap_or_else(|error| format!("{:?}", error.kind()))
             });
             assert_eq!(found, wanted, "step {number} of PENTAD_SEED={}", self.seed);
         }
-        self.done += STEPS;
+        self.done += steps;
     }
 }
 
@@ -78,7 +88,7 @@ impl Dice {
     }
 
     /// One call, and its answer without the sequences, which differ between the stores.
-    fn step(&mut self, store: &Database) -> Result<String> {
+    fn step(&mut self, store: &Database, reads_log: bool) -> Result<String> {
         let view = wait(store.keyspace().view(At::NOW))?;
         Ok(match self.0.index(10) {
             0 => {
@@ -102,8 +112,10 @@ impl Dice {
                 (0..=self.0.index(4)).for_each(|_| self.add(&mut batch, view.sequence()));
                 batch.previous = self.0.index(2) == 0;
                 let outcome = store.commit(batch)?;
-                let pairs =
-                    outcome.sequence.map(|sequence| wait(store.keyspace().pairs(sequence))).transpose()?;
+                let pairs = match outcome.sequence {
+                    Some(sequence) if reads_log => wait(store.keyspace().pairs(sequence))?,
+                    _ => None,
+                };
                 let taken = outcome.sequence.map(|sequence| sequence - view.sequence());
                 format!("{:?} {pairs:?}", pentad_any::Outcome { sequence: taken, tail: 0, ..outcome })
             }

@@ -1,14 +1,17 @@
 //! A running store in each backend.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use pentad_any::Database;
 use pentad_any::keyspace::wait;
-use pentad_any::{Client, Database, Options};
 use pentad_cluster_backend::{NodeBuilder, Timing};
 use pentad_server::Server;
 use pentad_testkit::{PATIENCE, free_address, until};
 use pentad_testkit_nodes::Cluster;
 use tempfile::TempDir;
+
+use crate::setup::Setup;
 
 /// Many unoptimised nodes share the machine, and the default heartbeats would take much of it.
 const TIMING: Timing = Timing {
@@ -54,6 +57,7 @@ impl Place {
 
 pub(crate) struct Site {
     place: Place,
+    pub(crate) setup: Setup,
     database: Option<Database>,
     cluster: Cluster,
     served: Option<(Server, pentad_engine::Store)>,
@@ -65,39 +69,57 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn start(place: Place) -> Self {
-        Self::with_timing(place, TIMING)
+        Self::with_setup(place, Setup::default())
+    }
+
+    pub(crate) fn with_setup(place: Place, setup: Setup) -> Self {
+        Self::with_timing(place, setup, TIMING)
     }
 
     /// Its nodes keep their leader even on a very busy machine.
     pub(crate) fn without_elections(place: Place) -> Self {
         Self::with_timing(
             place,
+            Setup::default(),
             Timing { election_min: Duration::from_secs(10), election_max: Duration::from_secs(15), ..TIMING },
         )
     }
 
-    fn with_timing(place: Place, timing: Timing) -> Self {
+    fn with_timing(place: Place, setup: Setup, timing: Timing) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let options = |builder: NodeBuilder, _, _address: &str| {
+        let options = |builder: NodeBuilder, _, address: &str| {
             #[cfg(feature = "object")]
             if place == Place::ServedBucket {
                 use pentad_cluster_backend::{BucketRole, Node};
                 let bucket =
                     pentad_any::ObjectOptions::new().shared(format!("file://{}", directory.path().display()));
-                return Node::bucket_builder(bucket.unwrap(), BucketRole::Writer).listen(_address).threads(1);
+                return Node::bucket_builder(bucket.unwrap(), BucketRole::Writer).listen(address).threads(1);
             }
-            builder.threads(1).timing(timing)
+            setup.node(builder, address).timing(timing)
         };
         let cluster = runtime.block_on(Cluster::start(place.nodes(), &options));
-        let mut site =
-            Self { place, database: None, cluster, served: None, listen: free_address(), runtime, directory };
+        let mut site = Self {
+            place,
+            setup,
+            database: None,
+            cluster,
+            served: None,
+            listen: free_address(),
+            runtime,
+            directory,
+        };
         site.open();
         site
     }
 
+    /// The files of a directory or a bucket.
+    pub(crate) fn path(&self) -> PathBuf {
+        self.directory.path().join("store")
+    }
+
     pub(crate) fn address(&self) -> String {
-        let path = self.directory.path().join("store").display().to_string();
+        let path = self.path().display().to_string();
         match self.place {
             Place::Directory => path,
             Place::ServedDirectory => format!("pentad://{}", self.listen),
@@ -109,21 +131,31 @@ impl Site {
 
     fn open(&mut self) {
         if self.place == Place::ServedDirectory {
-            let store =
-                pentad_engine::Options::new().shared(true).open(self.directory.path().join("store")).unwrap();
-            let keyspace = std::sync::Arc::new(pentad_local_backend::Directory::new(store.clone()));
-            self.served =
-                Some((Server::builder().listen(&self.listen).threads(1).start(keyspace).unwrap(), store));
+            let opened = self.setup.options(Place::Directory).shared(true).open(self.path()).unwrap();
+            let server = self.setup.server(&self.listen).start(opened.keyspace().clone()).unwrap();
+            self.served = Some((server, opened.to_async().as_engine().unwrap().clone()));
         }
         self.database = Some(match self.place {
             Place::Node => Database::new(self.cluster.node(0).keyspace()),
             Place::NodeOfThree => Database::new(self.cluster.all().nth(1).unwrap().keyspace()),
-            _ => Options::new().cluster(Client::builder().deadline(PATIENCE)).open(self.address()).unwrap(),
+            _ => self.setup.options(self.place).open(self.address()).unwrap(),
         });
     }
 
     pub(crate) fn database(&self) -> Database {
         self.database.clone().expect("the store is open")
+    }
+
+    /// The engine of a directory, or of a node that has all commits.
+    pub(crate) fn engine(&self) -> Option<pentad_engine::Store> {
+        if let Some((_, store)) = &self.served {
+            return Some(store.clone());
+        }
+        let Some(node) = self.cluster.all().next() else {
+            return self.database().to_async().as_engine().cloned();
+        };
+        wait(node.keyspace().view(pentad_any::keyspace::At::NOW)).unwrap();
+        Some(pentad_engine::Store::clone(&node.store().unwrap()))
     }
 
     /// A handle that writes to a served directory without its server.
@@ -157,6 +189,20 @@ impl Site {
         (0..self.place.nodes()).for_each(|number| self.runtime.block_on(self.cluster.restart(number)));
         self.cluster.all().for_each(|node| self.runtime.block_on(node.ready(PATIENCE)).unwrap());
         self.open();
+    }
+
+    /// Drops a node without a shutdown, and starts it again.
+    pub(crate) fn crash(&mut self, number: usize) {
+        let number = number % self.place.nodes();
+        self.close();
+        self.cluster.kill(number);
+        self.runtime.block_on(self.cluster.restart(number));
+        self.runtime.block_on(self.cluster.node(number).ready(PATIENCE)).unwrap();
+        self.open();
+    }
+
+    pub(crate) fn lead(&self, number: usize) {
+        self.runtime.block_on(self.cluster.lead(number));
     }
 
     /// Stops the leader permanently. The handle stays the same, unless it belonged to that node.

@@ -1,0 +1,79 @@
+//! Runs the command `pentad`, which cargo builds beside the tests.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::run::Run;
+
+pub(super) fn path() -> PathBuf {
+    std::env::current_exe().unwrap().parent().unwrap().with_file_name("pentad")
+}
+
+pub(super) fn pentad(arguments: &[&str]) -> Command {
+    let mut command = Command::new(path());
+    command.args(arguments);
+    command
+}
+
+/// The standard output and the standard error of a command.
+pub(super) struct Printed {
+    pub(super) output: String,
+    pub(super) messages: String,
+}
+
+/// The error has the messages of a failure.
+pub(super) fn attempt(command: &mut Command) -> Result<Printed, String> {
+    let ran = command.output().unwrap();
+    let messages = String::from_utf8_lossy(&ran.stderr).into_owned();
+    if !ran.status.success() {
+        return Err(messages);
+    }
+    Ok(Printed { output: String::from_utf8_lossy(&ran.stdout).into_owned(), messages })
+}
+
+#[track_caller]
+pub(super) fn done(arguments: &[&str]) -> Printed {
+    attempt(&mut pentad(arguments)).unwrap_or_else(|messages| panic!("{arguments:?}: {messages}"))
+}
+
+/// Returns the directory with the certificate of the nodes. `client` beside it has only that of the CA.
+pub(super) fn make_certs(parent: &Path) -> PathBuf {
+    let [ca, node, client] = ["ca", "node", "client"].map(|name| parent.join(name));
+    done(&["certs", "ca", ca.to_str().unwrap()]);
+    done(&["certs", "node", "--ca", ca.to_str().unwrap(), "--out", node.to_str().unwrap(), "127.0.0.1"]);
+    std::fs::create_dir(&client).unwrap();
+    std::fs::copy(ca.join("ca.crt"), client.join("ca.crt")).unwrap();
+    node
+}
+
+impl Run {
+    /// Runs a verb on the store, as its administrator.
+    #[track_caller]
+    pub(super) fn command(&self, arguments: &[&str]) -> Printed {
+        let address = self.site.address();
+        let mut all = arguments.to_vec();
+        if arguments[0] != "copy" {
+            all.extend(["--store", &address]);
+        }
+        if let Some(certs) = &self.plan.setup.certs {
+            all.extend(["--certs", certs.to_str().unwrap()]);
+        }
+        done(&all)
+    }
+
+    /// Runs `work`, in which another process writes. Closes the store meanwhile, unless it takes several writers.
+    pub(super) fn with_other_writer<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        if self.plan.place.is_cluster() || self.plan.setup.has("shared") {
+            return work(self);
+        }
+        self.while_stopped(work)
+    }
+
+    pub(super) fn while_stopped<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.site.stop();
+        let result = work(self);
+        self.site.setup.omits_recorded = self.random.percent(50);
+        self.site.resume();
+        result
+    }
+}

@@ -1,0 +1,173 @@
+//! The events that make another store: repairs, restores, copies, exports, and the step to a cluster.
+
+use std::fs;
+use std::path::Path;
+
+use pentad_any::{BackupOptions, KeyRange, Store};
+use pentad_cluster_backend::Node;
+use pentad_testkit::{PATIENCE, copy_tree, files_below};
+
+use super::command::{attempt, done, pentad};
+use super::data::{KEYSPACES, PREFIX, TABLE, rows};
+use super::promises::{NAMESPACES, engine_of, open_reader};
+use super::run::Run;
+
+impl Run {
+    /// A copy of the files of the closed store.
+    fn twin(&mut self) -> String {
+        let twin = self.new_path();
+        self.while_stopped(|run| copy_tree(&run.site.path(), Path::new(&twin)));
+        twin
+    }
+
+    /// Checks a new store. In a directory, the test then goes on with it.
+    fn go_on_with(&mut self, path: &str) {
+        self.check_successor(path);
+        if self.plan.has_directory() {
+            self.while_stopped(|run| {
+                fs::remove_dir_all(run.site.path()).unwrap();
+                fs::rename(path, run.site.path()).unwrap();
+            });
+        }
+    }
+
+    pub(super) fn repair(&mut self) {
+        let repaired = self.new_path();
+        done(&["--store", &self.twin(), "repair", &repaired]);
+        // The sequences start over.
+        self.deletes.clear();
+        self.go_on_with(&repaired);
+    }
+
+    /// One stretch of damage costs only the rows near it.
+    pub(super) fn damage(&mut self) {
+        self.fill();
+        self.compact_all();
+        let twin = self.twin();
+        let files = files_below(Path::new(&twin)).into_iter().map(|file| Path::new(&twin).join(file));
+        let segments = files.filter(|file| file.extension().is_some_and(|it| it == "compacted"));
+        // A continuous backup can hold the whole log.
+        let Some(path) = segments.max_by_key(|file| file.metadata().unwrap().len()) else { return };
+        let mut bytes = fs::read(&path).unwrap();
+        let last = bytes.len().saturating_sub(1024);
+        let anywhere = self.random.index(last + 1);
+        let start = self.random.pick(&[0, 15_872, anywhere, last]).min(last);
+        bytes.iter_mut().skip(start).take(1024).for_each(|byte| *byte = 0);
+        fs::write(path, bytes).unwrap();
+
+        let repaired = self.new_path();
+        // The exit code reports any loss.
+        let report = attempt(&mut pentad(&["--store", &twin, "repair", &repaired])).err();
+        assert!(Path::new(&repaired).exists(), "{report:?}");
+        let store = open_reader(&repaired);
+        // A namespace may have lost its name.
+        let names = engine_of(&store).namespaces().into_iter().chain([String::new()]);
+        let saved = super::data::Rows::from_iter(names.flat_map(|name| rows(&store, &name, KeyRange::ALL)));
+        let wanted = KEYSPACES.iter().flat_map(|name| rows(&self.model(), name, KeyRange::prefix(PREFIX)));
+        let lost = wanted.filter(|(key, row)| saved.get(key) != Some(row)).count();
+        // Two frames hold fewer rows than this.
+        assert!(lost <= 1200 && (lost == 0 || report.is_some()), "damage at {start} has cost {lost} rows");
+    }
+
+    pub(super) fn grow(&mut self) {
+        let twin = self.twin();
+        done(&["--store", &twin, "cluster", "init"]);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let node = Node::builder(twin).threads(1).start().unwrap();
+        runtime.block_on(node.ready(PATIENCE)).unwrap();
+        let store = Store::new(node.keyspace());
+        self.check_contents(&store);
+        self.check_settings(&node.store().unwrap());
+        self.check_compression(&store, &node.store().unwrap());
+        runtime.block_on(node.shutdown());
+    }
+
+    pub(super) fn backup(&mut self) {
+        let backups = self.new_path();
+        for _ in 0..2 {
+            self.program.advance(&self.store(), 10);
+            self.store().sync().unwrap();
+            self.administrator().backup(&backups).unwrap();
+        }
+        self.restore(&backups);
+    }
+
+    pub(super) fn continuous_backup(&mut self) {
+        let backups = self.new_path();
+        let backup = self.administrator().backup_continuously(&backups, &BackupOptions::new()).unwrap();
+        self.overwrite();
+        self.store().sync().unwrap();
+        backup.stop().unwrap();
+        drop(backup);
+        self.restore(&backups);
+    }
+
+    fn restore(&mut self, backups: &str) {
+        let restored = self.new_path();
+        if self.plan.has_engine() {
+            done(&["--store", &restored, "restore", backups]);
+            self.go_on_with(&restored);
+        } else {
+            self.check_contents(&Store::restore(backups, format!("file://{restored}")).unwrap());
+        }
+    }
+
+    pub(super) fn copy(&mut self) {
+        let copy = self.new_path();
+        self.store().sync().unwrap();
+        self.command(&["copy", &self.site.address(), &copy]);
+        self.check_contents(&open_reader(&copy));
+    }
+
+    pub(super) fn export(&mut self) {
+        let imported = self.new_path();
+        let file = format!("{imported}.jsonl");
+        let is_whole = self.random.percent(50);
+        let mut export = vec!["export", &file];
+        if is_whole {
+            export.push("--all-namespaces");
+        }
+        self.store().sync().unwrap();
+        let messages = self.command(&export).messages;
+        let mut import = vec!["--store", &imported, "import", &file];
+        if self.plan.setup.has("compression") {
+            import.push("--compress");
+        }
+        done(&import);
+        let store = open_reader(&imported);
+        for name in if is_whole { &NAMESPACES[..] } else { &[""] } {
+            self.check_rows(&store, name, &KeyRange::ALL);
+        }
+        let has_types = store.tables().unwrap() == self.model().tables().unwrap();
+        assert!(
+            has_types != messages.contains(TABLE),
+            "the export is wrong about the types of tables: {messages}"
+        );
+        self.check_compacted(&engine_of(&store));
+    }
+
+    pub(super) fn copy_with_token(&mut self) {
+        let token = self.new_path();
+        let created = self.command(&["token", "create", "--scope", "read,write", "--prefix", PREFIX]);
+        fs::write(&token, created.output).unwrap();
+        let certs = self.scratch.path().join("client");
+        let access = ["--certs", certs.to_str().unwrap(), "--token-file", &token, "--prefix", PREFIX];
+        let address = self.site.address();
+        let copy = self.new_path();
+        let messages = done(&[&["copy", &address, &copy, "--no-namespaces"], &access[..]].concat()).messages;
+        let store = open_reader(&copy);
+        self.check_rows(&store, "", &KeyRange::prefix(PREFIX));
+        assert_eq!(
+            store.tables().unwrap(),
+            self.model().tables().unwrap(),
+            "a limited copy lost types: {messages}"
+        );
+
+        if !self.plan.setup.has("retention") && !self.plan.setup.has("history_bytes") {
+            let messages = done(&[&["--store", &address, "del"], &access[..]].concat()).messages;
+            let undo = messages.lines().find(|line| line.starts_with("  ")).expect(&messages);
+            attempt(std::process::Command::new("sh").args(["-c", undo])).unwrap();
+            self.note_large_write();
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The bulk of the data, beside the few keys of the random program.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+
+use pentad_any::keyspace::{At, Blocking, wait};
+use pentad_any::{Batch, Bytes, Expiry, KeyRange, Scan, Store, TableDefinition};
+use pentad_testkit::{Random, spread};
+
+use super::run::Run;
+use crate::state::DEADLINE;
+
+/// The prefix of the rows and of the table, for a limited token.
+pub(super) const PREFIX: &str = "shop:";
+pub(super) const TABLE: &str = "shop:users";
+const USERS: TableDefinition<u64, String> = TableDefinition::new(TABLE);
+/// The main keyspace and a namespace share the rows.
+pub(super) const KEYSPACES: [&str; 2] = ["", "branch"];
+
+/// The number of rows, and their values.
+#[derive(Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) name: &'static str,
+    pub(super) rows: u64,
+    pub(super) is_compressible: bool,
+    pub(super) value: fn(u64) -> Vec<u8>,
+}
+
+pub(super) const SHAPES: [Shape; 5] = [
+    RECORDS,
+    RECORDS,
+    Shape { name: "of noise", rows: 1000, is_compressible: false, value: |it| Random::new(it).bytes(700) },
+    Shape { name: "of pages", rows: 80, is_compressible: true, value: |it| record(it).repeat(30) },
+    Shape { name: "of numbers", rows: 2000, is_compressible: false, value: |it| it.to_be_bytes().into() },
+];
+const RECORDS: Shape = Shape { name: "of records", rows: 2000, is_compressible: true, value: record };
+
+/// It shrinks only with a dictionary.
+fn record(number: u64) -> Vec<u8> {
+    [Random::new(number % 3).bytes(400), spread(number).to_be_bytes().into()].concat()
+}
+
+pub(super) fn key(number: u64) -> String {
+    format!("{PREFIX}row:{number:05}")
+}
+
+/// Values and deadlines by their keys.
+pub(super) type Rows = BTreeMap<Bytes, (Bytes, Option<u64>)>;
+
+pub(super) fn rows(store: &Store, namespace: &str, range: KeyRange) -> Rows {
+    let view = wait(store.keyspace().view(At::NOW)).unwrap();
+    let Some(view) = wait(view.namespace(namespace)).unwrap() else { return Rows::new() };
+    let rows = Blocking(view.scan(Scan { deadlines: true, ..Scan::new(range) })).map(Result::unwrap);
+    rows.map(|row| (Bytes::copy_from_slice(&row.key), (row.value.unwrap().to_vec().into(), row.deadline)))
+        .collect()
+}
+
+impl Run {
+    /// Commits to the store and to the model.
+    pub(super) fn commit(&self, batch: Batch) {
+        self.store().commit(batch.clone()).unwrap();
+        self.model().commit(batch).unwrap();
+    }
+
+    pub(super) fn fill(&mut self) {
+        self.load(0..self.plan.shape.rows);
+        for store in [self.store(), self.model()] {
+            store.table(USERS).put(1, "Ada".to_owned()).unwrap();
+        }
+    }
+
+    /// Writes these rows in a scattered order. Every fifth one has a deadline.
+    pub(super) fn load(&mut self, numbers: std::ops::Range<u64>) {
+        for store in [self.store(), self.model()] {
+            store.namespace(KEYSPACES[1]).unwrap();
+        }
+        let generation = self.random.bits();
+        let mut numbers = Vec::from_iter(numbers);
+        numbers.sort_by_key(|number| spread(number ^ generation));
+        for numbers in numbers.chunks(usize::try_from(self.plan.shape.rows / 8).unwrap()) {
+            let mut batch = Batch::new();
+            for &number in numbers {
+                let expiry = if number % 5 == 0 { Expiry::At(DEADLINE) } else { Expiry::Never };
+                batch.in_namespace(KEYSPACES[usize::from(number % 4 == 0)]);
+                batch.put_expiring(key(number), (self.plan.shape.value)(number ^ generation), expiry);
+                for delete in &mut self.deletes {
+                    delete.rows.remove(key(number).as_bytes());
+                }
+            }
+            self.commit(batch);
+        }
+    }
+
+    pub(super) fn overwrite(&mut self) {
+        let first = self.random.below(self.plan.shape.rows);
+        self.load(first..self.plan.shape.rows);
+        self.note_large_write();
+    }
+
+    pub(super) fn put_stream(&mut self) {
+        let value = self.random.bytes(1000).repeat(1100);
+        for store in [self.store(), self.model()] {
+            let mut stream = store.stream().unwrap();
+            stream.write_all(&value).unwrap();
+            let mut batch = Batch::new();
+            batch.put_content("stream", stream.finish().unwrap(), Expiry::Never);
+            store.commit(batch).unwrap();
+        }
+        self.note_large_write();
+    }
+}
