@@ -13,6 +13,7 @@
 pub use crate::backup::{ArrivingBackup, LentBackup, MissingPart};
 #[doc(hidden)]
 pub use crate::backup::{BackupPosition, BackupScrub, BackupSource};
+pub use crate::index::entry_size;
 pub use crate::record_log::share::SharedRecord;
 pub use crate::record_log::{
     Group, RECORD_BYTES_MAX, RecordLog, RecordLogOptions, RecordLogStats, SMALL_BYTES_MAX, SMALL_COUNT_MAX,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pentad_engine::replica::{OldEntry, is_exempt_entry, is_protected_namespace};
+use pentad_engine::replica::{OldEntry, entry_size, is_exempt_entry, is_protected_namespace};
 use pentad_engine::{SizeBound, Store};
 use pentad_protocol::wire::complete::{self as wire, command, condition, operation::Kind, reply};
 use pentad_server::backend::CALL_MAX;
@@ -22,10 +22,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::{Group, staged_write};
 
-/// An estimate of the header and the padding of an entry. The next measurement corrects it.
-const ENTRY_BYTES: u64 = 32;
 /// The length of a key hash.
-const HASH_BYTES: u64 = 8;
+const HASH_BYTES: usize = 8;
 /// A read of the store that takes longer may wait for a disk that hangs.
 const PROBE_DELAY: Duration = Duration::from_millis(500);
 
@@ -121,7 +119,7 @@ impl SizeAdmission {
         let limit = bound.protected_bytes_max();
         if added <= limit {
             let reservation = Reservation::new(total, added);
-            if group.view().store().protected_bytes_surely_fit(total.load(Ordering::Acquire), limit) {
+            if self.fits_beside_protected(group, 0, limit) {
                 return Ok(Some(reservation));
             }
         }
@@ -132,20 +130,13 @@ impl SizeAdmission {
             added if added > limit => return Err(refusal()),
             added => Reservation::new(total, added),
         };
-        if self.fits_beside_protected(group, 0, limit).await? {
-            Ok(Some(reservation))
-        } else {
-            Err(refusal())
-        }
+        if self.fits_beside_protected(group, 0, limit) { Ok(Some(reservation)) } else { Err(refusal()) }
     }
 
     /// Whether `bytes` and the protected entries, also the unapplied ones, are within `limit`.
-    async fn fits_beside_protected(&self, group: &Group, bytes: u64, limit: u64) -> Result<bool> {
+    fn fits_beside_protected(&self, group: &Group, bytes: u64, limit: u64) -> bool {
         let added = bytes.saturating_add(self.unapplied_protected_bytes.load(Ordering::Acquire));
-        if group.view().store().protected_bytes_surely_fit(added, limit) {
-            return Ok(true);
-        }
-        read(group, move |store| store.protected_bytes_fit(added, limit)).await
+        added.saturating_add(group.view().store().protected_bytes()) <= limit
     }
 
     async fn reserve(&self, group: &Group, bound: SizeBound, write: &wire::Write) -> Result<Reservation<'_>> {
@@ -179,7 +170,7 @@ impl SizeAdmission {
                 return Err(refusal());
             }
             let written = bytes_of(last_changes(changes(write).filter(|change| !change.is_protected())));
-            if !self.fits_beside_protected(group, written, bound.bytes()).await? {
+            if !self.fits_beside_protected(group, written, bound.bytes()) {
                 return Err(refusal());
             }
             let wanted = (size + unapplied + added).saturating_sub(bound.bytes()) + bound.step_bytes();
@@ -269,14 +260,14 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
                 namespace = &next.name;
                 return None;
             }
-            Kind::Put(put) => (Some(&put.key), entry_bytes(&put.key, put.value.len() as u64)),
-            Kind::PutStaged(put) => (Some(&put.key), entry_bytes(&put.key, staged_length(&put.value))),
+            Kind::Put(put) => (Some(&put.key), entry_size(put.key.len(), put.value.len() as u64)),
+            Kind::PutStaged(put) => (Some(&put.key), entry_size(put.key.len(), staged_length(&put.value))),
             Kind::PutHashed(put) => {
                 let length = staged_length(&put.staged).max(put.value.len() as u64);
-                (None, length.saturating_add(ENTRY_BYTES + HASH_BYTES))
+                (None, entry_size(HASH_BYTES, length))
             }
             // A counter that exists hardly grows.
-            Kind::Increment(increment) => (Some(&increment.key), entry_bytes(&increment.key, 1)),
+            Kind::Increment(increment) => (Some(&increment.key), entry_size(increment.key.len(), 1)),
             Kind::Rename(rename) => (None, rename.to.len().saturating_sub(rename.from.len()) as u64),
             Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => (Some(&delete.key), 0),
             Kind::DeleteHashed(_)
@@ -293,10 +284,6 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
         let is_exempt = is_exempt_entry(namespace, key.unwrap_or_default(), bytes);
         (!is_exempt).then_some(Change { namespace, key, bytes })
     })
-}
-
-fn entry_bytes(key: &[u8], value_length: u64) -> u64 {
-    value_length.saturating_add(ENTRY_BYTES + key.len() as u64)
 }
 
 fn bytes_of<'w>(changes: impl Iterator<Item = Change<'w>>) -> u64 {
@@ -329,7 +316,7 @@ fn growth_of<'w>(changes: impl Iterator<Item = Change<'w>>, store: &Store) -> Re
             store.find_namespace(namespace)?
         };
         if let Some(keyspace) = keyspace {
-            freed += keyspace.entry_info(key)?.map_or(0, |info| entry_bytes(key, info.length));
+            freed += keyspace.entry_info(key)?.map_or(0, |info| entry_size(key.len(), info.length));
         }
     }
     Ok(added.saturating_sub(freed))

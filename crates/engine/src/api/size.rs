@@ -15,8 +15,8 @@ impl Store {
         self.state().size.bound
     }
 
-    /// The size that a [`SizeBound`] limits: the bytes of the live entries in all namespaces, with their headers and
-    /// streams. Waits for a running commit.
+    /// The size that a [`SizeBound`] limits: the keys and values of the live entries in all namespaces, without
+    /// compression, and 12 bytes for each entry. Waits for a running commit.
     ///
     /// # Errors
     ///
@@ -28,11 +28,18 @@ impl Store {
         store.state.lifecycle.check_open().map(|()| bytes)
     }
 
-    /// For the command: whether [`Store::size_bytes`] may include the entries of a deleted range. A checkpoint does
-    /// not record their bytes, and only a writer sweeps them.
+    /// For the command: the bytes of the live entries on the disk. `None` if only a sample can tell, because the count
+    /// still includes a deleted range or a dropped namespace.
     #[doc(hidden)]
-    pub fn size_includes_deleted(&self) -> bool {
-        self.state().index.range_tombstones().iter().any(|range| !range.is_swept && range.bytes == 0)
+    pub fn live_disk_bytes(&self) -> Option<u64> {
+        let state = self.state();
+        if state.index.range_tombstones().iter().any(|range| !range.is_swept && range.bytes == 0)
+            || !state.namespaces.unswept(state.published.sequence()).is_empty()
+        {
+            return None;
+        }
+        state.note_expiries();
+        Some(state.live_bytes().saturating_sub(state.index.held_bytes()) + state.stream_bytes(|_| true))
     }
 
     /// For servers: the state at the last measurement; `None` without a bound. It never waits.
@@ -53,19 +60,10 @@ impl Store {
         self.state().size.evicted_entries.fetch_add(entries, Ordering::Relaxed);
     }
 
-    /// For the leader of evicting replicas: whether the protected namespaces and `added` more bytes are within `limit`.
+    /// For the leader of evicting replicas: the size of the protected namespaces.
     #[doc(hidden)]
-    pub fn protected_bytes_fit(&self, added: u64, limit: u64) -> Result<bool> {
-        let store = self.handle.current();
-        let _no_commit = store.committer.writer();
-        let fits = store.state.protected_bytes_fit(added, limit);
-        store.state.lifecycle.check_open().map(|()| fits)
-    }
-
-    /// The same without a wait. It is false in doubt.
-    #[doc(hidden)]
-    pub fn protected_bytes_surely_fit(&self, added: u64, limit: u64) -> bool {
-        self.state().size.protected.surely_fit(added, limit)
+    pub fn protected_bytes(&self) -> u64 {
+        self.state().protected_bytes()
     }
 
     /// For the leader of replicas: the entries to evict next, up to `bytes` or as many as suit one commit.

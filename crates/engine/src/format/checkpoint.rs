@@ -13,8 +13,9 @@ use super::{CHUNK_BYTES, NUMBERS_END, magic};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 const MAGIC: [u8; 16] = magic(b"CKPT");
-/// The version of new checkpoints. Version 1 has the same head and table, but its runs hold no keys.
-pub(crate) const VERSION: u32 = 2;
+/// The version of new checkpoints. All versions have the same head and table. Version 2 lacks the sizes, and the runs
+/// of version 1 hold no keys.
+pub(crate) const VERSION: u32 = 3;
 /// Length of the head; the sections follow it.
 pub(crate) const HEAD_BYTES: usize = 256;
 /// The alignment of sections.
@@ -118,6 +119,8 @@ pub(crate) enum SectionKind {
     HidingRanges,
     /// The checksums of the whole pages of the covered segments, segment by segment.
     PageSums,
+    /// The sizes of the live entries of each keyspace.
+    Sizes,
 }
 
 /// A section of the file.
@@ -170,7 +173,7 @@ impl std::ops::Deref for Chunks {
 }
 
 impl SectionKind {
-    const ALL: [(Self, u32); 13] = [
+    const ALL: [(Self, u32); 14] = [
         (Self::Slots, 1),
         (Self::KeyRun, 2),
         (Self::HashRun, 3),
@@ -184,6 +187,7 @@ impl SectionKind {
         (Self::KeyCounts, 11),
         (Self::HidingRanges, 12),
         (Self::PageSums, 13),
+        (Self::Sizes, 14),
     ];
 
     fn code(self) -> u32 {

@@ -44,7 +44,6 @@ impl<E: Entries> Index<E> {
             }
             let before = self.place(change);
             if !change.space.is_versioned() {
-                self.note_system_growth(before, change.version);
                 // No view reads older versions in this space, so they are dropped at once.
                 if let Some(before) = before {
                     dropped(&before.extent());

@@ -53,6 +53,7 @@ pub(crate) struct IndexParts {
     /// The runs of the system entries, newest first, and the source of all other runs.
     pub(crate) system: Vec<Run>,
     pub(crate) runs: Arc<dyn Runs>,
+    pub(crate) sizes: super::Sizes,
     /// See [`FrozenLiveKeys::counts`] and [`FrozenLiveKeys::deadlines`].
     pub(crate) counts: Vec<[u64; 3]>,
     pub(crate) deadlines: Slab<u64>,
@@ -184,9 +185,10 @@ impl<E: Entries> Index<E> {
     /// Restores the index from the parts of a checkpoint. Returns `None` if they are inconsistent. Reads only
     /// the keys in collision buckets from the log.
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
-        let IndexParts { slots, groups, counts, deadlines, buckets, .. } = parts;
+        let IndexParts { slots, groups, sizes, counts, deadlines, buckets, .. } = parts;
         let mut index = Self::new(secret, entries);
         *index.live_keys() = LiveKeys::restore(&counts, deadlines, index.entries.scratch())?;
+        index.live_keys().sizes = sizes;
         index.slots = SlotTable::of_checkpoint(secret, slots, groups, helpers)?;
         index.system = OrderedIndex::of_runs(parts.system);
         for space in Space::ALL.into_iter().filter(|space| *space != Space::System) {

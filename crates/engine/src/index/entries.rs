@@ -23,6 +23,8 @@ pub(crate) struct Entry<'a> {
     pub(crate) kind: VersionKind,
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
+    /// The length of its value as it is stored, wherever that is.
+    pub(crate) stored_length: u64,
     pub(crate) commit_position: CommitPosition,
     /// The key revision, if the entry records it.
     pub(crate) revision: Option<KeyRevision>,
@@ -37,6 +39,13 @@ impl Entry<'_> {
     #[inline]
     pub(super) fn is(&self, space: Space, key: &[u8]) -> bool {
         !self.is_damaged && self.space == space && self.key == key
+    }
+
+    /// Its [size under a bound](super::entry_size).
+    #[inline]
+    pub(crate) fn size(&self) -> u64 {
+        let expanded = self.value.filter(|value| value.is_compressed).and_then(|value| value.length_hint());
+        super::size_in(self.space, self.key, expanded.unwrap_or(self.stored_length))
     }
 
     /// The hash under which the hash index stores it.

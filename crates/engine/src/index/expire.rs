@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::entries::{Entries, LogReader};
-use super::expiry::{Deadline, Expiry, Forgotten, LiveKeys, Multiset};
+use super::expiry::{Deadline, Expiry, Forgotten, LiveKeys, Multiset, Sizes};
 use super::state::{Index, SLICE};
 use super::version::{Version, View};
 use crate::format::address::Address;
@@ -50,6 +50,14 @@ impl<E: Entries> Index<E> {
         self.live_keys().counts.total()
     }
 
+    /// Reads the sizes of the live entries. They include dropped namespaces until their sweep, and expired keys until
+    /// they are reaped.
+    pub(crate) fn with_sizes<T>(&self, read: impl FnOnce(&Sizes) -> T) -> T {
+        // Another thread may be in the middle of reaping.
+        let _writer = self.writer();
+        read(&self.live_keys().sizes)
+    }
+
     /// Assigns the current counts to the commit `sequence`, before it is published. Older counts stay while
     /// `is_pinned` accepts their commits.
     pub(crate) fn publish_counts(
@@ -77,6 +85,8 @@ impl<E: Entries> Index<E> {
         while let reaped @ 1.. = self.reap_slice(now) {
             count += length_u64(reaped);
         }
+        let sizes = &mut self.live_keys().sizes;
+        sizes.expired_until = sizes.expired_until.max(now);
         count
     }
 
@@ -92,9 +102,11 @@ impl<E: Entries> Index<E> {
         self.fetch_expired(&reaped);
         let is_logging = self.live_keys().expiry_log.is_on();
         let (mut logged_expiries, mut sized) = (Vec::new(), Vec::with_capacity(reaped.len()));
+        let mut freed = Vec::with_capacity(reaped.len());
         for same in reaped.chunk_by(|one, next| one == next) {
             let newest = self.newest_until(same[0]);
             let bytes = newest.iter().map(|version| version.bytes).max().unwrap_or(0);
+            freed.extend(same.iter().zip(&newest).map(|(deadline, version)| (*deadline, version.size)));
             sized.extend(same.iter().map(|deadline| (*deadline, bytes)));
             for version in newest.iter().filter(|_| is_logging) {
                 let key = self.entries.show(version.address, |entry| {
@@ -105,6 +117,9 @@ impl<E: Entries> Index<E> {
             }
         }
         let mut live_keys = self.live_keys();
+        for (deadline, size) in freed {
+            live_keys.sizes.add_expiring(deadline.keyspace, deadline.at, size.cast_signed().wrapping_neg());
+        }
         sized.into_iter().for_each(|(deadline, bytes)| live_keys.hold_expired(deadline, bytes));
         logged_expiries.into_iter().for_each(|(key, deadline)| live_keys.log_expiry(key, deadline));
         self.logged_expiries.store(live_keys.expiry_log.end(), Ordering::Release);

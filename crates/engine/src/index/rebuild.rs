@@ -41,6 +41,8 @@ pub(crate) struct ScannedEntry {
     pub(crate) ordinal: u32,
     /// Its size on disk.
     pub(crate) bytes: u64,
+    /// See [`Version::size`].
+    pub(crate) size: u64,
     pub(crate) kind: VersionKind,
 }
 
@@ -51,7 +53,7 @@ impl Item for ScannedEntry {
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        for number in [self.address.get(), self.sequence.0, self.ordinal.into(), self.bytes] {
+        for number in [self.address.get(), self.sequence.0, self.ordinal.into(), self.bytes, self.size] {
             put_varint(out, number);
         }
         match self.kind {
@@ -68,12 +70,13 @@ impl Item for ScannedEntry {
         let mut number = || take_varint(bytes, 10);
         let (address, sequence) = (Address::checked(number()?)?, Sequence(number()?));
         let (ordinal, bytes) = (u32::try_from(number()?).ok()?, number()?);
+        let size = number()?;
         let kind = match number()? {
             0 => VersionKind::Tombstone,
             1 => VersionKind::Value { deadline: None },
             _ => VersionKind::Value { deadline: Some(Timestamp(number()?)) },
         };
-        Some(Self { address, sequence, ordinal, bytes, kind })
+        Some(Self { address, sequence, ordinal, bytes, size, kind })
     }
 }
 
@@ -168,9 +171,14 @@ impl<E: Entries> Index<E> {
                 let Some(address) = readdress(scanned.address) else { return };
                 let Some(newer) = current.advance(key, scanned.sequence) else { return };
                 current.is_decided = scanned.sequence <= oldest || !space.is_versioned();
-                let ScannedEntry { bytes, kind, sequence, .. } = scanned;
-                let version =
-                    Version { address, bytes, kind, commit_position: CommitPosition::Sequence(sequence) };
+                let ScannedEntry { bytes, size, kind, sequence, .. } = scanned;
+                let version = Version {
+                    address,
+                    bytes,
+                    size,
+                    kind,
+                    commit_position: CommitPosition::Sequence(sequence),
+                };
                 if version.is_tombstone() {
                     if current.is_decided {
                         return;

@@ -3,7 +3,7 @@
 //! Invariants: a mutation holds `writer`, and updates the ordered index before the hash index. The oldest
 //! snapshot never moves back. The parent module gives the order of the locks.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::entries::Entries;
@@ -55,8 +55,6 @@ pub(crate) struct Index<E> {
     live_keys: Mutex<LiveKeys>,
     /// The end of the expiry log, readable without a lock.
     pub(super) logged_expiries: AtomicU64,
-    /// See [`Index::system_growth`].
-    pub(super) system_growth: AtomicI64,
     /// The highest oldest snapshot that a caller has passed.
     oldest_snapshot: Watermark,
     /// The highest current view that a caller has passed.
@@ -94,7 +92,6 @@ impl<E: Entries> Index<E> {
             named_hashes: OrderedIndex::default(),
             ranges: RangeTombstones::default(),
             logged_expiries: AtomicU64::new(0),
-            system_growth: AtomicI64::new(0),
             oldest_snapshot: Watermark::default(),
             current: Watermark::default(),
             stuck: Default::default(),

@@ -68,6 +68,7 @@ impl<E: Entries> Index<E> {
         }
         self.raise_oldest_snapshot(oldest_snapshot);
         self.live_keys().counts.remove(keyspace);
+        self.live_keys().sizes.remove(keyspace);
     }
 
     /// The current range tombstones. Take them before looking up the versions to check against them.
@@ -102,7 +103,7 @@ impl<E: Entries> Index<E> {
             }
             ControlFlow::Continue(())
         });
-        let DeletedTotals { deltas, bytes } = deleted;
+        let DeletedTotals { deltas, bytes, .. } = deleted;
         let _writer = self.writer();
         self.ranges.change(|list| list.push(RangeTombstone { bytes, ..tombstone }));
         self.apply_deltas(Sequence(0), deltas);

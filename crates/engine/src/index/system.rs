@@ -4,7 +4,6 @@
 //! the log, but may not be published yet.
 
 use std::ops::{Bound, ControlFlow};
-use std::sync::atomic::Ordering;
 
 use super::entries::Entries;
 use super::ordered::Direction;
@@ -18,19 +17,6 @@ impl<E: Entries> Index<E> {
     /// The newest version of a system entry, unless that is a tombstone.
     pub(crate) fn get_system(&self, key: &[u8], hash: u64) -> Option<Version> {
         self.newest(Space::System, key, hash).filter(|newest| !newest.is_tombstone())
-    }
-
-    /// The bytes by which commits have grown the system entries since the open.
-    pub(crate) fn system_growth(&self) -> i64 {
-        self.system_growth.load(Ordering::Relaxed)
-    }
-
-    /// Counts a change of a system entry. The caller holds the writer's lock, so no other thread counts.
-    #[inline]
-    pub(super) fn note_system_growth(&self, before: Option<Version>, after: Version) {
-        let added = if after.is_tombstone() { 0 } else { after.bytes.cast_signed() };
-        let removed = before.map_or(0, |before| before.bytes.cast_signed());
-        self.system_growth.store(self.system_growth() + added - removed, Ordering::Relaxed);
     }
 
     /// Calls `visit` with the keys of the system entries between the bounds, in order. It passes the address

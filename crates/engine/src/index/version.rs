@@ -130,6 +130,8 @@ pub(crate) struct Version {
     pub(crate) address: Address,
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
+    /// Its [size under a bound](super::entry_size).
+    pub(crate) size: u64,
     pub(crate) kind: VersionKind,
     pub(crate) commit_position: CommitPosition,
 }
@@ -138,7 +140,13 @@ impl Version {
     /// The version of an entry.
     #[inline]
     pub(crate) fn of(address: Address, entry: &Entry<'_>) -> Self {
-        Self { address, bytes: entry.bytes, kind: entry.kind, commit_position: entry.commit_position }
+        Self {
+            address,
+            bytes: entry.bytes,
+            size: entry.size(),
+            kind: entry.kind,
+            commit_position: entry.commit_position,
+        }
     }
 
     /// Whether the entry was readable. If not, only the address is valid.
@@ -178,6 +186,7 @@ mod tests {
         Version {
             address: Address::new(1),
             bytes: 1,
+            size: 1,
             kind,
             commit_position: CommitPosition::Sequence(Sequence(1)),
         }

@@ -424,6 +424,7 @@ impl Maintenance {
         }
         writer.tuples(SectionKind::Deadlines, image.live_keys.deadlines())?;
         writer.tuples(SectionKind::KeyCounts, image.live_keys.counts())?;
+        writer.tuples(SectionKind::Sizes, image.live_keys.sizes.encode())?;
         let buckets = image.buckets.iter().flat_map(|entry| {
             let (sequence, ordinal) = entry.rank;
             [[entry.hash, entry.address.get()], [sequence.0, u64::from(ordinal)]]

@@ -60,13 +60,6 @@ impl Maintenance {
         }
     }
 
-    /// Sweeps the dropped namespaces and the deleted ranges. A checkpoint does not record the bytes that a range
-    /// tombstone hides, so they count towards the size of the store until then.
-    pub(crate) fn sweep_deleted(&self) {
-        self.sweep_namespaces();
-        self.try_sweep_ranges();
-    }
-
     /// Deletes range tombstones from the log once they cover no entry. Call this after a compaction.
     pub(super) fn retire_ranges(&self) -> Result<()> {
         let tombstones = &self.committer.range_tombstones;

@@ -21,7 +21,7 @@ use crate::format::catalog::Catalog;
 use crate::format::checkpoint::{SectionKind, VERSION};
 use crate::format::identity::Identity;
 use crate::format::range::RangeId;
-use crate::index::{BucketEntry, Index, IndexParts};
+use crate::index::{BucketEntry, Index, IndexParts, Sizes};
 use crate::log::checkpoint;
 use crate::log::checkpoint::coverage::{Coverage, SegmentSections};
 use crate::log::checkpoint::page_sums::PAGE;
@@ -237,6 +237,7 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
         groups: Arc::<IndexSource>::clone(source),
         runs: Arc::<IndexSource>::clone(source),
         system: runs_of_checkpoint(file, SectionKind::SystemRun)?,
+        sizes: Sizes::decode(&file.tuples(SectionKind::Sizes)?)?,
         counts,
         deadlines,
         buckets: buckets.iter().map(bucket_entry).collect::<Option<_>>()?,

@@ -13,7 +13,7 @@ use crate::log::recovery::Replay;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
-use crate::state::log_entries::LogEntries;
+use crate::state::log_entries::{LogEntries, entry_of};
 
 /// Collects the replayed frames and entries.
 #[derive(Debug)]
@@ -142,6 +142,7 @@ impl Replay for IndexBuilder {
         }
         let address = Address::at(self.position_of(segment.id), layout.start);
         let (bytes, kind) = (head.disk_bytes(layout), VersionKind::of(head));
-        self.met.push(space, key, ScannedEntry { address, sequence, ordinal, bytes, kind });
+        let size = entry_of(segment, (space, key), head, layout).size();
+        self.met.push(space, key, ScannedEntry { address, sequence, ordinal, bytes, size, kind });
     }
 }

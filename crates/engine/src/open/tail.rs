@@ -13,7 +13,7 @@ use crate::index::{Change, CommitPosition, Extent, Index, IndexKey, Version, Ver
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
-use crate::state::log_entries::LogEntries;
+use crate::state::log_entries::{LogEntries, entry_of};
 
 /// The least number of entries to apply at a time, however little memory is left.
 const SLICE_MIN: usize = 8;
@@ -37,6 +37,7 @@ struct TailEntry {
     offset: u64,
     commit_position: u64,
     bytes: u64,
+    size: u64,
     deadline: u64,
     hash: u64,
     sequence: u64,
@@ -74,6 +75,7 @@ impl Tail {
             offset: layout.start,
             commit_position: segment.log_offset(layout.start).0,
             bytes: head.disk_bytes(layout),
+            size: entry_of(segment, (space, key), head, layout).size(),
             deadline: head.deadline.unwrap_or_default().0,
             hash,
             sequence: sequence.0,
@@ -134,6 +136,7 @@ impl Tail {
             let version = Version {
                 address: Address::at(segment.slot(), entry.offset),
                 bytes: entry.bytes,
+                size: entry.size,
                 kind: entry.kind(),
                 commit_position: CommitPosition::Offset(LogOffset(entry.commit_position)),
             };

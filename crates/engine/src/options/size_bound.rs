@@ -10,8 +10,8 @@ const SCALED_BYTES_MIN: u64 = 1 << 20;
 
 /// The most bytes that the live entries of a store may take, and what happens at that size.
 ///
-/// The size counts the keys, the stored values and the headers of the entries in all namespaces. It omits older
-/// versions, garbage and the store's own records, so the store takes more space on the disk.
+/// The size counts the keys and values in all namespaces, without compression, and 12 bytes for each entry. It omits
+/// older versions, garbage and the store's own records, so the store usually takes more space on the disk.
 ///
 /// ```
 /// use pentad_engine::{ErrorKind, Options, SizeBound};

@@ -70,10 +70,11 @@ impl LogEntries {
                     });
                 position += 1;
                 let (address, bytes) = (segment.address(layout.start), head.disk_bytes(layout));
+                let size = entry_of(segment, (space, key), head, layout).size();
                 visit(
                     space,
                     key,
-                    ScannedEntry { address, sequence, ordinal, bytes, kind: VersionKind::of(head) },
+                    ScannedEntry { address, sequence, ordinal, bytes, size, kind: VersionKind::of(head) },
                 );
             });
             visited.map_err(io)?;
@@ -360,6 +361,7 @@ fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'
         key,
         kind: VersionKind::Value { deadline: None },
         bytes: plain.end() - offset,
+        stored_length: value.length,
         commit_position,
         revision,
         value: Some(value),
@@ -389,6 +391,7 @@ fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mu
             key,
             kind: plain,
             bytes: 0,
+            stored_length: 0,
             commit_position,
             revision,
             value: None,
@@ -427,5 +430,12 @@ pub(crate) fn entry_of<'a>(
         _ => None,
     };
     let (kind, bytes, revision) = (VersionKind::of(head), head.disk_bytes(layout), head.revision);
-    Entry { space, key, kind, bytes, commit_position, revision, value, is_damaged: false }
+    let stored_length = match head.place {
+        Place::None => 0,
+        Place::Linked(place) => place.length.into(),
+        Place::Inline { length, .. } | Place::Compressed { length, .. } | Place::External { length, .. } => {
+            length
+        }
+    };
+    Entry { space, key, kind, bytes, stored_length, commit_position, revision, value, is_damaged: false }
 }

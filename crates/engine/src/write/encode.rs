@@ -115,6 +115,7 @@ impl Committer {
                 let version = Version {
                     address: segment.address(position.start),
                     bytes: position.end - position.start + u64::from(position.linked_bytes),
+                    size: item.size(),
                     kind: item.kind(),
                     commit_position: CommitPosition::Offset(segment.log_offset(position.start)),
                 };

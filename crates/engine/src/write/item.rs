@@ -6,10 +6,11 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::compression::expanded_length;
 use crate::format::entry::{KeyRevision, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
-use crate::index::{IndexKey, KeyBuffer, VersionKind};
+use crate::index::{IndexKey, KeyBuffer, VersionKind, size_in};
 use crate::log::frame_writer::{FrameEntry, FrameValue, OwnedValue, PayloadBytes};
 use crate::numbers::{SegmentId, Timestamp};
 use crate::record_log::share::SharedValue;
@@ -107,6 +108,21 @@ impl Item<'_> {
             ItemValue::Tombstone => VersionKind::Tombstone,
             _ => VersionKind::Value { deadline: self.deadline },
         }
+    }
+
+    /// Its [size under a bound](crate::index::entry_size); 0 for a tombstone.
+    #[inline]
+    pub(crate) fn size(&self) -> u64 {
+        let length = match &self.value {
+            ItemValue::Tombstone => return 0,
+            ItemValue::Borrowed(bytes) => bytes.len() as u64,
+            ItemValue::Owned(bytes) => bytes.len() as u64,
+            ItemValue::Shared(value) => value.bytes.len() as u64,
+            ItemValue::Compressed(bytes) => expanded_length(bytes).unwrap_or(bytes.len()) as u64,
+            ItemValue::External { length, .. } => *length,
+        };
+        let IndexKey { space, key, .. } = self.name();
+        size_in(space, key, length)
     }
 }
 

@@ -95,7 +95,10 @@ impl Committer {
     /// Makes the index hide the keys that a commit deletes with range tombstones. The commit's frame starts
     /// at `offset`.
     fn note_ranges(&self, step: &Step<'_>, offset: LogOffset) {
-        for RangeDelete { key, losses, .. } in step.plan().into_iter().flat_map(|plan| &plan.ranges) {
+        let Some(plan) = step.plan() else { return };
+        for RangeDelete { key, losses, .. } in &plan.ranges {
+            // The losses omit expired keys. After a put of such a key, nothing could find its size any more.
+            self.state.note_expiries_at(plan.time);
             let before =
                 View { sequence: Sequence(key.id.0.0 - 1), tail: offset, time: Timestamp::default() };
             let tombstone =

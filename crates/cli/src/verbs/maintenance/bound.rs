@@ -6,7 +6,6 @@ use pentad_engine::{ErrorKind, SizeBound};
 use pentad_keyspace::Address;
 use serde_json::{Value, json};
 
-use super::space::LiveSize;
 use crate::args::{BoundArgs, Global};
 use crate::error::{Failure, Result};
 use crate::node_directory::is_node;
@@ -41,7 +40,7 @@ pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
     }
     let (bound, size) = match wanted {
         None => session::files(global, global.options(), Access::Read, |store| {
-            Ok((store.size_bound(), LiveSize::of(store)?))
+            Ok((store.size_bound(), store.size_bytes()?))
         })?,
         Some(bound) => session::files(global, global.options().size_bound(bound), Access::Create, |store| {
             // Only the process that leads a shared store records settings.
@@ -49,15 +48,14 @@ pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
                 ErrorKind::Locked => Failure::Refused(RUNNING.to_owned()),
                 _ => error.into(),
             })?;
-            Ok((store.size_bound(), LiveSize { bytes: store.size_bytes()?, is_estimate: false }))
+            Ok((store.size_bound(), store.size_bytes()?))
         })?,
     };
     let mut output = Output::new();
     if global.json {
-        output.json(&object(bound, size.bytes))?;
+        output.json(&object(bound, size))?;
     } else {
-        let about = if size.is_estimate { "about " } else { "" };
-        output.line(&format!("{about}{}", describe(bound, size.bytes)))?;
+        output.line(&describe(bound, size))?;
     }
     output.finish()
 }

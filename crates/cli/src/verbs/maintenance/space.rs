@@ -67,7 +67,7 @@ impl Space {
     }
 }
 
-/// The size of the live entries in all namespaces of a directory.
+/// The bytes that the live entries of all namespaces take on the disk.
 pub(super) struct LiveSize {
     pub(super) bytes: u64,
     pub(super) is_estimate: bool,
@@ -76,10 +76,8 @@ pub(super) struct LiveSize {
 impl LiveSize {
     /// Samples only if the store's own figure is too high, because a sample can miss a few long values.
     pub(super) fn of(store: &Store) -> Result<Self> {
-        let is_estimate = store.size_includes_deleted();
-        let counted = store.size_bytes()?;
-        if !is_estimate {
-            return Ok(Self { bytes: counted, is_estimate });
+        if let Some(bytes) = store.live_disk_bytes() {
+            return Ok(Self { bytes, is_estimate: false });
         }
         let mut keyspaces = vec![store.own_keyspace()];
         for name in store.namespaces() {
@@ -89,6 +87,6 @@ impl LiveSize {
         for keyspace in keyspaces {
             sampled += keyspace.snapshot()?.estimate::<&str>(..)?.bytes;
         }
-        Ok(Self { bytes: counted.min(sampled), is_estimate })
+        Ok(Self { bytes: sampled, is_estimate: true })
     }
 }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::counts::{Count, KeyCounts, Step};
 use super::log::ExpiryLog;
 use super::multiset::{Multiset, Snapshot, ascending};
+use super::sizes::Sizes;
 use crate::env::{Scratch, Slab};
 use crate::format::bytes::length_u64;
 use crate::format::keyspace::Keyspace;
@@ -48,6 +49,7 @@ fn keyspace_of(word: u64) -> Keyspace {
 #[derive(Debug)]
 pub(crate) struct LiveKeys {
     pub(crate) counts: KeyCounts,
+    pub(crate) sizes: Sizes,
     /// The words of each [`Deadline`].
     pub(crate) deadlines: Multiset<3>,
     /// The deadline and the size of each reaped version that may still be in the index.
@@ -64,6 +66,7 @@ pub(crate) struct LiveKeys {
 pub(crate) struct FrozenLiveKeys {
     /// The keys of all keyspaces.
     pub(crate) live: u64,
+    pub(crate) sizes: Sizes,
     counts: Vec<(Keyspace, Count)>,
     deadlines: Snapshot<3>,
     expired: Snapshot<4>,
@@ -111,15 +114,17 @@ pub(crate) struct Deltas {
     plain: Option<(Keyspace, i64)>,
     /// The same for the keyspaces before it, in order.
     earlier: Vec<(Keyspace, i64)>,
+    /// The same two for the sizes of these keys. An overwrite changes no count.
+    growth: Option<(Keyspace, i64)>,
+    earlier_growth: Vec<(Keyspace, i64)>,
     /// The added and removed keys with a deadline, in order.
     expiring: Vec<(Deadline, Transition)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Transition {
-    Added,
-    /// With the size of the version.
-    Removed(u64),
+    Added { size: u64 },
+    Removed { size: u64, bytes: u64 },
 }
 
 impl Deltas {
@@ -133,27 +138,47 @@ impl Deltas {
         after: Option<Version>,
     ) {
         let is_plain = |version: Version| version.kind == VersionKind::Value { deadline: None };
+        let plain_size = |version: Option<Version>| match version {
+            Some(version) if is_plain(version) => version.size.cast_signed(),
+            _ => 0,
+        };
+        self.add_growth(keyspace, plain_size(after).wrapping_sub(plain_size(before)));
         if before.is_some_and(is_plain) && after.is_some_and(is_plain) {
             return;
         }
-        let mut note = |version: Option<Version>, keys, transition| {
-            let Some(version) = version else { return };
-            match version.kind {
-                VersionKind::Value { deadline: Some(at) } => {
-                    self.expiring.push((Deadline { at, hash, keyspace }, transition));
-                }
-                VersionKind::Value { deadline: None } => self.add_plain(keyspace, keys),
-                VersionKind::Tombstone => {}
+        let mut note = |version: Version, keys, transition| match version.kind {
+            VersionKind::Value { deadline: Some(at) } => {
+                self.expiring.push((Deadline { at, hash, keyspace }, transition));
             }
+            VersionKind::Value { deadline: None } => self.add_plain(keyspace, keys),
+            VersionKind::Tombstone => {}
         };
-        note(before, -1, Transition::Removed(before.map_or(0, |before| before.bytes)));
-        note(after, 1, Transition::Added);
+        if let Some(before) = before {
+            note(before, -1, Transition::Removed { size: before.size, bytes: before.bytes });
+        }
+        if let Some(after) = after {
+            note(after, 1, Transition::Added { size: after.size });
+        }
     }
 
     /// Appends the changes of `others`.
     pub(crate) fn add(&mut self, others: Self) {
         others.plain().for_each(|(keyspace, keys)| self.add_plain(keyspace, keys));
+        others.growth().for_each(|(keyspace, bytes)| self.add_growth(keyspace, bytes));
         self.expiring.extend(others.expiring);
+    }
+
+    #[inline]
+    fn add_growth(&mut self, keyspace: Keyspace, bytes: i64) {
+        match &mut self.growth {
+            _ if bytes == 0 => {}
+            Some((last, sum)) if *last == keyspace => *sum = sum.saturating_add(bytes),
+            other => self.earlier_growth.extend(other.replace((keyspace, bytes))),
+        }
+    }
+
+    fn growth(&self) -> impl Iterator<Item = (Keyspace, i64)> {
+        self.earlier_growth.iter().copied().chain(self.growth)
     }
 
     #[inline]
@@ -173,6 +198,7 @@ impl LiveKeys {
     pub(crate) fn new(scratch: &Scratch) -> Self {
         Self {
             counts: KeyCounts::default(),
+            sizes: Sizes::default(),
             deadlines: Multiset::new(Slab::default(), scratch),
             expired: Multiset::new(Slab::default(), scratch),
             expired_bytes: 0,
@@ -204,6 +230,7 @@ impl LiveKeys {
     /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
     pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: Deltas) {
         self.last_commit = self.last_commit.max(commit);
+        deltas.growth().for_each(|(keyspace, bytes)| self.sizes.add(keyspace, bytes));
         if deltas.plain.is_none() && deltas.expiring.is_empty() {
             return;
         }
@@ -212,15 +239,20 @@ impl LiveKeys {
             self.counts.apply(keyspace, Step::Plain(keys), next_deadline);
         }
         for (deadline, transition) in deltas.expiring {
+            let growth = match transition {
+                Transition::Added { size } => size.cast_signed(),
+                Transition::Removed { size, .. } => size.cast_signed().wrapping_neg(),
+            };
+            self.sizes.add_expiring(deadline.keyspace, deadline.at, growth);
             let keys = match transition {
-                Transition::Added => {
+                Transition::Added { .. } => {
                     self.deadlines.insert(deadline.words());
                     1
                 }
-                Transition::Removed(_) if self.deadlines.remove(deadline.words()) => -1,
+                Transition::Removed { .. } if self.deadlines.remove(deadline.words()) => -1,
                 // A missing deadline was reaped, so its key has already left the count. From now on the garbage
                 // queue counts the bytes of the version.
-                Transition::Removed(bytes) => {
+                Transition::Removed { bytes, .. } => {
                     let [at, hash, keyspace] = deadline.words();
                     if self.expired.remove([at, hash, keyspace, bytes]) {
                         self.expired_bytes -= bytes;
@@ -295,7 +327,14 @@ impl LiveKeys {
         waiting.sort_unstable();
         let (deadlines, expired) = (self.deadlines.snapshot(), self.expired.snapshot());
         let live = self.counts.total() + length_u64(waiting.len() + expired.len());
-        FrozenLiveKeys { live, counts: self.counts.iter().collect(), deadlines, expired, waiting }
+        FrozenLiveKeys {
+            live,
+            sizes: self.sizes.clone(),
+            counts: self.counts.iter().collect(),
+            deadlines,
+            expired,
+            waiting,
+        }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {

@@ -9,7 +9,10 @@ mod counts;
 mod live_keys;
 mod log;
 mod multiset;
+mod sizes;
 
 pub(crate) use live_keys::{Deadline, Deltas, FrozenLiveKeys, LiveKeys};
 pub(crate) use log::{Expiry, Forgotten};
 pub(crate) use multiset::Multiset;
+pub use sizes::entry_size;
+pub(crate) use sizes::{Sizes, size_in};

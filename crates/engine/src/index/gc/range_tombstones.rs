@@ -156,6 +156,8 @@ impl RangeTombstones {
 pub(crate) struct DeletedTotals {
     pub(crate) deltas: Deltas,
     pub(crate) bytes: u64,
+    /// The sum of [`Version::size`].
+    pub(crate) size: u64,
 }
 
 impl DeletedTotals {
@@ -166,5 +168,6 @@ impl DeletedTotals {
         let hash = if version.deadline().is_some() { space.hash(key) } else { 0 };
         self.deltas.replace(space.keyspace(key), hash, Some(version), None);
         self.bytes += version.bytes;
+        self.size += version.size;
     }
 }

@@ -154,6 +154,7 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Vi
                 kind,
                 commit_position,
                 bytes: 0,
+                stored_length: 0,
                 revision: None,
                 value: None,
                 is_damaged: false,

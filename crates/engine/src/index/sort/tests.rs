@@ -27,6 +27,7 @@ fn met(place: u64) -> ScannedEntry {
     let kind = if place.is_multiple_of(3) { VersionKind::Tombstone } else { VersionKind::Value { deadline } };
     let ordinal = u32::MAX >> (place % 32);
     ScannedEntry {
+        size: place,
         address: Address::new(place),
         sequence: Sequence(u64::MAX >> (place % 4 * 21)),
         ordinal,

@@ -38,7 +38,14 @@ impl Stored {
         (
             self.space,
             &self.key,
-            ScannedEntry { address, sequence, ordinal, bytes: self.bytes, kind: self.kind },
+            ScannedEntry {
+                address,
+                sequence,
+                ordinal,
+                bytes: self.bytes,
+                size: crate::index::size_in(self.space, &self.key, 0),
+                kind: self.kind,
+            },
         )
     }
 }
@@ -168,6 +175,7 @@ impl State {
         let version = Version {
             address,
             bytes: stored.bytes,
+            size: crate::index::size_in(stored.space, &stored.key, 0),
             kind: stored.kind,
             commit_position: stored.commit_position,
         };
@@ -220,6 +228,7 @@ impl LogReader for FakeReader {
             kind,
             bytes,
             commit_position,
+            stored_length: 0,
             revision: None,
             value: None,
             is_damaged: false,
@@ -272,6 +281,7 @@ impl Entries for FakeLog {
             kind,
             bytes,
             commit_position,
+            stored_length: 0,
             revision: None,
             value: None,
             is_damaged: false,

@@ -52,9 +52,4 @@ impl StoreState {
         let segment = table.in_slot(address.segment_slot())?;
         any_head(segment, address, self.log.identity.alignment.bytes()).map(|(head, _)| head.place)
     }
-
-    /// The length of the value of an entry if that is a stream, and otherwise 0.
-    pub(super) fn stream_length_at(&self, address: Address) -> u64 {
-        if let Some(Place::External { length, .. }) = self.place_at(address) { length } else { 0 }
-    }
 }

@@ -165,7 +165,7 @@ impl StoreState {
             key: head.subject.key_in(keyspace).map(Bytes::copy_from_slice),
             key_hash: keyspace.mixed(hash),
             sequence: candidate.sequence,
-            bytes: version.bytes + self.stream_length_at(version.address),
+            bytes: version.size,
         })
     }
 }

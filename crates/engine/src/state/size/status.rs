@@ -41,7 +41,7 @@ impl Size {
         let room = bound.bytes().saturating_sub(bytes);
         let is_refusing = self.refused_bytes.load(Ordering::Relaxed) > room;
         let why_full = if bound.evicts() {
-            let protected = self.protected.scanned().min(bytes);
+            let protected = self.measured_protected_bytes.load(Ordering::Relaxed).min(bytes);
             (protected + ROOM_BYTES_MIN > bound.bytes()).then_some(FULL_OF_PROTECTED)
         } else {
             let has_little_room = room < FULL_ROOM_BYTES_MAX.min(bound.bytes() / 8);

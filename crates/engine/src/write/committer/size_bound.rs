@@ -1,7 +1,7 @@
 //! Keeps a store within its size bound: refuses the commits that do not fit, or evicts before them.
 //!
 //! Invariants:
-//! - A commit that adds no data is never refused, unless it expands compressed values to twice the bound.
+//! - A commit that adds no data is never refused.
 //! - A commit that does not fit ends the group before it. Only the first commit of a group is refused, or evicts.
 //! - A commit evicts only if it fits beside the entries that must stay.
 //! - An eviction spares the keys that this commit writes, and those of its conditions.
@@ -12,11 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use super::Committer;
-use crate::compression::DICTIONARY_LENGTHS;
 use crate::error::{Error, ErrorKind};
-use crate::format::entry::Place;
-use crate::index::{Entry, IndexKey, View};
-use crate::log::frame_writer::FrameValue;
+use crate::index::{IndexKey, View};
 use crate::options::{Durability, SizeBound};
 use crate::state::size::oldest::OldEntry;
 use crate::state::size::protected::is_exempt_entry;
@@ -25,9 +22,6 @@ use crate::write::batch::{Batch, StoreKeyspace};
 use crate::write::evaluate::Plan;
 use crate::write::item::Item;
 use crate::write::job::{Job, JobResult};
-
-/// An estimate of the header and the padding of an entry. The next measurement corrects it.
-const ENTRY_BYTES: u64 = 32;
 
 /// The needs of a commit that does not fit yet.
 #[derive(Debug, Default)]
@@ -61,23 +55,13 @@ impl StoreState {
         view: View,
         is_first: bool,
     ) -> Result<(), Refusal> {
-        let protected = if bound.evicts() { self.protected_bytes_of(plan) } else { 0 };
-        if self.size.is_checked {
-            if protected > 0 && !self.size.protected.surely_fit(protected, bound.protected_bytes_max()) {
-                self.check_protected(bound, plan, view, is_first)?;
-            }
-            self.check_size(bound, batch, plan, view, is_first)?;
+        if !self.size.is_checked {
+            return Ok(());
         }
-        // A replica counts too, because it may lead.
-        self.size.protected.add(protected);
-        Ok(())
-    }
-
-    /// The most bytes that a plan writes into the protected namespaces.
-    fn protected_bytes_of(&self, plan: &Plan<'_>) -> u64 {
-        let padding = self.log.identity.alignment.bytes();
-        let protected = plan.items.iter().filter(|item| self.is_protected_item(item));
-        protected.map(bytes_of).filter(|bytes| *bytes > 0).map(|bytes| bytes + padding).sum()
+        if bound.evicts() {
+            self.check_protected(bound, plan, view, is_first)?;
+        }
+        self.check_size(bound, batch, plan, view, is_first)
     }
 
     fn is_protected_item(&self, item: &Item<'_>) -> bool {
@@ -92,13 +76,20 @@ impl StoreState {
         view: View,
         is_first: bool,
     ) -> Result<(), Refusal> {
+        let pending = &mut self.size.budget().pending_protected_bytes;
+        let written: u64 =
+            plan.items.iter().filter(|item| self.is_protected_item(item)).map(Item::size).sum();
+        *pending = if is_first { written } else { *pending + written };
+        let room = || bound.protected_bytes_max().saturating_sub(self.protected_bytes());
+        if written == 0 || *pending <= room() {
+            return Ok(());
+        }
         let error = || Error::new(ErrorKind::DiskFull, bound.protected_refusal());
         if !is_first {
             return Err((error(), Some(Box::default())));
         }
         let Growth { added, freed } = self.growth_of(plan, view, |item| self.is_protected_item(item));
-        let fits = added <= freed || self.protected_bytes_fit(added - freed, bound.protected_bytes_max());
-        if fits { Ok(()) } else { Err((error(), None)) }
+        if added <= freed + room() { Ok(()) } else { Err((error(), None)) }
     }
 
     fn check_size(
@@ -113,7 +104,7 @@ impl StoreState {
         if is_first {
             budget.pending_bytes = 0;
         }
-        let mut added: u64 = plan.items.iter().map(bytes_of).sum();
+        let mut added: u64 = plan.items.iter().map(Item::size).sum();
         if added <= budget.free_bytes {
             budget.free_bytes -= added;
             budget.pending_bytes += added;
@@ -124,11 +115,11 @@ impl StoreState {
         let mut freed = 0;
         if budget.pending_bytes + added > free {
             Growth { added, freed } = self.growth_of(plan, view, |_| true);
-            freed += plan.ranges.iter().map(|range| range.losses.borrow().bytes).sum::<u64>();
+            freed += plan.ranges.iter().map(|range| range.losses.borrow().size).sum::<u64>();
         }
         // An earlier commit of the group may have deleted the same entries, and a later one may put them again.
         let needed = if is_first { added.saturating_sub(freed) } else { budget.pending_bytes + added };
-        if needed > free && !(is_first && self.fits_once_compacted(bound, size, needed, plan, view)) {
+        if needed > free {
             let shortfall = match is_first {
                 true => self.shortfall_of(bound, size + needed, batch, plan, view),
                 false => Some(Shortfall::default()),
@@ -146,44 +137,6 @@ impl StoreState {
         Ok(())
     }
 
-    /// Whether a plan exceeds the bound only because a compaction has shrunk the values that it replaces. A commit
-    /// cannot use a dictionary, so even a new deadline adds bytes until the next compaction.
-    fn fits_once_compacted(
-        &self,
-        bound: SizeBound,
-        size: u64,
-        needed: u64,
-        plan: &Plan<'_>,
-        view: View,
-    ) -> bool {
-        // The new values may never shrink, so the excess needs a limit.
-        if bound.evicts() || size + needed > bound.bytes().saturating_mul(2) {
-            return false;
-        }
-        let names = plan.items.iter().map(|item| ((item.name().space, item.name().key), item.name()));
-        let names = BTreeMap::from_iter(names).into_values();
-        let saved: u64 = names.filter_map(|name| self.bytes_saved_by_compaction(name, view)).sum();
-        needed <= saved + bound.bytes().saturating_sub(size)
-    }
-
-    /// By how much the published value of a key would grow if a commit wrote it again.
-    fn bytes_saved_by_compaction(
-        &self,
-        IndexKey { space, key, hash }: IndexKey<'_>,
-        view: View,
-    ) -> Option<u64> {
-        let saved = |entry: &Entry<'_>| {
-            let place = entry.value.filter(|place| place.is_compressed)?;
-            place.length_hint().filter(|length| *length <= *DICTIONARY_LENGTHS.end() as u64)?;
-            let value = place.to_value(self.options.verify_reads, 1)?;
-            let length = self.options.compression.apply(&value).map_or(value.len(), |stored| stored.len());
-            (length as u64).checked_sub(place.length)
-        };
-        let attempt = || self.index.show(self.index.find(space, key, hash, view)?.address, saved);
-        // A compaction may move the entry during the first attempt.
-        attempt().or_else(attempt)?
-    }
-
     /// The growth by the items that `counts` accepts. It omits the bytes of deleted ranges.
     fn growth_of(&self, plan: &Plan<'_>, view: View, counts: impl Fn(&Item<'_>) -> bool) -> Growth {
         let last_items = plan.items.iter().map(|item| ((item.name().space, item.name().key), item));
@@ -191,14 +144,14 @@ impl StoreState {
         for item in BTreeMap::from_iter(last_items).into_values() {
             let IndexKey { space, key, .. } = item.name();
             let keyspace = space.keyspace(key);
-            let is_exempt = |name: &str| is_exempt_entry(name, keyspace.strip(key), bytes_of(item));
+            let is_exempt = |name: &str| is_exempt_entry(name, keyspace.strip(key), item.size());
             if !counts(item) || self.namespaces.has_name(keyspace, is_exempt) {
                 continue;
             }
             let is_in_range = plan.ranges.iter().any(|range| range.key.span.holds(space, key));
-            let before = if is_in_range { 0 } else { self.stored_bytes(item.name(), view) };
-            growth.added += bytes_of(item).saturating_sub(before);
-            growth.freed += before.saturating_sub(bytes_of(item));
+            let before = if is_in_range { 0 } else { self.published_size(item.name(), view) };
+            growth.added += item.size().saturating_sub(before);
+            growth.freed += before.saturating_sub(item.size());
         }
         growth
     }
@@ -224,30 +177,21 @@ impl StoreState {
             let key = batch.contents.bytes(condition.key);
             let hash = keyspace.hash(key);
             let name = IndexKey { space: keyspace.keys(), key: &keyspace.full(key), hash };
-            spared.insert(hash, self.stored_bytes(name, view));
+            spared.insert(hash, self.published_size(name, view));
         }
         for item in &plan.items {
-            let counted = if self.is_protected_item(item) { self.stored_bytes(item.name(), view) } else { 0 };
-            spared.insert(item.name().hash, bytes_of(item).saturating_sub(counted));
+            let counted =
+                if self.is_protected_item(item) { self.published_size(item.name(), view) } else { 0 };
+            spared.insert(item.name().hash, item.size().saturating_sub(counted));
         }
         // A commit that can never fit must not empty the store.
-        let can_fit = self.protected_bytes_fit(spared.values().sum(), bound.bytes());
+        let can_fit = self.protected_bytes() + spared.values().sum::<u64>() <= bound.bytes();
         can_fit.then(|| Shortfall { bytes: size - bound.bytes() + bound.step_bytes(), spared })
     }
 
-    /// The bytes of the published entry of a key.
-    fn stored_bytes(&self, IndexKey { space, key, hash }: IndexKey<'_>, view: View) -> u64 {
-        let stored = || self.place_at(self.index.find(space, key, hash, view)?.address);
-        // A compaction may move the entry during the first attempt.
-        match stored().or_else(stored) {
-            None | Some(Place::None) => 0,
-            Some(Place::Linked(place)) => entry_bytes(key, place.length.into()),
-            Some(
-                Place::Inline { length, .. }
-                | Place::Compressed { length, .. }
-                | Place::External { length, .. },
-            ) => entry_bytes(key, length),
-        }
+    /// The size of the published entry of a key.
+    fn published_size(&self, IndexKey { space, key, hash }: IndexKey<'_>, view: View) -> u64 {
+        self.index.find(space, key, hash, view).map_or(0, |version| version.size)
     }
 }
 
@@ -293,19 +237,4 @@ impl Committer {
         }
         Job::Commit(Box::new(batch))
     }
-}
-
-fn entry_bytes(key: &[u8], value_length: u64) -> u64 {
-    ENTRY_BYTES + key.len() as u64 + value_length
-}
-
-/// The bytes that an item adds to the size.
-fn bytes_of(item: &Item<'_>) -> u64 {
-    let length = match item.entry().value {
-        FrameValue::Tombstone => return 0,
-        FrameValue::Inline(bytes) | FrameValue::Compressed(bytes) => bytes.len() as u64,
-        FrameValue::External { length, .. } => length,
-        FrameValue::Linked(place) => place.length.into(),
-    };
-    entry_bytes(item.name().key, length)
 }

@@ -160,28 +160,23 @@ fn short_segments_are_not_rewritten_in_vain() {
     assert_eq!(store.stats().compactions, 0);
 }
 
-/// A commit cannot use a dictionary, so even the same value seemed to add data.
+/// The size counted compressed lengths. A commit cannot use a dictionary, so the same values evicted half of the store.
 #[test]
-fn a_store_at_its_bound_replaces_shrunk_values_up_to_twice_the_bound() {
-    let disk = SimDisk::new(1);
-    let store = options(&disk).open(STORE).unwrap();
-    load(&store, 0..2000, record);
-    store.compact().unwrap();
-    let bound = store.size_bytes().unwrap();
-    store.close().unwrap();
-
-    let store = options(&disk).size_bound(SizeBound::refusing(bound)).open(STORE).unwrap();
-    assert_eq!(store.put(key(0), record(0) + "longer").unwrap_err().kind(), ErrorKind::DiskFull);
-    assert!(store.set_expiry(key(0), Expiry::After(Duration::from_secs(60))).unwrap());
-    load(&store, 0..600, record);
-    let refusal = (600..2000).find_map(|number| store.put(key(number), record(number)).err());
-    assert_eq!(refusal.unwrap().kind(), ErrorKind::DiskFull);
-    assert!(store.size_bytes().unwrap() < 2 * bound + 1000);
-    store.maintain().unwrap();
-    store.put(key(1999), record(1999)).unwrap();
-    store.close().unwrap();
-
-    let store = options(&disk).size_bound(SizeBound::evicting(bound)).open(STORE).unwrap();
-    load(&store, 1800..2000, record);
-    assert!(store.size_bytes().unwrap() < bound + 5000);
+fn f41_the_same_values_fit_a_compressed_store_at_its_bound() {
+    for policy in [SizeBound::refusing, SizeBound::evicting] {
+        let size = (0..2000).map(|number| (12 + key(number).len() + record(number).len()) as u64).sum();
+        let disk = SimDisk::new(1);
+        for checkpoint_bytes in [u64::MAX, 0, 0] {
+            let options = options(&disk).size_bound(policy(size)).checkpoint_bytes(checkpoint_bytes);
+            let store = options.open(STORE).unwrap();
+            load(&store, 0..2000, record);
+            assert!(store.compact().unwrap().bytes_after < size * 2 / 3);
+            assert!(store.set_expiry(key(0), Expiry::After(Duration::from_secs(60))).unwrap());
+            assert_eq!(store.size_bytes().unwrap(), size);
+            assert_has(&store, 0..2000);
+            if !policy(size).evicts() {
+                assert_eq!(store.put(key(0), record(0) + "x").unwrap_err().kind(), ErrorKind::DiskFull);
+            }
+        }
+    }
 }

@@ -1,0 +1,83 @@
+//! Adds up the sizes of the live entries, for each keyspace. A size bound limits their total.
+//!
+//! Invariant: the newest version of a key counts unless it is a tombstone, lies in a deleted range, or has a deadline
+//! up to `expired_until`. The size of an entry depends only on its key and its value, so no compaction changes a sum.
+
+use std::collections::BTreeMap;
+
+use crate::format::keyspace::Keyspace;
+use crate::format::space::Space;
+use crate::numbers::Timestamp;
+
+/// The shortest header of an entry.
+const HEADER_BYTES: u64 = 12;
+
+/// The bytes with which an entry counts towards a size bound. The value counts without compression, and a hash in
+/// place of a key has 8 bytes.
+#[inline]
+pub fn entry_size(key_length: usize, value_length: u64) -> u64 {
+    value_length.saturating_add(HEADER_BYTES + key_length as u64)
+}
+
+/// The same for a key of the index, which may begin with the number of its namespace.
+#[inline]
+pub(crate) fn size_in(space: Space, key: &[u8], value_length: u64) -> u64 {
+    let prefix = if matches!(space, Space::Named | Space::NamedHashes) { size_of::<u32>() } else { 0 };
+    entry_size(key.len().saturating_sub(prefix), value_length)
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sizes {
+    /// Apart from the map, because most commits change only this sum.
+    own: u64,
+    named: BTreeMap<Keyspace, u64>,
+    total: u64,
+    /// The entries that expire up to this time have left the sums.
+    pub(crate) expired_until: Timestamp,
+}
+
+impl Sizes {
+    pub(crate) fn total(&self) -> u64 {
+        self.total
+    }
+
+    pub(crate) fn of(&self, keyspace: Keyspace) -> u64 {
+        if keyspace.is_own() { self.own } else { self.named.get(&keyspace).copied().unwrap_or(0) }
+    }
+
+    /// Saturates, because a damaged value can report another length than it had.
+    #[inline]
+    pub(crate) fn add(&mut self, keyspace: Keyspace, bytes: i64) {
+        let sum = if keyspace.is_own() { &mut self.own } else { self.named.entry(keyspace).or_default() };
+        let before = *sum;
+        *sum = before.saturating_add_signed(bytes);
+        self.total = self.total.saturating_sub(before).saturating_add(*sum);
+    }
+
+    /// The same for an entry with a deadline.
+    pub(crate) fn add_expiring(&mut self, keyspace: Keyspace, deadline: Timestamp, bytes: i64) {
+        if deadline > self.expired_until {
+            self.add(keyspace, bytes);
+        }
+    }
+
+    /// Forgets a dropped namespace.
+    pub(crate) fn remove(&mut self, keyspace: Keyspace) {
+        self.total = self.total.saturating_sub(self.named.remove(&keyspace).unwrap_or(0));
+    }
+
+    /// The section of a checkpoint.
+    pub(crate) fn encode(&self) -> impl Iterator<Item = [u64; 2]> {
+        let named = self.named.iter().map(|(keyspace, bytes)| [keyspace.number().into(), *bytes]);
+        [[self.expired_until.0, self.own]].into_iter().chain(named)
+    }
+
+    pub(crate) fn decode(pairs: &[[u64; 2]]) -> Option<Self> {
+        let (&[time, own], named) = pairs.split_first()?;
+        let mut sizes = Self { own, named: BTreeMap::new(), total: own, expired_until: Timestamp(time) };
+        for &[number, bytes] in named {
+            sizes.add(Keyspace::numbered(number.try_into().ok()?)?, bytes.try_into().ok()?);
+        }
+        Some(sizes)
+    }
+}
