@@ -18,6 +18,7 @@ use crate::env::uninterrupted;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner, length_of};
 use crate::format::catalog::{Catalog, SegmentRecord};
+use crate::format::dictionary::ONE_IS_DAMAGED;
 use crate::format::identity::{Features, Identity, IdentityFault, LogKind};
 use crate::format::names;
 use crate::format::segment_header::SegmentKind;
@@ -185,7 +186,10 @@ impl<'a> Restore<'a> {
                 total_bytes,
             })
         };
-        Ok((catalog.last_sequence, verify(dir, &self.backups.options, &mut verifying)?))
+        let mut verified = verify(dir, &self.backups.options, &mut verifying)?;
+        // This costs no data, and the restored store replaces such a file by itself.
+        verified.damage.retain(|damage| damage.what != ONE_IS_DAMAGED);
+        Ok((catalog.last_sequence, verified))
     }
 
     /// Copies the segments that the new store needs, and returns its catalog.

@@ -13,6 +13,7 @@ use crate::error::{Error, Result, escape_key};
 use crate::format::backup::{BackupRecord, length_of};
 use crate::format::bytes::length_u64;
 use crate::format::catalog::SegmentRecord;
+use crate::format::dictionary::{self, Placement, Position};
 use crate::format::entry::{LinkedPlace, Place};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::identity::Identity;
@@ -101,6 +102,8 @@ pub(super) struct SegmentCheck {
     pending: Vec<u8>,
     /// `None` before the first frame of a check that begins inside the segment.
     last_frame: Option<FrameNumber>,
+    /// The damaged copies of the dictionary so far.
+    damaged_copies: usize,
     /// The checksums and lengths of the chunks of a stream.
     chunks: Vec<(u32, u64)>,
     /// If set, collects the values that the entries have in linked segments.
@@ -124,6 +127,7 @@ impl SegmentCheck {
             identity,
             verified: start,
             pending: Vec::new(),
+            damaged_copies: 0,
             last_frame: (start == 0).then(|| FrameNumber(segment.first_frame.0.saturating_sub(1))),
             chunks: Vec::new(),
             linked_values: None,
@@ -183,11 +187,31 @@ impl SegmentCheck {
         }
     }
 
+    /// Verifies the copies in this frame of a dictionary, and returns its length. One sound copy restores all values.
+    fn verify_dictionary(&mut self, frame: &[u8], copies: [Position; 2]) -> CheckResult<usize> {
+        let inside = copies.into_iter().filter(|copy| copy.frame == self.verified);
+        for (copy, bytes) in inside.zip(frame.chunks(dictionary::COPY_BYTES)) {
+            self.damaged_copies += usize::from(copy.decode(bytes, self.segment.nonce).is_none());
+        }
+        if self.damaged_copies == copies.len() {
+            return Err(self.damage(dictionary::BOTH_ARE_DAMAGED));
+        }
+        self.last_frame = self.last_frame.map(FrameNumber::next);
+        Ok(frame.len())
+    }
+
     fn verify_frame(&mut self, bytes: &[u8]) -> CheckResult<Option<usize>> {
         if bytes.len() < frame::BYTES {
             return Ok(None);
         }
         let start = self.verified;
+        if let Some(placement) = Placement::of_record(&self.segment) {
+            let copies = placement.copies(self.segment.sealed.unwrap_or_default().length);
+            if copies.iter().any(|copy| copy.frame == start) {
+                let frame = first(bytes, placement.frame_length());
+                return frame.map(|frame| self.verify_dictionary(frame, copies)).transpose();
+            }
+        }
         let Some((header, _)) = FrameHeader::decode(bytes, self.segment.nonce, start) else {
             return Err(self.damage("the header of a frame fails its checksum"));
         };
@@ -220,9 +244,6 @@ impl SegmentCheck {
                 let fault = frames.body_fault(start, &header).map_err(io)?;
                 return Err(self.damage(format!("the keys of frame {} {fault}", header.number)));
             }
-        }
-        if let Some((offset, what)) = frames.dictionary_damage(&header).map_err(io)? {
-            return Err(CheckError::at(&self.path, offset, what));
         }
         if let Some(values) = &mut self.linked_values {
             let visited = frames.entries(start, &header, &mut |head, _| {

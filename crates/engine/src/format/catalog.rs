@@ -52,7 +52,7 @@ pub(crate) struct SegmentRecord {
     pub(crate) sealed: Option<Sealed>,
     /// Set for stream segments only.
     pub(crate) payload_checksum: u32,
-    /// The length of the value of a stream, or of the dictionary of a compacted segment.
+    /// The length of the value of a stream, or [of the dictionary](super::dictionary::Placement) of a compacted segment.
     pub(crate) payload_length: u64,
 }
 

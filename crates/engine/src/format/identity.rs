@@ -105,6 +105,8 @@ impl Features {
     pub(crate) const BUNDLES: u64 = 1 << 5;
     /// Incompatible: compacted segments may have dictionaries.
     pub(crate) const DICTIONARIES: u64 = 1 << 6;
+    /// Incompatible: the copies of a dictionary may lie at both ends of their segment.
+    pub(crate) const SPLIT_DICTIONARIES: u64 = 1 << 7;
     /// The incompatible features that this version knows.
     const KNOWN: u64 = Self::NAMED_ENTRIES
         | Self::RECORD_LOG
@@ -112,7 +114,8 @@ impl Features {
         | Self::COMPRESSED_VALUES
         | Self::LINKED_SEGMENTS
         | Self::BUNDLES
-        | Self::DICTIONARIES;
+        | Self::DICTIONARIES
+        | Self::SPLIT_DICTIONARIES;
 
     /// The features of a new directory.
     pub(crate) fn of(kind: LogKind) -> Self {

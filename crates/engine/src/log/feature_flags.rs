@@ -55,7 +55,7 @@ impl Feature {
             Self::CompressedValues => identity.features.incompatible & Features::COMPRESSED_VALUES != 0,
             Self::LinkedSegments => identity.features.has_linked_segments(),
             Self::Bundles => identity.features.incompatible & Features::BUNDLES != 0,
-            Self::Dictionaries => identity.features.incompatible & Features::DICTIONARIES != 0,
+            Self::Dictionaries => identity.features.incompatible & Features::SPLIT_DICTIONARIES != 0,
             Self::KeyRevisions => identity.version >= FormatVersion::KEY_REVISIONS,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
@@ -68,7 +68,9 @@ impl Feature {
             Self::CompressedValues => identity.features.incompatible |= Features::COMPRESSED_VALUES,
             Self::LinkedSegments => identity.features.incompatible |= Features::LINKED_SEGMENTS,
             Self::Bundles => identity.features.incompatible |= Features::BUNDLES,
-            Self::Dictionaries => identity.features.incompatible |= Features::DICTIONARIES,
+            Self::Dictionaries => {
+                identity.features.incompatible |= Features::DICTIONARIES | Features::SPLIT_DICTIONARIES
+            }
             Self::KeyRevisions => identity.version = identity.version.max(FormatVersion::KEY_REVISIONS),
             Self::RangeTombstones => identity.version = identity.version.max(FormatVersion::RANGE_TOMBSTONES),
         }

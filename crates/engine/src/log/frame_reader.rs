@@ -4,6 +4,8 @@
 //! Invariant: a visitor sees an entry only after its frame was verified. Every length is compared with the
 //! end of the segment before it is used for a read or an allocation.
 
+mod dictionary;
+
 use std::fmt::Debug;
 use std::io;
 
@@ -11,10 +13,11 @@ use super::segment::Segment;
 use crate::env::{File, StoreMap};
 use crate::format::bytes::{leading_zeros, length_u64};
 use crate::format::checksum::{BufferedHasher, Nonce, finish_salted};
+use crate::format::dictionary::Placement;
 use crate::format::entry::{EntryFault, EntryHead, Layout, Place, Plain, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
-use crate::format::{CHUNK_BYTES, UNIT, checksum, dictionary, frame};
+use crate::format::{CHUNK_BYTES, UNIT, checksum, frame};
 use crate::numbers::{FrameNumber, Sequence};
 
 /// The length of the body of a frame that contains a number.
@@ -149,31 +152,10 @@ impl<S: Source> FrameReader<S> {
         }
         let nonce = self.nonce;
         let header = FrameHeader::decode(self.source.slice(offset, frame::LENGTH)?, nonce, offset);
-        if header.is_none() && self.may_have_dictionary_at(offset) {
-            return Ok(FrameHeader::decode(
-                self.source.slice(dictionary::SECOND_START, frame::LENGTH)?,
-                nonce,
-                offset,
-            ));
+        if header.is_none() && self.kind == SegmentKind::Compacted {
+            return Ok(self.lost_dictionary_header(offset)?.map(|header| (header, 0)));
         }
         Ok(header)
-    }
-
-    fn may_have_dictionary_at(&self, offset: u64) -> bool {
-        self.kind == SegmentKind::Compacted
-            && offset == dictionary::START
-            && offset + dictionary::FRAME_LENGTH <= self.end
-    }
-
-    /// The damage in a frame if it is a dictionary. [`Self::verify`] ignores that, because no key depends on it.
-    pub(crate) fn dictionary_damage(
-        &mut self,
-        header: &FrameHeader,
-    ) -> io::Result<Option<(u64, &'static str)>> {
-        if header.kind != FrameKind::Dictionary {
-            return Ok(None);
-        }
-        Ok(dictionary::damage(self.source.slice(dictionary::START, dictionary::FRAME_LENGTH)?, self.nonce))
     }
 
     /// Verifies the frame at `offset`.
@@ -287,9 +269,7 @@ impl<S: Source> FrameReader<S> {
                 header.body_length == NUMBER_BODY && header.entries == 0
             }
             FrameKind::Dictionary => {
-                let fits = self.may_have_dictionary_at(offset)
-                    && header.frame_length() == dictionary::FRAME_LENGTH
-                    && header.entries == 0;
+                let fits = self.kind == SegmentKind::Compacted && Placement::of_frame(&header).is_some();
                 return Ok(if fits { FrameStatus::Valid(header) } else { FrameStatus::BadBody(header) });
             }
             _ => header.body_length == 0 && header.entries == 0,

@@ -4,14 +4,17 @@
 
 use super::Segment;
 use crate::compression;
-use crate::format::dictionary::{self, FRAME_LENGTH, START};
-use crate::format::segment_header::SegmentKind;
+use crate::format::dictionary::{self, COPY_LENGTH, Placement, Position};
 use crate::value::Value;
 
 impl Segment {
+    fn placement(&self) -> Option<Placement> {
+        Placement::recorded(self.kind, self.payload_length)
+    }
+
     /// The bytes that its dictionary takes on the disk; 0 if it has none.
     pub(crate) fn dictionary_bytes(&self) -> u64 {
-        if self.kind == SegmentKind::Compacted && self.payload_length > 0 { FRAME_LENGTH } else { 0 }
+        if self.placement().is_some() { dictionary::LENGTH } else { 0 }
     }
 
     /// `None` if it has no dictionary, or if both copies are damaged.
@@ -22,21 +25,28 @@ impl Segment {
 
     #[cold]
     fn load_dictionary(&self) -> Option<&[u8]> {
-        let frame = self.dictionary_frame()?.to_vec();
-        let bytes = dictionary::decode(&frame, self.nonce)?;
-        Some(self.dictionary.get_or_init(|| bytes.into()))
+        // A repair without a catalog does not know the placement.
+        let mut copies = Placement::ALL.into_iter().flat_map(|placement| placement.copies(self.end()));
+        let bytes = copies.find_map(|copy| self.read_copy(copy))?;
+        Some(self.dictionary.get_or_init(|| bytes))
     }
 
-    /// Whether a copy of its dictionary is damaged in the file.
-    pub(crate) fn has_damaged_dictionary(&self) -> bool {
-        self.dictionary_bytes() > 0
-            && self.dictionary_frame().is_some_and(|frame| dictionary::damage(frame, self.nonce).is_some())
+    /// Whether one more stretch of damage could destroy its dictionary, so that it should be rewritten.
+    pub(crate) fn has_fragile_dictionary(&self) -> bool {
+        self.placement().is_some_and(|placement| {
+            placement == Placement::Adjacent
+                || placement.copies(self.end()).into_iter().any(|copy| self.read_copy(copy).is_none())
+        })
     }
 
-    fn dictionary_frame(&self) -> Option<&[u8]> {
-        let map = self.kept_map().filter(|_| START + FRAME_LENGTH <= self.end())?;
-        map.fetch(START, FRAME_LENGTH);
-        map.slice(START, FRAME_LENGTH)
+    fn read_copy(&self, copy: Position) -> Option<Box<[u8]>> {
+        if copy.offset + COPY_LENGTH > self.end() {
+            return None;
+        }
+        let map = self.kept_map()?;
+        map.fetch(copy.offset, COPY_LENGTH);
+        let bytes = map.slice(copy.offset, COPY_LENGTH)?.to_vec();
+        copy.decode(&bytes, self.nonce).map(Box::from)
     }
 
     /// Expands a verified value that this segment has stored, or says why that is impossible.

@@ -20,7 +20,7 @@ use crate::numbers::SegmentId;
 use crate::state::store_state::StoreState;
 
 /// A dictionary would not pay in a shorter segment, and the values that have one would grow.
-pub(super) const SEGMENT_BYTES_MIN: u64 = 4 * dictionary::FRAME_LENGTH;
+pub(super) const SEGMENT_BYTES_MIN: u64 = 4 * dictionary::LENGTH;
 /// The sampled entries of each input, and of all inputs together.
 const SAMPLES_PER_INPUT: u64 = 1024;
 const SAMPLES_MAX: u64 = 1 << 18;
@@ -51,7 +51,7 @@ impl<'a> Dictionaries<'a> {
     ) -> Result<Option<Self>> {
         let live_bytes: u64 = inputs.iter().map(|input| input.live_bytes()).sum();
         let compresses = state.options.compression != Compression::None
-            && live_bytes.min(state.options.segment_bytes / 2) > dictionary::FRAME_LENGTH;
+            && live_bytes.min(state.options.segment_bytes / 2) > dictionary::LENGTH;
         let mut sources = inputs.to_vec();
         sources.retain(|input| compresses || input.dictionary_bytes() > 0);
         if sources.is_empty() {

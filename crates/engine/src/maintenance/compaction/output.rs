@@ -264,7 +264,8 @@ impl<'a> Output<'a> {
             .as_ref()
             .map_or(segment_header::LENGTH + self.dictionary_bytes(), |current| current.end);
         let has_begun = self.current.is_some() || !self.pending.is_empty();
-        if has_begun && start + frame::LENGTH + self.pending_bytes + bytes <= self.segment_bytes {
+        let end = start + frame::LENGTH + self.pending_bytes + bytes + self.dictionary_bytes();
+        if has_begun && end <= self.segment_bytes {
             return Ok(());
         }
         self.finish()?;
@@ -276,8 +277,9 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
+    /// The length of one copy of the dictionary.
     fn dictionary_bytes(&self) -> u64 {
-        self.encoder().map_or(0, |_| dictionary::FRAME_LENGTH)
+        self.encoder().map_or(0, |_| dictionary::COPY_LENGTH)
     }
 
     /// Adds an entry to the next frame, and writes that frame if it is full. Returns the most bytes of the entry.
@@ -340,7 +342,8 @@ impl<'a> Output<'a> {
 
     /// `last_value` is the value of the last entry, if `encoded` lacks it. So a long value is never copied.
     fn write_frame(&mut self, last_value: &[u8]) -> Result<()> {
-        let needed = frame::LENGTH + self.pending_bytes;
+        // The last copy of the dictionary must fit after any frame.
+        let needed = frame::LENGTH + self.pending_bytes + self.dictionary_bytes();
         if !self.make_space(needed)? {
             self.seal()?;
         }
@@ -405,23 +408,23 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Writes the first frame of a new segment, if its values use a dictionary.
+    /// Writes the first or the last frame of a segment, if its values use a dictionary.
     fn write_dictionary(&mut self) -> Result<()> {
         let (Some(encoder), Some(current)) = (self.encoder(), &self.current) else { return Ok(()) };
         let path = self.path(&current.new.record);
-        let frame =
-            dictionary::encode(self.header(FrameNumber(1)), encoder.dictionary(), current.new.record.nonce);
+        let header = self.header(current.frame.next());
+        let frame = dictionary::encode(header, encoder.dictionary(), current.new.record.nonce, current.end);
         let current = self.current.as_mut().expect("a segment has begun");
         let written = match &mut current.aligned {
             Some(aligned) => aligned.append(&*current.new.file, &frame),
             None => current.new.file.write_all_at(&frame, current.end),
         };
-        current.new.record.payload_length = dictionary::BYTES as u64;
-        current.frame = FrameNumber(1);
+        current.new.record.payload_length = dictionary::RECORDED_LENGTH;
+        current.frame = header.number;
         current.frame_starts.push(current.end);
         current.page_sums.append(current.end, &frame);
-        current.end += dictionary::FRAME_LENGTH;
-        self.committer.state.counters.compaction_wrote(dictionary::FRAME_LENGTH);
+        current.end += dictionary::COPY_LENGTH;
+        self.committer.state.counters.compaction_wrote(dictionary::COPY_LENGTH);
         written.map_err(|e| Error::io("write to", &path, &e))
     }
 
@@ -471,6 +474,7 @@ impl<'a> Output<'a> {
 
     /// Makes the current segment complete and durable.
     fn seal(&mut self) -> Result<()> {
+        self.write_dictionary()?;
         let Some(current) = &mut self.current else { return Ok(()) };
         let path =
             self.committer.state.dir.join(names::segment(current.new.record.id, current.new.record.kind));

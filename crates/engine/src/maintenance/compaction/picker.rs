@@ -252,7 +252,7 @@ impl Maintenance {
         let (total, live) = self.sizes(inputs);
         inputs.iter().any(|segment| segment.kind == SegmentKind::Log)
             || total > live + total / 8
-            || inputs.iter().any(|segment| segment.has_damaged_dictionary())
+            || inputs.iter().any(|segment| segment.has_fragile_dictionary())
     }
 
     /// Seals the active segment if it has no retained commit, so that it can be compacted.

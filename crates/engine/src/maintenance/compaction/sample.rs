@@ -23,7 +23,7 @@ use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// A dictionary must save its own length, and a margin for the error of the estimate.
-pub(super) const DICTIONARY_COST_BYTES: u64 = dictionary::FRAME_LENGTH * 5 / 4;
+pub(super) const DICTIONARY_COST_BYTES: u64 = dictionary::LENGTH * 5 / 4;
 /// A dictionary takes at most this much of one value, so that it has room for many.
 const PART_BYTES: usize = 1024;
 /// A trial reads up to about this many values.

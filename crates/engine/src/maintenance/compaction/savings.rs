@@ -23,7 +23,7 @@ const SEGMENT_DIVISOR: u64 = 8;
 /// It must also save this fraction of the store, because a checkpoint follows.
 const STORE_DIVISOR: u64 = 32;
 /// A smaller saving might be an error of the estimate.
-const SAVED_BYTES_MIN: u64 = 3 * dictionary::FRAME_LENGTH;
+const SAVED_BYTES_MIN: u64 = 3 * dictionary::LENGTH;
 
 /// The estimates so far, so that segments which do not shrink are sampled only once.
 pub(super) type Savings = BTreeMap<SegmentId, Saving>;
@@ -109,7 +109,7 @@ impl Maintenance {
             let part = by_slot.get(&(segment.slot() as usize));
             let bytes = part.map_or(0, |part| Trial::run(&self.state, part, None).saved_bytes());
             savings.insert(segment.id, Saving { bytes, segment_bytes: segment.end() });
-            limiter.step(dictionary::FRAME_LENGTH)?;
+            limiter.step(dictionary::LENGTH)?;
         }
         Ok(())
     }

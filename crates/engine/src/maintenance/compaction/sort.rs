@@ -3,7 +3,7 @@
 //! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A sort
 //! compacts each segment into a sorted run, and merges all runs into the output. Both steps read the disk
 //! sequentially, and need the page cache for only one segment. An idle store also sorts the segments that
-//! [a dictionary would shrink](super::savings).
+//! [a dictionary would shrink](super::savings), and those with a fragile one.
 //!
 //! Invariants:
 //! - The runs never enter the catalog, so the next open removes the runs that a crash leaves.
@@ -68,8 +68,7 @@ impl Maintenance {
     /// Sorts the cold segments that make ranges slow or need a dictionary, if there are enough of them.
     pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Option<Result<()>> {
         let state = &self.state;
-        let compresses = state.options.compression != Compression::None;
-        if !state.options.auto_compact || !(state.options.auto_sort || compresses) {
+        if !state.options.auto_compact {
             return None;
         }
         let _compacting = state.exclude_compaction();
@@ -125,6 +124,9 @@ impl Maintenance {
             state.log.reserve.free_bytes().map_or(inputs.len(), |free| first_part(inputs, free / 2))
         };
         let mut inputs = self.compressible_segments(&cold, &mut sorts.savings, limiter)?;
+        if inputs.is_empty() {
+            inputs.extend(sealed.iter().filter(|segment| segment.has_fragile_dictionary()).cloned());
+        }
         if !inputs.is_empty() {
             inputs.truncate(fitting(&inputs));
         }

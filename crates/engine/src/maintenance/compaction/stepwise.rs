@@ -115,7 +115,7 @@ impl Pass<'_, '_> {
         compacted.retain(|segment| {
             pays(garbage_bytes(segment), segment.disk_bytes())
                 || (merges && is_short(segment))
-                || segment.has_damaged_dictionary()
+                || segment.has_fragile_dictionary()
         });
         self.rewrite(compacted, logs)
     }

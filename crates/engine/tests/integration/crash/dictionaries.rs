@@ -53,9 +53,11 @@ fn f11_the_first_dictionary_and_the_next_cut_at_every_operation() {
 fn f03_a_damaged_page_of_a_dictionary_costs_no_data_and_a_compaction_replaces_it() {
     for checkpoint_bytes in [0, u64::MAX] {
         let (sound, segment) = compacted(checkpoint_bytes);
-        for page in 0..8 {
+        let last_copy = sound.image()[&segment].len() - 16_256;
+        let pages = [128, last_copy].into_iter().flat_map(|copy| [0, 4096, 8192, 12_160].map(|at| copy + at));
+        for page in pages {
             let disk = SimDisk::from_image(page as u64, &sound.image());
-            disk.edit(&segment, |bytes| bytes[page * 4096..][..4096].fill(0xaa));
+            disk.edit(&segment, |bytes| bytes[page..][..4096].fill(0xaa));
             let report =
                 repair(Path::new(STORE), Path::new("/repaired"), &options(&disk), &mut |_| ()).unwrap();
             assert!(
@@ -70,7 +72,9 @@ fn f03_a_damaged_page_of_a_dictionary_costs_no_data_and_a_compaction_replaces_it
                 damage.iter().any(|damage| damage.what.contains("no data is lost")),
                 "{page}: {damage:?}"
             );
-            assert_eq!(store.backup("/backups", &mut |_| ()).unwrap_err().kind(), ErrorKind::Damaged);
+            store.backup("/backups", &mut |_| ()).unwrap();
+            options(&disk).open_backups("/backups").unwrap().restore(None, "/restored", &mut |_| ()).unwrap();
+            assert_has(&options(&disk).open("/restored").unwrap(), 0..COUNT);
             assert_eq!(store.compact().unwrap().damaged_segments, 0);
             assert_eq!(store.verify(&mut |_| ()).unwrap().damage, []);
             assert_has(&store, 0..COUNT);
@@ -82,8 +86,9 @@ fn f03_a_damaged_page_of_a_dictionary_costs_no_data_and_a_compaction_replaces_it
 fn f03_without_both_copies_reads_fail_and_compaction_keeps_the_segment() {
     let (disk, segment) = compacted(u64::MAX);
     let flip = |offset: usize| disk.edit(&segment, |bytes| bytes[offset] ^= 1);
+    let in_last_copy = disk.image()[&segment].len() - 1000;
     flip(1000);
-    flip(20_000);
+    flip(in_last_copy);
     let report = repair(Path::new(STORE), Path::new("/repaired"), &options(&disk), &mut |_| ()).unwrap();
     assert_eq!(report.left_out.len() as u64, COUNT);
 
@@ -92,11 +97,12 @@ fn f03_without_both_copies_reads_fail_and_compaction_keeps_the_segment() {
         assert!(error.kind() == ErrorKind::Damaged && error.to_string().contains("dictionary"), "{error}");
     }
     assert!(store.verify(&mut |_| ()).unwrap().damage[0].what.contains("both copies"));
+    assert_eq!(store.backup("/backups", &mut |_| ()).unwrap_err().kind(), ErrorKind::Damaged);
     assert_eq!(store.compact().unwrap().damaged_segments, 1);
     store.close().unwrap();
     drop(store);
 
-    flip(20_000);
+    flip(in_last_copy);
     assert_has(&options(&disk).open(STORE).unwrap(), 0..COUNT);
 }
 
@@ -139,4 +145,21 @@ fn f09_deletes_free_a_full_disk_although_the_values_would_not_fit_expanded() {
     store.compact().unwrap();
     assert!(store.stats().compacted_bytes < before, "{before}: {:?}", store.stats());
     assert_has(&store, (0..24_000).filter(|number| number % 8 != 0));
+}
+
+#[test]
+fn f41_a_stretch_of_damage_costs_only_the_records_near_it() {
+    let sound = SimDisk::new(1);
+    let store = options(&sound).segment_bytes(1 << 20).open(STORE).unwrap();
+    load(&store, 0..5000, record);
+    store.compact().unwrap();
+    store.close().unwrap();
+    let [segment] = with_dictionary(&sound).try_into().unwrap();
+    let last = sound.image()[&segment].len() - (64 << 10);
+    for start in [0, 15_872, last / 2, last - 10_000, last] {
+        let disk = SimDisk::from_image(1, &sound.image());
+        disk.edit(&segment, |bytes| bytes[start..][..64 << 10].fill(0));
+        let report = repair(Path::new(STORE), Path::new("/repaired"), &options(&disk), &mut |_| ()).unwrap();
+        assert!(report.entries > 3200 && !report.is_complete(), "{start}: {}", report.entries);
+    }
 }
