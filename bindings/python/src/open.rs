@@ -48,7 +48,7 @@ pub(crate) struct Settings {
     #[pyo3(default)]
     pub(crate) original_size_max: Option<u64>,
     #[pyo3(default)]
-    pub(crate) compression: bool,
+    pub(crate) compression: Option<bool>,
     pub(crate) certs: Option<PathBuf>,
     pub(crate) token: Option<String>,
     pub(crate) token_file: Option<PathBuf>,
@@ -98,7 +98,7 @@ impl Settings {
             ("whole_history", self.whole_history, &[directory]),
             ("size_max", self.size_max.is_some(), &[directory]),
             ("evict", self.evict, &[directory]),
-            ("compression", self.compression, &[directory]),
+            ("compression", self.compression == Some(true), &[directory]),
             ("certs", self.certs.is_some(), &[cluster]),
             ("token", self.token.is_some(), &[cluster]),
             ("token_file", self.token_file.is_some(), &[cluster]),
@@ -140,14 +140,14 @@ impl Settings {
 /// - `size_max`: the most bytes of live entries, at least 65,536. At that size, writes that add data raise DiskFullError.
 ///   The store remembers it, and 0 removes it.
 /// - `evict`: at `size_max`, deletes the entries that were written longest ago instead. The store remembers both together.
-/// - `compression`: compresses values with LZ4. Every open reads them, also without this keyword.
+/// - `compression`: compresses values with LZ4. The store records it, and `False` switches it off.
 ///
 /// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
 /// seconds a failing request is repeated; 30 by default.
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, shared=false, follow=false, create=true, durability="disk",
     lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, size_max=None, evict=false,
-    compression=false, certs=None, token=None, token_file=None, deadline=None))]
+    compression=None, certs=None, token=None, token_file=None, deadline=None))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
@@ -163,7 +163,7 @@ pub(crate) fn open(
     whole_history: bool,
     size_max: Option<u64>,
     evict: bool,
-    compression: bool,
+    compression: Option<bool>,
     certs: Option<PathBuf>,
     token: Option<String>,
     token_file: Option<PathBuf>,
@@ -236,9 +236,8 @@ fn directory_options(settings: &Settings) -> Options {
         let file_bytes = (bytes / 8).max(1 << 20);
         options = options.segment_bytes(file_bytes).checkpoint_bytes(file_bytes);
     }
-    Options::new()
-        .compression(settings.compression)
-        .directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)))
+    let options = Options::new().directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)));
+    settings.compression.into_iter().fold(options, Options::compression)
 }
 
 /// Repeats `open` while another process has the store open.

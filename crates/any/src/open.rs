@@ -150,7 +150,8 @@ impl Options {
         self
     }
 
-    /// Compresses the values of a directory with LZ4. A read then copies them.
+    /// Compresses the values of a directory with LZ4. A read then copies them. The store records the setting, and
+    /// `false` switches it off.
     ///
     /// Long values shrink at their commit. Short ones need a dictionary, so they shrink in the background once their
     /// commits have left the batch log, or at once with `prune` and `compact`.

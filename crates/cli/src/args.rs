@@ -80,9 +80,12 @@ pub(crate) struct Global {
     /// How long to wait while another process has the store open, as in 30s or 5m; 0 does not wait
     #[arg(id = "lock_timeout", long = "wait", value_name = "TIME", global = true, value_parser = wait_time, default_value = "10s")]
     lock_timeout: Duration,
-    /// Compress the values that are written or compacted, with LZ4
+    /// Compress values with LZ4 from now on; the store records this
     #[arg(long, global = true, conflicts_with = "endpoints")]
-    pub(crate) compress: bool,
+    compress: bool,
+    /// Switch the recorded compression off
+    #[arg(long, global = true, conflicts_with_all = ["endpoints", "compress"])]
+    no_compress: bool,
     /// Memory for the ordered index before it uses files [default: RAM/16, at most 512 MiB]
     #[arg(long, value_name = "BYTES", value_parser = size::bytes, global = true, conflicts_with = "endpoints")]
     pub(crate) index_memory_bytes: Option<u64>,
@@ -392,7 +395,9 @@ impl Global {
             (None, Some(store)) => Address::resolve(store)?,
             (None, None) => Address::Directory(self.store()?.into()),
         };
-        if !matches!(address, Address::Directory(_)) && (self.compress || self.index_memory_bytes.is_some()) {
+        if !matches!(address, Address::Directory(_))
+            && (self.compression().is_some() || self.index_memory_bytes.is_some())
+        {
             let text = "--compress and --index-memory-bytes apply to a directory; for a cluster, give them to `serve`";
             return Err(Failure::Usage(text.to_owned()));
         }
@@ -412,13 +417,14 @@ impl Global {
         let options = Options::new()
             .join_shared(true)
             .interrupted_by(crate::interrupt::requested)
-            .lock_timeout(self.lock_timeout)
-            .compression(self.compression());
+            .lock_timeout(self.lock_timeout);
+        let options = self.compression().into_iter().fold(options, Options::compression);
         self.index_memory_bytes.into_iter().fold(options, Options::index_memory_bytes)
     }
 
-    pub(crate) fn compression(&self) -> Compression {
-        if self.compress { Compression::Lz4 } else { Compression::None }
+    /// `None` keeps the recorded setting.
+    pub(crate) fn compression(&self) -> Option<Compression> {
+        if self.compress { Some(Compression::Lz4) } else { self.no_compress.then_some(Compression::None) }
     }
 
     /// Decodes a key argument into bytes. `what` names the argument in the error message.

@@ -12,11 +12,13 @@ use std::fmt;
 use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
+use pentad_engine::{ErrorKind, Sequence};
 use pentad_keyspace::{Batch, Content, Durability, Expiry, Outcome};
 use serde_json::json;
 
 use crate::error::{Failure, Result};
-use crate::output::Output;
+use crate::interrupt;
+use crate::output::{Output, warn};
 use crate::payload::stage;
 use crate::place::Place;
 use crate::progress::Progress;
@@ -190,7 +192,7 @@ impl<'a> Loader<'a> {
     /// Finishes the load, given the result of the source. Makes the entries durable, even after a failure. A
     /// failure gains a description of the imported entries.
     pub(crate) fn finish<T>(mut self, fed: Result<T>) -> Result<(Loaded, T)> {
-        let failure = match fed.and_then(|fed| self.settle().map(|()| fed)) {
+        let failure = match fed.and_then(|fed| self.settle().and_then(|()| self.compress()).map(|()| fed)) {
             Ok(fed) => return Ok((self.durable, fed)),
             Err(failure) => failure,
         };
@@ -202,6 +204,27 @@ impl<'a> Loader<'a> {
             Err(then) => format!("{}; then: {then}", self.state()),
         };
         Err(failure.after(state))
+    }
+
+    /// Short values shrink only outside the batch log, and nobody needs the commits that have filled a new store.
+    fn compress(&self) -> Result<()> {
+        let (Some(store), Some(last), true) = (&self.into.store, self.durable.last, self.into.was_new) else {
+            return Ok(());
+        };
+        let progress = Progress::new("compressing", Some(0));
+        let compressed = store.compress_load(Sequence(last), &mut |done| {
+            progress.set(done.done_bytes, done.total_bytes);
+            interrupt::flow()
+        });
+        progress.clear();
+        match compressed {
+            Err(error) if error.kind() == ErrorKind::Cancelled => return Err(Failure::Interrupted),
+            Err(error) if error.kind() == ErrorKind::DiskFull => {
+                warn(&format!("all entries are stored, but not all are compressed: {error}"));
+            }
+            other => other?,
+        }
+        Ok(())
     }
 
     fn settle(&mut self) -> Result<()> {

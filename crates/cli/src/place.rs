@@ -23,6 +23,8 @@ pub(crate) struct Place {
     pub(crate) shown: String,
     /// The same keyspace in the engine, if it is in a directory.
     pub(crate) store: Option<Store>,
+    /// Whether it is a directory that had no commit when the verb began.
+    pub(crate) was_new: bool,
     /// The keys that an export or a copy takes.
     pub(crate) range: KeyRange,
     /// The name of a namespace that only the view still has. The keyspace is then the main one.
@@ -42,7 +44,17 @@ impl Deref for Place {
 impl Place {
     /// A place whose view shows the state `at`.
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>, shown: String, store: Option<Store>, at: At) -> Self {
-        Self { keyspace, shown, store, range: KeyRange::ALL, dropped_name: None, at, view: OnceLock::new() }
+        let was_new = store.as_ref().is_some_and(|store| store.sequence().0 == 0);
+        Self {
+            keyspace,
+            shown,
+            store,
+            was_new,
+            range: KeyRange::ALL,
+            dropped_name: None,
+            at,
+            view: OnceLock::new(),
+        }
     }
 
     /// The same place and view for the keys of `range`, in its namespaces too.

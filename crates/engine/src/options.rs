@@ -78,7 +78,7 @@ pub struct Options {
     pub(crate) snapshots_max: u64,
     pub(crate) durability: Durability,
     pub(crate) verify_reads: VerifyReads,
-    pub(crate) compression: Compression,
+    pub(crate) compression: Option<Compression>,
     pub(crate) create: bool,
     pub(crate) shared: bool,
     pub(crate) join_shared: bool,
@@ -121,7 +121,7 @@ impl Options {
             snapshots_max: 65_536,
             durability: Durability::default(),
             verify_reads: VerifyReads::default(),
-            compression: Compression::None,
+            compression: None,
             create: true,
             shared: false,
             join_shared: false,
@@ -208,7 +208,8 @@ impl Options {
         self
     }
 
-    /// Compresses the values that commits write and compactions move. Default [`Compression::None`].
+    /// Compresses the values that commits write and compactions move. The store records this as it records the
+    /// retention, and [`Compression::None`] switches it off. Default: the recorded setting, or none.
     ///
     /// Short values shrink only in a compaction, which samples a dictionary from them. An idle store does that by
     /// itself, for all commits that have left the batch log.
@@ -216,7 +217,7 @@ impl Options {
     /// Each read expands a compressed value into memory of its own, [`Store::entry_info`](crate::Store::entry_info) too. Any open can
     /// read such values; versions of Pentad without this option refuse the store.
     pub fn compression(mut self, compression: Compression) -> Self {
-        self.compression = compression;
+        self.compression = Some(compression);
         self
     }
 

@@ -72,8 +72,8 @@ impl RepairReport {
 /// deadlines, in the order in which they were written. Entries with damaged values are left out and listed. A
 /// namespace whose name is lost is called `recovered-` and its number, and is listed too.
 ///
-/// The new store has a new id and incarnation. It takes its alignment from the old store, and its retention
-/// and history too unless `options` set them. **Its sequences and its batch log start over**, with one commit
+/// The new store has a new id and incarnation. It takes its alignment from the old store, and its recorded
+/// settings too unless `options` set them. **Its sequences and its batch log start over**, with one commit
 /// per few thousand entries.
 ///
 /// `from` is only read. The new store is durable when this function returns, and until then nothing is at
@@ -124,10 +124,11 @@ fn fill(
     options: &Options,
     progress: &mut OnProgress<'_>,
 ) -> Result<RepairReport> {
-    let (mut options, recorded) = (options.clone(), source.handle.current().committer.settings());
-    options.retention = options.retention.or(recorded.retention());
-    options.history_bytes = options.history_bytes.or(recorded.history_bytes());
-    let options = options
+    let recorded = source.handle.current().committer.settings();
+    let options = recorded
+        .complete(options)
+        // Damage can bring deleted entries back, and the copy must neither refuse nor evict any.
+        .without_size_checks()
         .create(true)
         .alignment(source.state().log.identity.alignment)
         .key_bytes_max(KEY_BYTES_MAX)
@@ -140,7 +141,7 @@ fn fill(
         target.state().time.raise(source.now());
     }
     let mut copier = Copier::new(source, &target, progress);
-    let copied = copier.run();
+    let copied = copier.run().and_then(|()| target.compress_load(target.sequence(), &mut |_| copier.flow()));
     let report = copier.report;
     let closed = target.close();
     copied?;
@@ -388,6 +389,11 @@ impl<'a> Copier<'a> {
             self.report_progress(self.done_bytes + at)?;
         }
         Ok(Copied::Good(writer.finish()?.into()))
+    }
+
+    /// Asks the callback whether to go on after the copy.
+    fn flow(&mut self) -> ControlFlow<()> {
+        (self.progress)(Progress { done_bytes: self.total_bytes, total_bytes: self.total_bytes })
     }
 
     /// Reports the progress. Fails if the callback stops the copy.

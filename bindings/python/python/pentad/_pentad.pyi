@@ -67,7 +67,7 @@ def open(  # noqa: A001
     whole_history: bool = False,
     size_max: int | None = None,
     evict: bool = False,
-    compression: bool = False,
+    compression: bool | None = None,
     certs: _Path | None = None,
     token: str | None = None,
     token_file: _Path | None = None,

@@ -76,7 +76,7 @@ impl CopyArgs {
             Ok::<_, Failure>(Session { security, ..session })
         };
         let target = session(&self.to, &self.to_certs, &self.to_token_file)?;
-        if global.compress && !matches!(target.address, Address::Directory(_)) {
+        if global.compression().is_some() && !matches!(target.address, Address::Directory(_)) {
             return Err(Failure::Usage("--compress needs a directory as the target".to_owned()));
         }
         Ok([session(&self.from, &self.from_certs, &self.from_token_file)?, target])

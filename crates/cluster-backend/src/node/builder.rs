@@ -26,7 +26,7 @@ pub struct NodeBuilder {
     pub(super) timing: Timing,
     pub(super) limits: Limits,
     pub(super) retention: Option<Retention>,
-    pub(super) compression: Compression,
+    pub(super) compression: Option<Compression>,
     pub(super) index_memory_bytes: Option<u64>,
     pub(super) whole_history: bool,
     pub(super) size_bound: Option<SizeBound>,
@@ -51,7 +51,7 @@ impl NodeBuilder {
                 log: LogSettings { kept: 10_000, kept_bytes: 1 << 30, one_copy: true },
             },
             retention: None,
-            compression: Compression::None,
+            compression: None,
             index_memory_bytes: None,
             whole_history: false,
             size_bound: None,
@@ -220,7 +220,7 @@ impl NodeBuilder {
     /// Nodes may differ in it, but all must know the option, because snapshots
     /// carry compressed values. The Raft log is not compressed.
     pub fn compression(mut self, compression: Compression) -> Self {
-        self.compression = compression;
+        self.compression = Some(compression);
         self
     }
 

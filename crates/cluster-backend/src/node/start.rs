@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use pentad_engine::{Compression, Options};
+use pentad_engine::Options;
 use pentad_protocol::{Failure, Opaque};
 use pentad_server::host::Host;
 
@@ -58,7 +58,8 @@ impl NodeBuilder {
         super::directory::check_platform()?;
         self.join.iter().try_for_each(|address| peers::check_address(address)).map_err(Failure::invalid)?;
         let has_own_port = self.server.listen.as_ref().is_some_and(|address| !address.ends_with(":0"));
-        let options = Options::new().compression(self.compression).whole_history(self.whole_history);
+        let options = Options::new().whole_history(self.whole_history);
+        let options = self.compression.into_iter().fold(options, Options::compression);
         let options = self.index_memory_bytes.into_iter().fold(options, Options::index_memory_bytes);
         let options = self.size_bound.into_iter().fold(options, Options::size_bound);
         let (lock, mut started) = (|| Ok(DataDirectory::open(&self.dir)?), None);
@@ -79,16 +80,13 @@ impl NodeBuilder {
         directory: Arc<GroupDirectory>,
         me: Arc<LocalNode>,
     ) -> Result<Arc<RaftBackend>> {
-        let mut limits = self.limits;
-        // A store that compresses writes other bytes than the log has.
-        limits.log.one_copy &= self.compression == Compression::None;
         me.peers.get_or_init(|| Arc::clone(&host.peers));
         RaftBackend::start(Arc::new(NodeState {
             host,
             me,
             directory: Opaque::new(directory),
             timing: self.timing,
-            limits,
+            limits: self.limits,
             group: Default::default(),
             starting: Default::default(),
             appends: Arc::default(),

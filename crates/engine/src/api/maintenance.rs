@@ -5,13 +5,15 @@ use std::path::Path;
 use super::store::Store;
 use crate::check::locked_store::LockedStore;
 use crate::check::report::VerifyReport;
+use crate::compression::Compression;
 use crate::error::Result;
 use crate::log::head::Flags;
 use crate::maintenance::compaction::CompactReport;
 use crate::maintenance::rate_limiter::RateLimiter;
+use crate::numbers::Sequence;
 use crate::open::follow::PinnedStore;
 use crate::open::verify::verify_closed;
-use crate::options::Options;
+use crate::options::{Options, Retention};
 use crate::processes::handle::Route;
 use crate::processes::request::Command;
 use crate::progress::{Answer, Progress};
@@ -44,6 +46,28 @@ impl Store {
         let mut report = |done| progress(done).flow();
         let limiter = RateLimiter::with_progress(&store.state, &mut report);
         store.state.lifecycle.poison_on_panic("compacting", || store.maintenance.compact(&limiter))
+    }
+
+    /// For tools that have filled a new store up to the commit `last`: if dictionaries would shrink it, prunes those
+    /// commits and compacts. Leaves the batch log alone if the store has a retention of its own, or later commits.
+    #[doc(hidden)]
+    pub fn compress_load<A: Answer>(
+        &self,
+        last: Sequence,
+        progress: &mut dyn FnMut(Progress) -> A,
+    ) -> Result<()> {
+        if !self.handle.current().maintenance.would_shrink()? {
+            return Ok(());
+        }
+        if self.retention() == Retention::Automatic && self.sequence() == last {
+            self.prune(last.next())?;
+        }
+        self.compact_with(progress).map(drop)
+    }
+
+    /// The compression of the options, or else the recorded one.
+    pub fn compression(&self) -> Compression {
+        self.state().compression
     }
 
     /// Writes a checkpoint of the indexes now, so that the next open reads only later frames. The store also

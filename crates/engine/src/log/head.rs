@@ -51,7 +51,10 @@ pub(crate) struct WriterOptions {
 
 impl WriterOptions {
     pub(crate) fn of(options: &Options) -> Self {
-        Self { compresses: options.compression != Compression::None, whole_history: options.whole_history }
+        Self {
+            compresses: options.compression == Some(Compression::Lz4),
+            whole_history: options.whole_history,
+        }
     }
 
     pub(super) fn encode(self, epoch: u64) -> u64 {

@@ -272,7 +272,8 @@ pub(super) fn load(
         log_holds: Default::default(),
         time,
         replayed: ReplayedHistory::new(history, begin),
-        // `load_settings` decides these four.
+        // `load_settings` decides these five.
+        compression: Default::default(),
         size: Default::default(),
         retention: Mutex::new(Retention::All),
         history_bytes: None,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::handle::Handle;
+use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::head::{Flag, Flags, Word, WriterOptions};
 use crate::options::{Retention, SizeBound};
@@ -82,7 +83,9 @@ impl Handle {
         let epoch = generation.word(Word::Epoch);
         let leader = WriterOptions::decode(generation.word(Word::Options), epoch);
         let wanted = WriterOptions::of(options);
-        if wanted.compresses && !leader.compresses {
+        // A leader of version 0.1.1 does not record its compression.
+        let compresses = leader.compresses || recorded.compression() == Some(Compression::Lz4);
+        if options.compression.is_some() && wanted.compresses != compresses {
             names.push("`compression`");
         }
         if wanted.whole_history && !leader.whole_history {

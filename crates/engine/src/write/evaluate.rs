@@ -222,7 +222,7 @@ impl<'g> Evaluation<'g> {
         }
         plan.has_shared = contents.summary.has_shared;
         plan.tighten_bytes_max();
-        plan.compress(self.state.options.compression);
+        plan.compress(self.state.compression);
         if let Some(bound) = self.state.size.bound {
             let is_first = self.last_sequence == self.view.sequence;
             if let Err((error, shortfall)) = self.state.admit_plan(bound, batch, &plan, self.view, is_first) {

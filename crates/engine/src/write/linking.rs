@@ -78,8 +78,8 @@ impl Committer {
         purpose: WritePurpose,
     ) -> Result<Option<Linking>, WriteFailure> {
         let state = &*self.state;
-        let can_link = state.log.identity.alignment == Alignment::Compact
-            && state.options.compression == Compression::None;
+        let can_link =
+            state.log.identity.alignment == Alignment::Compact && state.compression == Compression::None;
         let Some(offer) = items.rev().find_map(offer_in).filter(|_| can_link) else {
             return writer.reserve(bytes, purpose).map(|()| None);
         };

@@ -9,8 +9,9 @@ use std::time::Duration;
 use super::batch::Batch;
 use super::committer::Committer;
 use super::job::Job;
+use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::{Durability, Retention, SizeBound};
+use crate::options::{Durability, Options, Retention, SizeBound};
 use crate::read::system_entries::SETTINGS;
 use crate::state::size::Size;
 use crate::state::store_state::StoreState;
@@ -27,6 +28,7 @@ pub(crate) struct Settings {
     history_bytes: Recorded,
     clock_offset: Recorded,
     size_bound: Recorded,
+    compression: Recorded,
 }
 
 /// The entry of one setting.
@@ -39,7 +41,7 @@ enum Recorded {
 }
 
 impl Settings {
-    const NAMES: [&str; 4] = ["retention", "history-bytes", "clock-offset", "size-bound"];
+    const NAMES: [&str; 5] = ["retention", "history-bytes", "clock-offset", "size-bound", "compression"];
 
     fn entries(&mut self) -> impl Iterator<Item = (Vec<u8>, &mut Recorded)> {
         let keys = Self::NAMES.map(|name| [SETTINGS, name.as_bytes()].concat());
@@ -48,6 +50,7 @@ impl Settings {
             &mut self.history_bytes,
             &mut self.clock_offset,
             &mut self.size_bound,
+            &mut self.compression,
         ])
     }
 
@@ -64,6 +67,23 @@ impl Settings {
     /// The remembered size bound, if it is readable.
     pub(crate) fn size_bound(&self) -> Option<SizeBound> {
         if let Recorded::Value(words) = self.size_bound { Some(SizeBound::decode(words)) } else { None }
+    }
+
+    /// The remembered compression, if it is readable. LZ4 stands in for the codecs of later versions.
+    pub(crate) fn compression(&self) -> Option<Compression> {
+        let Recorded::Value([codec, _]) = self.compression else { return None };
+        Some(if codec == 0 { Compression::None } else { Compression::Lz4 })
+    }
+
+    /// The options with every remembered setting that they leave open.
+    pub(crate) fn complete(&self, options: &Options) -> Options {
+        Options {
+            retention: options.retention.or(self.retention()),
+            history_bytes: options.history_bytes.or(self.history_bytes()),
+            size_bound: options.size_bound.or(self.size_bound()),
+            compression: options.compression.or(self.compression()),
+            ..options.clone()
+        }
     }
 }
 
@@ -105,14 +125,16 @@ impl StoreState {
                 Recorded::Unreadable
             });
         }
+        let options = settings.complete(&self.options);
         let unknown = match settings.retention {
             Recorded::Unreadable => Retention::All,
             _ => self.options.default_retention,
         };
-        self.retention = self.options.retention.or(settings.retention()).unwrap_or(unknown).into();
+        self.retention = options.retention.unwrap_or(unknown).into();
         let unknown = (settings.history_bytes == Recorded::Unreadable).then_some(u64::MAX);
-        self.history_bytes = self.options.history_bytes.or(settings.history_bytes()).or(unknown);
-        self.size = Size::new(self.options.size_bound.or(settings.size_bound()), self.options.checks_size);
+        self.history_bytes = options.history_bytes.or(unknown);
+        self.size = Size::new(options.size_bound, self.options.checks_size);
+        self.compression = options.compression.unwrap_or_default();
         self.resume_clock_offset(match settings.clock_offset {
             Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
             Recorded::Absent | Recorded::Unreadable => ClockOffset::default(),
@@ -171,11 +193,13 @@ impl Committer {
             state.options.history_bytes.map(|bytes| [bytes, 0]),
             knows_offset.then_some([offset.ns, offset.since_ns]),
             state.options.size_bound.map(SizeBound::encode),
+            state.options.compression.map(|codec| [(codec != Compression::None).into(), 0]),
         ];
         // A store with the default retention and a right clock needs no entry.
         let default =
             Some(state.options.default_retention).filter(|default| *default == Retention::Automatic);
-        let implied = [default.map(encode_retention), None, Some([0, 0]), Some(SizeBound::NONE.encode())];
+        let implied =
+            [default.map(encode_retention), None, Some([0, 0]), Some(SizeBound::NONE.encode()), Some([0, 0])];
         let (mut next, mut batch) = (*settings, Batch::new());
         for (((key, recorded), wanted), implied) in next.entries().zip(wanted).zip(implied) {
             let Some(words) = wanted.filter(|_| *recorded != Recorded::Absent || wanted != implied) else {

@@ -173,7 +173,6 @@ fn command(global: &Global, namespace: Option<&str>, selection: &str) -> Result<
     words.extend(namespace.map(|name| shell_option("--namespace", name.as_ref())));
     words.extend(global.security.certs.as_ref().map(|path| shell_option("--certs", path.as_ref())));
     words.extend(global.security.token_file.as_ref().map(|path| shell_option("--token-file", path.as_ref())));
-    words.extend(global.compress.then(|| "--compress".to_owned()));
     let start = words.join(" ");
     if cfg!(windows) && matches!(address, Address::Directory(_)) {
         // On Windows a writer has a store to itself, so the rows pass through a file.

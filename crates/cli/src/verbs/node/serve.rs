@@ -133,7 +133,8 @@ fn start(
             let mut node = Node::builder(global.store()?).server(options).becomes_voter(!arguments.learner);
             node = node.snapshot_bytes(arguments.snapshot_bytes).log_entries_kept(arguments.log_entries_kept);
             node = node.log_bytes_kept(arguments.log_bytes_kept).one_copy(!arguments.two_copies);
-            node = node.whole_history(whole_history).compression(global.compression());
+            node = node.whole_history(whole_history);
+            node = global.compression().into_iter().fold(node, NodeBuilder::compression);
             node = retention.into_iter().fold(node, NodeBuilder::retention);
             node = size_bound.into_iter().fold(node, NodeBuilder::size_bound);
             node = global.index_memory_bytes.into_iter().fold(node, NodeBuilder::index_memory_bytes);

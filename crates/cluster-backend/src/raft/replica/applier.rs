@@ -113,7 +113,8 @@ impl Applier {
         let Some(log) = &self.log else { return Ok(job) };
         let whole = log.load(&mut job).await?;
         *waiting = job.split_off(whole);
-        if self.shares_values {
+        // A store that compresses writes other bytes than the log has.
+        if self.shares_values && self.view.store().compression() == pentad_engine::Compression::None {
             log.share(job.iter_mut().map(|(entry, _)| entry)).await?;
         }
         Ok(job)

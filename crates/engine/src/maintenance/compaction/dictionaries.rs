@@ -50,7 +50,7 @@ impl<'a> Dictionaries<'a> {
         limiter: &RateLimiter<'_>,
     ) -> Result<Option<Self>> {
         let live_bytes: u64 = inputs.iter().map(|input| input.live_bytes()).sum();
-        let compresses = state.options.compression != Compression::None
+        let compresses = state.compression != Compression::None
             && live_bytes.min(state.options.segment_bytes / 2) > dictionary::LENGTH;
         let mut sources = inputs.to_vec();
         sources.retain(|input| compresses || input.dictionary_bytes() > 0);
@@ -97,7 +97,7 @@ impl<'a> Dictionaries<'a> {
     pub(super) fn recode(&mut self, stored: &[u8], from: Address) -> Result<Option<(Place, Vec<u8>)>> {
         let must_change = uses_dictionary(stored);
         let may_shrink = self.encoder.is_some()
-            && self.state.options.compression != Compression::None
+            && self.state.compression != Compression::None
             && expanded_length(stored).is_some_and(|length| DICTIONARY_LENGTHS.contains(&length));
         if !must_change && !may_shrink {
             return Ok(None);

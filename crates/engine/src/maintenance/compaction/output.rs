@@ -155,8 +155,8 @@ impl<'a> Output<'a> {
             || (bytes > 0
                 && (planted(NewerBug::PackingNotAnnounced)
                     || enable_feature(committer, Feature::PackedEntries)?));
-        let compresses = state.options.compression != Compression::None
-            && enable_feature(committer, Feature::CompressedValues)?;
+        let compresses =
+            state.compression != Compression::None && enable_feature(committer, Feature::CompressedValues)?;
         let mut segment_bytes = context.reserve.ordinary().segment_bytes;
         if segment_bytes < state.options.segment_bytes && bytes <= 2 * segment_bytes {
             // On a small disk, the copy of one segment must not end in a second file: each file wastes a part of a page.

@@ -98,6 +98,7 @@ pub(super) struct Trial {
     present_bytes: u64,
     bytes_without: u64,
     bytes_with: u64,
+    first_saved_bytes: u64,
 }
 
 /// A sampled value for which a dictionary may help.
@@ -121,13 +122,17 @@ impl Trial {
             }
         }
         let encoder = Encoder::new(given.map_or_else(|| build_dictionary(&halves[0]), <[u8]>::to_vec));
-        let mut trial = Self { encoder, present_bytes: 0, bytes_without: 0, bytes_with: 0 };
+        let mut trial =
+            Self { encoder, present_bytes: 0, bytes_without: 0, bytes_with: 0, first_saved_bytes: 0 };
         for ShortValue { value, stored_bytes, weight } in &halves[1] {
             let without = Compression::Lz4.apply(value).map_or(value.len(), |stored| stored.len());
             let with = trial.encoder.apply(value).map_or(without, |stored| stored.len());
             trial.present_bytes += weight * stored_bytes;
             trial.bytes_without += weight * without as u64;
             trial.bytes_with += weight * with as u64;
+            if *stored_bytes >= without as u64 {
+                trial.first_saved_bytes += weight * stored_bytes.saturating_sub(with as u64);
+            }
         }
         trial
     }
@@ -135,6 +140,11 @@ impl Trial {
     /// Whether the dictionary saves clearly more than its own length, and enough for the slower compactions.
     pub(super) fn pays(&self) -> bool {
         self.bytes_with + self.bytes_without / 32 + DICTIONARY_COST_BYTES < self.bytes_without
+    }
+
+    /// The saving of the values that no dictionary has shrunk yet. A better dictionary is not worth a rewrite.
+    pub(super) fn first_saved_bytes(&self) -> u64 {
+        self.first_saved_bytes.min(self.saved_bytes())
     }
 
     /// By how much the values would shrink from their present form.

@@ -1,6 +1,6 @@
 //! Finds the cold segments that a dictionary would shrink, so that an idle store compresses itself.
 //!
-//! Invariants: the chosen log segments are a prefix of the log. A segment with a dictionary is never chosen.
+//! Invariant: the chosen log segments are a prefix of the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +36,15 @@ pub(super) struct Saving {
 }
 
 impl Maintenance {
+    /// Whether dictionaries would shrink the store, once its commits have left the batch log.
+    pub(crate) fn would_shrink(&self) -> Result<bool> {
+        let _compacting = self.state.exclude_compaction();
+        let mut segments = self.state.log.segments.all();
+        segments.retain(|segment| segment.kind.has_frames());
+        let limiter = RateLimiter::new(&self.state, None);
+        Ok(!self.compressible_segments(&segments, &mut Savings::new(), &limiter)?.is_empty())
+    }
+
     /// The segments among `cold` that are worth a rewrite with dictionaries; often none.
     pub(super) fn compressible_segments(
         &self,
@@ -44,16 +53,14 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<Vec<Arc<Segment>>> {
         let options = &self.state.options;
-        let mut cold = cold.to_vec();
-        cold.retain(|segment| segment.dictionary_bytes() == 0);
         let saved_min = SAVED_BYTES_MIN.max(self.state.live_bytes() / STORE_DIVISOR);
-        if options.compression == Compression::None
+        if self.state.compression == Compression::None
             || options.segment_bytes < SAVED_BYTES_MIN
-            || self.sizes(&cold).1 < saved_min
+            || self.sizes(cold).1 < saved_min
         {
             return Ok(Vec::new());
         }
-        self.estimate_savings(&cold, savings, limiter)?;
+        self.estimate_savings(cold, savings, limiter)?;
         let saved = |segment: &Arc<Segment>| savings[&segment.id].bytes.min(segment.live_bytes());
         // Each new segment must pay for its dictionary. Otherwise it gets none, and would be chosen again.
         let output_bytes = self.state.log.reserve.ordinary().segment_bytes.max(SEGMENT_BYTES_MIN);
@@ -64,7 +71,7 @@ impl Maintenance {
             )
         };
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
-            cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
+            cold.iter().cloned().partition(|segment| segment.kind == SegmentKind::Log);
         chosen.retain(|segment| gain(segment) > segment.live_bytes() / SEGMENT_DIVISOR);
         // A log segment must also pay for the ones before it.
         let mut waiting = Vec::new();
@@ -107,7 +114,7 @@ impl Maintenance {
         let by_slot = BTreeMap::from_iter(parts.map(|part| (part[0].address.segment_slot(), part)));
         for segment in unknown {
             let part = by_slot.get(&(segment.slot() as usize));
-            let bytes = part.map_or(0, |part| Trial::run(&self.state, part, None).saved_bytes());
+            let bytes = part.map_or(0, |part| Trial::run(&self.state, part, None).first_saved_bytes());
             savings.insert(segment.id, Saving { bytes, segment_bytes: segment.end() });
             limiter.step(dictionary::LENGTH)?;
         }

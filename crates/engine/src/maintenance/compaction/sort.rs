@@ -109,8 +109,7 @@ impl Maintenance {
     ) -> Result<Option<Vec<Arc<Segment>>>> {
         let state = &self.state;
         let sealed = self.inputs(&sorts.damaged);
-        let active =
-            self.compactable_active(&sealed).filter(|_| state.options.compression != Compression::None);
+        let active = self.compactable_active(&sealed).filter(|_| state.compression != Compression::None);
         let cold = Vec::from_iter(sealed.iter().chain(&active).cloned());
         let part_bytes = state.options.segment_bytes / CHECKS_PER_SEGMENT;
         let mut seen = Vec::from_iter(cold.iter().map(|segment| (segment.id, segment.end() / part_bytes)));

@@ -1,8 +1,9 @@
 //! Compacts a store in steps, when the disk has no space for a copy of all live data. Each step copies about one
 //! segment into the space that the previous step freed. The [reserve](crate::log::reserve) pays for the first.
 //!
-//! A pass rewrites only the segments that free space, and the log segments before them. If tombstones then take
-//! much space, it also rewrites the other compacted segments, and finally those with tombstones.
+//! A pass rewrites only the segments that free space or that compression shrinks, and the log segments before them.
+//! If tombstones then take much space, it also rewrites the other compacted segments, and finally those with
+//! tombstones.
 //!
 //! Invariant: a step drops a tombstone only if the oldest snapshot at the start of the pass includes it, and if
 //! this pass has written all other compacted segments. These segments hold no version that the tombstone hides.
@@ -15,6 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::rewrite::CompactReport;
+use super::savings::Savings;
+use crate::compression::Compression;
 use crate::error::{ErrorKind, Result};
 use crate::format::frame;
 use crate::format::segment_header::SegmentKind;
@@ -31,6 +34,8 @@ const GAIN_DIVISOR: u64 = 64;
 const TOMBSTONES_DIVISOR: u64 = 32;
 /// A compacted segment below this fraction of a step is merged with others.
 const SHORT_DIVISOR: u64 = 8;
+/// Short records rarely shrink by more than this factor.
+const SHRINK_FACTOR_MAX: u64 = 4;
 /// How often a step checks whether other processes have released its space: for ten seconds in all.
 const RELEASE_CHECKS: u32 = 500;
 const RELEASE_CHECK_PAUSE: Duration = Duration::from_millis(20);
@@ -80,6 +85,7 @@ impl Maintenance {
             step_bytes: context.reserve.ordinary().segment_bytes,
         };
         pass.free_garbage(context.reserve.disk_space().is_full)?;
+        pass.compress()?;
         pass.drop_tombstones()?;
         Ok(pass.report)
     }
@@ -117,6 +123,16 @@ impl Pass<'_, '_> {
                 || (merges && is_short(segment))
                 || segment.has_fragile_dictionary()
         });
+        self.rewrite(compacted, logs)
+    }
+
+    /// Rewrites the segments that a dictionary shrinks.
+    fn compress(&mut self) -> Result<()> {
+        let mut inputs = self.maintenance.inputs(self.damaged);
+        inputs.retain(|segment| segment.id < self.first_new);
+        let chosen = self.maintenance.compressible_segments(&inputs, &mut Savings::new(), self.limiter)?;
+        drop(inputs);
+        let (logs, compacted) = chosen.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         self.rewrite(compacted, logs)
     }
 
@@ -185,7 +201,12 @@ impl Pass<'_, '_> {
         let maintenance = self.maintenance;
         let reserve = &maintenance.state.log.reserve;
         let budget = reserve.compaction_budget_bytes();
-        if queue.front().is_none_or(|first| copy_bytes(first) > budget) {
+        // Only the attempt shows how far compression shrinks a copy.
+        let may_fit = |first: &Arc<Segment>| match maintenance.state.compression {
+            Compression::None => copy_bytes(first) <= budget,
+            Compression::Lz4 => copy_bytes(first) / SHRINK_FACTOR_MAX <= budget,
+        };
+        if !queue.front().is_some_and(may_fit) {
             return Ok(false);
         }
         let mut bytes = 0;

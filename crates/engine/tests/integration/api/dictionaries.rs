@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use pentad_engine::env::sim::SimDisk;
 use pentad_engine::{
-    Alignment, Batch, Compression, ErrorKind, Expect, Expiry, Retention, SizeBound, Store, key_hash,
+    Alignment, Batch, Compression, ErrorKind, Expect, Expiry, Options, Retention, SizeBound, Store, key_hash,
 };
 
 use crate::harness::records::{assert_has, key, load, noise, options, record, with_dictionary};
-use crate::harness::world::STORE;
+use crate::harness::world::{STORE, World};
 
 fn segment_bytes(store: &Store) -> u64 {
     let stats = store.stats();
@@ -179,4 +179,23 @@ fn f41_the_same_values_fit_a_compressed_store_at_its_bound() {
             }
         }
     }
+}
+
+/// A file with a dictionary counted as compressed, although an open without compression had added plain values to it.
+#[test]
+fn f41_compression_lasts_until_an_open_switches_it_off_and_then_catches_up() {
+    let disk = SimDisk::new(1);
+    let plain = || Options::new().environment(World::new(disk.operations()).environment_on(&disk));
+    load(&options(&disk).open(STORE).unwrap(), 0..2000, record);
+    let small = plain().open(STORE).unwrap().compact().unwrap().bytes_after;
+    assert_eq!(with_dictionary(&disk).len(), 1);
+
+    plain().compression(Compression::None).open(STORE).unwrap();
+    load(&plain().open(STORE).unwrap(), 2000..4000, record);
+    assert!(plain().open(STORE).unwrap().compact().unwrap().bytes_after > 3 * small);
+
+    let store = plain().compression(Compression::Lz4).open(STORE).unwrap();
+    store.maintain().unwrap();
+    assert!(segment_bytes(&store) < 2 * small);
+    assert_has(&store, 0..4000);
 }

@@ -163,3 +163,16 @@ fn f41_a_stretch_of_damage_costs_only_the_records_near_it() {
         assert!(report.entries > 3200 && !report.is_complete(), "{start}: {}", report.entries);
     }
 }
+
+/// The steps took only segments with garbage.
+#[test]
+fn f41_a_compaction_compresses_on_a_disk_with_a_quarter_free() {
+    let disk = SimDisk::new(1);
+    let store = options(&disk).open(STORE).unwrap();
+    load(&store, 0..24_000, record);
+    let before = store.stats().log_bytes;
+    disk.set_capacity(Some(disk.used_bytes() / 3 * 4));
+    store.compact().unwrap();
+    assert!(store.stats().live_bytes < before / 2, "{before}: {:?}", store.stats());
+    assert_has(&store, 0..24_000);
+}
