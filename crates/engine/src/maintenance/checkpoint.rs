@@ -183,6 +183,10 @@ impl Maintenance {
         }
         let has_grown = tail.0.saturating_sub(last.tail.0) >= interval;
         let is_missing = self.checkpoints.current().is_none();
+        if self.needs_history() {
+            // The attempt removes the present one.
+            return !is_missing;
+        }
         let is_worth_it =
             (has_grown || (limit == GarbageLimit::Idle && is_missing)) && self.checkpoint_pays(tail);
         wanted < u64::MAX
@@ -221,6 +225,9 @@ impl Maintenance {
         let state = &self.state;
         state.lifecycle.check_writable()?;
         state.verify_checkpoint()?;
+        if self.forgo_checkpoint() {
+            return Ok(());
+        }
         // A busy store leaves this merge to the merger task, because compactions would wait for it.
         if limit == GarbageLimit::Idle {
             state.index.move_history(state.view());
@@ -238,7 +245,7 @@ impl Maintenance {
     /// Writes a checkpoint while the store is being closed, if that pays. The whole log is durable.
     pub(crate) fn checkpoint_at_close(&self, writer: &LogWriter) {
         let state = &self.state;
-        if state.options.checkpoint_bytes == u64::MAX {
+        if self.forgo_checkpoint() || state.options.checkpoint_bytes == u64::MAX {
             return;
         }
         // Otherwise the next open would find recently dead versions among the present ones.

@@ -27,4 +27,5 @@ mod short_run;
 mod sweep;
 pub(crate) mod tasks;
 pub(crate) mod threads;
+mod undo;
 mod warm_up;

@@ -3,7 +3,8 @@
 //! The log is divided into steps of equal length. A run owes one partial compaction for each step that it has
 //! completed. Log offsets survive a close, so the writes of many small runs add up without a counter on disk.
 //!
-//! Invariant: a run that completes no step does no work here, unless it writes to a store with long streams.
+//! Invariant: a run that completes no step does no work here, unless it writes to a store with long streams, or
+//! has replayed the whole log for [an undo](super::undo).
 
 use std::cell::Cell;
 use std::path::Path;
@@ -44,7 +45,10 @@ impl Maintenance {
         let (tail, step_bytes) = (state.published.tail(), state.options.segment_bytes / STEPS_PER_SEGMENT);
         let start = tail.0 - state.counters.appended(tail);
         let has_streams = is_liable && start < tail.0 && !self.split_by_streams().0.is_empty();
-        if is_liable {
+        if is_liable && self.has_replayed_all && state.undo_window().is_some() {
+            // Only a run with the history can compact beside an undo.
+            u64::MAX
+        } else if is_liable {
             tail.0 / step_bytes - start / step_bytes + u64::from(has_streams) * PARTS_FOR_STREAMS
         } else {
             0
@@ -62,10 +66,6 @@ impl Maintenance {
             && !self.has_pending()
             && self.split_by_streams().0.is_empty()
         {
-            return Ok(());
-        }
-        // This run has made a large delete, which a later run may want to undo.
-        if self.state.has_history_moved() && self.state.should_postpone_compaction() {
             return Ok(());
         }
         threads.stop_compactor();

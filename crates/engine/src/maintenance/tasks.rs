@@ -35,6 +35,8 @@ pub(crate) struct Maintenance {
     pub(super) last_eviction: Mutex<Timestamp>,
     /// The monotonic time of the open or the takeover.
     pub(super) started_ns: u64,
+    /// Whether the open found no checkpoint.
+    pub(super) has_replayed_all: bool,
     /// Taken only under the compaction lock.
     compaction_state: Mutex<CompactionState>,
     pub(super) stream_entries: Mutex<StreamEntries>,
@@ -46,6 +48,7 @@ impl Maintenance {
         Self {
             scrub: Scrub::new(Arc::clone(&state)),
             started_ns: state.environment.clock.monotonic_ns(),
+            has_replayed_all: checkpoints.current().is_none(),
             state,
             committer,
             checkpoints,

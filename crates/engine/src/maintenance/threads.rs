@@ -22,7 +22,6 @@ mod compactor;
 mod delay;
 mod marker;
 mod merger;
-mod postponement;
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;

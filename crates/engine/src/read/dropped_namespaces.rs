@@ -42,19 +42,33 @@ impl StoreState {
 
     /// Whether `keyspace` was called `name` when the commit `by` dropped it; `None` if that commit was pruned.
     fn had_name(&self, keyspace: Keyspace, by: Sequence, name: &str) -> Result<Option<bool>> {
-        let Some(place) = self.find_commit(by, None)? else { return Ok(None) };
+        // The tombstone of the name stands directly before the record of the drop.
+        let wanted = [name_entry(name), dropped_entry(keyspace, by).0];
+        Ok(self.system_keys_of(by)?.map(|keys| keys.windows(2).any(|pair| *pair == wanted)))
+    }
+
+    /// The namespaces that a commit has dropped.
+    pub(crate) fn names_dropped_by(&self, commit: Sequence) -> Result<Vec<String>> {
+        let keys = self.system_keys_of(commit)?.ok_or_else(|| self.not_readable(commit))?;
+        let prefix = name_entry("");
+        let names = keys.iter().filter_map(|key| key.strip_prefix(&prefix[..]));
+        Ok(names.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
+    }
+
+    /// The keys of the system entries of a commit, in order; `None` if it was pruned.
+    fn system_keys_of(&self, commit: Sequence) -> Result<Option<Vec<Vec<u8>>>> {
+        let Some(place) = self.find_commit(commit, None)? else { return Ok(None) };
         let Some(segment) = self.log.segments.get(place.segment) else { return Ok(None) };
         let (map, alignment) = (segment.map()?, self.log.identity.alignment.bytes());
         place.check(&segment, alignment)?;
-        // The tombstone of the name stands directly before the record of the drop.
-        let (tombstone, (record, _)) = (name_entry(name), dropped_entry(keyspace, by));
-        let (mut follows_tombstone, mut is_found) = (false, false);
+        let mut keys = Vec::new();
         FrameReader::up_to(&segment, &map, alignment, segment.end())
             .entries(place.offset, &place.header, &mut |head, _| {
-                is_found |= follows_tombstone && head.subject == Subject::System(&record);
-                follows_tombstone = head.subject == Subject::System(&tombstone);
+                if let Subject::System(key) = head.subject {
+                    keys.push(key.to_vec());
+                }
             })
             .map_err(|e| Error::io("read", &segment.path, &e))?;
-        Ok(Some(is_found))
+        Ok(Some(keys))
     }
 }

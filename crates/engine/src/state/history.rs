@@ -57,7 +57,8 @@ impl StoreState {
 
     /// The oldest readable sequence, with or without a replay.
     pub(crate) fn oldest_view(&self) -> Sequence {
-        self.oldest_replayable().unwrap_or_else(|| self.oldest_indexed())
+        let oldest = self.oldest_replayable().unwrap_or_else(|| self.oldest_indexed());
+        if self.keeps_undo_of(oldest) { Sequence(oldest.0 - 1) } else { oldest }
     }
 
     /// The oldest sequence at which a view of this state can be pinned.
@@ -90,11 +91,19 @@ impl StoreState {
     }
 
     /// Moves the beginning of the history as far as retention and the limit on its size require, and at least to
-    /// `first`.
+    /// `first`. Only the retention moves it past the [commits of an undo](super::undo).
     pub(crate) fn trim_history(&self, first: Sequence) -> Result<()> {
         let newest = self.published.sequence();
         let before = self.pins.history_begin();
-        let mut begin = self.batches.oldest_or_next().max(before).max(first);
+        let retained = self.batches.oldest_or_next().max(before);
+        let mut surplus = self.history_surplus();
+        let window = if first > retained || surplus > 0 { self.undo_window() } else { None };
+        let begin_max = window.map_or(Sequence(u64::MAX), |window| window.first);
+        let first = first.min(begin_max);
+        let mut begin = retained.max(first);
+        if begin >= begin_max {
+            surplus = 0;
+        }
         if first > before {
             self.replayed.forget_before(first);
         }
@@ -102,11 +111,10 @@ impl StoreState {
             self.end_history_at(newest);
             return Ok(());
         }
-        let surplus = self.history_surplus();
         if surplus > 0 {
             // If replaced versions do not account for the surplus, expired ones do. They can go only at the
             // time of a later commit.
-            begin = begin.max(self.index.due_for(surplus).unwrap_or(newest).next());
+            begin = begin.max(self.index.due_for(surplus).unwrap_or(newest).next().min(begin_max));
             if self.history_bytes.is_some() {
                 self.replayed.forget_before(begin);
             }

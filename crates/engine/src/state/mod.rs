@@ -33,5 +33,6 @@ pub(crate) mod retention;
 pub(crate) mod size;
 pub(crate) mod store_state;
 pub(crate) mod time;
+pub(crate) mod undo;
 pub(crate) mod wakeups;
 pub(crate) mod watched_keys;

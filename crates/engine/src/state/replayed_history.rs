@@ -15,9 +15,7 @@ use std::time::Duration;
 use super::store_state::StoreState;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Lane, Task};
-use crate::log::reserve::SEGMENTS_LEFT;
 use crate::numbers::Sequence;
-use crate::options::SizeBound;
 
 /// The cache ends at the first check that finds it unused since the previous one.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
@@ -27,8 +25,6 @@ const CHECK_PERIOD: Duration = Duration::from_secs(30);
 pub(crate) struct ReplayedHistory {
     /// The first commit that a replay may read.
     first: AtomicU64,
-    /// The beginning of the history at the open.
-    begin_at_open: Sequence,
     states: Mutex<States>,
 }
 
@@ -45,7 +41,7 @@ impl ReplayedHistory {
     /// `recorded` is the beginning of the history in the catalog. An old catalog records none.
     pub(crate) fn new(recorded: Sequence, begin_at_open: Sequence) -> Self {
         let first = if recorded.0 == 0 { begin_at_open } else { recorded };
-        Self { first: AtomicU64::new(first.0), begin_at_open, states: Mutex::default() }
+        Self { first: AtomicU64::new(first.0), states: Mutex::default() }
     }
 
     fn states(&self) -> MutexGuard<'_, States> {
@@ -117,7 +113,11 @@ impl StoreState {
 
     /// Whether only a replay can read this commit.
     pub(crate) fn is_replayable(&self, sequence: Sequence) -> bool {
-        sequence < self.oldest_indexed() && self.oldest_replayable().is_some_and(|oldest| oldest <= sequence)
+        if sequence >= self.oldest_indexed() {
+            return false;
+        }
+        self.oldest_replayable().is_some_and(|oldest| oldest <= sequence)
+            || (sequence.next() < self.pins.history_begin() && self.keeps_undo_of(sequence.next()))
     }
 
     /// Caches a replayed state.
@@ -139,20 +139,5 @@ impl StoreState {
         if states.has_timer {
             timer.wake();
         }
-    }
-
-    /// Whether a compaction would make retained commits unreadable, and the store can afford to wait. A stated limit
-    /// on the history, eviction and a nearly full disk all put space first.
-    pub(crate) fn should_postpone_compaction(&self) -> bool {
-        let needed_bytes = || SEGMENTS_LEFT * self.options.segment_bytes + self.live_bytes() / 2;
-        self.oldest_replayable().is_some()
-            && self.history_bytes.is_none()
-            && !self.size.bound.is_some_and(SizeBound::evicts)
-            && self.log.reserve.free_bytes().is_some_and(|free| free >= needed_bytes())
-    }
-
-    /// Whether the beginning of the history has moved since the open.
-    pub(crate) fn has_history_moved(&self) -> bool {
-        self.pins.history_begin() > self.replayed.begin_at_open
     }
 }

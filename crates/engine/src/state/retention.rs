@@ -61,12 +61,25 @@ impl StoreState {
     /// The length of the window, if the retention counts bytes.
     pub(crate) fn retention_bytes(&self) -> Option<u64> {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        match retention {
+        let window = match retention {
             Retention::Bytes(bytes) if self.wakeups.has_watches() => Some(bytes.max(WATCHED_BYTES)),
             Retention::Bytes(bytes) => Some(bytes),
             Retention::Automatic => Some(self.automatic_bytes()),
             Retention::All | Retention::Commits(_) | Retention::Age(_) => None,
-        }
+        };
+        Some(window?.saturating_add(self.bytes_for_undo()))
+    }
+
+    /// Whether the store chooses its retention itself.
+    fn has_default_retention(&self) -> bool {
+        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        retention == Retention::Automatic
+            || (matches!(retention, Retention::Bytes(_)) && retention == self.options.default_retention)
+    }
+
+    /// The bytes by which the default window grows, so that [an undo](super::undo) fits into it.
+    fn bytes_for_undo(&self) -> u64 {
+        if self.has_default_retention() { self.undo_window().map_or(0, |it| it.deleted_bytes) } else { 0 }
     }
 
     fn automatic_bytes(&self) -> u64 {
@@ -118,8 +131,12 @@ impl StoreState {
     /// Drops commits until only the window before `tail` is left. `window` gets the number of retained bytes.
     fn drop_outside_bytes(&self, tail: LogOffset, window: impl Fn(u64) -> u64) -> Result<()> {
         let Some(kept) = self.retained_bytes(tail)? else { return Ok(()) };
-        let window = window(kept);
-        if kept <= window.saturating_add(window / LAG_DIVISOR) {
+        let fits = |window: u64| kept <= window.saturating_add(window / LAG_DIVISOR);
+        let mut window = window(kept);
+        if !fits(window) {
+            window = window.saturating_add(self.bytes_for_undo());
+        }
+        if fits(window) {
             return Ok(());
         }
         if window == 0 {

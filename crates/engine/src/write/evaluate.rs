@@ -69,6 +69,8 @@ pub(crate) struct Evaluation<'g> {
     read_bytes_max: u64,
     /// Whether the caller evaluates a batch again that may fit into the size bound later.
     pub(super) may_defer: bool,
+    /// The record of range deletes, if a commit of the group has written it.
+    undo_spans: Option<Vec<crate::state::undo::Span>>,
     /// Set if the last batch has failed in that way. It got no receipt, and its callbacks did not run.
     pub(super) shortfall: Option<Box<Shortfall>>,
 }
@@ -111,6 +113,7 @@ impl<'g> Evaluation<'g> {
             read_bytes: Cell::new(0),
             read_bytes_max: u64::MAX,
             may_defer: false,
+            undo_spans: None,
             shortfall: None,
         }
     }
@@ -231,6 +234,9 @@ impl<'g> Evaluation<'g> {
             }
         }
         self.plan_system(batch, &mut plan)?;
+        if let (Some(removed), Some(commit)) = (plan.removed, plan.sequence) {
+            self.plan_undo(&mut plan, commit, removed);
+        }
         Ok(plan)
     }
 

@@ -268,9 +268,13 @@ impl Maintenance {
         })
     }
 
-    /// The segments to compact: compacted ones, and the oldest log segments without a retained commit.
+    /// The segments to compact: compacted ones, and the oldest log segments without a retained commit. Every rewrite
+    /// chooses among these.
     pub(super) fn inputs(&self, damaged: &BTreeSet<SegmentId>) -> Vec<Arc<Segment>> {
         let state = &self.state;
+        if state.waits_for_undo() {
+            return Vec::new();
+        }
         let retention_watermark = state.batches.oldest_or_next();
         let sealed: BTreeSet<SegmentId> = state
             .log

@@ -62,6 +62,8 @@ impl CompactReport {
 impl Maintenance {
     /// Compacts everything that is not retained.
     pub(crate) fn compact(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
+        self.state.lifecycle.check_writable()?;
+        self.give_up_undo()?;
         self.sweep_receipts();
         self.run_exclusively(None, || self.compact_whole(limiter))
     }

@@ -110,9 +110,7 @@ impl Compactor {
         // The dropped entries count as garbage from then on.
         maintenance.sweep_namespaces();
         maintenance.try_sweep_ranges();
-        let is_due = state.options.auto_compact && maintenance.compaction_is_due(limit);
-        let is_postponed = maintenance.postpones_compaction(is_due);
-        if is_due && !is_postponed {
+        if state.options.auto_compact && maintenance.compaction_is_due(limit) {
             // Under constant writes a compaction may never end, so the stores take turns.
             let must_yield =
                 || stop.is_set() || (state.published.tail() != self.seen && Lane::Bulk.has_backlog());
@@ -130,10 +128,7 @@ impl Compactor {
         // segment.
         let is_late = || state.published.tail().0.saturating_sub(self.seen.0) > state.options.segment_bytes;
         let is_quiet = self.quiet_checks >= QUIET_CHECKS;
-        if is_quiet
-            && !is_postponed
-            && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || wait(time)))
-        {
+        if is_quiet && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || wait(time))) {
             record(state, "sorting", sorted, next);
             self.quiet_checks = 0;
         }
@@ -171,6 +166,9 @@ fn add_deadlines(state: &StoreState, next: &mut NextRun) {
         && let Some(delay) = state.retention_deadline().and_then(|deadline| delay::until(state, deadline))
     {
         next.within(delay.max(PERIOD));
+    }
+    if let Some(window) = state.undo_window() {
+        next.within(window.time_left.max(PERIOD));
     }
     let table = state.log.segments.held();
     let framed = table.all().filter(|segment| segment.kind.has_frames());

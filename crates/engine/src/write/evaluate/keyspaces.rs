@@ -58,6 +58,9 @@ impl<'g> Evaluation<'g> {
             self.dropped.push(keyspace);
             plan.dropped.push((keyspace, name_entry(name)));
             plan.deleted += 1;
+            let entries = self.state.len_at(keyspace, self.time);
+            let size = self.state.index.with_sizes(|sizes| sizes.of(keyspace));
+            plan.removed.get_or_insert_default().add(entries, size);
         }
         Ok(())
     }

@@ -43,8 +43,10 @@ impl<'g> Evaluation<'g> {
                 _ => usize::MAX,
             };
         let mut keys: Vec<Bytes> = Vec::new();
+        let mut size = 0;
         let is_readable = self.each_between(&span, |_, entry| {
             keys.push(Bytes::copy_from_slice(entry.key));
+            size += entry.size();
             // One key beyond the limit is enough to refuse the batch.
             let is_enough = keys.len() >= enough || plan.items.len() + keys.len() > self.entries_max;
             if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -55,6 +57,9 @@ impl<'g> Evaluation<'g> {
             return self.delete_large_range(plan, span);
         }
         keys.extend(self.own_between(&span));
+        if !keys.is_empty() {
+            plan.removed.get_or_insert_default().add(keys.len() as u64, size);
+        }
         for key in keys {
             let hash = space.hash(&key);
             self.delete(plan, ItemKey::Found(space, key), hash);
@@ -91,6 +96,7 @@ impl<'g> Evaluation<'g> {
             self.delete(plan, ItemKey::Found(space, key), hash);
         }
         plan.deleted += list.count();
+        plan.removed.get_or_insert_default().add(list.count(), losses.size);
         plan.range_keys += list.count();
         if self.counts_keys {
             self.count_added(keyspace, -list.count().cast_signed());

@@ -9,7 +9,9 @@ use crate::format::limits::VALUE_BYTES_MAX;
 use crate::format::range::DELETED_KEYS;
 use crate::format::space::Space;
 use crate::log::frame_writer::PayloadBytes;
+use crate::numbers::Sequence;
 use crate::state::namespaces::dropped_entry;
+use crate::state::undo::{self, Removed};
 use crate::write::batch::{Batch, Outcome, SystemValue};
 use crate::write::item::{Item, ItemKey, ItemValue};
 use crate::write::receipt::Receipt;
@@ -58,6 +60,24 @@ impl<'g> Evaluation<'g> {
             check_entries(plan, batch, self.entries_max)?;
         }
         Ok(())
+    }
+
+    /// Records a range delete for [its undo](undo).
+    #[cold]
+    pub(super) fn plan_undo(&mut self, plan: &mut Plan<'g>, commit: Sequence, removed: Removed) {
+        if !self.state.can_afford_undo() {
+            return;
+        }
+        let spans = self.undo_spans.get_or_insert_with(|| self.state.undo_spans());
+        self.state.add_to_spans(spans, commit, removed);
+        let value = ItemValue::Owned(PayloadBytes::Owned(undo::encode(spans).into()));
+        let item = Item {
+            key: ItemKey::System(undo::KEY),
+            hash: Space::System.hash(undo::KEY),
+            value,
+            deadline: None,
+        };
+        plan.take(item, self.state.log.identity.alignment.bytes());
     }
 
     /// The outcome of a plan, with the end of the log before it.

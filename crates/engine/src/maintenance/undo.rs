@@ -1,0 +1,48 @@
+//! Ends the wait of compaction for [an undo](crate::state::undo): on request, or when it would take too much space.
+
+use super::tasks::Maintenance;
+use crate::error::Result;
+use crate::state::undo::KEY;
+use crate::write::batch::Batch;
+use crate::write::executor::Executor as _;
+use crate::write::job::Job;
+
+impl Maintenance {
+    /// A requested compaction puts space first.
+    pub(super) fn give_up_undo(&self) -> Result<()> {
+        if self.state.undo_window().is_none() {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        batch.contents.delete_system(KEY);
+        self.committer.run(Job::Commit(Box::new(batch))).map(drop)
+    }
+
+    /// Whether the next open must build its index from the log.
+    ///
+    /// Short runs that each delete a range would make compaction wait forever. An index from the log has the history,
+    /// so that run can compact. It frees at least as much as the live data, which pays for the slower open.
+    pub(super) fn needs_history(&self) -> bool {
+        let state = &self.state;
+        if !state.options.auto_compact || !state.waits_for_undo() {
+            return false;
+        }
+        let Some(window) = state.undo_window() else { return false };
+        // The retention reports an unreadable frame.
+        let Ok(Some(retained)) = state.retained_bytes(state.published.tail()) else { return false };
+        let table = state.log.segments.held();
+        let all: u64 = table.all().filter(|it| it.kind.has_frames()).map(|it| it.input_bytes()).sum();
+        let tolerated = 2 * (state.live_bytes() + retained) + state.options.segment_bytes;
+        all.saturating_sub(window.deleted_bytes) > tolerated
+    }
+
+    /// Removes the checkpoint if the store [needs its history](Self::needs_history), and returns whether it does. The
+    /// caller must hold the compaction lock.
+    pub(super) fn forgo_checkpoint(&self) -> bool {
+        let is_forgone = !self.has_pending() && self.needs_history();
+        if is_forgone {
+            self.remove_unusable_checkpoints();
+        }
+        is_forgone
+    }
+}
