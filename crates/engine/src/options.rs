@@ -41,7 +41,7 @@ pub enum Retention {
     /// The commits in this many bytes at the end of the log. Their replaced and deleted streams have the same limit.
     Bytes(u64),
     /// The commits in the last 64 MiB of the log, or in a quarter of the size of the live data if that is
-    /// more.
+    /// more. It keeps more for a day after a range delete, and only the last 64 short runs that were killed.
     Automatic,
 }
 

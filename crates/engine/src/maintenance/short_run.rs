@@ -1,4 +1,5 @@
-//! Compacts at the close of a short run, which ends before the compactor task can finish its work.
+//! Compacts at the close of a short run, which ends before the compactor task can finish its work. If runs never
+//! close the store, the next open compacts in their place.
 //!
 //! The log is divided into steps of equal length. A run owes one partial compaction for each step that it has
 //! completed. Log offsets survive a close, so the writes of many small runs add up without a counter on disk.
@@ -15,6 +16,7 @@ use super::tasks::Maintenance;
 use super::threads::Threads;
 use crate::env::MEMORY_DIRECTORY;
 use crate::error::{ErrorKind, Result};
+use crate::log::writer::PAGE_BYTES;
 
 /// A longer run gives the compactor task enough time, so its close does not wait.
 const SHORT_RUN_NS: u64 = 60_000_000_000;
@@ -22,40 +24,79 @@ const SHORT_RUN_NS: u64 = 60_000_000_000;
 const STEPS_PER_SEGMENT: u64 = 16;
 /// The log segments before the entry of a stream must be compacted first.
 const PARTS_FOR_STREAMS: u64 = 4;
+/// An open compacts only after this many unclosed runs, so that it stays quick after a single crash.
+const UNCLOSED_RUNS_MIN: usize = 3;
+/// It then copies at most about this much.
+const OPEN_BYTES_MAX: u64 = 256 << 20;
 
 impl Maintenance {
+    /// Runs the compactions that earlier runs owe, if they did not close the store. The statistics report a failure.
+    pub(crate) fn compact_at_open(&self) {
+        let state = &self.state;
+        if !self.is_liable() || !self.follows_unclosed_runs() {
+            return;
+        }
+        let compacted = state.lifecycle.poison_on_panic("compacting", || {
+            let Some(_permit) = state.permit()? else { return Ok(()) };
+            let parts = OPEN_BYTES_MAX.div_ceil(state.options.segment_bytes);
+            self.compact_owed(if self.owes_everything() { u64::MAX } else { parts }, None)?;
+            self.checkpoint_if_due(GarbageLimit::Busy).unwrap_or(Ok(()))
+        });
+        state.background_errors.record("compacting", compacted);
+    }
+
+    /// An open after a kill seals the active segment early, and begins a new one.
+    fn follows_unclosed_runs(&self) -> bool {
+        let table = self.state.log.segments.held();
+        let Some((active, sealed)) = table.logs().split_last() else { return false };
+        if active.end() >= PAGE_BYTES || sealed.len() < UNCLOSED_RUNS_MIN {
+            return false;
+        }
+        let full_bytes = self.state.log.reserve.ordinary().segment_bytes / 8 * 7;
+        let early = sealed.iter().filter(|log| log.end() < full_bytes && log.linked().is_none());
+        early.count() >= UNCLOSED_RUNS_MIN
+    }
+
+    /// Only a run with the history can compact beside an undo.
+    fn owes_everything(&self) -> bool {
+        self.has_replayed_all && self.state.undo_window().is_some()
+    }
+
     /// Runs the compactions that this run owes. Commits go on meanwhile. The statistics report a failure.
     pub(crate) fn compact_before_close(&self, threads: &Threads) {
         let (state, parts) = (&self.state, self.owed_parts());
         if parts > 0 {
             let compacted =
-                state.lifecycle.poison_on_panic("compacting", || self.compact_owed(parts, threads));
+                state.lifecycle.poison_on_panic("compacting", || self.compact_owed(parts, Some(threads)));
             state.background_errors.record("compacting", compacted);
         }
     }
 
-    fn owed_parts(&self) -> u64 {
+    fn is_liable(&self) -> bool {
         let state = &self.state;
-        let is_liable = state.options.auto_compact
+        state.options.auto_compact
             && state.environment.background
             && state.dir != Path::new(MEMORY_DIRECTORY)
             && state.lifecycle.check_writable().is_ok()
             && !state.lifecycle.closing.load(Ordering::Acquire)
-            && state.environment.clock.monotonic_ns().saturating_sub(self.started_ns) < SHORT_RUN_NS;
-        let (tail, step_bytes) = (state.published.tail(), state.options.segment_bytes / STEPS_PER_SEGMENT);
-        let start = tail.0 - state.counters.appended(tail);
-        let has_streams = is_liable && start < tail.0 && !self.split_by_streams().0.is_empty();
-        if is_liable && self.has_replayed_all && state.undo_window().is_some() {
-            // Only a run with the history can compact beside an undo.
-            u64::MAX
-        } else if is_liable {
-            tail.0 / step_bytes - start / step_bytes + u64::from(has_streams) * PARTS_FOR_STREAMS
-        } else {
-            0
-        }
+            && state.environment.clock.monotonic_ns().saturating_sub(self.started_ns) < SHORT_RUN_NS
     }
 
-    fn compact_owed(&self, parts: u64, threads: &Threads) -> Result<()> {
+    fn owed_parts(&self) -> u64 {
+        if !self.is_liable() {
+            return 0;
+        }
+        if self.owes_everything() {
+            return u64::MAX;
+        }
+        let tail = self.state.published.tail();
+        let step_bytes = self.state.options.segment_bytes / STEPS_PER_SEGMENT;
+        let start = tail.0 - self.state.counters.appended(tail);
+        let has_streams = start < tail.0 && !self.split_by_streams().0.is_empty();
+        tail.0 / step_bytes - start / step_bytes + u64::from(has_streams) * PARTS_FOR_STREAMS
+    }
+
+    fn compact_owed(&self, parts: u64, threads: Option<&Threads>) -> Result<()> {
         let limit = GarbageLimit::Busy;
         self.state.note_expiries();
         self.sweep_namespaces();
@@ -68,7 +109,9 @@ impl Maintenance {
         {
             return Ok(());
         }
-        threads.stop_compactor();
+        if let Some(threads) = threads {
+            threads.stop_compactor();
+        }
         // The close must cancel a requested compaction, and not wait for it.
         if self.state.compaction_lock.try_lock().is_err() {
             return Ok(());

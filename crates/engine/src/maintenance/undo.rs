@@ -7,6 +7,9 @@ use crate::write::batch::Batch;
 use crate::write::executor::Executor as _;
 use crate::write::job::Job;
 
+/// This many nearly empty files outside the batch log end the wait too.
+const SURPLUS_FILES_MAX: u64 = 256;
+
 impl Maintenance {
     /// A requested compaction puts space first.
     pub(super) fn give_up_undo(&self) -> Result<()> {
@@ -33,7 +36,10 @@ impl Maintenance {
         let table = state.log.segments.held();
         let all: u64 = table.all().filter(|it| it.kind.has_frames()).map(|it| it.input_bytes()).sum();
         let tolerated = 2 * (state.live_bytes() + retained) + state.options.segment_bytes;
+        let mut unretained = table.logs().to_vec();
+        unretained.retain(|log| log.last_sequence() < state.batches.oldest_or_next().0);
         all.saturating_sub(window.deleted_bytes) > tolerated
+            || self.surplus_files(&unretained) > SURPLUS_FILES_MAX
     }
 
     /// Removes the checkpoint if the store [needs its history](Self::needs_history), and returns whether it does. The

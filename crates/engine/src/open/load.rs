@@ -368,6 +368,7 @@ pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFi
     let committer = &maintenance.committer;
     let state = &committer.state;
     state.note_expiries();
+    state.limit_short_segments();
     state.apply_retention(state.published.tail());
     state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
     // A full disk must not prevent an open, so the maintenance tries again.

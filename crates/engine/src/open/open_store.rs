@@ -53,6 +53,7 @@ impl Drop for OpenStore {
 impl OpenStore {
     /// Starts the background threads of a store that has just been loaded.
     pub(super) fn start(maintenance: Maintenance) -> Result<Self> {
+        maintenance.compact_at_open();
         let maintenance = Arc::new(maintenance);
         let threads = Threads::start(&maintenance)?;
         let (state, committer) = (Arc::clone(&maintenance.state), Arc::clone(&maintenance.committer));

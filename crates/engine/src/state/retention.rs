@@ -10,6 +10,7 @@ use super::store_state::StoreState;
 use crate::error::Result;
 use crate::log::commit_search::{CommitLocation, CommitSearch};
 use crate::log::feature_flags::Feature;
+use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 use crate::options::Retention;
 
@@ -25,8 +26,36 @@ const LAG_DIVISOR: u64 = 64;
 const LINEAR_STEPS: usize = 16;
 /// Commits check the default limits once in this many bytes of the log, which is far less than the limits.
 const CHECK_BYTES: u64 = 32 << 10;
+/// The default retention keeps this many [short log segments](StoreState::is_short), and more for an undo.
+const SHORT_SEGMENTS_MAX: usize = 64;
+const SHORT_SEGMENTS_FOR_UNDO: usize = 1000;
+/// A segment is short below this fraction of its full length.
+pub(crate) const SHORT_DIVISOR: u64 = 64;
 
 impl StoreState {
+    /// Whether a segment is nearly empty. Each open after a kill seals the active one, whatever its length.
+    pub(crate) fn is_short(&self, segment: &Segment) -> bool {
+        segment.disk_bytes() < self.options.segment_bytes / SHORT_DIVISOR && segment.streams().is_empty()
+    }
+
+    /// Drops the commits in the oldest short segments, which would take months to leave a window of bytes.
+    pub(crate) fn limit_short_segments(&self) {
+        if !self.has_default_retention() {
+            return;
+        }
+        let table = self.log.segments.held();
+        let first_after = |count| {
+            let dropped = table.logs().iter().rev().filter(|log| self.is_short(log)).nth(count);
+            dropped.map(|log| Sequence(log.last_sequence() + 1))
+        };
+        if let Some(first) = first_after(SHORT_SEGMENTS_FOR_UNDO) {
+            self.batches.prune(first);
+        }
+        if let Some(first) = first_after(SHORT_SEGMENTS_MAX) {
+            self.batches.prune(self.undo_window().map_or(first, |window| first.min(window.first)));
+        }
+    }
+
     /// Whether commits that moved the end of the log from `before` to `tail` must apply the retention. A check
     /// of the default limits reads all segments. Compaction checks them too.
     pub(crate) fn is_retention_due(&self, before: LogOffset, tail: LogOffset) -> bool {

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::followed::settle_in_place;
 use super::{ActiveTail, LogState, Recovered, Replay};
@@ -33,6 +34,10 @@ use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, NewerBug, planted};
 use crate::value::Value;
 
+/// How long an open waits for readers that scan the end of the log.
+const SCAN_PAUSE: Duration = Duration::from_millis(1);
+const SCAN_PAUSES_MAX: u32 = 50;
+
 /// The other processes that may use the active segment. Each variant adds a duty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Readers {
@@ -48,10 +53,16 @@ enum Readers {
 
 impl Readers {
     /// Raises the writer's flag first. So a reader that this call misses waits for the recovery.
-    fn of(context: &LogContext) -> Result<Self> {
+    fn of(context: &LogContext, was_closed: bool) -> Result<Self> {
         let Some(publisher) = context.catalog.publisher.get() else { return Ok(Self::Excluded) };
         publisher.flags.raise(Flag::Changing)?;
         publisher.flags.raise(Flag::Recovering)?;
+        // A scan usually ends within a moment, and the open then needs no new segment.
+        let mut pauses = 0;
+        while was_closed && pauses < SCAN_PAUSES_MAX && publisher.flags.is_raised(Flag::Scanning)? {
+            context.environment.clock.sleep(SCAN_PAUSE);
+            pauses += 1;
+        }
         Ok(if publisher.flags.is_raised(Flag::Scanning)? {
             Self::Scanning
         } else if publisher.flags.is_raised(Flag::Reader)? {
@@ -68,7 +79,7 @@ pub(crate) fn resume(
     mut recovered: Recovered,
     replay: &mut dyn Replay,
 ) -> Result<LogWriter> {
-    let readers = Readers::of(&context)?;
+    let readers = Readers::of(&context, recovered.catalog.closed)?;
     let epoch = recovered.catalog.epoch.checked_add(1).ok_or_else(|| {
         let text = format!(
             "{} was opened for writing 2^32 times, the limit of its format; `pentad repair` copies it into a new store",

@@ -16,9 +16,13 @@ use crate::log::writer::{PAGE_BYTES, WritePurpose};
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
+use crate::state::retention::SHORT_DIVISOR;
 
 /// A compaction merges short compacted segments once there are this many.
 const SHORT_SEGMENTS_MIN: usize = 4;
+/// A store tolerates this many short log segments, and more for each long one that would have to move first.
+const SHORT_LOGS_MAX: usize = 16;
+const SHORT_LOGS_PER_LONG: usize = 4;
 
 /// How much garbage a store tolerates before it compacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,17 +59,19 @@ pub(crate) struct Garbage {
     dead_bytes: u64,
     /// Tombstones that hide older entries. Only a full compaction drops them.
     hiding_bytes: u64,
+    /// The number of short log segments, if they are too many.
+    surplus_files: u64,
     segment_bytes: u64,
 }
 
 impl Garbage {
-    /// The bytes that no reader needs.
+    /// The bytes that no reader needs. A surplus file counts like the longest short segment.
     pub(crate) fn bytes(&self) -> u64 {
-        self.dead_bytes + self.hiding_bytes
+        self.dead_bytes + self.hiding_bytes + self.surplus_files * (self.segment_bytes / SHORT_DIVISOR)
     }
 
     pub(crate) fn exceeds(&self, limit: GarbageLimit) -> bool {
-        self.bytes() > limit.bytes(self.live_bytes, self.segment_bytes)
+        self.surplus_files > 0 || self.bytes() > limit.bytes(self.live_bytes, self.segment_bytes)
     }
 
     /// Whether a busy store has twice the tolerated garbage. The rate limiter then stops pausing.
@@ -147,11 +153,39 @@ impl Maintenance {
     /// The garbage in all segments that could be compacted, including the active one.
     pub(crate) fn garbage(&self) -> Garbage {
         let mut inputs = self.inputs(&BTreeSet::new());
+        let surplus_files = self.surplus_files(&inputs);
         inputs.extend(self.compactable_active(&inputs));
         let (bytes, live_bytes) = self.sizes(&inputs);
         let hiding_bytes = inputs.iter().map(|segment| segment.hiding_bytes()).sum();
         let dead_bytes = bytes.saturating_sub(live_bytes).saturating_sub(hiding_bytes);
-        Garbage { live_bytes, dead_bytes, hiding_bytes, segment_bytes: self.state.options.segment_bytes }
+        Garbage {
+            live_bytes,
+            dead_bytes,
+            hiding_bytes,
+            surplus_files,
+            segment_bytes: self.state.options.segment_bytes,
+        }
+    }
+
+    pub(crate) fn surplus_files(&self, segments: &[Arc<Segment>]) -> u64 {
+        let logs = || segments.iter().filter(|segment| segment.kind == SegmentKind::Log);
+        let short = logs().filter(|log| self.state.is_short(log)).count();
+        let tolerated = SHORT_LOGS_MAX + SHORT_LOGS_PER_LONG * (logs().count() - short);
+        if short > tolerated { short as u64 } else { 0 }
+    }
+
+    /// The oldest log segments and the short compacted ones, up to one segment of live data.
+    fn choose_for_fewer_files(&self, mut inputs: Vec<Arc<Segment>>) -> Choice {
+        inputs.retain(|segment| segment.kind == SegmentKind::Log || self.state.is_short(segment));
+        inputs.sort_by_key(|segment| segment.kind != SegmentKind::Log);
+        let mut live = 0;
+        let fitting = inputs.iter().take_while(|segment| {
+            live += segment.live_bytes();
+            live <= self.state.options.segment_bytes
+        });
+        let count = fitting.count().max(1);
+        inputs.truncate(count);
+        Choice::Part(inputs)
     }
 
     /// The active segment, if it has no retained commit and all earlier log segments are in `inputs`.
@@ -179,6 +213,9 @@ impl Maintenance {
             return if damaged.is_empty() { Choice::Whole } else { Choice::Nothing };
         }
         let inputs = self.inputs(damaged);
+        if self.surplus_files(&inputs) > 0 {
+            return self.choose_for_fewer_files(inputs);
+        }
         let active = self.compactable_active(&inputs);
         let (logs, compacted): (Vec<_>, Vec<_>) =
             inputs.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
