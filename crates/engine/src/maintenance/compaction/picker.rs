@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::sort::SortState;
+use super::stepwise::garbage_bytes;
 use crate::error::Result;
 use crate::format::segment_header;
 use crate::format::segment_header::SegmentKind;
@@ -285,10 +286,10 @@ impl Maintenance {
         (total, segments.iter().map(|segment| segment.live_bytes()).sum())
     }
 
+    /// Whether a full compaction would change anything. Even one deleted entry counts, because it may be a secret.
     pub(super) fn is_worthwhile(&self, inputs: &[Arc<Segment>]) -> bool {
-        let (total, live) = self.sizes(inputs);
         inputs.iter().any(|segment| segment.kind == SegmentKind::Log)
-            || total > live + total / 8
+            || inputs.iter().any(|segment| garbage_bytes(segment) + segment.hiding_bytes() > 0)
             || inputs.iter().any(|segment| segment.has_fragile_dictionary())
     }
 

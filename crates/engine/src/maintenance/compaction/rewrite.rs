@@ -106,6 +106,12 @@ impl Maintenance {
         self.sweep_namespaces();
         self.sweep_ranges();
         let result = work();
+        // A checkpoint has the keys of the runs, and a deleted key may be a secret.
+        let erases = limit.is_none() && result.is_ok();
+        if erases {
+            state.index.drop_dead_records();
+        }
+        let keeps_checkpoint = !self.has_pending() && self.checkpoints.current().is_some();
         state.counters.compaction_ended();
         // Only a busy store keeps compactions pending, so that many of them share a checkpoint.
         let committed = if limit == Some(GarbageLimit::Busy) { Ok(()) } else { self.commit_pending() };
@@ -118,6 +124,10 @@ impl Maintenance {
             compaction_state.record_unfreed(self.garbage(), limit);
             // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
             state.background_errors.record("removing range tombstones", self.retire_ranges());
+        }
+        // An earlier compaction may have left only this to do. The statistics report a failure.
+        if erases && keeps_checkpoint && self.checkpoint_locked(GarbageLimit::Idle).is_err() {
+            self.remove_unusable_checkpoints();
         }
         if limit.is_none() {
             self.checkpoint_after_compaction();

@@ -256,12 +256,15 @@ fn copy_bytes(segment: &Segment) -> u64 {
 }
 
 /// The bytes that a compaction of the segment frees.
-fn garbage_bytes(segment: &Segment) -> u64 {
+pub(super) fn garbage_bytes(segment: &Segment) -> u64 {
     let unused = segment.input_bytes().saturating_sub(copy_bytes(segment));
     if segment.kind == SegmentKind::Log {
         // Opens and deletes on a full disk leave segments that are shorter than their page.
         unused + PAGE_BYTES.saturating_sub(segment.end())
     } else {
-        unused.saturating_sub(segment.frame_starts().all().len() as u64 * frame::LENGTH)
+        // The length of a dictionary includes the headers of its two frames.
+        let dictionary_frames = if segment.dictionary_bytes() > 0 { 2 } else { 0 };
+        let frames = segment.frame_starts().all().len().saturating_sub(dictionary_frames);
+        unused.saturating_sub(frames as u64 * frame::LENGTH)
     }
 }
