@@ -278,6 +278,7 @@ pub(super) fn load(
         retention: Mutex::new(Retention::All),
         history_bytes: None,
         clock_offset: Mutex::default(),
+        commit_time: Default::default(),
         expiry_seen: AtomicBool::new(false),
         changed: Default::default(),
         wakeups: Wakeups::default(),

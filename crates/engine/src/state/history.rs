@@ -8,11 +8,13 @@
 //!   and stays readable until retention or the limit on the size passes it.
 //! - The beginning of the history is in the catalog before anything older is removed from the disk.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::retention::WATCHED_BYTES;
 use super::store_state::StoreState;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::View;
-use crate::numbers::{LogOffset, Sequence};
+use crate::numbers::{LogOffset, Sequence, Timestamp};
 
 /// By default, the history keeps this many bytes of replaced entries, or a quarter of the live bytes if that
 /// is more. So a small store has a useful history too.
@@ -20,6 +22,38 @@ const HISTORY_BYTES_MIN: u64 = 64 << 20;
 /// The beginning of the history may lag by its length divided by this, so that not every commit reads the
 /// log.
 const LAG_DIVISOR: u64 = 64;
+
+/// A time no later than that of the group that is being written; zero between groups.
+///
+/// The history may begin with that group, so garbage collection must not pass its time during its sync.
+#[derive(Debug, Default)]
+pub(crate) struct CommitTime(AtomicU64);
+
+/// Holds the time until it is dropped.
+pub(crate) struct HeldTime<'a>(&'a AtomicU64);
+
+impl CommitTime {
+    /// The group leader calls this with the time of the last frame, before it reads the clock.
+    #[inline]
+    pub(crate) fn hold(&self, earlier: Timestamp) -> HeldTime<'_> {
+        self.0.store(earlier.0.max(1), Ordering::SeqCst);
+        HeldTime(&self.0)
+    }
+
+    pub(super) fn hold_back(&self, present: View) -> View {
+        match self.0.load(Ordering::SeqCst) {
+            0 => present,
+            time => View { time: present.time.min(Timestamp(time)), ..present },
+        }
+    }
+}
+
+impl Drop for HeldTime<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.store(0, Ordering::Release);
+    }
+}
 
 impl StoreState {
     /// The view after a visible commit; `None` if the commit is not retained.

@@ -165,6 +165,7 @@ impl Committer {
             }
         };
         let mut buffers = self.buffers();
+        let _held_time = state.commit_time.hold(writer.state.time);
         let time = state.time.now();
         let batches = jobs.iter().filter_map(Job::batch);
         let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);

@@ -140,6 +140,10 @@ impl StoreState {
     ) -> Result<bool> {
         let view =
             View { sequence: Sequence(commit.sequence.0 - 1), tail: place.log_offset, time: commit.time };
+        if self.pins.history().is_none() {
+            // The group leader begins the history only after it has published the commit.
+            self.trim_history(Sequence(0))?;
+        }
         if !self.pins.pin_in_history(view, self.time.now()) {
             return Ok(false);
         }

@@ -25,6 +25,7 @@ impl Committer {
         let purpose = if only_deletes { WritePurpose::Delete } else { WritePurpose::Ordinary };
         self.with_log_writer(|writer| {
             state.log.feature_flags.enable_for(Feature::Bundles, purpose, &writer.context)?;
+            let _held_time = state.commit_time.hold(writer.state.time);
             let time = state.time.now();
             let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches.iter());
             let mut buffers = self.buffers();
