@@ -58,13 +58,16 @@ impl<E: Entries> Index<E> {
         read(&self.live_keys().sizes)
     }
 
-    /// Assigns the current counts to the commit `sequence`, before it is published. Older counts stay while
+    /// Assigns the current counts to the commit `sequence`, before it is published. Older counts and gaps stay while
     /// `is_pinned` accepts their commits.
     pub(crate) fn publish_counts(
         &self,
         sequence: Sequence,
         is_pinned: impl Fn(&RangeInclusive<Sequence>) -> bool,
     ) {
+        for ordered in [&self.keys, &self.named] {
+            ordered.sweep_gaps(|commit| is_pinned(&(commit..=commit)));
+        }
         self.live_keys().counts.publish(sequence, is_pinned);
     }
 

@@ -24,7 +24,7 @@ mod map;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use self::map::GapMap;
@@ -32,14 +32,17 @@ use super::merge::Direction;
 use crate::env::sync::atomic::{AtomicBool, Ordering};
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::index::version::{View, Watermark};
+use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{NewerBug, planted};
 
 /// A scan records a long shared gap in pieces of this many keys, so that a concurrent write spoils only one piece.
 pub(super) const PIECE_KEYS: usize = 256;
 /// The number of remembered additions. Tests reach a small limit.
 const ADDITIONS_MAX: usize = if cfg!(test) { 32 } else { 256 };
-/// The number of views that have private gaps.
-const VIEWS_MAX: usize = 16;
+/// Beyond this many views with private gaps, a commit forgets the gaps of the closed ones.
+const SWEEP_VIEWS_MIN: usize = 16;
+/// Without commits, only this limit bounds their number.
+const VIEWS_MAX: usize = 1 << 16;
 
 /// The keys that a scan must not miss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,13 +60,15 @@ pub(crate) struct Gaps {
     /// These two let readers skip the lock. A stale value is harmless: the reader only walks over a gap.
     has_shared: AtomicBool,
     latest_private: Watermark,
+    is_sweep_due: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     shared: SharedGaps,
-    /// The view that was used last comes last.
-    private: Vec<(View, GapMap)>,
+    private: BTreeMap<(Sequence, LogOffset, Timestamp), GapMap>,
+    /// The number of views that the last sweep has left.
+    open_views: usize,
 }
 
 #[derive(Debug, Default)]
@@ -134,9 +139,12 @@ impl Gaps {
         let mut state = self.state();
         if state.private_of(&view).is_none() {
             if state.private.len() == VIEWS_MAX {
-                state.private.remove(0);
+                state.private.pop_first();
             }
-            state.private.push((view, GapMap::default()));
+            state.private.insert((view.sequence, view.tail, view.time), GapMap::default());
+            if state.private.len() > SWEEP_VIEWS_MIN + 2 * state.open_views {
+                self.is_sweep_due.store(true, Ordering::Relaxed);
+            }
             self.latest_private.raise(view);
         }
         if let Some(map) = state.private_of(&view)
@@ -161,8 +169,21 @@ impl Gaps {
     pub(crate) fn forget(&self, oldest_snapshot: &View) {
         let mut state = self.state();
         state.shared = SharedGaps::default();
-        state.private.retain(|(view, _)| view.is_at_or_above(oldest_snapshot));
+        state.private.retain(|&(sequence, tail, time), _| {
+            View { sequence, tail, time }.is_at_or_above(oldest_snapshot)
+        });
         self.has_shared.store(false, Ordering::Relaxed);
+    }
+
+    /// Forgets the private gaps of closed views, each time that the number of views has doubled.
+    #[inline]
+    pub(super) fn sweep_if_due(&self, is_pinned: impl Fn(Sequence) -> bool) {
+        if self.is_sweep_due.load(Ordering::Relaxed) {
+            let mut state = self.state();
+            state.private.retain(|(sequence, ..), _| is_pinned(*sequence));
+            state.open_views = state.private.len();
+            self.is_sweep_due.store(false, Ordering::Relaxed);
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -171,11 +192,9 @@ impl Gaps {
 }
 
 impl State {
-    /// The private gaps of a view. Marks them as used.
+    /// The private gaps of a view.
     fn private_of(&mut self, view: &View) -> Option<&mut GapMap> {
-        let place = self.private.iter().rposition(|(owner, _)| owner == view)?;
-        self.private[place..].rotate_left(1);
-        self.private.last_mut().map(|(_, map)| map)
+        self.private.get_mut(&(view.sequence, view.tail, view.time))
     }
 }
 

@@ -186,6 +186,12 @@ impl OrderedIndex {
         self.gaps.forget(oldest_snapshot);
     }
 
+    /// See [`Gaps::sweep_if_due`].
+    #[inline]
+    pub(crate) fn sweep_gaps(&self, is_pinned: impl Fn(crate::numbers::Sequence) -> bool) {
+        self.gaps.sweep_if_due(is_pinned);
+    }
+
     /// The idle time that justifies a merge of this many records.
     pub(crate) fn idle_time_for(records: u64) -> Duration {
         Duration::from_nanos_u128(IDLE_NS * u128::from(records))
