@@ -88,13 +88,6 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Rewrites the runs without the records that no view sees.
-    pub(crate) fn drop_dead_records(&self) {
-        for space in Space::ALL {
-            self.ordered(space).rewrite(&self.keys_of(space), &self.merge_filter_of(space));
-        }
-    }
-
     /// Calls `show` with the addresses in about `count` evenly spread ranges of `length` keys. Returns the
     /// number of versions that each range represents. Does not read the log.
     pub(crate) fn sample_ranges(

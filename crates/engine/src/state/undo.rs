@@ -49,18 +49,9 @@ pub(crate) struct UndoWindow {
     pub(crate) time_left: Duration,
 }
 
-/// The entries that the range deletes of one commit remove.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Removed {
-    pub(crate) entries: u64,
-    pub(crate) size: u64,
-}
-
-impl Removed {
-    pub(crate) fn add(&mut self, entries: u64, size: u64) {
-        self.entries += entries;
-        self.size += size;
-    }
+/// About the bytes of the log that the delete and the undo of some entries take. `size` is their size under a bound.
+pub(crate) fn log_bytes(entries: u64, size: u64) -> u64 {
+    size + OVERHEAD_BYTES * entries
 }
 
 pub(crate) fn encode(spans: &[Span]) -> Vec<u8> {
@@ -116,7 +107,7 @@ impl StoreState {
     }
 
     /// Adds a commit that is about to be written.
-    pub(crate) fn add_to_spans(&self, spans: &mut Vec<Span>, commit: Sequence, removed: Removed) {
+    pub(crate) fn add_to_spans(&self, spans: &mut Vec<Span>, commit: Sequence, deleted_bytes: u64) {
         let wall_ns = self.environment.clock.wall_ns();
         if let Some(newest) = spans.get_mut(SPANS_MAX - 1) {
             newest.last = commit;
@@ -124,8 +115,8 @@ impl StoreState {
         } else {
             spans.push(Span { first: commit, last: commit, wall_ns, peak_bytes: 0, deleted_bytes: 0 });
         }
-        let before = self.size_bytes() + OVERHEAD_BYTES * self.index.total_len();
-        let after = before.saturating_sub(removed.size + OVERHEAD_BYTES * removed.entries);
+        let before = log_bytes(self.index.total_len(), self.size_bytes());
+        let after = before.saturating_sub(deleted_bytes);
         for span in spans {
             span.peak_bytes = span.peak_bytes.max(before);
             span.deleted_bytes = span.deleted_bytes.max(span.peak_bytes - after);

@@ -234,8 +234,8 @@ impl<'g> Evaluation<'g> {
             }
         }
         self.plan_system(batch, &mut plan)?;
-        if let (Some(removed), Some(commit)) = (plan.removed, plan.sequence) {
-            self.plan_undo(&mut plan, commit, removed);
+        if plan.undo_bytes > 0 {
+            self.plan_undo(&mut plan);
         }
         Ok(plan)
     }

@@ -109,7 +109,7 @@ impl Maintenance {
         // A checkpoint has the keys of the runs, and a deleted key may be a secret.
         let erases = limit.is_none() && result.is_ok();
         if erases {
-            state.index.drop_dead_records();
+            state.index.drop_invisible();
         }
         let keeps_checkpoint = !self.has_pending() && self.checkpoints.current().is_some();
         state.counters.compaction_ended();

@@ -7,6 +7,7 @@ use super::{Evaluation, Plan};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::Keyspace;
 use crate::state::namespaces::name_entry;
+use crate::state::undo::log_bytes;
 use crate::write::batch::{Batch, StoreKeyspace};
 
 impl<'g> Evaluation<'g> {
@@ -60,7 +61,8 @@ impl<'g> Evaluation<'g> {
             plan.deleted += 1;
             let entries = self.state.len_at(keyspace, self.time);
             let size = self.state.index.with_sizes(|sizes| sizes.of(keyspace));
-            plan.removed.get_or_insert_default().add(entries, size);
+            // The name counts too, so that an empty namespace can come back.
+            plan.undo_bytes += log_bytes(entries + 1, size);
         }
         Ok(())
     }

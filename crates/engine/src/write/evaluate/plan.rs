@@ -11,7 +11,6 @@ use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
-use crate::state::undo::Removed;
 use crate::write::batch::Batch;
 use crate::write::item::{Item, ItemKey, ItemValue};
 use crate::write::job::JobResult;
@@ -46,8 +45,8 @@ pub(crate) struct Plan<'g> {
     pub(crate) ranges: Vec<RangeDelete>,
     pub(crate) range_keys: u64,
     pub(crate) range_bytes: u64,
-    /// `None` unless the batch deletes entries by range, or drops a namespace.
-    pub(crate) removed: Option<Removed>,
+    /// The [bytes](crate::state::undo::log_bytes) of its range deletes and dropped namespaces.
+    pub(crate) undo_bytes: u64,
     /// The error of a batch of which only the receipt is written, or the first result of a repeated one.
     pub(crate) answer: Option<Box<JobResult>>,
 }

@@ -12,6 +12,7 @@ use crate::format::limits::BATCH_BYTES_MAX;
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
 use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, Version, View};
 use crate::planted::{Bug, planted};
+use crate::state::undo::log_bytes;
 use crate::write::batch::{RangeCondition, Validation};
 use crate::write::item::ItemKey;
 
@@ -57,9 +58,7 @@ impl<'g> Evaluation<'g> {
             return self.delete_large_range(plan, span);
         }
         keys.extend(self.own_between(&span));
-        if !keys.is_empty() {
-            plan.removed.get_or_insert_default().add(keys.len() as u64, size);
-        }
+        plan.undo_bytes += log_bytes(keys.len() as u64, size);
         for key in keys {
             let hash = space.hash(&key);
             self.delete(plan, ItemKey::Found(space, key), hash);
@@ -96,7 +95,7 @@ impl<'g> Evaluation<'g> {
             self.delete(plan, ItemKey::Found(space, key), hash);
         }
         plan.deleted += list.count();
-        plan.removed.get_or_insert_default().add(list.count(), losses.size);
+        plan.undo_bytes += log_bytes(list.count(), losses.size);
         plan.range_keys += list.count();
         if self.counts_keys {
             self.count_added(keyspace, -list.count().cast_signed());

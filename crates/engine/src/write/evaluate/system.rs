@@ -9,9 +9,8 @@ use crate::format::limits::VALUE_BYTES_MAX;
 use crate::format::range::DELETED_KEYS;
 use crate::format::space::Space;
 use crate::log::frame_writer::PayloadBytes;
-use crate::numbers::Sequence;
 use crate::state::namespaces::dropped_entry;
-use crate::state::undo::{self, Removed};
+use crate::state::undo;
 use crate::write::batch::{Batch, Outcome, SystemValue};
 use crate::write::item::{Item, ItemKey, ItemValue};
 use crate::write::receipt::Receipt;
@@ -64,12 +63,13 @@ impl<'g> Evaluation<'g> {
 
     /// Records a range delete for [its undo](undo).
     #[cold]
-    pub(super) fn plan_undo(&mut self, plan: &mut Plan<'g>, commit: Sequence, removed: Removed) {
+    pub(super) fn plan_undo(&mut self, plan: &mut Plan<'g>) {
+        let Some(commit) = plan.sequence else { return };
         if !self.state.can_afford_undo() {
             return;
         }
         let spans = self.undo_spans.get_or_insert_with(|| self.state.undo_spans());
-        self.state.add_to_spans(spans, commit, removed);
+        self.state.add_to_spans(spans, commit, plan.undo_bytes);
         let value = ItemValue::Owned(PayloadBytes::Owned(undo::encode(spans).into()));
         let item = Item {
             key: ItemKey::System(undo::KEY),

@@ -24,4 +24,5 @@ mod system_entries;
 mod tables;
 mod transaction_reads;
 mod transactions;
+mod undo;
 mod watching;

@@ -63,3 +63,15 @@ fn the_longest_gaps_stay_if_there_are_too_many() {
     gaps.cut((0..5 * GAPS_MAX).map(|_| &b"longe"[..]));
     assert!(skip().is_none());
 }
+
+/// Only sixteen views had gaps, so each seek beside more cursors passed all later keys again.
+#[test]
+fn every_open_view_keeps_its_gaps() {
+    let gaps = Gaps::default();
+    for commit in 1..=1000 {
+        gaps.record_private(b"a".to_vec()..b"z".to_vec(), 5000, view(commit));
+        gaps.sweep_if_due(|sequence| sequence.0 <= 100);
+    }
+    assert!((1..=100).all(|open| gaps.skip(b"a", Direction::Forward, &view(open), Sought::Rows).is_some()));
+    assert!(gaps.state().private.len() < 250, "closed views lose theirs");
+}
