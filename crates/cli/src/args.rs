@@ -20,6 +20,7 @@ mod security;
 mod size;
 mod synonyms;
 mod tables;
+mod undo;
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -47,6 +48,7 @@ pub(crate) use self::scan::{ScanArgs, key_range};
 use self::security::{CERTS_AFTER_HELP, SecurityArgs, TOKEN_AFTER_HELP};
 pub(crate) use self::security::{CertsArgs, CertsVerb, ScopeName, TokenArgs, TokenVerb, check_host};
 pub(crate) use self::tables::{Codec, TableArgs};
+pub(crate) use self::undo::{UNDO_RULE, UndoArgs};
 use crate::error::{Failure, Result};
 use crate::output::warn;
 use crate::text::escape::{needless_escape, unescape};
@@ -141,6 +143,9 @@ pub(crate) enum Verb {
     /// Show the changes of each commit: keys, values and deletes
     #[command(after_help = help::WATCH)]
     Watch(WatchArgs),
+    /// Restore the entries that a commit has deleted
+    #[command(after_help = undo::help())]
+    Undo(UndoArgs),
     /// Discard old commits, so that `compact` can free their space
     #[command(after_help = help::PRUNE)]
     Prune(PruneArgs),

@@ -128,6 +128,10 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
+    pub(crate) fn target(&self) -> &'a Place {
+        self.into
+    }
+
     /// Reads a value for [`Loader::add`]; see [`stage`].
     pub(crate) fn stage(&self, source: &mut dyn Read, progress: &Progress) -> Result<io::Result<Content>> {
         stage(&**self.into, source, progress)

@@ -69,6 +69,17 @@ impl KeyRange {
         RangeBounds::<[u8]>::contains(&self.as_slices(), key)
     }
 
+    /// For the command: the longest prefix that all its keys have.
+    #[doc(hidden)]
+    pub fn common_prefix(&self) -> &[u8] {
+        let (Bound::Included(start) | Bound::Excluded(start)) = &self.start else { return &[] };
+        let covers = |prefix: &&[u8]| match &self.end {
+            Bound::Included(end) | Bound::Excluded(end) if end.starts_with(prefix) => true,
+            end => *end == Self::prefix(prefix).end,
+        };
+        (1..=start.len()).rev().map(|length| &start[..length]).find(covers).unwrap_or_default()
+    }
+
     /// The bounds, borrowed.
     pub fn as_slices(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (self.start.as_ref().map(|key| &key[..]), self.end.as_ref().map(|key| &key[..]))

@@ -1,5 +1,7 @@
 //! Lists and drops tables.
 
+use std::ops::{Bound, RangeBounds as _};
+
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::tables::{CATALOG, catalog_key};
 use pentad_keyspace::{At, Bytes, KeyRange, Result, Scan, View};
@@ -25,7 +27,7 @@ with_blocking!(
         /// The tables of this namespace that have rows, in the order of their names. A table of an earlier version or
         /// of `pentad-engine` appears after its next put through this crate.
         pub async fn tables(&self) -> Result<Vec<TableInfo>> {
-            tables_in(&*self.keyspace().view(At::NOW).await?, self.keyspace().name()).await
+            tables_in(&*self.keyspace().view(At::NOW).await?, self.keyspace().name(), &KeyRange::ALL).await
         }
     }
 );
@@ -44,20 +46,27 @@ with_blocking!(
     }
 );
 
-/// For the command: [`Store::tables`] in a view of `namespace`.
+/// For the command: the tables that have rows in `range`, in a view of `namespace`. A token for that range will do,
+/// if it covers whole tables.
 #[doc(hidden)]
-pub async fn tables_in(view: &dyn View, namespace: &str) -> Result<Vec<TableInfo>> {
+pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Result<Vec<TableInfo>> {
     let mut tables = Vec::new();
     let Some(catalog) = view.namespace(CATALOG).await? else { return Ok(tables) };
-    let prefix = catalog_key(namespace, b"");
-    let mut records = catalog.scan(Scan::new(KeyRange::prefix(&prefix)));
+    let name_offset = catalog_key(namespace, b"").len();
+    // The name of a table ends with the first NUL.
+    let shared = range.common_prefix().split_inclusive(|byte| *byte == 0).next().unwrap_or_default();
+    let mut records = catalog.scan(Scan::new(KeyRange::prefix(catalog_key(namespace, shared))));
     // One seek passes any number of dropped tables.
     let mut next_key = Bytes::new();
     while let Some(record) = records.try_next().await? {
         let (key, key_type) = record.into_pair();
-        let start = &key[prefix.len()..];
+        let start = &key[name_offset..];
         if next_key < start {
-            let mut rows = view.scan(Scan { limit: 1, ..Scan::keys(KeyRange::new(start..)) });
+            let mut rest = range.clone();
+            if (range.start.clone(), Bound::<Bytes>::Unbounded).contains(&key.slice(name_offset..)) {
+                rest.start = Bound::Included(key.slice(name_offset..));
+            }
+            let mut rows = view.scan(Scan { limit: 1, ..Scan::keys(rest) });
             let Some(row) = rows.try_next().await? else { break };
             next_key = row.key;
         }

@@ -18,7 +18,7 @@ Copies the store as of one commit, so stop its writers first: keys, values, dead
 all namespaces. --namespace copies one. Sequences, history, the write order and tokens are not copied. The source is not
 changed. At the end the command counts the entries of the target; if the count is wrong, the exit code is 3.
 
---at copies an older commit, also into the source itself. That undoes a delete, and keeps the deadlines. A namespace that
+--at copies an older commit, also into the source itself. Unlike `undo`, that replaces later values. A namespace that
 was dropped since comes back only if --namespace names it.
   pentad copy orders orders --at 1041 --prefix user: --no-namespaces --force
 

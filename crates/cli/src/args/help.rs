@@ -124,8 +124,7 @@ With --json, one object: {\"sequence\"}.";
 
 pub(super) const DEL: &str = "\
 Deletes the given keys, names those that do not exist, and then exits with 1. With --prefix, --from or --to it deletes all keys in
-that range and prints their number. Standard error then names the command that undoes the delete. It works while the store
-retains the commit before, and it replaces later values of the deleted keys.
+that range and prints their number. Standard error then names the command that undoes the delete.
 
 If the range is everything, as with --prefix \"\", a terminal asks first. After a no, the exit code is 1.
 

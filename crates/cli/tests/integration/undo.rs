@@ -1,5 +1,7 @@
 //! The command that a range delete names really undoes it, when a shell runs it.
 
+use pentad_engine::{Options, Retention};
+
 use crate::both::Both;
 use crate::run::Ran;
 use crate::support::Sandbox;
@@ -56,8 +58,51 @@ fn the_undo_restores_the_deleted_keys_and_no_others() {
 #[test]
 fn no_command_is_named_if_the_commit_before_is_gone() {
     let sandbox = Sandbox::new();
-    sandbox.done(&["put", "a", "1"]);
-    sandbox.done(&["compact", "--prune"]);
+    let options = Options::new().retention(Retention::Commits(0));
+    options.open(sandbox.path("store")).unwrap().put("a", "1").unwrap();
     assert!(sandbox.done(&["del", "--prefix", "a"]).errors.contains("only a backup can undo"));
-    assert!(sandbox.run(&["get", "a", "--at", "1"]).errors.contains("not kept"));
+    assert!(sandbox.run(&["undo", "2"]).errors.contains("cannot undo commit 2"));
+}
+
+#[test]
+fn f41_an_undo_leaves_later_writes_alone_and_can_be_repeated() {
+    let both = Both::new();
+    for store in ["directory".to_owned(), format!("pentad://{}", both.address)] {
+        let run = |line: &str| {
+            Ran::from(both.sandbox.pentad_on(&store, &Vec::from_iter(line.split(' '))).output().unwrap())
+        };
+        let script = |lines: &str| {
+            for line in lines.split("; ") {
+                let ran = run(&format!("{line} --namespace n"));
+                assert_eq!(ran.code, 0, "{line}: {}", ran.errors);
+            }
+        };
+        script("put a 1; put b 1; put c 1; put d 1; prune --keep 0; del --prefix=; put b 2; put c 2; del c");
+        assert_eq!(run("undo 5").text(), "restored 2 entries that commit 5 deleted\n");
+        script("del d; undo 5");
+        assert_eq!(run("scan --namespace n").text(), "a\t1\nb\t2\n");
+        assert_eq!(run("undo 6").code, 1, "it has deleted nothing");
+
+        // The line that version 0.1.1 printed.
+        let ran = both
+            .sandbox
+            .program(env!("CARGO_BIN_EXE_pentad"))
+            .args(["--namespace", "n", "copy", &store, &store, "--at", "4", "--prefix", "", "--force"])
+            .output();
+        assert_eq!(Ran::from(ran.unwrap()).code, 0);
+        assert_eq!(run("scan --namespace n").text(), "a\t1\nb\t1\nc\t1\nd\t1\n");
+    }
+}
+
+#[test]
+fn f41_an_undo_brings_back_a_namespace_and_the_type_of_its_table() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "--namespace=n", "--table=t", "--key-type=i8", "5", "1"]);
+    let tables = sandbox.done(&["tables", "--namespace=n"]);
+    let dropped = sandbox.done(&["namespaces", "--drop=n"]).errors;
+    // An import forgets the types of tables without rows.
+    sandbox.write("rows.tsv", "a\t1\n");
+    sandbox.done(&["import", "rows.tsv"]);
+    sandbox.done(&["undo", dropped.split_whitespace().last().unwrap()]);
+    assert_eq!(sandbox.done(&["tables", "--namespace=n"]).text(), tables.text());
 }

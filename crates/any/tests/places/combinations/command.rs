@@ -26,7 +26,7 @@ pub(super) fn attempt(command: &mut Command) -> Result<Printed, String> {
     let ran = command.output().unwrap();
     let messages = String::from_utf8_lossy(&ran.stderr).into_owned();
     if !ran.status.success() {
-        return Err(messages);
+        return Err(messages + &String::from_utf8_lossy(&ran.stdout));
     }
     Ok(Printed { output: String::from_utf8_lossy(&ran.stdout).into_owned(), messages })
 }

@@ -6,12 +6,14 @@
 use std::collections::HashSet;
 
 use futures_util::{StreamExt as _, stream};
-use pentad_keyspace::{Aged, Blocking, Bytes, Content, KeyRange, Lookup, Row, Scan, ValueReader, Values};
+use pentad_keyspace::{
+    Aged, Blocking, Bytes, Content, KeyRange, Lookup, Row, Scan, ValueReader, Values, View, wait,
+};
 
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::loader::{Loader, Position};
-use crate::payload::STREAM_BYTES_MIN;
+use crate::payload::{STREAM_BYTES_MIN, stage};
 use crate::place::Place;
 use crate::progress::Progress;
 
@@ -39,7 +41,7 @@ pub(crate) fn copy_entries(
         }
     }
     let add_hashed = |loader: &mut Loader<'_>, hash, value| {
-        let value = content(from, Lookup::Hash(hash), value, loader, progress)?;
+        let value = content(from.held()?, Lookup::Hash(hash), value, loader.target(), progress)?;
         loader.add_hashed(hash, None, value, Position::Hash(hash))
     };
     let mut hidden = HashSet::new();
@@ -71,19 +73,19 @@ pub(crate) fn copy_entries(
             interrupt::check()?;
             continue;
         }
-        let value = content(from, Lookup::Key(&row.key), row.value, loader, progress)?;
+        let value = content(from.held()?, Lookup::Key(&row.key), row.value, loader.target(), progress)?;
         loader.add(&row.key, value, row.deadline.into(), Position::Key(row.key.clone()))?;
     }
     newer.into_iter().try_for_each(|hash| add_hashed(loader, hash, None))?;
     Ok(prehashed.len() as u64)
 }
 
-/// The value of an entry, ready for the loader. `listed` is that value, unless the listing has left it out.
-fn content(
-    from: &Place,
+/// The value of an entry, ready for a put into `into`. `listed` is that value, unless the listing has left it out.
+pub(crate) fn content(
+    from: &dyn View,
     lookup: Lookup<'_>,
     listed: Option<Bytes>,
-    loader: &Loader<'_>,
+    into: &Place,
     progress: &Progress,
 ) -> Result<Content> {
     interrupt::check()?;
@@ -97,9 +99,9 @@ fn content(
             return Ok(value.into());
         }
         Some(value) => stream::iter([Ok(value)]).boxed(),
-        None => from.pieces(lookup)?.ok_or_else(|| unlisted(&position()))?,
+        None => wait(from.pieces(lookup))?.ok_or_else(|| unlisted(&position()))?,
     };
-    let staged = loader.stage(&mut ValueReader::new(pieces), progress)?;
+    let staged = stage(&**into, &mut ValueReader::new(pieces), progress)?;
     staged.map_err(|error| Failure::value(&position().to_string(), error))
 }
 

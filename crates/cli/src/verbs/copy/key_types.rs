@@ -2,54 +2,81 @@
 //!
 //! Invariant: the records change before the first row arrives, so an interrupted command leaves no wrong one.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
 use pentad_any::{TableInfo, tables_in};
 use pentad_keyspace::tables::{CATALOG, catalog_key, split_catalog_key};
-use pentad_keyspace::{At, Batch, Blocking, ErrorKind, KeyRange, Scan, View, wait};
+use pentad_keyspace::{At, Batch, Blocking, Error, ErrorKind, KeyRange, Scan, View, wait};
 
 use crate::error::{Failure, Result};
+use crate::output::warn;
 use crate::place::Place;
 
-/// A limited token or an older server keeps the command from the records. The rows then move without them.
-pub(super) fn if_allowed<T: Default>(result: pentad_keyspace::Result<T>) -> Result<T> {
+const WITHOUT_TYPES: &str = "the key types of any tables are left out";
+
+/// Whether a limited token or an older server keeps the command from an internal namespace.
+fn is_withheld(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported)
+}
+
+/// The rows move without any withheld records. This says so, once.
+pub(super) fn or_warn<T: Default>(result: pentad_keyspace::Result<T>, loss: &'static str) -> Result<T> {
+    static REPORTED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     match result {
-        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) => {
+        Err(error) if is_withheld(&error) => {
+            if REPORTED.lock().unwrap_or_else(PoisonError::into_inner).insert(loss) {
+                warn(&format!("{loss}, because their records are out of reach: {error}"));
+            }
             Ok(T::default())
         }
         result => Ok(result?),
     }
 }
 
-fn tables_of(view: &dyn View, namespace: &str) -> Result<Vec<TableInfo>> {
-    if_allowed(wait(async {
+/// The tables of `namespace` that have rows in `range`, by name.
+pub(crate) fn tables_of(view: &dyn View, namespace: &str, range: &KeyRange) -> Result<Vec<TableInfo>> {
+    let tables = wait(async {
         let Some(view) = view.namespace(namespace).await? else { return Ok(Vec::new()) };
-        tables_in(&*view, namespace).await
-    }))
+        tables_in(&*view, namespace, range).await
+    });
+    or_warn(tables, WITHOUT_TYPES)
 }
 
-/// The puts that record the tables of `from` and of its namespaces `names`. Refuses a table that has rows of another
-/// key type in `into`.
+/// The puts that record the tables of `from` and of its namespaces `names`.
 pub(super) fn records(from: &Place, into: &Place, names: &[String]) -> Result<Batch> {
     let mut batch = Batch::new();
-    batch.in_namespace(CATALOG);
     for (source, target) in names.iter().map(|name| (&**name, &**name)).chain([(from.name(), into.name())]) {
-        let tables = tables_of(from.held()?, source)?;
-        if tables.is_empty() {
-            continue;
-        }
-        let present = tables_of(&*wait(into.view(At::NOW))?, target)?;
-        for TableInfo { name, key_type, .. } in tables {
-            if let Ok(at) = present.binary_search_by_key(&&name, |table| &table.name)
-                && present[at].key_type != key_type
-            {
-                return Err(Failure::Refused(format!(
-                    "cannot copy to {}: its table {name:?} has keys of the type {:?}, and the source has {key_type:?}",
-                    into.shown, present[at].key_type
-                )));
-            }
-            batch.put(catalog_key(target, format!("{name}\0").as_bytes()), key_type);
+        for table in tables_of(from.held()?, source, &from.range)? {
+            add_record(&mut batch, into, target, &table)?;
         }
     }
     Ok(batch)
+}
+
+/// Refuses a table that has rows of another key type in `into`.
+fn add_record(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInfo) -> Result<()> {
+    let TableInfo { name, key_type, .. } = table;
+    let start = format!("{name}\0");
+    let present = tables_of(&*wait(into.view(At::NOW))?, namespace, &KeyRange::prefix(&start))?;
+    match present.first() {
+        None => _ = batch.in_namespace(CATALOG).put(catalog_key(namespace, start.as_bytes()), key_type),
+        Some(present) if present == table => {}
+        Some(present) => {
+            return Err(Failure::Refused(format!(
+                "cannot copy to {}: its table {name:?} has keys of the type {:?}, and the source has {key_type:?}",
+                into.shown, present.key_type
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Gives `into` the key type of one table.
+pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<()> {
+    let mut batch = Batch::new();
+    add_record(&mut batch, into, into.name(), table)?;
+    commit(into, batch)
 }
 
 /// Gives `into` the key types of `from` and of its namespaces `names`.
@@ -64,12 +91,16 @@ fn commit(into: &Place, batch: Batch) -> Result<()> {
     if batch.is_empty() {
         return Ok(());
     }
-    if_allowed(wait(into.namespace(CATALOG, true)).and_then(|_| into.commit_blocking(batch)).map(drop))
+    let committed = wait(into.namespace(CATALOG, true)).and_then(|_| into.commit_blocking(batch));
+    or_warn(committed.map(drop), WITHOUT_TYPES)
 }
 
 /// Deletes the records of tables without rows, because new rows may have another key type.
 pub(crate) fn forget_empty_tables(into: &Place) -> Result<()> {
-    commit(into, if_allowed(deletes_of_unused_records(into))?)
+    match deletes_of_unused_records(into) {
+        Err(error) if is_withheld(&error) => Ok(()),
+        deletes => commit(into, deletes?),
+    }
 }
 
 fn deletes_of_unused_records(place: &Place) -> pentad_keyspace::Result<Batch> {

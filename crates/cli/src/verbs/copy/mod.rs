@@ -7,6 +7,6 @@ mod entries;
 mod key_types;
 mod run;
 
-pub(crate) use entries::copy_entries;
-pub(crate) use key_types::{copy_key_types, forget_empty_tables};
-pub(crate) use run::{Copied, copy_store, leased_keys_of, run};
+pub(crate) use entries::{content, copy_entries};
+pub(crate) use key_types::{copy_key_types, forget_empty_tables, record_table, tables_of};
+pub(crate) use run::{Copied, copy_store, leased_keys_of, names_of, run};

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use pentad_client::security::TOKENS;
 use pentad_etcd::{LEASES, leased_keys};
-use pentad_keyspace::{Address, At, Bytes, Namespaces, Scan, escape_key, wait};
+use pentad_keyspace::{Address, At, Bytes, Namespaces, Scan, View, escape_key, wait};
 use serde_json::json;
 
 use super::{copy_entries, key_types};
@@ -90,7 +90,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
 pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, force: bool) -> Result<Copied> {
     from.held()?;
     let names = names_of(from, is_whole)?;
-    let leased = leased_keys_of(from, usize::MAX)?;
+    let leased = leased_keys_of(from, from.held()?, usize::MAX)?;
     let check_bucket = |into: &Place| {
         check_target(from, into, is_whole, force)?;
         key_types::records(from, into, &names)
@@ -151,11 +151,12 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
 }
 
 /// A copy of these keys would have no lease, so a lock would stay locked. Only the main keyspace has leases.
-pub(crate) fn leased_keys_of(from: &Place, limit: usize) -> Result<HashSet<Bytes>> {
+pub(crate) fn leased_keys_of(from: &Place, view: &dyn View, limit: usize) -> Result<HashSet<Bytes>> {
     if !from.name().is_empty() {
         return Ok(HashSet::new());
     }
-    key_types::if_allowed(wait(leased_keys(from.held()?, &from.range, limit)))
+    let leased = wait(leased_keys(view, &from.range, limit));
+    key_types::or_warn(leased, "if a key has a lease of etcd, it loses that lease and never expires")
 }
 
 const INCOMPLETE: &str = "the target is incomplete; repeat the command with --force, or with an empty target if keys \
@@ -163,7 +164,7 @@ const INCOMPLETE: &str = "the target is incomplete; repeat the command with --fo
 
 /// The namespaces of `place`, or none unless `is_whole`. The tokens of one cluster must not open another one,
 /// and a revoked lease must not return.
-fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
+pub(crate) fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
     let Namespaces { mut names, fault } = if is_whole {
         wait(place.namespaces(place.consistency()))?.of_users()
     } else {

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use pentad_keyspace::{Address, Namespaces, escape_key, wait};
+use pentad_keyspace::tables::CATALOG;
+use pentad_keyspace::{Address, KeyRange, Namespaces, escape_key, wait};
 use serde_json::{Map, json};
 
 use crate::args::{AsOf, ExportArgs, Global, Selection};
@@ -17,7 +18,7 @@ use crate::progress::Progress;
 use crate::session::{self, Session};
 use crate::text::human;
 use crate::text::json::insert_bytes;
-use crate::verbs::copy::{Copied, copy_store, leased_keys_of};
+use crate::verbs::copy::{Copied, copy_store, leased_keys_of, tables_of};
 use crate::verbs::export::rows::write_rows;
 use crate::verbs::keys::tables::{Table, TableRows};
 
@@ -55,6 +56,9 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         progress.clear();
         let mut exported = exported?;
         exported.warnings.extend(lost_leases(place));
+        if table.is_none() {
+            exported.warnings.extend(lost_types(place, arguments.all_namespaces));
+        }
         if let (Some(table), Some(name), false) = (&table, &arguments.table, arguments.drop_keys) {
             exported.warnings.push(table.import_note(name));
         }
@@ -64,7 +68,7 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
 
 /// Warns of the keys that have a lease of etcd, because no file keeps it.
 fn lost_leases(place: &Place) -> Option<String> {
-    match leased_keys_of(place, 1) {
+    match place.held().and_then(|view| leased_keys_of(place, view, 1)) {
         Ok(leased) => leased.iter().next().map(|example| {
             format!(
                 "keys with a lease of etcd, such as {}, would never expire after an import; `pentad backup` keeps \
@@ -74,6 +78,34 @@ fn lost_leases(place: &Place) -> Option<String> {
         }),
         // The file is complete, so the export has not failed.
         Err(failure) => Some(format!("cannot tell whether exported keys have a lease of etcd: {failure}")),
+    }
+}
+
+/// Names the tables whose rows are in the file without their key types.
+fn lost_types(place: &Place, has_namespaces: bool) -> Option<String> {
+    let tables = || {
+        let mut names = vec![place.name().to_owned()];
+        if has_namespaces {
+            let all = wait(place.namespaces(place.consistency()))?;
+            if place.range == KeyRange::ALL && all.names.iter().any(|name| name == CATALOG) {
+                return Ok(Vec::new());
+            }
+            names.extend(all.of_users().names);
+        }
+        let mut tables = Vec::new();
+        for name in names {
+            tables.extend(tables_of(place.held()?, &name, &place.range)?.into_iter().map(|table| table.name));
+        }
+        Ok::<_, Failure>(tables)
+    };
+    match tables() {
+        Ok(tables) if tables.is_empty() => None,
+        Ok(tables) => Some(format!(
+            "this export lacks the key types of its tables: {}; --table NAME writes typed rows, and `pentad copy` or \
+             an export of everything with --all-namespaces keeps the types",
+            first_names(&tables)
+        )),
+        Err(failure) => Some(format!("cannot tell whether exported rows belong to tables: {failure}")),
     }
 }
 
@@ -138,19 +170,23 @@ fn losses(exported: &Unpacked) -> impl Iterator<Item = String> {
     .map(|(entries, loss)| format!("{} {loss}", human::counted(entries, "entry", "entries")))
 }
 
-/// Names the namespaces that are missing from an export of the main keyspace.
-fn namespaces_left_out(names: &[String]) -> Option<String> {
+fn first_names(names: &[String]) -> String {
     const NAMES_SHOWN: usize = 3;
     let mut shown: Vec<_> =
         names.iter().take(NAMES_SHOWN).map(|name| escape_key(name.as_bytes()).to_string()).collect();
     if names.len() > NAMES_SHOWN {
         shown.push("…".to_owned());
     }
+    shown.join(", ")
+}
+
+/// Names the namespaces that are missing from an export of the main keyspace.
+fn namespaces_left_out(names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "{} not in this export: {}; --all-namespaces writes all to jsonl, and --namespace NAME exports one",
             human::counted(names.len() as u64, "namespace is", "namespaces are"),
-            shown.join(", ")
+            first_names(names)
         )
     })
 }

@@ -123,7 +123,7 @@ fn delete_range(global: &Global, arguments: &DelArgs) -> Result<()> {
         let mut batch = Batch::new();
         batch.delete_range(range.clone());
         let done = place.commit_blocking(batch)?;
-        let undo = Undo::of(place, &done, vec![range]);
+        let undo = Undo::of(place, &done, &[range]);
         Ok((done, undo))
     })?;
     let mut output = Output::new();

@@ -42,7 +42,7 @@ fn drop(global: &Global, name: &str) -> Result<()> {
         let mut batch = Batch::new();
         batch.drop_namespace(name);
         let done = place.commit_blocking(batch)?;
-        let undo = Undo::of(place, &done, vec![KeyRange::ALL]);
+        let undo = Undo::of(place, &done, &[KeyRange::ALL]);
         if done.deleted > 0 { Ok((done, undo)) } else { Err(place.not_found("namespace", name.as_bytes())) }
     })?;
     let mut output = Output::new();

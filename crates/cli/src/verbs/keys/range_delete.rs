@@ -1,18 +1,16 @@
 //! The safeguards of a range delete: a question before everything goes, and the command that undoes it.
 //!
-//! Invariants: no store is open while a question waits. The undo writes only the deleted keys, in their own
-//! namespace. A failure to find it never fails the delete, which a script would then repeat.
+//! Invariants: no store is open while a question waits. A failure to find the undo never fails the delete, which a
+//! script would then repeat.
 
 use std::ffi::OsString;
-use std::ops::Bound;
-use std::path::Path;
 
-use pentad_engine::Store;
-use pentad_keyspace::{Address, At, Bytes, ErrorKind, KeyRange, Lookup, Outcome, Scan, escape_key, wait};
+use pentad_engine::Sequence;
+use pentad_keyspace::{Address, Blocking, Consistency, ErrorKind, KeyRange, Outcome, Scan, escape_key, wait};
 
-use crate::args::Global;
+use crate::args::{Global, UNDO_RULE};
 use crate::error::{Failure, Result};
-use crate::output::{program, shell_key, shell_name, shell_option, warn};
+use crate::output::{program, shell_key, shell_option, warn};
 use crate::place::Place;
 use crate::session::{self, Access};
 use crate::terminal;
@@ -65,120 +63,118 @@ pub(super) fn holds_all(place: &Place, range: &KeyRange, start: &[u8]) -> Result
 
 /// The way back from a commit that has deleted ranges.
 pub(super) struct Undo {
-    /// The commit before it.
-    sequence: u64,
-    ranges: Vec<KeyRange>,
-    history: History,
+    commit: u64,
+    /// The keys that the undo must be limited to, for a token that cannot read all.
+    prefix: Option<Vec<u8>>,
+    /// An error means that the server did not say.
+    outlook: Result<Outlook>,
 }
 
-/// The source of the older commits.
-enum History {
-    /// The close may still drop commits, so the store is asked afterwards.
-    Directory(Store),
-    /// The oldest readable commit, if the server reports it.
-    Server(pentad_keyspace::Result<Option<u64>>),
-    None,
+/// Whether the store has the deleted entries.
+enum Outlook {
+    Kept,
+    /// The next compaction may drop them.
+    Unprotected,
+    Gone,
+    InBucket,
 }
 
 impl Undo {
     /// `None` if the commit has deleted no range.
-    pub(super) fn of(place: &Place, outcome: &Outcome, ranges: Vec<KeyRange>) -> Option<Self> {
-        let sequence = outcome.sequence.filter(|_| outcome.deleted > 0)?.checked_sub(1)?;
-        let key = first_key(ranges.first()?);
-        let history = match &place.store {
-            Some(store) => History::Directory(store.clone()),
-            None if place.capabilities().history => History::Server(wait(async {
-                // This fails if the token may only write.
-                let read = async { place.view(At::NOW).await?.info(Lookup::Key(&key)).await };
-                match read.await {
-                    Ok(_) => Ok(place.status(place.consistency()).await?.oldest_view),
-                    // The commit has dropped the namespace through which the server could be asked.
-                    Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(None),
-                    Err(error) => Err(error),
+    pub(super) fn of(place: &Place, outcome: &Outcome, ranges: &[KeyRange]) -> Option<Self> {
+        if outcome.deleted == 0 || ranges.is_empty() {
+            return None;
+        }
+        let commit = outcome.sequence?;
+        let mut prefix = None;
+        let outlook = match &place.store {
+            Some(store) if store.keeps_undo_of(Sequence(commit)) => Ok(Outlook::Kept),
+            Some(store) if store.stats().oldest_on_disk < Some(Sequence(commit)) => Ok(Outlook::Unprotected),
+            Some(_) => Ok(Outlook::Gone),
+            None if place.capabilities().history => {
+                let mut read = try_read(place, KeyRange::ALL);
+                if read.as_ref().is_err_and(Failure::is_denied) {
+                    read = try_read(place, KeyRange::prefix(prefix.insert(common_prefix(ranges))));
                 }
-            })),
-            None => History::None,
+                read.and_then(|()| outlook_of_server(place, commit))
+            }
+            None => Ok(Outlook::InBucket),
         };
-        Some(Self { sequence, ranges, history })
+        Some(Self { commit, prefix, outlook })
     }
 
-    /// Prints the commands, or the reason that there are none. Call it after the store is closed.
+    /// Prints the command with its rule, or the reason that there is none.
     pub(super) fn report(self, global: &Global, namespace: Option<&str>) -> Result<()> {
-        let oldest = match &self.history {
-            History::Directory(store) => Ok(store.stats().oldest_on_disk.map(u64::from)),
-            History::Server(oldest) => oldest.as_ref().copied(),
-            History::None => {
-                warn("only a backup can undo the delete: a bucket keeps no older commits");
-                return Ok(());
-            }
-        };
-        let sequence = self.sequence;
-        let mut text = match oldest {
-            Ok(Some(oldest)) if oldest > sequence => {
-                warn(&format!("only a backup can undo the delete: commit {sequence} is no longer retained"));
-                return Ok(());
-            }
-            Ok(_) => format!("to undo the delete while commit {sequence} is retained, run:"),
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                "to undo the delete, run this with a token that may also read:".to_owned()
-            }
-            Err(error) => format!(
-                "cannot tell whether commit {sequence} is retained ({error}); to undo the delete, try:"
+        let commit = self.commit;
+        let line = self.command(global, namespace)?;
+        warn(&match self.outlook {
+            Ok(Outlook::Kept) => format!("{UNDO_RULE}\nTo undo the delete, run:\n  {line}"),
+            Ok(Outlook::Unprotected) => format!(
+                "there is no lasting undo, because the disk has less than 1 GiB free or the history has a limit; \
+                 until the next compaction, you can run:\n  {line}"
             ),
-        };
-        for range in &self.ranges {
-            text += "\n  ";
-            text += &command(global, namespace, &format!("--at {sequence} {}", range_options(range)))?;
-        }
-        warn(&text);
+            Ok(Outlook::Gone) => {
+                format!("only a backup can undo the delete: commit {} is no longer retained", commit - 1)
+            }
+            Ok(Outlook::InBucket) => {
+                "only a backup can undo the delete: a bucket keeps no older commits".to_owned()
+            }
+            Err(failure) if failure.is_denied() => {
+                format!(
+                    "{UNDO_RULE}\nTo undo the delete, run this with a token that may also read:\n  {line}"
+                )
+            }
+            Err(failure) => {
+                format!(
+                    "cannot tell whether commit {commit} is retained ({failure}); to undo the delete, try:\n  {line}"
+                )
+            }
+        });
         Ok(())
     }
-}
 
-fn first_key(range: &KeyRange) -> Bytes {
-    match &range.start {
-        Bound::Included(key) | Bound::Excluded(key) => key.clone(),
-        Bound::Unbounded => Bytes::new(),
+    /// It names the files of credentials, but never a token itself.
+    fn command(&self, global: &Global, namespace: Option<&str>) -> Result<String> {
+        let place: OsString = match global.address()? {
+            Address::Directory(path) => path.into(),
+            Address::Cluster(endpoints) => format!("pentad://{}", endpoints.join(",")).into(),
+            Address::Bucket(url) => url.into(),
+        };
+        let mut words = vec![program(), shell_option("--store", &place)];
+        words.extend(namespace.map(|name| shell_option("--namespace", name.as_ref())));
+        words.extend(global.security.certs.as_ref().map(|path| shell_option("--certs", path.as_ref())));
+        words.extend(
+            global.security.token_file.as_ref().map(|path| shell_option("--token-file", path.as_ref())),
+        );
+        words.push(format!("undo {}", self.commit));
+        words.extend(self.prefix.as_ref().map(|prefix| format!("--prefix {}", shell_key(prefix))));
+        Ok(words.join(" "))
     }
 }
 
-/// The options of `copy` that select `range`.
-fn range_options(range: &KeyRange) -> String {
-    let first = first_key(range);
-    let from = format!("--from-key {}", shell_key(&first));
-    match &range.end {
-        // This includes the entries without a key, which only the drop of a namespace deletes.
-        _ if *range == KeyRange::ALL => "--prefix ''".to_owned(),
-        Bound::Unbounded => from,
-        Bound::Included(last) => format!("{from} --to-key {}", shell_key(last)),
-        Bound::Excluded(_) if *range == KeyRange::prefix(&first) => format!("--prefix {}", shell_key(&first)),
-        // The rest of a table.
-        Bound::Excluded(end) => format!("--prefix {} {from}", shell_key(&first[..end.len()])),
+/// Fails if the token may not read the range.
+fn try_read(place: &Place, range: KeyRange) -> Result<()> {
+    let rows = wait(place.scan(Scan { limit: 1, ..Scan::keys(range) }, Consistency::Linearizable));
+    match rows.and_then(|(_, rows)| Blocking(rows).next().transpose()) {
+        // The commit has dropped the namespace.
+        Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(()),
+        read => Ok(read.map(drop)?),
     }
 }
 
-/// The command that copies `selection` back. It names the files of credentials, but never a token itself.
-fn command(global: &Global, namespace: Option<&str>, selection: &str) -> Result<String> {
-    let address = global.address()?;
-    let place: OsString = match &address {
-        Address::Directory(path) if path.as_os_str().as_encoded_bytes().starts_with(b"-") => {
-            Path::new(".").join(path).into()
-        }
-        Address::Directory(path) => path.into(),
-        Address::Cluster(endpoints) => format!("pentad://{}", endpoints.join(",")).into(),
-        Address::Bucket(url) => url.into(),
-    };
-    let place = shell_name(&place);
-    let mut words = vec![program()];
-    words.extend(namespace.map(|name| shell_option("--namespace", name.as_ref())));
-    words.extend(global.security.certs.as_ref().map(|path| shell_option("--certs", path.as_ref())));
-    words.extend(global.security.token_file.as_ref().map(|path| shell_option("--token-file", path.as_ref())));
-    let start = words.join(" ");
-    if cfg!(windows) && matches!(address, Address::Directory(_)) {
-        // On Windows a writer has a store to itself, so the rows pass through a file.
-        let start = format!("{start} --store {place}");
-        return Ok(format!("{start} export undo.jsonl {selection}; if ($?) {{ {start} import undo.jsonl }}"));
+fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
+    let status = place.extent()?;
+    let is_gone =
+        status.oldest_view >= Some(commit) || status.oldest_commit.is_none_or(|oldest| oldest > commit);
+    Ok(if is_gone { Outlook::Gone } else { Outlook::Kept })
+}
+
+fn common_prefix(ranges: &[KeyRange]) -> Vec<u8> {
+    let mut prefixes = ranges.iter().map(KeyRange::common_prefix);
+    let mut common = prefixes.next().unwrap_or_default().to_vec();
+    for prefix in prefixes {
+        let shared = common.iter().zip(prefix).take_while(|(one, other)| one == other).count();
+        common.truncate(shared);
     }
-    let scope = if namespace.is_none() { " --no-namespaces" } else { "" };
-    Ok(format!("{start} copy {place} {place} {selection}{scope} --force"))
+    common
 }

@@ -25,7 +25,7 @@ pub(crate) fn run(global: &Global) -> Result<()> {
     session::open(global, Access::Read, |place| {
         let view = place.held()?;
         let mut output = Output::new();
-        for TableInfo { name, key_type, .. } in wait(tables_in(view, place.name()))? {
+        for TableInfo { name, key_type, .. } in wait(tables_in(view, place.name(), &KeyRange::ALL))? {
             let rows = wait(view.count(KeyRange::prefix(start_of(&name))))?;
             if global.json {
                 output.json(&json!({ "table": name, "key_type": key_type, "rows": rows }))?;

@@ -35,7 +35,7 @@ pub(crate) fn run(global: &Global, arguments: &TxnArgs) -> Result<()> {
     }
     let (outcome, undo) = session::open(global, Access::Create, |place| {
         let outcome = place.commit_blocking(batch)?;
-        let undo = Undo::of(place, &outcome, ranges);
+        let undo = Undo::of(place, &outcome, &ranges);
         Ok((outcome, undo))
     })?;
     let mut output = Output::new();

@@ -1,0 +1,38 @@
+//! The arguments and the help of `undo`.
+
+use std::ffi::OsString;
+
+use clap::Args;
+
+/// The promise of the engine, which each range delete prints.
+pub(crate) const UNDO_RULE: &str = "\
+The store keeps the deleted entries for a day, unless you compact or prune it.
+It drops them sooner only if less than 1 GiB of the disk is free, or if other
+writes exceed its retention (usually 64 MiB, less with a small size bound).";
+
+/// Arguments of `undo`.
+#[derive(Args, Debug)]
+pub(crate) struct UndoArgs {
+    /// The commit of the delete, as `del` and `log` show it
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) commit: u64,
+    /// Only keys with this prefix, in the main keyspace or that of --namespace
+    #[arg(long, value_name = "P")]
+    pub(crate) prefix: Option<OsString>,
+}
+
+pub(super) fn help() -> String {
+    format!(
+        "\
+Writes the deleted entries again, with their deadlines, in all namespaces. Keys
+that were written since stay as they are, so you can interrupt and repeat it.
+It does not take back puts. If the commit has deleted no key, the exit code is 1.
+
+This rule holds after a range delete, and after the drop of a namespace:
+{UNDO_RULE}
+
+Through a server, a dropped namespace returns only if --namespace names it.
+
+With --json, one object: {{\"restored\",\"written_since\",\"expired\",\"leased\"}}."
+    )
+}

@@ -1,0 +1,190 @@
+//! `undo`: restores the entries that one commit has deleted.
+//!
+//! The batch log names the deleted keys, and the view before the commit has their values. [`changes`] reads that log,
+//! and [`restorer`] writes the entries.
+//!
+//! Invariant: a key that any later commit has written stays as it is. So a repeated undo changes nothing twice.
+
+mod changes;
+mod restorer;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pentad_engine::Sequence;
+use pentad_keyspace::{At, Blocking, Bytes, ErrorKind, KeyRange, Scan, Values, View, wait};
+use serde_json::json;
+
+use self::changes::each_commit;
+use self::restorer::{CHUNK_KEYS, Counts, Restorer, each_row};
+use crate::args::{Global, UndoArgs};
+use crate::error::{Failure, Result};
+use crate::interrupt;
+use crate::output::{Output, warn};
+use crate::place::Place;
+use crate::progress::Progress;
+use crate::session::{Access, Session};
+use crate::text::human::counted;
+use crate::verbs::copy::names_of;
+
+/// The undo of one commit.
+struct Undo<'a> {
+    /// The main keyspace.
+    root: &'a Place,
+    commit: u64,
+    prefix: Option<Bytes>,
+    progress: Progress,
+}
+
+pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
+    if global.bucket()?.is_some() {
+        return Err(Failure::Usage(
+            "a bucket keeps no older commits, so only a backup can undo one".to_owned(),
+        ));
+    }
+    let commit = arguments.commit;
+    let prefix = global.key("--prefix", arguments.prefix.as_deref())?;
+    interrupt::watch()?;
+    let session =
+        Session { namespace: None, options: global.options().admit_shared(), ..Session::of(global)? };
+    let mut counts = Counts::default();
+    let undone = session.open(Access::Write, |root| {
+        let undo = Undo { root, commit, prefix, progress: Progress::new("restoring", None) };
+        let restored = undo.restore_all(global.namespace(), &mut counts);
+        undo.progress.clear();
+        let synced = wait(root.sync());
+        restored.and(synced.map_err(Failure::from))
+    });
+    let restored = counted(counts.restored, "entry", "entries");
+    match undone {
+        Err(failure) if counts.restored > 0 => {
+            Err(failure.after(format!("{restored} came back; the same command restores the rest")))
+        }
+        Err(Failure::Store(error)) if error.kind() == ErrorKind::NotRetained => {
+            Err(Failure::Store(error.context(format!("cannot undo commit {commit}"))))
+        }
+        Err(failure) => Err(failure),
+        Ok(()) if counts == Counts::default() => Err(Failure::Absent(format!(
+            "commit {commit} has deleted no key here; if it concerns a namespace that is gone, add --namespace NAME"
+        ))),
+        Ok(()) => report(global, commit, counts),
+    }
+}
+
+fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
+    let Counts { restored, written_since, expired, leased, .. } = counts;
+    let mut output = Output::new();
+    if global.json {
+        output.json(&json!({ "restored": restored, "written_since": written_since, "expired": expired, "leased": leased }))?;
+    } else {
+        output.line(&format!(
+            "restored {} that commit {commit} deleted",
+            counted(restored, "entry", "entries")
+        ))?;
+    }
+    output.finish()?;
+    for (keys, reason) in
+        [(written_since, "written since"), (expired, "expired since"), (leased, "with a lease of etcd")]
+    {
+        if keys > 0 {
+            warn(&format!("left out {} {reason}", counted(keys, "key", "keys")));
+        }
+    }
+    Ok(())
+}
+
+impl Undo<'_> {
+    /// Without a name or a prefix, it searches all namespaces.
+    fn restore_all(&self, namespace: Option<&str>, counts: &mut Counts) -> Result<()> {
+        let mut names = BTreeSet::from([namespace.unwrap_or_default().to_owned()]);
+        // These views keep their entries while the undo writes.
+        let after = wait(self.root.view(At::Commit(self.commit)))?;
+        let before = wait(self.root.view(At::Commit(self.commit - 1)))?;
+        if namespace.is_none() && self.prefix.is_none() {
+            names.extend(names_of(self.root, true)?);
+            if let Some(store) = &self.root.store {
+                names.extend(store.namespaces_dropped_by(Sequence(self.commit))?);
+            }
+        }
+        for name in names {
+            let Some(before) = wait(before.namespace(&name))? else { continue };
+            if self.has_same_namespace(&name)? {
+                self.restore_logged(&name, before, counts)?;
+            } else {
+                self.restore_missing(&name, before, wait(after.namespace(&name))?, counts)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether neither the commit nor a later one has dropped the namespace.
+    fn has_same_namespace(&self, name: &str) -> Result<bool> {
+        let Some(namespace) = wait(self.root.namespace(name, false))? else { return Ok(false) };
+        match wait(namespace.view(At::Commit(self.commit - 1))) {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn place(&self, name: &str, create: bool) -> Result<Place> {
+        let place = if name.is_empty() { self.root.clone() } else { self.root.part(name, create)? };
+        Ok(place.limited_to(self.range()))
+    }
+
+    fn range(&self) -> KeyRange {
+        self.prefix.as_ref().filter(|prefix| !prefix.is_empty()).map_or(KeyRange::ALL, KeyRange::prefix)
+    }
+
+    /// Restores the keys that the batch log lists as deleted.
+    fn restore_logged(&self, name: &str, before: Arc<dyn View>, counts: &mut Counts) -> Result<()> {
+        let place = self.place(name, false)?;
+        // Most commits change one namespace, and a restorer reads all later commits.
+        let mut restorer = None;
+        each_commit(&place, self.prefix.as_ref(), self.commit..=self.commit, &mut |changes| {
+            let deleted = changes.into_iter().filter(|change| change.value.is_none());
+            let mut keys = Vec::from_iter(deleted.map(|change| change.key));
+            keys.sort_unstable();
+            keys.dedup();
+            for keys in keys.chunks(CHUNK_KEYS) {
+                let restorer = match &mut restorer {
+                    Some(restorer) => restorer,
+                    None => restorer.insert(Restorer::new(self, &place, &*before)?),
+                };
+                restorer.restore(keys, counts)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// The log lists no keys of a dropped namespace. So this restores those that the view after the commit lacks.
+    fn restore_missing(
+        &self,
+        name: &str,
+        before: Arc<dyn View>,
+        after: Option<Arc<dyn View>>,
+        counts: &mut Counts,
+    ) -> Result<()> {
+        let place = self.place(name, after.is_none())?;
+        let mut restorer = Restorer::new(self, &place, &*before)?;
+        if after.is_none() {
+            counts.namespaces += 1;
+            restorer.restore_prehashed(counts)?;
+        }
+        let mut rows = Blocking(before.scan(Scan::keys(self.range()))).peekable();
+        while rows.peek().is_some() {
+            let keys = rows.by_ref().take(CHUNK_KEYS).map(|row| Ok(row?.key));
+            let mut keys = keys.collect::<Result<Vec<_>>>()?;
+            if let Some(after) = &after {
+                let mut kept = BTreeSet::new();
+                each_row(&**after, &keys, Values::None, &mut |row| {
+                    kept.insert(row.key);
+                    Ok(())
+                })?;
+                keys.retain(|key| !kept.contains(key));
+            }
+            restorer.restore(&keys, counts)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,56 @@
+//! Reads some commits of the batch log, also with a token that covers only a prefix.
+
+use std::ops::RangeInclusive;
+use std::task::Poll;
+
+use futures_util::StreamExt as _;
+use pentad_keyspace::{Blocking, Bytes, Change, Error, ErrorKind, Event, WatchFilter, WatchRequest, wait};
+
+use crate::error::Result;
+use crate::interrupt;
+use crate::place::Place;
+
+/// Visits the changes of existing commits. A large commit may come in several parts.
+pub(super) fn each_commit(
+    place: &Place,
+    prefix: Option<&Bytes>,
+    commits: RangeInclusive<u64>,
+    visit: &mut dyn FnMut(Vec<Change>) -> Result<()>,
+) -> Result<()> {
+    let (first, last) = commits.into_inner();
+    if first > last {
+        return Ok(());
+    }
+    // The watch of a server reports only every few seconds that it has no more commits.
+    if place.store.is_none() && prefix.is_none() {
+        for (wanted, commit) in (first..=last).zip(Blocking(wait(place.commits(first))?)) {
+            interrupt::check()?;
+            let commit = commit?;
+            if commit.sequence != wanted {
+                break;
+            }
+            visit(commit.changes)?;
+            if wanted == last {
+                return Ok(());
+            }
+        }
+        return Err(
+            Error::new(ErrorKind::NotRetained, format!("commit {first} is no longer retained")).into()
+        );
+    }
+    let filter = prefix.cloned().map_or(WatchFilter::All, WatchFilter::Prefix);
+    let mut watch = wait(place.watch(WatchRequest { filter, from: Some(first), ..WatchRequest::default() }))?;
+    while watch.resume_at() <= last {
+        interrupt::check()?;
+        let event = wait(std::future::poll_fn(|context| match watch.poll_next_unpin(context) {
+            Poll::Pending if watch.resume_at() > last => Poll::Ready(None),
+            polled => polled,
+        }));
+        match event.transpose()? {
+            Some(Event::Commit(commit)) if commit.sequence <= last => visit(commit.changes)?,
+            Some(Event::Commit(_)) | None => break,
+            Some(Event::Expired { .. } | Event::Lost(_) | Event::Progress(_)) => {}
+        }
+    }
+    Ok(())
+}
