@@ -266,7 +266,8 @@ impl<'a> Copier<'a> {
             let is_live = || {
                 state.index.is_newest(space, &key, space.hash(&key), version.address)
                     && state.namespaces.copy_needs(space, &key, view)
-                    && version.visibility((space, &key), view, &hidden) == Visibility::Live
+                    // A moved system entry has the number of its frame, which no view can judge.
+&& if space == Space::System { !version.is_tombstone() } else { version.visibility((space, &key), view, &hidden) == Visibility::Live }
             };
             // The copy reports an entry that has become unreadable since the open.
             if version.is_readable() && !is_live() {

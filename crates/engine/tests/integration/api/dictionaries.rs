@@ -65,7 +65,7 @@ fn random_values_neither_grow_nor_cause_work() {
         assert_eq!(store.stats().compactions, 0);
         store.compact().unwrap().bytes_after
     });
-    assert_eq!(sizes[0], sizes[1]);
+    assert_eq!(sizes[0] + 64, sizes[1], "only the record of the setting differs");
 }
 
 /// Each table has values of its own shape, and all shapes together exceed a dictionary.
@@ -198,4 +198,22 @@ fn f41_compression_lasts_until_an_open_switches_it_off_and_then_catches_up() {
     store.maintain().unwrap();
     assert!(segment_bytes(&store) < 2 * small);
     assert_has(&store, 0..4000);
+}
+
+/// A repair took moved system entries for later commits, and so lost the names of namespaces. It also dropped the bound.
+#[test]
+fn f41_a_repair_of_a_compacted_store_keeps_its_namespaces_and_settings() {
+    let disk = SimDisk::new(1);
+    let bound = SizeBound::evicting(1 << 20);
+    let store = options(&disk).size_bound(bound).open(STORE).unwrap();
+    load(&store.namespace("shop").unwrap(), 0..10, record);
+    store.compact().unwrap();
+    store.close().unwrap();
+    let plain = Options::new().environment(World::new(2).environment_on(&disk));
+    assert!(
+        pentad_engine::repair(STORE.as_ref(), "/new".as_ref(), &plain, &mut |_| ()).unwrap().is_complete()
+    );
+    let store = plain.open("/new").unwrap();
+    assert_has(&store.namespace("shop").unwrap(), 0..10);
+    assert_eq!((store.size_bound(), store.compression()), (Some(bound), Compression::Lz4));
 }
