@@ -3,6 +3,8 @@
 //! Invariant: after [`Output::finish`], every segment is sealed and durable. The catalog lists none of them
 //! before the swap, so the next open removes the output of an interrupted compaction.
 
+mod files;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -12,14 +14,13 @@ use crate::compression::{Compression, DICTIONARY_LENGTHS, Encoder};
 use crate::env::SpillVec;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
-use crate::format::catalog::{Sealed, SegmentRecord};
+use crate::format::catalog::SegmentRecord;
 use crate::format::entry::{EntryHead, Place, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::format::segment_header::SegmentKind;
 use crate::format::{UNIT, dictionary, frame, names, segment_header};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::log::checkpoint::page_sums::PageSums;
-use crate::log::create::{Lengths, NewSegment, SegmentPlan, create_segment, discard, grow};
+use crate::log::create::{NewSegment, discard};
 use crate::log::feature_flags::Feature;
 use crate::log::frame_writer::{Buffers, FrameEntry, FrameWriter};
 use crate::log::segment::Segment;
@@ -92,6 +93,8 @@ pub(super) struct Output<'a> {
     /// Whether the output may use the disk reserve. It must fit as a whole, or the reserve would be spent in
     /// vain.
     may_use_reserve: bool,
+    /// About the bytes of all entries.
+    expected_bytes: u64,
     /// The greatest length of a segment, unless a frame needs more.
     segment_bytes: u64,
     /// Whether the store fits into memory, so that the output should stay there.
@@ -164,6 +167,7 @@ impl<'a> Output<'a> {
         }
         Ok(Self {
             segment_bytes,
+            expected_bytes: bytes,
             committer,
             context,
             epoch: state.log.catalog.current().epoch,
@@ -348,7 +352,7 @@ impl<'a> Output<'a> {
             self.seal()?;
         }
         if self.current.is_none() {
-            self.current = Some(self.begin(self.dictionary_bytes() + needed)?);
+            self.current = Some(self.begin_at_full_length(self.dictionary_bytes() + needed)?);
             self.write_dictionary()?;
         }
         let mut current = self.current.take().expect("a segment has begun");
@@ -407,114 +411,6 @@ impl<'a> Output<'a> {
             records_revisions: false,
         }
     }
-
-    /// Writes the first or the last frame of a segment, if its values use a dictionary.
-    fn write_dictionary(&mut self) -> Result<()> {
-        let (Some(encoder), Some(current)) = (self.encoder(), &self.current) else { return Ok(()) };
-        let path = self.path(&current.new.record);
-        let header = self.header(current.frame.next());
-        let frame = dictionary::encode(header, encoder.dictionary(), current.new.record.nonce, current.end);
-        let current = self.current.as_mut().expect("a segment has begun");
-        let written = match &mut current.aligned {
-            Some(aligned) => aligned.append(&*current.new.file, &frame),
-            None => current.new.file.write_all_at(&frame, current.end),
-        };
-        current.new.record.payload_length = dictionary::RECORDED_LENGTH;
-        current.frame = header.number;
-        current.frame_starts.push(current.end);
-        current.page_sums.append(current.end, &frame);
-        current.end += dictionary::COPY_LENGTH;
-        self.committer.state.counters.compaction_wrote(dictionary::COPY_LENGTH);
-        written.map_err(|e| Error::io("write to", &path, &e))
-    }
-
-    /// Extends the current segment by `bytes` if necessary. Returns `false` if they need a new segment.
-    fn make_space(&mut self, bytes: u64) -> Result<bool> {
-        let Some(current) = &mut self.current else { return Ok(true) };
-        let (new, end) = (&mut current.new, current.end + bytes);
-        if end <= new.capacity || end > new.map.length() {
-            return Ok(end <= new.capacity);
-        }
-        let path = self.context.dir.join(names::segment(new.record.id, new.record.kind));
-        let longer = || {
-            let grown = grow(&*new.file, new.capacity, end, new.map.length());
-            grown.map_err(|e| WriteFailure::Refused(Error::io("reserve space in", &path, &e)))
-        };
-        new.capacity = allocate(self.context, self.may_use_reserve, longer)?;
-        Ok(true)
-    }
-
-    fn begin(&self, bytes: u64) -> Result<OpenSegment> {
-        let id = self.context.take_segment_id();
-        let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
-        let lengths = Lengths::growing(bytes, self.segment_bytes);
-        let plan = SegmentPlan { kind, id, base, first_frame, lengths };
-        let make = || {
-            create_segment(
-                &self.committer.state.environment,
-                &self.committer.state.dir,
-                self.committer.state.log.identity.store_id,
-                &plan,
-            )
-            .map_err(WriteFailure::Refused)
-        };
-        let new = allocate(self.context, self.may_use_reserve, make)?;
-        Ok(OpenSegment {
-            new,
-            aligned: self.stays_in_memory.then(|| AlignedWriter::new(segment_header::LENGTH)),
-            end: segment_header::LENGTH,
-            frame: FrameNumber(0),
-            frame_starts: Vec::new(),
-            page_sums: PageSums::default(),
-            last_sequence: Sequence(0),
-            streams: BTreeSet::new(),
-            hiding_bytes: 0,
-        })
-    }
-
-    /// Makes the current segment complete and durable.
-    fn seal(&mut self) -> Result<()> {
-        self.write_dictionary()?;
-        let Some(current) = &mut self.current else { return Ok(()) };
-        let path =
-            self.committer.state.dir.join(names::segment(current.new.record.id, current.new.record.kind));
-        if let Some(aligned) = &mut current.aligned {
-            aligned.flush(&*current.new.file).map_err(|e| Error::io("write to", &path, &e))?;
-        }
-        let io = |e| Error::io("sync", &path, &e);
-        current.new.trim(current.end).map_err(io)?;
-        current.new.file.sync_whole().map_err(io)?;
-        let Some(current) = self.current.take() else {
-            return Err(Error::new(ErrorKind::Io, "no segment to seal"));
-        };
-        let sealed =
-            Sealed { length: current.end, last_frame: current.frame, last_sequence: current.last_sequence };
-        let record = SegmentRecord { sealed: Some(sealed), ..current.new.record };
-        let segment = Segment::mapped(&self.committer.state.dir, &record, current.new.map);
-        current.streams.iter().for_each(|&stream| segment.refer(stream));
-        current.frame_starts.iter().for_each(|&start| segment.frame_starts().note(start));
-        *segment.page_sums() = current.page_sums;
-        segment.count_hiding(current.hiding_bytes);
-        segment.advise_random();
-        if self.stays_in_memory {
-            // The system evicts unmapped pages first, and the swap may be minutes away.
-            segment.keep_in_memory();
-        }
-        self.base = segment.log_offset(current.end);
-        self.streams.extend(current.streams);
-        self.segments.push((record, Arc::new(segment)));
-        Ok(())
-    }
-}
-
-/// Runs `work`, which takes blocks for the output.
-fn allocate<T>(
-    context: &LogContext,
-    may_use_reserve: bool,
-    work: impl Fn() -> Result<T, WriteFailure>,
-) -> Result<T> {
-    let result = if may_use_reserve { context.reserve.run_compaction(|_| work()) } else { work() };
-    result.map_err(WriteFailure::into_error)
 }
 
 /// Enables a feature. Returns `false` if the disk is too full for that, so that the compaction can still free
