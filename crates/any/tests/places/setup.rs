@@ -67,7 +67,7 @@ const NODE: Table<NodeBuilder> = &[
     ("compression", |it, _| it.compression(Compression::Lz4)),
     ("index_memory_bytes", |it, _| it.index_memory_bytes(0)),
     ("log_bytes_kept", |it, _| it.log_bytes_kept(0)),
-    ("log_entries_kept", |it, _| it.log_entries_kept(10)),
+    ("log_entries_kept", |it, _| it.log_entries_kept(0)),
     ("one_copy", |it, _| it.one_copy(false)),
     ("retention", |it, random| it.retention(retention(random))),
     ("segment_bytes", |it, random| it.segment_bytes(random.pick(&[256 << 10, 1 << 20]))),

@@ -7,7 +7,7 @@ use pentad_any::Database;
 use pentad_any::keyspace::wait;
 use pentad_cluster_backend::{NodeBuilder, Timing};
 use pentad_server::Server;
-use pentad_testkit::{PATIENCE, free_address, until};
+use pentad_testkit::{PATIENCE, files_below, free_address, until};
 use pentad_testkit_nodes::Cluster;
 use tempfile::TempDir;
 
@@ -116,6 +116,12 @@ impl Site {
     /// The files of a directory or a bucket.
     pub(crate) fn path(&self) -> PathBuf {
         self.directory.path().join("store")
+    }
+
+    /// The files of the store, or of all its nodes.
+    pub(crate) fn files(&self) -> Vec<PathBuf> {
+        let nodes = (0..self.place.nodes()).map(|number| self.cluster.path(number));
+        nodes.chain([self.directory.path().into()]).flat_map(|path| files_below(&path)).collect()
     }
 
     pub(crate) fn address(&self) -> String {

@@ -282,6 +282,7 @@ impl RecordWriter {
     }
 
     fn try_free_segments(&mut self) -> Result<(), WriteFailure> {
+        self.roll_if_purged()?;
         let freed = self.purged_segments();
         let (Some(first), Some(last)) = (freed.first(), freed.last()) else { return Ok(()) };
         let is_freed = |segment| (*first..=*last).contains(&segment);
@@ -306,6 +307,20 @@ impl RecordWriter {
         self.writer.context.reserve.replenish();
         inject!(Bug::CutBeforeSmall, self.rewrite_needed(&is_freed)?);
         Ok(())
+    }
+
+    /// Seals the active segment once all its records are purged. They would stay on the disk for as long as the log is
+    /// quiet, and may hold secrets.
+    fn roll_if_purged(&mut self) -> Result<(), WriteFailure> {
+        let end = self.written.ends.get(&self.writer.active.segment.id);
+        if end.is_none_or(|end| *end > self.writer.state.retention_watermark.0) {
+            return Ok(());
+        }
+        match self.writer.roll(0, WritePurpose::Ordinary) {
+            // A full disk must not keep the earlier segments.
+            Err(WriteFailure::Refused(_)) => Ok(()),
+            rolled => rolled,
+        }
     }
 
     /// The segments at the beginning of the log that have only purged records.

@@ -44,7 +44,7 @@ impl Run {
         self.fill();
         self.compact_all();
         let twin = self.twin();
-        let files = files_below(Path::new(&twin)).into_iter().map(|file| Path::new(&twin).join(file));
+        let files = files_below(Path::new(&twin)).into_iter();
         let segments = files.filter(|file| file.extension().is_some_and(|it| it == "compacted"));
         // A continuous backup can hold the whole log.
         let Some(path) = segments.max_by_key(|file| file.metadata().unwrap().len()) else { return };

@@ -6,7 +6,7 @@ use std::{fs, thread};
 
 use pentad_any::{Batch, ErrorKind, KeyRange, WatchFilter, WatchRequest};
 use pentad_engine::env::{Disk as _, RealDisk};
-use pentad_testkit::{PATIENCE, files_below, until};
+use pentad_testkit::{PATIENCE, until};
 
 use super::data::rows;
 use super::promises::NAMESPACES;
@@ -35,7 +35,11 @@ pub(super) static EVENTS: &[Event] = &[
     Event { name: "compact", suits: |_| true, happen: Run::compact },
     Event { name: "prune", suits: |_| true, happen: Run::prune },
     Event { name: "compact --prune", suits: |_| true, happen: Run::compact_all },
-    Event { name: "erasure", suits: Plan::has_directory, happen: Run::erase },
+    Event {
+        name: "erasure",
+        suits: |plan| plan.has_directory() || plan.setup.has("log_entries_kept"),
+        happen: Run::erase,
+    },
     Event { name: "tight disk", suits: Plan::has_directory, happen: Run::compact_on_tight_disk },
     Event {
         name: "new leader",
@@ -205,8 +209,8 @@ impl Run {
         }
         self.compact_all();
         self.while_stopped(|run| {
-            for path in files_below(&run.site.path()) {
-                let bytes = fs::read(run.site.path().join(&path)).unwrap();
+            for path in run.site.files() {
+                let bytes = fs::read(&path).unwrap();
                 assert!(
                     !String::from_utf8_lossy(&bytes).contains(&secret),
                     "{path:?} holds an erased secret"
