@@ -6,9 +6,9 @@ use clap::Args;
 
 /// The promise of the engine, which each range delete prints.
 pub(crate) const UNDO_RULE: &str = "\
-The store keeps the deleted entries for a day, unless you compact or prune it.
-It drops them sooner only if less than 1 GiB of the disk is free, or if other
-writes exceed its retention (usually 64 MiB, less with a small size bound).";
+The store keeps the deleted entries for a day, unless you compact or
+prune it. It drops them sooner only if the disk has less than 1 GiB free, or if
+other writes exceed its retention (usually 64 MiB, less with a small size bound).";
 
 /// Arguments of `undo`.
 #[derive(Args, Debug)]

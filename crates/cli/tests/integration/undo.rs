@@ -67,7 +67,7 @@ fn no_command_is_named_if_the_commit_before_is_gone() {
 #[test]
 fn f41_an_undo_leaves_later_writes_alone_and_can_be_repeated() {
     let both = Both::new();
-    for store in ["directory".to_owned(), format!("pentad://{}", both.address)] {
+    for store in ["store".to_owned(), format!("pentad://{}", both.address)] {
         let run = |line: &str| {
             Ran::from(both.sandbox.pentad_on(&store, &Vec::from_iter(line.split(' '))).output().unwrap())
         };
@@ -78,16 +78,16 @@ fn f41_an_undo_leaves_later_writes_alone_and_can_be_repeated() {
             }
         };
         script("put a 1; put b 1; put c 1; put d 1; prune --keep 0; del --prefix=; put b 2; put c 2; del c");
-        assert_eq!(run("undo 5").text(), "restored 2 entries that commit 5 deleted\n");
-        script("del d; undo 5");
+        assert_eq!(run("undo 6").text(), "restored 2 entries that commit 6 deleted\n");
+        script("del d; undo 6");
         assert_eq!(run("scan --namespace n").text(), "a\t1\nb\t2\n");
-        assert_eq!(run("undo 6").code, 1, "it has deleted nothing");
+        assert_eq!(run("undo 7").code, 1, "it has deleted nothing");
 
         // The line that version 0.1.1 printed.
         let ran = both
             .sandbox
             .program(env!("CARGO_BIN_EXE_pentad"))
-            .args(["--namespace", "n", "copy", &store, &store, "--at", "4", "--prefix", "", "--force"])
+            .args(["--namespace", "n", "copy", &store, &store, "--at", "5", "--prefix", "", "--force"])
             .output();
         assert_eq!(Ran::from(ran.unwrap()).code, 0);
         assert_eq!(run("scan --namespace n").text(), "a\t1\nb\t1\nc\t1\nd\t1\n");

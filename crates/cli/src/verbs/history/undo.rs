@@ -96,6 +96,13 @@ fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
 impl Undo<'_> {
     /// Without a name or a prefix, it searches all namespaces.
     fn restore_all(&self, namespace: Option<&str>, counts: &mut Counts) -> Result<()> {
+        if let Some(name) = namespace
+            && let Some(before) = self.view_in_same_namespace(name)?
+        {
+            // A token for this namespace cannot read the main keyspace. The view shows that the commit exists.
+            wait(self.place(name, false)?.view(At::Commit(self.commit)))?;
+            return self.restore_logged(name, before, counts);
+        }
         let mut names = BTreeSet::from([namespace.unwrap_or_default().to_owned()]);
         // These views keep their entries while the undo writes.
         let after = wait(self.root.view(At::Commit(self.commit)))?;
@@ -108,7 +115,7 @@ impl Undo<'_> {
         }
         for name in names {
             let Some(before) = wait(before.namespace(&name))? else { continue };
-            if self.has_same_namespace(&name)? {
+            if self.view_in_same_namespace(&name)?.is_some() {
                 self.restore_logged(&name, before, counts)?;
             } else {
                 self.restore_missing(&name, before, wait(after.namespace(&name))?, counts)?;
@@ -117,12 +124,12 @@ impl Undo<'_> {
         Ok(())
     }
 
-    /// Whether neither the commit nor a later one has dropped the namespace.
-    fn has_same_namespace(&self, name: &str) -> Result<bool> {
-        let Some(namespace) = wait(self.root.namespace(name, false))? else { return Ok(false) };
+    /// The view before the commit, unless that commit or a later one has dropped the namespace.
+    fn view_in_same_namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
+        let Some(namespace) = wait(self.root.namespace(name, false))? else { return Ok(None) };
         match wait(namespace.view(At::Commit(self.commit - 1))) {
-            Ok(_) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(false),
+            Ok(view) => Ok(Some(view)),
+            Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

@@ -108,7 +108,9 @@ impl Undo {
         let commit = self.commit;
         let line = self.command(global, namespace)?;
         warn(&match self.outlook {
-            Ok(Outlook::Kept) => format!("{UNDO_RULE}\nTo undo the delete, run:\n  {line}"),
+            Ok(Outlook::Kept) => format!(
+                "{UNDO_RULE}\npentad: to undo the delete while commit {commit} is retained, run:\n  {line}"
+            ),
             Ok(Outlook::Unprotected) => format!(
                 "there is no lasting undo, because the disk has less than 1 GiB free or the history has a limit; \
                  until the next compaction, you can run:\n  {line}"
@@ -121,7 +123,7 @@ impl Undo {
             }
             Err(failure) if failure.is_denied() => {
                 format!(
-                    "{UNDO_RULE}\nTo undo the delete, run this with a token that may also read:\n  {line}"
+                    "{UNDO_RULE}\npentad: to undo the delete, run this with a token that may also read:\n  {line}"
                 )
             }
             Err(failure) => {
@@ -163,7 +165,14 @@ fn try_read(place: &Place, range: KeyRange) -> Result<()> {
 }
 
 fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
-    let status = place.extent()?;
+    let status = match wait(place.status(place.consistency())) {
+        // The commit has dropped the namespace through which the server could be asked.
+        Err(error) if error.kind() == ErrorKind::KeyNotFound => {
+            let main = wait(place.namespace("", false))?.ok_or(error)?;
+            wait(main.status(place.consistency()))?
+        }
+        status => status?,
+    };
     let is_gone =
         status.oldest_view >= Some(commit) || status.oldest_commit.is_none_or(|oldest| oldest > commit);
     Ok(if is_gone { Outlook::Gone } else { Outlook::Kept })

@@ -32,7 +32,7 @@ fn the_verb_bound_sets_and_removes_the_size_bound_of_a_directory() {
     assert!(put("c").errors.contains("size bound of 100000 bytes"));
     let stats = &sandbox.done(&["stats", "--json"]).json()[0];
     assert_eq!((&stats["bound"]["size_max"], &stats["namespaces"][1]["keys"]), (&100_000.into(), &2.into()));
-    assert_eq!(stats["namespaces"][1]["bytes"], stats["bound"]["size_bytes"]);
+    assert_eq!(stats["bound"]["size_bytes"], 2 * (12 + 1 + 40_000));
     assert!(sandbox.done(&["stats"]).text().contains("namespace       \"cache\": 2 keys, about 78.1 KiB\n"));
     sandbox.done(&["bound", BOUND, "--evict"]);
     assert_eq!(put("c").code, 0);

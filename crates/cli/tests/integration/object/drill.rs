@@ -135,7 +135,7 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
     };
     let shell = shell(&server, SECRET_KEY);
     let [_, follow] = recipe("Before the worst day");
-    let [log, copy_at, backups, restore_at, copy] = recipe("A wrong delete");
+    let [log, undo, copy_at, backups, restore_at, copy] = recipe("A wrong delete");
     let [delete, compact] = recipe("A full disk");
     let [restore, follow_again] = recipe("A lost machine");
     let path = shell.both.sandbox.path(STORE);
@@ -166,6 +166,7 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
     writer.write();
     let good = writer.sequence();
     let model = writer.delete_all_keys();
+    shell.done(&undo.replace("1042", &(good + 1).to_string()));
     shell.done(&copy_at.replace("1041", &good.to_string()));
     assert!(contents(&shell, STORE) == model);
     writer.model = model;
@@ -216,7 +217,7 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
 fn f38_the_recipes_work_with_the_backup_of_a_server() {
     let Some(server) = Server::start("f38_the_recipes_work_with_the_backup_of_a_server") else { return };
     let [serve, follow] = recipe("Before the worst day");
-    let [_, _, backups, restore_at, copy] = recipe("A wrong delete");
+    let [_, _, _, backups, restore_at, copy] = recipe("A wrong delete");
     let [restore, _] = recipe("A lost machine");
     let serve = format!("{serve} --listen 127.0.0.1:0 --backup-interval 50ms");
     let mistyped = shell(&server, "mistyped");

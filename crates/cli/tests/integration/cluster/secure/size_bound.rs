@@ -113,7 +113,7 @@ fn the_status_page_follows_the_refusals_at_the_size_bound() {
 async fn the_size_bound_refuses_a_limited_token_without_figures_in_every_protocol() {
     for kind in KINDS {
         let served = Served::start_with(&[kind, "--size-max", "100000"]);
-        done(&put(&served, "bank", 99_950));
+        done(&put(&served, "bank", 99_980));
         let token = served.token(&SHOP);
         assert_has(&errors(&put(&served, "more", 1)), "its entries take");
 
