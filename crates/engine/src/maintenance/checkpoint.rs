@@ -245,7 +245,7 @@ impl Maintenance {
     /// Writes a checkpoint while the store is being closed, if that pays. The whole log is durable.
     pub(crate) fn checkpoint_at_close(&self, writer: &LogWriter) {
         let state = &self.state;
-        if self.forgo_checkpoint() || state.options.checkpoint_bytes == u64::MAX {
+        if state.options.checkpoint_bytes == u64::MAX {
             return;
         }
         // Otherwise the next open would find recently dead versions among the present ones.

@@ -44,7 +44,7 @@ impl Maintenance {
 
     /// Removes the checkpoint if the store [needs its history](Self::needs_history), and returns whether it does. The
     /// caller must hold the compaction lock.
-    pub(super) fn forgo_checkpoint(&self) -> bool {
+    pub(crate) fn forgo_checkpoint(&self) -> bool {
         let is_forgone = !self.has_pending() && self.needs_history();
         if is_forgone {
             self.remove_unusable_checkpoints();

@@ -113,6 +113,7 @@ impl OpenStore {
         self.committer.queue.close(&*self.committer);
         self.committer.turns.close();
         let _compacting = state.exclude_compaction();
+        let wants_checkpoint = !self.maintenance.forgo_checkpoint();
         let finish = || {
             state.lifecycle.closed.store(true, Ordering::Release);
             let Some(mut writer) = self.committer.writer().take() else { return Ok(()) };
@@ -121,7 +122,7 @@ impl OpenStore {
                 // marked as closed properly.
                 return Err(Error::new(cause.kind(), format!("closed after a failure: {cause}")));
             }
-            self.finish(&mut writer).map_err(WriteFailure::into_error)
+            self.finish(&mut writer, wants_checkpoint).map_err(WriteFailure::into_error)
         };
         let result = self.committer.queue.exclusive(|| state.lifecycle.poison_on_panic("closing", finish));
         self.committer.queue.stop();
@@ -130,13 +131,15 @@ impl OpenStore {
         result
     }
 
-    fn finish(&self, writer: &mut LogWriter) -> Result<(), WriteFailure> {
+    fn finish(&self, writer: &mut LogWriter, wants_checkpoint: bool) -> Result<(), WriteFailure> {
         writer.state.retention_watermark =
             writer.state.retention_watermark.max(self.state.batches.oldest_or_next());
         writer.finish(|| self.state.time.now())?;
         // The other members of a shared store would wait for the checkpoint, and they have their own indexes.
         let publisher = self.state.log.catalog.publisher.get().filter(|_| self.state.options.shared);
-        if !publisher.is_some_and(|publisher| matches!(publisher.flags.is_raised(Flag::Member), Ok(true))) {
+        if wants_checkpoint
+            && !publisher.is_some_and(|publisher| matches!(publisher.flags.is_raised(Flag::Member), Ok(true)))
+        {
             self.maintenance.checkpoint_at_close(writer);
         }
         self.state.log.catalog.remove_unpinned();

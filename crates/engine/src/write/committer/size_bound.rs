@@ -104,7 +104,8 @@ impl StoreState {
         if is_first {
             budget.pending_bytes = 0;
         }
-        let mut added: u64 = plan.items.iter().map(Item::size).sum();
+        let written: u64 = plan.items.iter().map(Item::size).sum();
+        let mut added = written;
         if added <= budget.free_bytes {
             budget.free_bytes -= added;
             budget.pending_bytes += added;
@@ -133,7 +134,8 @@ impl StoreState {
             ));
         }
         budget.pending_bytes += added;
-        budget.free_bytes = free.saturating_sub(budget.pending_bytes).min(bound.step_bytes());
+        // Exempt entries take room too.
+        budget.free_bytes = free.saturating_sub(budget.pending_bytes.max(written)).min(bound.step_bytes());
         Ok(())
     }
 

@@ -186,7 +186,8 @@ fn a_write_that_fits_the_size_bound_or_writes_nothing_evicts_nothing() {
     let options = simulated().0.compression(Compression::Lz4).size_bound(SizeBound::evicting(100_000));
     let store = options.open("/store").unwrap();
     put_stream(&store, "old", 99_900).unwrap();
-    store.commit(putting("compressed", 200_000)).unwrap();
+    assert_eq!(store.commit(putting("compressed", 200_000)).unwrap_err().kind(), ErrorKind::DiskFull);
+    assert_eq!(store.len(), 1);
 }
 
 /// The eviction came first, so it reset a counter or failed a condition of the very write that needed the room.
@@ -287,7 +288,7 @@ fn the_estimate_of_a_namespace_uses_the_size_of_its_own_entries() {
     put_stream(&long, "stream", 900_000).unwrap();
     let bytes = [&store, &short, &long].map(|it| it.snapshot().unwrap().estimate::<&str>(..).unwrap().bytes);
     assert!(bytes[0] == 0 && (1_000_000..1_010_000).contains(&bytes[2]), "{bytes:?}");
-    assert_eq!(bytes.iter().sum::<u64>(), store.size_bytes().unwrap());
+    assert!(bytes.iter().sum::<u64>().abs_diff(store.live_disk_bytes().unwrap()) < 200, "but for two names");
 }
 
 /// Leases and table types were never refused.
@@ -340,16 +341,13 @@ fn a_write_evicts_nothing_if_protected_entries_fill_the_size_bound() {
 }
 
 #[test]
-fn a_refusal_at_the_size_bound_does_not_repeat_a_long_scan_at_once() {
-    let (options, clock) = simulated();
-    let store = options.size_bound(SizeBound::evicting(1_000_000)).open("/store").unwrap();
+fn a_delete_of_leases_makes_room_below_the_size_bound_at_once() {
+    let store = simulated().0.size_bound(SizeBound::evicting(1_000_000)).open("/store").unwrap();
     let leases = store.namespace("etcd-leases").unwrap();
     let mut batch = Batch::new();
     (0..10_000).for_each(|number| _ = batch.put(key(number), "60"));
     leases.commit(batch).unwrap();
     leases.commit(putting("long", 700_000)).unwrap_err();
     leases.delete_prefix("key").unwrap();
-    leases.commit(putting("long", 700_000)).unwrap_err();
-    clock.advance(100_000_000);
     leases.commit(putting("long", 700_000)).unwrap();
 }

@@ -8,8 +8,15 @@ use super::{TODAY, committed, images, open};
 
 #[test]
 fn f38_every_image_has_a_sound_backup() {
-    let others =
-        ["compressed", "dictionary", "split-dictionary", "linked", "linked-buffered", "linked-checkpoint-2"];
+    let others = [
+        "compressed",
+        "dictionary",
+        "split-dictionary",
+        "linked",
+        "linked-buffered",
+        "linked-checkpoint-2",
+        "linked-checkpoint-3",
+    ];
     let others = others.map(|name| (name.to_owned(), committed(TODAY, name)));
     for (name, image) in images().map(|(_, _, name, image)| (name, image)).chain(others) {
         for has_links in [true, false] {

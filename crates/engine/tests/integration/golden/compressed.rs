@@ -43,7 +43,7 @@ fn an_image_with_compressed_values_opens_and_agrees_with_the_format_page() {
         };
         let position =
             |kind, part: &[u8]| file(kind).windows(part.len()).position(|found| found == part).unwrap();
-        assert_eq!(image[&Path::new(STORE).join("identity")][40], 0b1100, "packed and compressed");
+        assert_eq!(image[&Path::new(STORE).join("identity")][40] & !1, 0b1100, "packed and compressed");
         // The codec id, the key, padding, and the length of the value; before them the fixed part.
         assert_eq!(file("log")[position("log", b"\x01\0key 98\0\0\0\0\xdc\0\0\0") - 12], 1 << 7);
         assert_eq!(

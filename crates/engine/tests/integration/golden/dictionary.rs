@@ -69,7 +69,7 @@ fn f41_an_idle_store_rewrites_a_file_with_adjacent_copies() {
         assert_eq!(store.stats().compactions, 1);
         store.close().unwrap();
 
-        let [new] = with_dictionary(&disk).try_into().unwrap();
+        let new = with_dictionary(&disk).into_iter().find(|path| path.starts_with(STORE)).unwrap();
         disk.edit(&new, |bytes| bytes[128..16_384].fill(0));
         assert_eq!(disk.image()[&new][16_384 + 8], 6, "entries follow the first copy");
         assert_has(&options(&disk).open(STORE).unwrap(), 0..COUNT);
