@@ -39,6 +39,7 @@ pub enum Retention {
     /// The commits of this last span of store time.
     Age(Duration),
     /// The commits in this many bytes at the end of the log. Their replaced and deleted streams have the same limit.
+    /// For a day after a range delete, the limit grows by the deleted data, so that an undo fits.
     Bytes(u64),
     /// The commits in the last 64 MiB of the log, or in a quarter of the size of the live data if that is
     /// more. It keeps more for a day after a range delete, and only the last 64 short runs that were killed.

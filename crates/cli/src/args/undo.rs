@@ -33,6 +33,7 @@ This rule holds after a range delete, and after the drop of a namespace:
 
 Through a server, a dropped namespace returns only if --namespace names it.
 
-With --json, one object: {{\"restored\",\"written_since\",\"expired\",\"leased\"}}."
+With --json, one object:
+{{\"restored\",\"written_since\",\"expired\",\"leased\",\"retyped\"}}."
     )
 }

@@ -96,3 +96,16 @@ fn f03_a_corrupt_backup_is_restored_only_on_request() {
     assert!(damaged.text().starts_with("damaged: copy/"), "{}", damaged.text());
     assert_eq!(Ran::from(sandbox.pentad_on("copy", &["get", "b"]).output().unwrap()).bytes, b"another");
 }
+
+/// A restore ignored both flags.
+#[test]
+fn f41_a_restore_keeps_the_compression_unless_a_flag_changes_it() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["--compress", "put", "a", "1"]);
+    sandbox.done(&["backup", "backups"]);
+    for (flag, is_compressed) in [("--raw", true), ("--no-compress", false)] {
+        std::fs::remove_dir_all(sandbox.path("store")).unwrap();
+        sandbox.done(&["restore", "backups", flag]);
+        assert_eq!(sandbox.done(&["stats"]).text().contains("LZ4"), is_compressed);
+    }
+}

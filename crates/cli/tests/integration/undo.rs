@@ -106,3 +106,17 @@ fn f41_an_undo_brings_back_a_namespace_and_the_type_of_its_table() {
     sandbox.done(&["undo", dropped.split_whitespace().last().unwrap()]);
     assert_eq!(sandbox.done(&["tables", "--namespace=n"]).text(), tables.text());
 }
+
+/// One such table made the whole undo fail.
+#[test]
+fn f41_an_undo_leaves_out_a_table_that_has_another_key_type_now() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "--table=t", "--key-type=i8", "5", "1"]);
+    sandbox.done(&["put", "z", "1"]);
+    let deleted = sandbox.done(&["del", "--prefix="]).errors;
+    sandbox.done(&["put", "--table=t", "--key-type=str", "five", "1"]);
+    let undone = sandbox.done(&["undo", deleted.split_whitespace().last().unwrap()]);
+    assert!(undone.errors.contains("left out 1 key of tables"), "{}", undone.errors);
+    assert_eq!(sandbox.done(&["get", "z"]).text(), "1");
+    assert_eq!(sandbox.done(&["scan", "--count"]).text(), "2\n");
+}

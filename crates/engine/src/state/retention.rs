@@ -28,7 +28,7 @@ const LINEAR_STEPS: usize = 16;
 const CHECK_BYTES: u64 = 32 << 10;
 /// The default retention keeps this many [short log segments](StoreState::is_short), and more for an undo.
 const SHORT_SEGMENTS_MAX: usize = 64;
-const SHORT_SEGMENTS_FOR_UNDO: usize = 1000;
+const SHORT_SEGMENTS_FOR_UNDO: usize = 4000;
 /// A segment is short below this fraction of its full length.
 pub(crate) const SHORT_DIVISOR: u64 = 64;
 
@@ -106,9 +106,9 @@ impl StoreState {
             || (matches!(retention, Retention::Bytes(_)) && retention == self.options.default_retention)
     }
 
-    /// The bytes by which the default window grows, so that [an undo](super::undo) fits into it.
+    /// The bytes by which the window grows, so that [an undo](super::undo) fits into it.
     fn bytes_for_undo(&self) -> u64 {
-        if self.has_default_retention() { self.undo_window().map_or(0, |it| it.deleted_bytes) } else { 0 }
+        self.undo_window().map_or(0, |window| window.deleted_bytes)
     }
 
     fn automatic_bytes(&self) -> u64 {

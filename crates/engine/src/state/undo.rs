@@ -1,7 +1,7 @@
 //! The rule that keeps a range delete undoable, and the record behind it.
 //!
 //! **For a day after a range delete, no automatic work drops the entries that it deleted, as long as the batch log
-//! retains its commit and the disk has sixteen segments free. The default retention grows by the deleted data
+//! retains its commit and the disk has sixteen segments free. A retention in bytes grows by the deleted data
 //! meanwhile, so that the undo itself pushes no commit out.** The drop of a namespace counts as a range delete.
 //!
 //! [`StoreState::undo_window`] applies the rule. The history keeps the commits of that window, so compactions copy
@@ -34,7 +34,7 @@ pub(crate) struct Span {
     wall_ns: u64,
     /// The most data that the store had before any delete since the first.
     peak_bytes: u64,
-    /// The most data that was missing from the peak after a delete. A sum would grow forever in a trimmed log.
+    /// The sum of all deletes since the first, up to that peak. It would otherwise grow forever in a trimmed log.
     deleted_bytes: u64,
 }
 
@@ -116,10 +116,9 @@ impl StoreState {
             spans.push(Span { first: commit, last: commit, wall_ns, peak_bytes: 0, deleted_bytes: 0 });
         }
         let before = log_bytes(self.index.total_len(), self.size_bytes());
-        let after = before.saturating_sub(deleted_bytes);
         for span in spans {
             span.peak_bytes = span.peak_bytes.max(before);
-            span.deleted_bytes = span.deleted_bytes.max(span.peak_bytes - after);
+            span.deleted_bytes = span.deleted_bytes.saturating_add(deleted_bytes).min(span.peak_bytes);
         }
     }
 

@@ -72,11 +72,13 @@ fn add_record(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInf
     Ok(())
 }
 
-/// Gives `into` the key type of one table.
-pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<()> {
+/// Gives `into` the key type of one table. Returns `false` if the table has rows of another type there.
+pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<bool> {
     let mut batch = Batch::new();
-    add_record(&mut batch, into, into.name(), table)?;
-    commit(into, batch)
+    match add_record(&mut batch, into, into.name(), table) {
+        Err(Failure::Refused(_)) => Ok(false),
+        added => added.and_then(|()| commit(into, batch)).map(|()| true),
+    }
 }
 
 /// Gives `into` the key types of `from` and of its namespaces `names`.

@@ -52,14 +52,20 @@ pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
         let undo = Undo { root, commit, prefix, progress: Progress::new("restoring", None) };
         let restored = undo.restore_all(global.namespace(), &mut counts);
         undo.progress.clear();
+        if let Some(evicted @ 1..) = root.store.as_ref().map(|store| store.stats().evicted_entries) {
+            warn(&format!(
+                "the store has evicted {} to stay within its bound",
+                counted(evicted, "entry", "entries")
+            ));
+        }
         let synced = wait(root.sync());
         restored.and(synced.map_err(Failure::from))
     });
     let restored = counted(counts.restored, "entry", "entries");
     match undone {
-        Err(failure) if counts.restored > 0 => {
-            Err(failure.after(format!("{restored} came back; the same command restores the rest")))
-        }
+        Err(failure) if counts.restored > 0 => Err(failure.after(format!(
+            "{restored} came back; the same command restores the rest while the store retains commit {commit}"
+        ))),
         Err(Failure::Store(error)) if error.kind() == ErrorKind::NotRetained => {
             Err(Failure::Store(error.context(format!("cannot undo commit {commit}"))))
         }
@@ -72,10 +78,16 @@ pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
 }
 
 fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
-    let Counts { restored, written_since, expired, leased, .. } = counts;
+    let Counts { restored, written_since, expired, leased, retyped, .. } = counts;
     let mut output = Output::new();
     if global.json {
-        output.json(&json!({ "restored": restored, "written_since": written_since, "expired": expired, "leased": leased }))?;
+        output.json(&json!({
+            "restored": restored,
+            "written_since": written_since,
+            "expired": expired,
+            "leased": leased,
+            "retyped": retyped,
+        }))?;
     } else {
         output.line(&format!(
             "restored {} that commit {commit} deleted",
@@ -83,9 +95,12 @@ fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
         ))?;
     }
     output.finish()?;
-    for (keys, reason) in
-        [(written_since, "written since"), (expired, "expired since"), (leased, "with a lease of etcd")]
-    {
+    for (keys, reason) in [
+        (written_since, "written since"),
+        (expired, "expired since"),
+        (leased, "with a lease of etcd"),
+        (retyped, "of tables that have another key type now"),
+    ] {
         if keys > 0 {
             warn(&format!("left out {} {reason}", counted(keys, "key", "keys")));
         }
@@ -172,7 +187,7 @@ impl Undo<'_> {
         after: Option<Arc<dyn View>>,
         counts: &mut Counts,
     ) -> Result<()> {
-        let place = self.place(name, after.is_none())?;
+        let place = self.place(name, true)?;
         let mut restorer = Restorer::new(self, &place, &*before)?;
         if after.is_none() {
             counts.namespaces += 1;

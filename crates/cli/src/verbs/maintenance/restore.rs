@@ -63,6 +63,16 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
     };
     progress.clear();
     let report = report?;
+    if global.compression().is_some() {
+        if arguments.cluster || !report.damage.is_empty() {
+            crate::output::warn(
+                "the compression stays that of the backup; give the option to `serve` or `repair`",
+            );
+        } else {
+            // An open records the setting.
+            global.options().open(global.store()?)?.close()?;
+        }
+    }
     let Restored { backup, sequence, entries, damage } = &report;
     let mut output = Output::new();
     if global.json {

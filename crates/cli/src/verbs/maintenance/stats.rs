@@ -78,6 +78,10 @@ fn of_store(store: &Store) -> Result<(Vec<String>, Value)> {
         lines.push(line(("retention", retention.clone())));
         object["retention"] = retention.into();
     }
+    if store.compression() == pentad_engine::Compression::Lz4 {
+        lines.push(line(("compression", "LZ4".to_owned())));
+        object["compression"] = "lz4".into();
+    }
     if let Some(bound) = store.size_bound() {
         let size = store.size_bytes()?;
         lines.push(line(("size", bound::describe(Some(bound), size))));

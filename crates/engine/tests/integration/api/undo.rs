@@ -93,8 +93,10 @@ fn f41_one_undo_leaves_the_next_one_but_other_writes_end_both() {
     let machine = Machine::new();
     machine.run(|store| load(store, 0..ROWS, record));
     let small = delete(&machine.open(), 0..10);
-    let large = delete(&machine.open(), 10..ROWS);
-    machine.run(|store| load(store, 10..ROWS, record));
+    let large = delete(&machine.open(), 10..ROWS / 2);
+    machine.run(|store| load(store, 10..ROWS / 2, record));
+    delete(&machine.open(), ROWS / 2..ROWS);
+    machine.run(|store| load(store, ROWS / 2..ROWS, record));
     machine.run(|store| {
         assert_kept(store, small, 0..10);
         assert_kept(store, large, 10..ROWS);
@@ -136,7 +138,7 @@ fn f41_runs_that_all_delete_a_range_keep_their_undo_and_their_size() {
             store.maintain().unwrap();
             assert_kept(store, before, first..first + 400);
             let stats = store.stats();
-            assert!(stats.live_bytes + stats.dead_bytes < 2_000_000, "{first}: {stats:?}");
+            assert!(stats.live_bytes + stats.dead_bytes < 2_700_000, "{first}: {stats:?}");
         });
     }
 }

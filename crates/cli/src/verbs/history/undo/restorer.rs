@@ -2,7 +2,7 @@
 //!
 //! Invariant: each put has the condition that its key is absent, so it never replaces a concurrent write.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use pentad_any::TableInfo;
 use pentad_keyspace::{
@@ -29,6 +29,8 @@ pub(super) struct Counts {
     pub(super) written_since: u64,
     pub(super) expired: u64,
     pub(super) leased: u64,
+    /// The rows of tables that have another key type now.
+    pub(super) retyped: u64,
     /// The namespaces that the commit has dropped.
     pub(super) namespaces: u64,
 }
@@ -47,8 +49,9 @@ pub(super) struct Restorer<'a> {
     gone_again: HashSet<u64>,
     /// Without their leases, these keys would never expire.
     leased: HashSet<Bytes>,
-    /// The tables of which no row has come back yet.
     tables: Vec<TableInfo>,
+    /// Whether a table has its old key type, by its position in `tables`.
+    has_old_type: HashMap<usize, bool>,
 }
 
 impl<'a> Restorer<'a> {
@@ -65,6 +68,7 @@ impl<'a> Restorer<'a> {
             before,
             progress: &undo.progress,
             gone_again,
+            has_old_type: HashMap::new(),
             leased: leased_keys_of(place, before, usize::MAX)?,
             tables: tables_of(before, place.name(), &place.range)?,
         })
@@ -88,8 +92,9 @@ impl<'a> Restorer<'a> {
                 counts.expired += 1;
             } else if self.leased.contains(&key) {
                 counts.leased += 1;
+            } else if !self.restore_type_of(&key)? {
+                counts.retyped += 1;
             } else {
-                self.restore_type_of(&key)?;
                 let value = content(self.before, Lookup::Key(&key), value, self.place, self.progress)?;
                 bytes += 2 * key.len() as u64 + value.length();
                 entries.push(Entry { key, value, deadline });
@@ -104,12 +109,18 @@ impl<'a> Restorer<'a> {
     }
 
     /// The store may forget the key type of a table without rows.
-    fn restore_type_of(&mut self, key: &[u8]) -> Result<()> {
-        let Some(end) = key.iter().position(|byte| *byte == 0) else { return Ok(()) };
-        match self.tables.binary_search_by(|table| table.name.as_bytes().cmp(&key[..end])) {
-            Ok(at) => record_table(self.place, &self.tables.remove(at)),
-            Err(_) => Ok(()),
+    /// Returns `false` for a row that no longer fits its table.
+    fn restore_type_of(&mut self, key: &[u8]) -> Result<bool> {
+        let Some(end) = key.iter().position(|byte| *byte == 0) else { return Ok(true) };
+        let Ok(at) = self.tables.binary_search_by(|table| table.name.as_bytes().cmp(&key[..end])) else {
+            return Ok(true);
+        };
+        if let Some(known) = self.has_old_type.get(&at) {
+            return Ok(*known);
         }
+        let has_old_type = record_table(self.place, &self.tables[at])?;
+        self.has_old_type.insert(at, has_old_type);
+        Ok(has_old_type)
     }
 
     fn commit(&self, entries: &[Entry], counts: &mut Counts) -> Result<()> {
