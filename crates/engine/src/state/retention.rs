@@ -52,7 +52,8 @@ impl StoreState {
             self.batches.prune(first);
         }
         if let Some(first) = first_after(SHORT_SEGMENTS_MAX) {
-            self.batches.prune(self.undo_window().map_or(first, |window| first.min(window.first)));
+            let first = self.undo_window().map_or(first, |window| first.min(window.first));
+            self.batches.prune(self.first_to_retain(first));
         }
     }
 
@@ -80,7 +81,11 @@ impl StoreState {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
         let Retention::Age(age) = retention else { return None };
         // `apply_retention` reports an unreadable frame.
-        let oldest = self.oldest_place(&mut self.batches.oldest_place()).ok()??;
+        let mut oldest = self.oldest_place(&mut self.batches.oldest_place()).ok()??;
+        if self.first_to_retain(oldest.header.sequence.next()) == oldest.header.sequence {
+            // It stays as long as the next commit.
+            oldest = self.find_commit(oldest.header.sequence.next(), None).ok()??;
+        }
         let is_watched = self.wakeups.has_watches()
             && oldest.log_offset >= self.window_start(self.published.tail(), WATCHED_BYTES);
         let deadline = oldest.header.time.0.checked_add(u64::try_from(age.as_nanos()).ok()?)?;
@@ -220,7 +225,7 @@ impl StoreState {
             steps += 1;
         }
         let retention_watermark = found.map_or_else(|| self.batches.next(), |place| place.header.sequence);
-        self.batches.prune(retention_watermark);
+        self.batches.prune(self.first_to_retain(retention_watermark));
         *held = found;
         Ok(())
     }

@@ -36,6 +36,8 @@ pub(crate) struct Span {
     peak_bytes: u64,
     /// The sum of all deletes since the first, up to that peak. It would otherwise grow forever in a trimmed log.
     deleted_bytes: u64,
+    /// Whether the batch log was empty before the first one.
+    begins_log: bool,
 }
 
 /// The commits that must stay undoable.
@@ -43,6 +45,8 @@ pub(crate) struct Span {
 pub(crate) struct UndoWindow {
     pub(crate) first: Sequence,
     last: Sequence,
+    /// Whether the state before `first` is readable although the batch log lacks that commit.
+    has_base: bool,
     /// About the bytes that their undo would write.
     pub(crate) deleted_bytes: u64,
     /// The time after which the window shrinks or ends.
@@ -55,15 +59,23 @@ pub(crate) fn log_bytes(entries: u64, size: u64) -> u64 {
 }
 
 pub(crate) fn encode(spans: &[Span]) -> Vec<u8> {
-    let words =
-        spans.iter().flat_map(|it| [it.first.0, it.last.0, it.wall_ns, it.peak_bytes, it.deleted_bytes]);
+    let words = spans.iter().flat_map(|it| {
+        [it.first.0, it.last.0, it.wall_ns, it.peak_bytes, it.deleted_bytes, it.begins_log.into()]
+    });
     words.flat_map(u64::to_le_bytes).collect()
 }
 
 fn decode(bytes: &[u8]) -> Vec<Span> {
-    let span = |words: &[[u8; 8]; 5]| {
-        let [first, last, wall_ns, peak_bytes, deleted_bytes] = words.map(u64::from_le_bytes);
-        Span { first: Sequence(first), last: Sequence(last), wall_ns, peak_bytes, deleted_bytes }
+    let span = |words: &[[u8; 8]; 6]| {
+        let [first, last, wall_ns, peak_bytes, deleted_bytes, flag] = words.map(u64::from_le_bytes);
+        Span {
+            first: Sequence(first),
+            last: Sequence(last),
+            wall_ns,
+            peak_bytes,
+            deleted_bytes,
+            begins_log: flag != 0,
+        }
     };
     bytes.as_chunks().0.as_chunks().0.iter().map(span).collect()
 }
@@ -79,6 +91,7 @@ impl StoreState {
         Some(UndoWindow {
             first: oldest.first.max(self.oldest_undoable()),
             last: spans.last()?.last,
+            has_base: oldest.begins_log && oldest.first >= self.oldest_undoable(),
             deleted_bytes: oldest.deleted_bytes,
             time_left: Duration::from_nanos(DAY_NS.saturating_sub(self.age_ns(oldest))),
         })
@@ -86,7 +99,17 @@ impl StoreState {
 
     /// Whether the state before this commit is kept for an undo.
     pub(crate) fn keeps_undo_of(&self, commit: Sequence) -> bool {
-        self.undo_window().is_some_and(|window| (window.first..=window.last).contains(&commit))
+        self.undo_window().is_some_and(|window| {
+            (window.first..=window.last).contains(&commit)
+                && (window.has_base || self.batches.oldest_or_next() < commit)
+        })
+    }
+
+    /// The commit that the retention keeps in place of `first`. The commit before a range delete may be longer than
+    /// the rest of the batch log, and its undo needs it.
+    pub(super) fn first_to_retain(&self, first: Sequence) -> Sequence {
+        let moves = first > self.batches.oldest_or_next();
+        if moves && self.keeps_undo_of(first) { Sequence(first.0 - 1) } else { first }
     }
 
     /// Whether a compaction would drop entries that an undo needs, because the index does not know them.
@@ -113,7 +136,15 @@ impl StoreState {
             newest.last = commit;
             newest.wall_ns = wall_ns;
         } else {
-            spans.push(Span { first: commit, last: commit, wall_ns, peak_bytes: 0, deleted_bytes: 0 });
+            let begins_log = self.batches.oldest_or_next() >= commit;
+            spans.push(Span {
+                first: commit,
+                last: commit,
+                wall_ns,
+                peak_bytes: 0,
+                deleted_bytes: 0,
+                begins_log,
+            });
         }
         let before = log_bytes(self.index.total_len(), self.size_bytes());
         for span in spans {

@@ -7,7 +7,7 @@ use pentad_engine::env::Environment;
 use pentad_engine::env::sim::{SimClock, SimDisk};
 use pentad_engine::{Compression, ErrorKind, Options, Retention, Sequence, Store};
 
-use crate::harness::records::{key, load, record};
+use crate::harness::records::{key, load, noise, record};
 use crate::harness::world::{STORE, World};
 
 const HOUR_NS: u64 = 3600 * 1_000_000_000;
@@ -141,4 +141,19 @@ fn f41_runs_that_all_delete_a_range_keep_their_undo_and_their_size() {
             assert!(stats.live_bytes + stats.dead_bytes < 2_700_000, "{first}: {stats:?}");
         });
     }
+}
+
+/// etcd's clients expect that a compaction ends the reads of all earlier revisions.
+#[test]
+fn f41_the_retention_keeps_the_commit_before_a_delete_and_a_prune_does_not() {
+    let store = Machine::new().open();
+    load(&store, 0..10, record);
+    store.put("long", Vec::from_iter((0..1500).flat_map(noise))).unwrap();
+    let before = delete(&store, 0..10);
+    load(&store, 10..1000, record);
+    assert_kept(&store, before, 0..10);
+    assert_eq!(store.oldest_batch(), Some(before));
+    store.prune(before.next()).unwrap();
+    assert_eq!(store.at(before).unwrap_err().kind(), ErrorKind::NotRetained);
+    assert_eq!(store.oldest_view(), before.next());
 }
