@@ -231,7 +231,11 @@ impl LogStore {
 /// openraft gives up after any failure of the log, so the log waits on a full disk instead. Nothing is
 /// acknowledged in the meantime.
 fn options(path: &DiskPath, segment_bytes: u64) -> RecordLogOptions {
-    RecordLogOptions::new().segment_bytes(segment_bytes).wait_for_room(true).environment(path.environment())
+    RecordLogOptions::new()
+        .segment_bytes(segment_bytes)
+        .wait_for_room(true)
+        .erase_purged()
+        .environment(path.environment())
 }
 
 /// Converts the result of a callback.

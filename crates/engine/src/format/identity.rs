@@ -281,8 +281,8 @@ mod tests {
     #[test]
     fn unknown_incompatible_features_are_refused() {
         let mut identity = sample();
-        identity.features.incompatible = 128;
-        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(128)));
+        identity.features.incompatible = 256;
+        assert_eq!(Identity::decode(&identity.encode()), Err(IdentityFault::Features(256)));
         identity.features = Features { compatible: 1, read_only_compatible: 2, incompatible: 0 };
         assert_eq!(Identity::decode(&identity.encode()), Ok(identity));
     }

@@ -39,6 +39,7 @@ pub struct RecordLogOptions {
     pub(super) recent_bytes: u64,
     pub(super) create: bool,
     pub(super) waits_for_space: bool,
+    pub(super) erases_purged: bool,
     pub(super) environment: Environment,
 }
 
@@ -49,6 +50,7 @@ impl Default for RecordLogOptions {
             recent_bytes: 32 << 20,
             create: true,
             waits_for_space: false,
+            erases_purged: false,
             environment: Environment::real(),
         }
     }
@@ -85,6 +87,13 @@ impl RecordLogOptions {
     /// the log like any other failure. A log without its own thread never waits.
     pub fn wait_for_room(mut self, waits: bool) -> Self {
         self.waits_for_space = waits;
+        self
+    }
+
+    /// For nodes: a purge of all records also removes the last segment. That suits only rare purges.
+    #[doc(hidden)]
+    pub fn erase_purged(mut self) -> Self {
+        self.erases_purged = true;
         self
     }
 
@@ -198,7 +207,13 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
         recent_bytes: options.recent_bytes,
         segments,
         queue: Queue::new(index),
-        record_writer: Mutex::new(Some(RecordWriter { writer, clock, written, stop_waiting })),
+        record_writer: Mutex::new(Some(RecordWriter {
+            writer,
+            clock,
+            written,
+            stop_waiting,
+            erases_purged: options.erases_purged,
+        })),
         sharing,
         poisoned,
         closing,

@@ -46,6 +46,8 @@ pub(super) struct RecordWriter {
     pub(super) written: SegmentContents,
     /// Set if the log waits on a full disk. Becomes true when the log is closed, which ends the wait.
     pub(super) stop_waiting: Option<Arc<AtomicBool>>,
+    /// Whether a purge of all records seals the active segment.
+    pub(super) erases_purged: bool,
 }
 
 /// The contents of the segments.
@@ -313,7 +315,7 @@ impl RecordWriter {
     /// quiet, and may hold secrets.
     fn roll_if_purged(&mut self) -> Result<(), WriteFailure> {
         let end = self.written.ends.get(&self.writer.active.segment.id);
-        if end.is_none_or(|end| *end > self.writer.state.retention_watermark.0) {
+        if !self.erases_purged || end.is_none_or(|end| *end > self.writer.state.retention_watermark.0) {
             return Ok(());
         }
         match self.writer.roll(0, WritePurpose::Ordinary) {
