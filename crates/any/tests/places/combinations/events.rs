@@ -96,8 +96,8 @@ impl Run {
         let mut filler = tempfile::tempfile().unwrap();
         let left = self.random.pick(&[1 << 20, 3 << 20]);
         self.site.stop();
-        // The store takes its reserve only once it sees that space is scarce.
-        fill_disk(&mut filler, 24 << 20);
+        // The store takes its reserve only once it sees that fewer than sixteen of its segments would fit.
+        fill_disk(&mut filler, 8 << 20);
         self.site.resume();
         fill_disk(&mut filler, left);
         self.compact_all();
