@@ -236,7 +236,8 @@ fn directory_options(settings: &Settings) -> Options {
         let file_bytes = (bytes / 8).max(1 << 20);
         options = options.segment_bytes(file_bytes).checkpoint_bytes(file_bytes);
     }
-    let options = Options::new().directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)));
+    let options =
+        Options::new().directory(LocalOptions::new().engine(options.interrupted_by(is_interrupted)));
     settings.compression.into_iter().fold(options, Options::compression)
 }
 
