@@ -120,3 +120,14 @@ fn f41_an_undo_leaves_out_a_table_that_has_another_key_type_now() {
     assert_eq!(sandbox.done(&["get", "z"]).text(), "1");
     assert_eq!(sandbox.done(&["scan", "--count"]).text(), "2\n");
 }
+
+/// The undo restored all keys, and then failed to search the next namespace.
+#[test]
+fn f41_an_undo_succeeds_although_it_pushes_its_commit_out_of_the_log() {
+    let sandbox = Sandbox::new();
+    Options::new().retention(Retention::Commits(2)).open(sandbox.path("store")).unwrap();
+    sandbox.done(&["put", "a", "1", "--namespace=n"]);
+    sandbox.done(&["put", "a", "1"]);
+    paste(&sandbox, &sandbox.done(&["del", "--prefix=a"]).errors);
+    assert_eq!(sandbox.done(&["get", "a"]).text(), "1");
+}

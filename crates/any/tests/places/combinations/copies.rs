@@ -163,7 +163,7 @@ impl Run {
             "a limited copy lost types: {messages}"
         );
 
-        if !self.plan.setup.has("retention") && !self.plan.setup.has("history_bytes") {
+        if !self.plan.setup.has("retention") && !self.plan.limits_history() {
             let messages = done(&[&["--store", &address, "del"], &access[..]].concat()).messages;
             let undo = messages.lines().find(|line| line.starts_with("  ")).expect(&messages);
             attempt(std::process::Command::new("sh").args(["-c", undo])).unwrap();

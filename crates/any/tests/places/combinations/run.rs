@@ -75,6 +75,11 @@ impl Plan {
         matches!(self.place, Place::Directory | Place::ServedDirectory)
     }
 
+    /// Such a store promises no undo. The short segments of a node come with a short history.
+    pub(super) fn limits_history(&self) -> bool {
+        self.setup.has("history_bytes") || (!self.has_directory() && self.setup.has("segment_bytes"))
+    }
+
     pub(super) fn has_engine(&self) -> bool {
         self.is_directory() || self.place.is_cluster()
     }

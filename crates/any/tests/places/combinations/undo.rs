@@ -48,7 +48,7 @@ impl Run {
         let setup = &self.plan.setup;
         let is_promised = self.plan.has_engine()
             && !self.plan.needs_small_disk()
-            && !setup.has("history_bytes")
+            && !self.plan.limits_history()
             && !matches!(setup.retention(), Some(Retention::Commits(_) | Retention::Bytes(_)));
         match messages.lines().find(|line| line.starts_with("  ")) {
             Some(line) => self.deletes.push(Delete { line: line.to_owned(), namespace, rows, is_promised }),

@@ -128,15 +128,38 @@ impl Undo<'_> {
                 names.extend(store.namespaces_dropped_by(Sequence(self.commit))?);
             }
         }
-        for name in names {
-            let Some(before) = wait(before.namespace(&name))? else { continue };
-            if self.view_in_same_namespace(&name)?.is_some() {
-                self.restore_logged(&name, before, counts)?;
-            } else {
-                self.restore_missing(&name, before, wait(after.namespace(&name))?, counts)?;
+        // The writes of the undo may push the commit out of the batch log, so the search comes first.
+        let mut logged = Vec::new();
+        let mut dropped = Vec::new();
+        for name in &names {
+            let Some(before) = wait(before.namespace(name))? else { continue };
+            if self.view_in_same_namespace(name)?.is_none() {
+                dropped.push((name, before, wait(after.namespace(name))?));
+            } else if names.len() == 1 || self.has_deletes_in(name)? {
+                logged.push((name, before));
             }
         }
+        for (name, before) in logged {
+            self.restore_logged(name, before, counts)?;
+        }
+        for (name, before, after) in dropped {
+            self.restore_missing(name, before, after, counts)?;
+        }
         Ok(())
+    }
+
+    fn has_deletes_in(&self, name: &str) -> Result<bool> {
+        let mut has_deletes = false;
+        each_commit(
+            &self.place(name, false)?,
+            self.prefix.as_ref(),
+            self.commit..=self.commit,
+            &mut |changes| {
+                has_deletes |= changes.iter().any(|change| change.value.is_none());
+                Ok(())
+            },
+        )?;
+        Ok(has_deletes)
     }
 
     /// The view before the commit, unless that commit or a later one has dropped the namespace.
@@ -158,10 +181,22 @@ impl Undo<'_> {
         self.prefix.as_ref().filter(|prefix| !prefix.is_empty()).map_or(KeyRange::ALL, KeyRange::prefix)
     }
 
+    /// Makes the restorer at its first use, because it reads all later commits.
+    fn start<'s, 'r>(
+        &'r self,
+        slot: &'s mut Option<Restorer<'r>>,
+        place: &'r Place,
+        before: &'r dyn View,
+    ) -> Result<&'s mut Restorer<'r>> {
+        match slot {
+            Some(restorer) => Ok(restorer),
+            None => Ok(slot.insert(Restorer::new(self, place, before)?)),
+        }
+    }
+
     /// Restores the keys that the batch log lists as deleted.
     fn restore_logged(&self, name: &str, before: Arc<dyn View>, counts: &mut Counts) -> Result<()> {
         let place = self.place(name, false)?;
-        // Most commits change one namespace, and a restorer reads all later commits.
         let mut restorer = None;
         each_commit(&place, self.prefix.as_ref(), self.commit..=self.commit, &mut |changes| {
             let deleted = changes.into_iter().filter(|change| change.value.is_none());
@@ -169,11 +204,7 @@ impl Undo<'_> {
             keys.sort_unstable();
             keys.dedup();
             for keys in keys.chunks(CHUNK_KEYS) {
-                let restorer = match &mut restorer {
-                    Some(restorer) => restorer,
-                    None => restorer.insert(Restorer::new(self, &place, &*before)?),
-                };
-                restorer.restore(keys, counts)?;
+                self.start(&mut restorer, &place, &*before)?.restore(keys, counts)?;
             }
             Ok(())
         })
@@ -188,10 +219,11 @@ impl Undo<'_> {
         counts: &mut Counts,
     ) -> Result<()> {
         let place = self.place(name, true)?;
-        let mut restorer = Restorer::new(self, &place, &*before)?;
+        // Most commits have not touched a namespace that was dropped later.
+        let mut restorer = None;
         if after.is_none() {
             counts.namespaces += 1;
-            restorer.restore_prehashed(counts)?;
+            self.start(&mut restorer, &place, &*before)?.restore_prehashed(counts)?;
         }
         let mut rows = Blocking(before.scan(Scan::keys(self.range()))).peekable();
         while rows.peek().is_some() {
@@ -205,7 +237,9 @@ impl Undo<'_> {
                 })?;
                 keys.retain(|key| !kept.contains(key));
             }
-            restorer.restore(&keys, counts)?;
+            if !keys.is_empty() {
+                self.start(&mut restorer, &place, &*before)?.restore(&keys, counts)?;
+            }
         }
         Ok(())
     }
