@@ -49,6 +49,7 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
 
     let mut found = pre_releases(&read(&project.join("Cargo.lock"))?);
     for package in &packages {
+        found.extend(packaged_tests(package, project)?);
         found.extend(different_licences(workspace, package)?);
     }
     report_findings("packages", found)?;
@@ -82,6 +83,13 @@ fn pre_releases(lock_file: &str) -> Vec<Finding> {
         Some(Finding::new("packages", "Cargo.toml", 1, problem, "depend on a stable release"))
     };
     lock_file.split("[[package]]").filter_map(finding).collect()
+}
+
+/// The integration tests need crates that are not published.
+fn packaged_tests(package: &Package, project: &Path) -> Result<Option<Finding>> {
+    let manifest = format!("{}-{}/Cargo.toml", package.name, package.version);
+    let has_tests = read(&project.join(&manifest))?.contains("[[test]]");
+    Ok(has_tests.then(|| Finding::new("packages", &manifest, 1, "has integration tests", "exclude `/tests`")))
 }
 
 /// A package holds only the files of its own folder.
