@@ -1,7 +1,7 @@
 //! The tasks of this project. `cargo xtask ci` decides whether a change is good; the other tasks are parts of
 //! it or tools.
 //!
-//! Invariant: no task changes tracked files, except `fix`, `faults --write`, `golden`, `protobuf`,
+//! Invariant: no task changes tracked files, except `fix`, `golden`, `protobuf`,
 //! `compat --record` and `bench --publish`. This file only declares the tasks; each has a file in `commands`.
 #![forbid(unsafe_code)]
 
@@ -47,7 +47,7 @@ enum Task {
     Ci(ci::Arguments),
     /// Run tests by name, with the build of `ci`
     Test(test::Arguments),
-    /// Apply the suggestions of clippy, format, and update the lock files and the tests of the guarantees
+    /// Apply the suggestions of clippy, format, and update the lock files
     Fix,
     /// Check the conventions that no compiler checks: file headers, sizes, names, manifests, committed files
     Tidy,
@@ -56,11 +56,7 @@ enum Task {
     /// Check which crates may use which, and the order of the folders inside a crate
     Layers,
     /// Print the fault cases with their tests; fail if a case has no test, or a guarantee names none
-    Faults {
-        /// First write the list of the tests of the guarantees, as `fix` does
-        #[arg(long)]
-        write: bool,
-    },
+    Faults,
     /// Build the documentation and treat warnings as errors
     Doc,
     /// Build every crate from its package, in a new project without our lock file
@@ -193,12 +189,7 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Tidy => commands::print_passed(tidy::check(workspace)),
         Task::Links => commands::print_passed(tidy::check_links(workspace)),
         Task::Layers => commands::print_passed(layers::check(workspace)),
-        Task::Faults { write } => {
-            if *write {
-                faults::write_list(workspace)?;
-            }
-            commands::print_passed(faults::report(workspace))
-        }
+        Task::Faults => commands::print_passed(faults::report(workspace)),
         Task::Doc => commands::print_passed(doc::check(workspace)),
         Task::Packages => commands::print_passed(packages::check(workspace)),
         Task::Dist(arguments) => commands::print_passed(dist::perform(workspace, arguments)),

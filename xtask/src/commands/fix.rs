@@ -1,5 +1,4 @@
-//! Applies automatic corrections: first the suggestions of clippy, then the formatting, the lock files and
-//! the list of the tests of the guarantees.
+//! Applies automatic corrections: first the suggestions of clippy, then the formatting and the lock files.
 //!
 //! Snapshots and golden files stay unchanged, because only a person can say whether a changed output is
 //! right.
@@ -7,7 +6,7 @@
 use crate::commands::format;
 use crate::error::Result;
 use crate::workspace::Workspace;
-use crate::{faults, workspaces};
+use crate::workspaces;
 
 /// Changes files in the working tree, committed or not.
 pub(crate) fn perform(workspace: &Workspace) -> Result<()> {
@@ -20,7 +19,6 @@ pub(crate) fn perform(workspace: &Workspace) -> Result<()> {
     for manifest in workspaces::manifests() {
         workspace.cargo(&["update", "--quiet", "--workspace", "--manifest-path", &manifest]).run()?;
     }
-    faults::write_list(workspace)?;
     println!("Applied the automatic fixes; see `git diff`. `cargo xtask ci` reports the remaining problems.");
     Ok(())
 }

@@ -1,49 +1,27 @@
-//! Links the promises of the manual to their tests, and generates the list of these tests.
+//! Links the promises of the manual to their tests.
 //!
 //! A promise is a paragraph that opens with a bold sentence. It ends with a marker, which a rendered page
 //! does not show: `<!-- tests: first_name second_name -->`.
 //!
-//! Invariant: every promise names at least one test, every named test exists and runs, and the generated
-//! list matches the markers and the sources.
+//! Invariant: every promise names at least one test, and every named test exists and runs.
 
-use std::fs;
-
-use crate::error::{Error, Result};
-use crate::faults::test_names::{self, Test};
+use crate::faults::test_names::Test;
 use crate::finding::Finding;
 use crate::tidy::{File, Tree};
-use crate::workspace::Workspace;
 
 const FIRST_PAGE: &str = "docs/reference/guarantees.md";
-/// The folder of the other pages, and of the list.
+/// The folder of the other pages.
 const FOLDER: &str = "docs/reference/guarantees/";
-const LIST: &str = "docs/reference/guarantees/tests.md";
-/// The way from the list to the root of the repository.
-const ROOT: &str = "../../../";
 const MARKER: &str = "<!-- tests:";
 const RULE: &str = "guarantees";
-
-const LIST_HEADER: &str = "# Tests of the guarantees
-
-`cargo xtask fix` generates this list from the markers in the [guarantees](../guarantees.md). Do not
-edit it. Each test links to its file, and fails if the promise above it is broken.
-";
 
 /// A promise, and the names in its marker.
 struct Promise<'a> {
     line: usize,
-    title: String,
     tests: Vec<&'a str>,
 }
 
-/// Writes the list of tests.
-pub(crate) fn write_list(workspace: &Workspace) -> Result<()> {
-    let tree = Tree::of_git(workspace.root())?;
-    let path = workspace.root().join(LIST);
-    fs::write(&path, list(&tree, &test_names::of_tree(&tree))).map_err(|source| Error::File { path, source })
-}
-
-/// Finds promises without running tests, and a stale list.
+/// Finds promises without running tests.
 pub(super) fn findings(tree: &Tree, tests: &[Test]) -> Vec<Finding> {
     let mut found = Vec::new();
     if tree.file(FIRST_PAGE).is_none() {
@@ -72,15 +50,11 @@ pub(super) fn findings(tree: &Tree, tests: &[Test]) -> Vec<Finding> {
             }
         }
     }
-    if tree.file(LIST).is_none_or(|file| file.text != list(tree, tests)) {
-        let remedy = "run `cargo xtask fix`, or only `cargo xtask faults --write`";
-        found.push(Finding::new(RULE, LIST, 1, "the list is stale", remedy));
-    }
     found
 }
 
 fn pages(tree: &Tree) -> impl Iterator<Item = &File> {
-    let others = tree.files().filter(|file| file.path.starts_with(FOLDER) && file.path != LIST);
+    let others = tree.files().filter(|file| file.path.starts_with(FOLDER));
     tree.file(FIRST_PAGE).into_iter().chain(others)
 }
 
@@ -88,12 +62,12 @@ fn promises(page: &File) -> Vec<Promise<'_>> {
     let mut promises = Vec::new();
     let mut line = 1;
     for paragraph in page.text.split_inclusive("\n\n") {
-        if let Some((title, rest)) =
+        if let Some((_, rest)) =
             paragraph.trim_start().strip_prefix("**").and_then(|text| text.split_once("**"))
         {
             let marker = rest.split_once(MARKER).and_then(|(_, marker)| marker.split_once("-->"));
             let tests = marker.map_or("", |(names, _)| names).split_whitespace().collect();
-            promises.push(Promise { line, title: title.replace('\n', " "), tests });
+            promises.push(Promise { line, tests });
         }
         line += paragraph.matches('\n').count();
     }
@@ -105,25 +79,9 @@ fn running<'a>(tests: &'a [Test], name: &'a str) -> impl Iterator<Item = &'a Tes
     tests.iter().filter(move |test| test.name == name && !test.ignored)
 }
 
-/// The text of the list: a section for each page, and the tests of each promise.
-fn list(tree: &Tree, tests: &[Test]) -> String {
-    let mut text = LIST_HEADER.to_owned();
-    for page in pages(tree) {
-        let heading = page.text.lines().next().unwrap_or_default();
-        text.push_str(&format!("\n#{heading}\n"));
-        for promise in promises(page) {
-            text.push_str(&format!("\n{}\n\n", promise.title));
-            for test in promise.tests.iter().flat_map(|name| running(tests, name)) {
-                text.push_str(&format!("- [`{}`]({ROOT}{})\n", test.name, test.path));
-            }
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{FIRST_PAGE, LIST, findings, list};
+    use super::{FIRST_PAGE, findings};
     use crate::faults::test_names::Test;
     use crate::tidy::Tree;
 
@@ -143,19 +101,16 @@ mod tests {
         found.into_iter().map(|finding| format!("{}: {}", finding.line, finding.problem)).collect()
     }
 
-    /// The problems of a second page, beside a valid first page and a fresh list.
+    /// The problems of a second page, beside a valid first page.
     fn problems_of(page: &str) -> Vec<String> {
         let [first, second] = [(FIRST_PAGE, VALID), ("docs/reference/guarantees/b.md", page)];
         let tests = tests_in("a.rs");
-        problems(&[first, second, (LIST, &list(&Tree::of(&[first, second]), &tests))], &tests)
+        problems(&[first, second], &tests)
     }
 
     #[test]
-    fn promises_with_running_tests_pass_and_are_listed() {
+    fn promises_with_running_tests_pass() {
         assert_eq!(problems_of(VALID), [""; 0]);
-        let text = list(&Tree::of(&[(FIRST_PAGE, VALID)]), &tests_in("a.rs"));
-        let expected = "\n## A\n\nIt holds.\n\n- [`f01_x`](../../../a.rs)\n- [`f02_y`](../../../a.rs)\n";
-        assert!(text.ends_with(expected), "{text}");
     }
 
     #[test]
@@ -171,13 +126,5 @@ mod tests {
         assert_eq!(problems_of("# B\n"), expected);
         assert_eq!(problems_of(&format!("{VALID}\nText.\n<!-- tests: f01_x -->\n")), expected);
         assert_eq!(problems(&[], &[])[0], "1: the page is missing");
-    }
-
-    #[test]
-    fn a_missing_list_and_a_list_with_a_moved_test_are_stale() {
-        let page = (FIRST_PAGE, VALID);
-        let old = list(&Tree::of(&[page]), &tests_in("a.rs"));
-        assert_eq!(problems(&[page], &tests_in("a.rs")), ["1: the list is stale"]);
-        assert_eq!(problems(&[page, (LIST, &old)], &tests_in("b.rs")), ["1: the list is stale"]);
     }
 }

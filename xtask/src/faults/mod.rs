@@ -9,4 +9,3 @@ mod guarantees;
 mod test_names;
 
 pub(crate) use coverage::{check, report};
-pub(crate) use guarantees::write_list;

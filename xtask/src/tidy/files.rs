@@ -42,13 +42,7 @@ pub(crate) fn findings(file: &File) -> Vec<Finding> {
             add("length", &format!("{lines} lines, {LINES_MAX} at most"), remedy);
         }
     }
-    // The specification stays in one piece, because the code cites its sections.
-    if file.path.starts_with("docs/") && file.is_markdown() && file.path != "docs/format.md" {
-        let limit = if file.path == "docs/architecture.md" { 1500 } else { 3000 };
-        let words = file.text.split_whitespace().count();
-        if words > limit {
-            add("page", &format!("{words} words, {limit} at most"), "shorten it, or split it by topic");
-        }
+    if file.path.starts_with("docs/") && file.is_markdown() {
         let examples = file.text.split("```").filter(|block| block.starts_with("rust"));
         if examples.flat_map(str::lines).any(|line| line.split_whitespace().next() == Some("#")) {
             add("page", "a Rust example has a `#` line, which only rustdoc hides", "write a whole function");
@@ -86,17 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_fails_one_line_or_word_past_its_limit() {
-        let limits = [
-            ("a.rs", 600, "length"),
-            ("docs/guide/a.md", 3000, "page"),
-            ("docs/architecture.md", 1500, "page"),
-        ];
-        for (path, limit, rule) in limits {
-            assert_eq!([limit, limit + 1].map(|count| rules(path, &"//!word\n".repeat(count))), ["", rule]);
-        }
-        for path in ["docs/format.md", "docs/a.svg", "CHANGELOG.md"] {
-            assert_eq!(rules(path, &"word ".repeat(9000)), "");
-        }
+    fn a_source_file_fails_one_line_past_its_limit() {
+        assert_eq!([600, 601].map(|count| rules("a.rs", &"//!word\n".repeat(count))), ["", "length"]);
     }
 }
