@@ -1,4 +1,5 @@
-# Runs .ci/run: the slow checks each week, and the others for test.yml. The weekly run also simulates clusters.
+# Runs .ci/run: the slow checks each week, and the others for test.yml. The weekly run also simulates clusters,
+# and runs the sanitizers.
 name: checks
 
 on:
@@ -44,3 +45,20 @@ jobs:
       - uses: actions/checkout@v5
       # Each run takes new seeds, and a repeated attempt takes the same ones.
       - run: cargo xtask sim --cluster --seeds 20000 --from "$((GITHUB_RUN_ID * 20000))"
+
+  sanitizers:
+    if: ${{ !inputs.suite }}
+    strategy:
+      fail-fast: false
+      matrix:
+        tool: [address, thread]
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    # The sanitizers switch off the randomisation of addresses, and stop threads to look for leaks.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+      - run: apt-get update -qq && apt-get install --yes -qq llvm
+      - run: cargo xtask sanitize ${{ matrix.tool }}
