@@ -1,5 +1,6 @@
 //! `SegmentCheck`: verifies the bytes of a segment in their order, as they are copied or read again.
 //!
+//! It splits the bytes into frames and chunks, and applies [the rules of `verify`](crate::check::segment) to them.
 //! It reads nothing itself, so it costs a bucket no request. It keeps at most one frame in memory.
 
 use std::io;
@@ -8,8 +9,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::check::report::Damage;
-use crate::check::verifier::key_of;
-use crate::error::{Error, Result, escape_key};
+use crate::check::segment::{StreamChunks, end_damage, frame_damage, header_damage, key_of, order_damage};
+use crate::error::{Error, Result};
+use crate::format::CHUNK_BYTES;
 use crate::format::backup::{BackupRecord, length_of};
 use crate::format::bytes::length_u64;
 use crate::format::catalog::SegmentRecord;
@@ -17,9 +19,8 @@ use crate::format::dictionary::{self, Placement, Position};
 use crate::format::entry::{LinkedPlace, Place};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::identity::Identity;
-use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
-use crate::format::{CHUNK_BYTES, checksum};
-use crate::log::frame_reader::{FrameReader, FrameStatus, Source, VerifyDepth};
+use crate::format::segment_header::{self, SegmentKind};
+use crate::log::frame_reader::{FrameReader, Source, VerifyDepth};
 use crate::numbers::FrameNumber;
 
 /// Why a check did not pass.
@@ -34,14 +35,11 @@ pub(super) type CheckResult<T = ()> = Result<T, CheckError>;
 
 impl CheckError {
     pub(super) fn at(file: &Path, offset: u64, what: impl Into<String>) -> Self {
-        let file = file.to_owned();
-        Self::Damage(Box::new(Damage { file, offset, sequence: None, key: None, what: what.into() }))
+        Self::Damage(Box::new(Damage::at(file, offset, what)))
     }
 
     pub(super) fn of_value(file: &Path, offset: u64, key: Option<Bytes>) -> Self {
-        let name = key.as_deref().map_or_else(|| "a hash-only or system entry".to_owned(), escape_key);
-        let what = format!("the value of {name} fails its checksum");
-        Self::Damage(Box::new(Damage { file: file.to_owned(), offset, sequence: None, key, what }))
+        Self::Damage(Box::new(Damage::of_value(file, offset, key)))
     }
 
     /// Not a `From`, because programs infer the error type of their closures from the lack of one.
@@ -104,8 +102,7 @@ pub(super) struct SegmentCheck {
     last_frame: Option<FrameNumber>,
     /// The damaged copies of the dictionary so far.
     damaged_copies: usize,
-    /// The checksums and lengths of the chunks of a stream.
-    chunks: Vec<(u32, u64)>,
+    chunks: StreamChunks,
     /// If set, collects the values that the entries have in linked segments.
     pub(super) linked_values: Option<Vec<LinkedValue>>,
 }
@@ -129,7 +126,7 @@ impl SegmentCheck {
             pending: Vec::new(),
             damaged_copies: 0,
             last_frame: (start == 0).then(|| FrameNumber(segment.first_frame.0.saturating_sub(1))),
-            chunks: Vec::new(),
+            chunks: StreamChunks::default(),
             linked_values: None,
         })
     }
@@ -159,11 +156,13 @@ impl SegmentCheck {
         if self.remaining_bytes() > 0 {
             return Ok(());
         }
-        let expected = self.segment.sealed.unwrap_or_default().last_frame;
-        let has_other_end =
-            self.segment.kind.has_frames() && self.last_frame.is_some_and(|last| last != expected);
-        if has_other_end || !self.pending.is_empty() {
-            return Err(self.damage(format!("the segment does not end with frame {expected}")));
+        if !self.pending.is_empty() {
+            return Err(self.damage("the segment ends within a frame"));
+        }
+        if let Some(last) = self.last_frame
+            && self.segment.kind.has_frames()
+        {
+            fail_at(end_damage(&self.path, self.verified, &self.segment, last))?;
         }
         Ok(())
     }
@@ -180,11 +179,8 @@ impl SegmentCheck {
 
     fn verify_header(&self, bytes: &[u8]) -> CheckResult<Option<usize>> {
         let Some(bytes) = bytes.get(..segment_header::BYTES) else { return Ok(None) };
-        match SegmentHeader::decode(bytes) {
-            Some(header) if self.segment.has_header(&header, self.identity.store_id) => Ok(Some(bytes.len())),
-            Some(_) => Err(self.damage("the file belongs to another store or another segment")),
-            None => Err(self.damage("the segment's header fails its checksum")),
-        }
+        fail_at(header_damage(&self.path, &self.segment, self.identity.store_id, bytes))?;
+        Ok(Some(bytes.len()))
     }
 
     /// Verifies the copies in this frame of a dictionary, and returns its length. One sound copy restores all values.
@@ -216,10 +212,9 @@ impl SegmentCheck {
             return Err(self.damage("the header of a frame fails its checksum"));
         };
         let Some(bytes) = first(bytes, header.frame_length()) else { return Ok(None) };
-        if self.last_frame.is_some_and(|last| header.number != last.next()) {
-            return Err(self.damage(format!("frame {} is out of order", header.number)));
+        if let Some(last) = self.last_frame.replace(header.number) {
+            fail_at(order_damage(&self.path, start, &header, last))?;
         }
-        self.last_frame = Some(header.number);
         let mut frames = FrameReader {
             source: FrameBytes { start, bytes },
             kind: self.segment.kind,
@@ -228,23 +223,8 @@ impl SegmentCheck {
             end: start + header.frame_length(),
         };
         let io = |e| Error::io("read", &self.path, &e);
-        match frames.verify(start, VerifyDepth::Payloads).map_err(io)? {
-            FrameStatus::Valid(_) => {}
-            FrameStatus::BadPayloads(_, starts) => {
-                let mut key = None;
-                let visited = frames.entries(start, &header, &mut |head, layout| {
-                    if layout.start == starts[0] {
-                        key = key_of(head);
-                    }
-                });
-                visited.map_err(io)?;
-                return Err(CheckError::of_value(&self.path, starts[0], key));
-            }
-            FrameStatus::NoFrame | FrameStatus::BadBody(_) => {
-                let fault = frames.body_fault(start, &header).map_err(io)?;
-                return Err(self.damage(format!("the keys of frame {} {fault}", header.number)));
-            }
-        }
+        let status = frames.verify(start, VerifyDepth::Payloads).map_err(io)?;
+        fail_at(frame_damage(&self.path, &mut frames, start, &status).map_err(io)?)?;
         if let Some(values) = &mut self.linked_values {
             let visited = frames.entries(start, &header, &mut |head, _| {
                 if let Place::Linked(place) = head.place {
@@ -261,25 +241,23 @@ impl SegmentCheck {
         if self.verified < value_end {
             let length = CHUNK_BYTES.min(value_end - self.verified);
             let Some(chunk) = first(bytes, length) else { return Ok(None) };
-            self.chunks.push((checksum::plain(chunk), length));
+            self.chunks.push(chunk);
             return Ok(Some(chunk.len()));
         }
         let Some(trailer) = first(bytes, length_of(&self.segment) - value_end) else { return Ok(None) };
-        let table = Vec::from_iter(self.chunks.iter().flat_map(|(sum, _)| sum.to_le_bytes()));
-        let whole = checksum::combine(self.chunks.iter().copied());
-        if !trailer.ends_with(&table) || whole != self.segment.payload_checksum {
-            return Err(CheckError::at(
-                &self.path,
-                segment_header::LENGTH,
-                "a streamed value fails its checksum",
-            ));
-        }
+        let table = &trailer[trailer.len().saturating_sub(self.chunks.table_bytes())..];
+        fail_at(self.chunks.damage(&self.path, &self.segment, table))?;
         Ok(Some(trailer.len()))
     }
 
     fn damage(&self, what: impl Into<String>) -> CheckError {
         CheckError::at(&self.path, self.verified, what)
     }
+}
+
+/// A backup stops at the first damage.
+fn fail_at(damage: impl IntoIterator<Item = Damage>) -> CheckResult {
+    damage.into_iter().next().map_or(Ok(()), |first| Err(CheckError::Damage(Box::new(first))))
 }
 
 /// The first `length` bytes, if there are that many.

@@ -10,16 +10,16 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::report::{Damage, TornTail, VerifyReport};
+use super::segment::{StreamChunks, end_damage, frame_damage, header_damage, key_of, order_damage};
 use crate::env::{Access, Disk, File};
-use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
-use crate::format::entry::{self, EntryHead, Place};
+use crate::format::entry::{self, Place};
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::format::keyspace::Keyspace;
-use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
-use crate::format::{CHUNK_BYTES, UNIT, align_up, bytes::length_u64, checksum, names};
+use crate::format::segment_header::{self, SegmentKind};
+use crate::format::{CHUNK_BYTES, UNIT, align_up, bytes::length_u64, names};
 use crate::log::frame_reader::{FileSource, ReadThrottle, Source};
-use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth, chunk_is_valid};
+use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::progress::{OnProgress, Progress};
 use crate::read::system_entries::is_unlisted;
@@ -189,19 +189,7 @@ impl<'a> Verifier<'a> {
         let mut bytes = [0; segment_header::BYTES];
         let read = file.read_full_at(&mut bytes, 0).map_err(|e| Error::io("read", path, &e))?;
         self.advance(length_u64(read));
-        match SegmentHeader::decode(&bytes[..read]) {
-            None => self.add_damage(
-                path,
-                0,
-                None,
-                None,
-                "the segment's header fails its checksum; the catalog has a copy of its fields",
-            ),
-            Some(header) if !record.has_header(&header, self.input.store_id) => {
-                self.add_damage(path, 0, None, None, "the file belongs to another store or another segment");
-            }
-            Some(_) => {}
-        }
+        self.report.damage.extend(header_damage(path, record, self.input.store_id, &bytes[..read]));
         Ok(())
     }
 
@@ -228,15 +216,7 @@ impl<'a> Verifier<'a> {
         if self.stopped {
             return Ok(());
         }
-        if let Some(sealed) = record.sealed
-            && number != sealed.last_frame
-        {
-            let what = format!(
-                "the segment ends with frame {number}, and with frame {} when it was sealed",
-                sealed.last_frame
-            );
-            self.add_damage(path, end, None, None, what);
-        }
+        self.report.damage.extend(end_damage(path, end, record, number));
         Ok(())
     }
 
@@ -289,10 +269,7 @@ impl<'a> Verifier<'a> {
                 break;
             };
             let header = *header;
-            if header.number != number.next() {
-                let what = format!("found frame {}, expected frame {}", header.number, number.next());
-                self.add_damage(path, offset, None, None, what);
-            }
+            self.report.damage.extend(order_damage(path, offset, &header, number));
             number = header.number;
             if header.kind == FrameKind::Commit {
                 self.verify_sequence(&header, offset, path);
@@ -405,27 +382,14 @@ impl<'a> Verifier<'a> {
         path: &Path,
     ) -> std::io::Result<()> {
         let sequence = |header: &FrameHeader| (header.kind == FrameKind::Commit).then_some(header.sequence);
+        self.report.damage.extend(frame_damage(path, frames, offset, status)?);
         let header = match status {
             FrameStatus::NoFrame => return Ok(()),
             FrameStatus::BadBody(header) => {
-                let what =
-                    format!("the keys of frame {} {}", header.number, frames.body_fault(offset, header)?);
-                self.add_damage(path, offset, sequence(header), None, what);
                 self.advance(header.frame_length());
                 return Ok(());
             }
-            FrameStatus::BadPayloads(header, starts) => {
-                for &start in starts {
-                    let (own_sequence, key, payload) = entry_at(frames, start, self.input.alignment)?;
-                    let what = match &key {
-                        Some(key) => format!("the value of {} fails its checksum", escape_key(key)),
-                        None => "the value of a hash-only or system entry fails its checksum".to_owned(),
-                    };
-                    self.add_damage(path, payload, own_sequence.or(sequence(header)), key, what);
-                }
-                header
-            }
-            FrameStatus::Valid(header) => header,
+            FrameStatus::BadPayloads(header, _) | FrameStatus::Valid(header) => header,
         };
         if let Some((offset, what)) = frames.dictionary_damage(header)? {
             self.add_damage(path, offset, None, None, what);
@@ -470,61 +434,22 @@ impl<'a> Verifier<'a> {
     fn verify_stream(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
         let io = |e| Error::io("read", path, &e);
         let mut source = FileSource::new(file, self.input.throttle);
-        let table_at = align_up(segment_header::LENGTH + record.payload_length, UNIT);
-        let chunks = record.payload_length.div_ceil(CHUNK_BYTES);
-        let table = source.slice(table_at, chunks * 4).map_err(io)?.to_vec();
-        let mut whole = crc32fast::Hasher::new();
-        let mut bad_chunks = 0;
-        for (index, chunk) in (0..chunks).zip(0usize..) {
-            let at = index * CHUNK_BYTES;
+        let mut chunks = StreamChunks::default();
+        for number in 0..record.payload_length.div_ceil(CHUNK_BYTES) {
+            let at = number * CHUNK_BYTES;
             let length = CHUNK_BYTES.min(record.payload_length - at);
             let bytes = source.slice(segment_header::LENGTH + at, length).map_err(io)?;
-            let read = length_u64(bytes.len());
-            let holds = read == length && chunk_is_valid(bytes, &table, chunk);
-            whole.combine(&crc32fast::Hasher::new_with_initial_len(checksum::plain(bytes), read));
-            if !holds {
-                bad_chunks += 1;
-                self.add_damage(
-                    path,
-                    segment_header::LENGTH + at,
-                    None,
-                    None,
-                    "64 KiB of a streamed value fail their checksum",
-                );
-            }
-            self.advance(read);
+            chunks.push(bytes);
+            self.advance(length_u64(bytes.len()));
             if self.stopped {
                 return Ok(());
             }
         }
-        if bad_chunks == 0 && whole.finalize() != record.payload_checksum {
-            self.add_damage(path, segment_header::LENGTH, None, None, "a streamed value fails its checksum");
-        }
+        let table_at = align_up(segment_header::LENGTH + record.payload_length, UNIT);
+        let table = source.slice(table_at, length_u64(chunks.table_bytes())).map_err(io)?;
+        self.report.damage.extend(chunks.damage(path, record, table));
         Ok(())
     }
-}
-
-/// The user's key of an entry, if it has one.
-pub(crate) fn key_of(head: &EntryHead<'_>) -> Option<Bytes> {
-    match head.subject {
-        entry::Subject::Key(key) => Some(Bytes::copy_from_slice(key)),
-        entry::Subject::Named(full) => full.get(Keyspace::BYTES..).map(Bytes::copy_from_slice),
-        entry::Subject::Hash(_) | entry::Subject::NamedHash(..) | entry::Subject::System(_) => None,
-    }
-}
-
-/// The sequence of a moved entry, the key, and the offset of the value, for the entry at `start`.
-fn entry_at(
-    frames: &mut FrameReader<FileSource<'_>>,
-    start: u64,
-    alignment: u64,
-) -> std::io::Result<(Option<Sequence>, Option<Bytes>, u64)> {
-    let length = entry::HEAD_BYTES_MAX.min(frames.end - start);
-    let bytes = frames.source.slice(start, length)?;
-    Ok(match EntryHead::decode(bytes, start, alignment) {
-        Ok((head, layout)) => (head.moved.map(|moved| moved.sequence), key_of(&head), layout.payload),
-        Err(_) => (None, None, start),
-    })
 }
 
 /// The end of the last non-zero byte, but at least `from`.
