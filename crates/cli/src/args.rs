@@ -15,10 +15,11 @@ mod files;
 mod help;
 mod limits;
 mod namespaces;
+mod parse;
+mod reflow;
 mod scan;
 mod security;
 mod size;
-mod synonyms;
 mod tables;
 mod undo;
 

@@ -2,10 +2,10 @@
 //!
 //! Invariant: a truncated or damaged stream ends with an error, never like a complete input.
 
-use std::io::{self, Cursor, ErrorKind, Read};
+use std::io::{self, BufRead as _, BufReader, Cursor, ErrorKind, Read};
 use std::path::Path;
 
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 
 pub(crate) const MAGIC: &[u8] = b"\x1f\x8b";
 
@@ -51,18 +51,55 @@ pub(crate) enum Broken {
 }
 
 /// Unpacks all members of a stream. Its own errors hold a [`Broken`].
-pub(crate) struct Decoder<R>(MultiGzDecoder<R>);
+pub(crate) struct Decoder<R> {
+    /// `None` after the last member.
+    member: Option<GzDecoder<BufReader<R>>>,
+}
 
 impl<R: Read> Decoder<R> {
     pub(crate) fn new(source: R) -> Self {
-        Self(MultiGzDecoder::new(source))
+        Self { member: Some(GzDecoder::new(BufReader::with_capacity(32 << 10, source))) }
     }
+
+    fn unpack(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.member {
+            let length = member.read(buffer)?;
+            if length > 0 || buffer.is_empty() {
+                return Ok(length);
+            }
+            if is_only_padding(member.get_mut())? {
+                self.member = None;
+            } else {
+                self.member = self.member.take().map(|ended| GzDecoder::new(ended.into_inner()));
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// Skips the zeros with which tapes and `dd` fill their last block. Returns whether the input ends with them.
+fn is_only_padding(source: &mut BufReader<impl Read>) -> io::Result<bool> {
+    if let [first, ..] = source.fill_buf()?
+        && *first != 0
+    {
+        return Ok(false);
+    }
+    while !source.buffer().is_empty() {
+        crate::interrupt::check().map_err(|_| io::Error::other("interrupted"))?;
+        // Zeros in the middle may have replaced a member.
+        if source.buffer().iter().any(|byte| *byte != 0) {
+            return Err(io::Error::other("data follows its padding"));
+        }
+        source.consume(source.buffer().len());
+        source.fill_buf()?;
+    }
+    Ok(true)
 }
 
 impl<R: Read> Read for Decoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         crate::interrupt::check().map_err(|_| io::Error::other("interrupted"))?;
-        self.0.read(buffer).map_err(|error| match error.kind() {
+        self.unpack(buffer).map_err(|error| match error.kind() {
             _ if error.raw_os_error().is_some() => error,
             ErrorKind::UnexpectedEof => io::Error::other(Broken::Truncated),
             _ => io::Error::other(Broken::Damaged(error)),

@@ -21,6 +21,13 @@ pub(crate) fn columns() -> Option<usize> {
     io::stdout().is_terminal().then(|| Term::stdout().size().1.into())
 }
 
+/// Whether `lines` and the next prompt fit on the screen together.
+pub(crate) fn has_room_for(lines: &[String]) -> bool {
+    let (rows, columns) = Term::stdout().size();
+    let rows_of = |line: &String| measure_text_width(line).div_ceil(usize::from(columns).max(1)).max(1);
+    lines.iter().map(rows_of).sum::<usize>() < usize::from(rows)
+}
+
 /// Whether a person sees a question and can answer it.
 pub(crate) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()

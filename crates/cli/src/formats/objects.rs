@@ -7,7 +7,7 @@
 use std::io::BufRead;
 
 use crate::formats::RowError;
-use crate::formats::rows::{ROW_BYTES_MAX, shown, too_long, undecodable};
+use crate::formats::rows::{ROW_BYTES_MAX, reserve, shown, too_long, undecodable};
 
 /// Messages show at most this much of a row.
 const EXCERPT_BYTES: usize = 256;
@@ -112,6 +112,7 @@ impl<R: BufRead> Objects<R> {
                 chunk.iter().position(|&byte| inside.ends_with(byte) || is_member && inside.separates(byte));
             let used = end.map_or(chunk.len(), |end| end + 1);
             self.line += newlines(&chunk[..used]);
+            reserve(&mut self.object, used, begun)?;
             self.object.extend_from_slice(&chunk[..used]);
             self.input.consume(used);
             if end.is_some() {

@@ -6,7 +6,7 @@
 use std::io::BufRead;
 
 use crate::formats::RowError;
-use crate::formats::rows::{row_bytes_max, shown, too_long, undecodable};
+use crate::formats::rows::{reserve, row_bytes_max, shown, too_long, undecodable};
 
 /// A field of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +98,9 @@ impl<R: BufRead> Records<R> {
             if chunk.is_empty() {
                 return self.end(state);
             }
+            let spaces = if let State::Start(spaces) = state { spaces } else { 0 };
+            reserve(&mut self.bytes, spaces + chunk.len(), self.line)?;
+            reserve(&mut self.fields, chunk.len(), self.line)?;
             let mut used = 0;
             let mut ended = false;
             for &byte in chunk {
@@ -154,7 +157,7 @@ impl<R: BufRead> Records<R> {
             if ended {
                 return Ok(true);
             }
-            if self.bytes.len() as u64 > self.bytes_max {
+            if (self.bytes.len() + spaces).max(size_of_val(&self.fields[..])) as u64 > self.bytes_max {
                 let hint = if matches!(state, State::Quoted(_)) { "; is a quote not closed?" } else { "" };
                 return Err(RowError::Malformed { line: self.line, what: format!("{}{hint}", too_long()) });
             }

@@ -22,6 +22,9 @@ pub(crate) const ROW_VALUE_BYTES_MAX: u64 = 256 << 20;
 /// format, because no format needs more than the six bytes of `\u0000` for one byte.
 pub(crate) const ROW_BYTES_MAX: u64 = 6 * (ROW_VALUE_BYTES_MAX + (64 << 10)) + (4 << 10);
 
+/// A long line is read in pieces of this length.
+const PIECE_BYTES: usize = 64 << 10;
+
 /// One entry of the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
@@ -247,17 +250,21 @@ impl<R: BufRead> Lines<R> {
     pub(crate) fn next_line(&mut self) -> Result<Option<(u64, &[u8])>, RowError> {
         self.line.clear();
         let line = self.number + 1;
-        let read = (&mut self.input).take(ROW_BYTES_MAX + 1).read_until(b'\n', &mut self.line);
-        let read = read.map_err(|error| undecodable(error, line))?;
-        if read == 0 {
+        while self.line.last() != Some(&b'\n') {
+            if self.line.len() as u64 > ROW_BYTES_MAX {
+                return Err(RowError::Malformed { line, what: too_long() });
+            }
+            reserve(&mut self.line, PIECE_BYTES, line)?;
+            let read = (&mut self.input).take(PIECE_BYTES as u64).read_until(b'\n', &mut self.line);
+            if read.map_err(|error| undecodable(error, line))? < PIECE_BYTES {
+                break;
+            }
+        }
+        if self.line.is_empty() {
             return Ok(None);
         }
         self.number = line;
-        if self.line.last() == Some(&b'\n') {
-            self.line.pop();
-        } else if read as u64 > ROW_BYTES_MAX {
-            return Err(RowError::Malformed { line, what: too_long() });
-        }
+        self.line.pop_if(|last| *last == b'\n');
         if self.text {
             check_text(&self.line, line)?;
             if self.line.last() == Some(&b'\r') {
@@ -274,6 +281,28 @@ impl<R: BufRead> Lines<R> {
         let returns = counted(self.returns, "line", "lines");
         (self.returns > 0).then(|| format!("the carriage return at the end of {returns}"))
     }
+}
+
+/// Makes room for `more` items of the row on `line`. If the memory runs out, this refuses the row, where a
+/// plain `push` would abort the process.
+pub(crate) fn reserve<T>(row: &mut Vec<T>, more: usize, line: u64) -> Result<(), RowError> {
+    if row.capacity() - row.len() >= more {
+        return Ok(());
+    }
+    // Doubling would ask for twice the limit.
+    let mut reserved = row.try_reserve_exact(more + row.len() / 8);
+    let bytes = size_of_val(&row[..]);
+    if reserved.is_ok() && bytes as u64 > ROW_VALUE_BYTES_MAX {
+        // Only its parser can tell whether such a row is too long, and that one makes up to two copies.
+        reserved = std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(2 * row.capacity());
+    }
+    reserved.map_err(|_| {
+        let what = format!(
+            "the row does not fit into memory after {bytes} bytes, and the limit for a value in a row is \
+             {ROW_VALUE_BYTES_MAX}; import larger values as files, with the format dir"
+        );
+        RowError::Malformed { line, what }
+    })
 }
 
 /// Refuses bytes that are not UTF-8 where text is expected.

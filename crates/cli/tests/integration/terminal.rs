@@ -116,3 +116,28 @@ fn a_terminal_asks_before_every_key_is_deleted() {
         assert_eq!(sandbox.done(&["scan", "--count"]).text(), left, "{line}");
     }
 }
+
+#[test]
+fn the_help_and_the_number_of_keys_fit_the_screen() {
+    let sandbox = Sandbox::new();
+    let widest = |line| on_terminal(&sandbox, line, "").1.lines().map(measure_text_width).max().unwrap();
+    assert!(widest("scan --help") <= 80 && widest("") <= 80 && widest("scan --help | cat") > 80);
+    for prefix in 0..6 {
+        sandbox.done(&["put", &format!("{prefix}/key"), "v"]);
+    }
+    let screen = on_terminal(&sandbox, "stats", "").1;
+    assert!(screen.starts_with("keys ") && screen.lines().count() < 24, "{screen}");
+    for name in ["a", "b", "c"] {
+        sandbox.done(&["put", "k", "v", "--namespace", name]);
+    }
+    let screen = on_terminal(&sandbox, "stats", "").1;
+    assert!(screen.lines().last().unwrap().starts_with("keys "), "{screen}");
+}
+
+#[test]
+fn a_bare_prefix_and_count_get_a_tip() {
+    for (line, tip) in [("scan docs/", "'scan --prefix docs/'"), ("count", "'scan --count'")] {
+        let (code, screen) = on_terminal(&Sandbox::new(), line, "");
+        assert!(code == 2 && screen.contains(tip), "{screen}");
+    }
+}

@@ -236,20 +236,22 @@ mod tests {
     #[test]
     fn f19_the_count_excuses_expired_entries_and_no_others() {
         let directory = tempfile::tempdir().unwrap();
-        let [from, into] = ["from", "into"].map(|name| {
-            let store = Store::open(directory.path().join(name)).unwrap();
-            Place::new(Arc::new(Directory::new(store)), name.to_owned(), None, At::NOW)
-        });
+        let stores = ["from", "into"].map(|name| Store::open(directory.path().join(name)).unwrap());
+        let [from, into] = stores
+            .clone()
+            .map(|store| Place::new(Arc::new(Directory::new(store)), String::new(), None, At::NOW));
         let put = |place: &Place, key: &str, seconds| {
             let mut batch = Batch::new();
             batch.put_expiring(key, "", Duration::from_secs(seconds));
             place.commit_blocking(batch).unwrap();
         };
         put(&from, "lasting", 3_600);
-        put(&from, "brief", 2);
+        put(&from, "brief", 600);
         assert_eq!(from.rows(Scan::keys(KeyRange::ALL)).unwrap().count(), 2);
-        while from.extent().unwrap().entries > 1 {
-            std::thread::sleep(Duration::from_millis(50));
+        for store in stores {
+            let mut later = pentad_engine::Batch::new();
+            later.always().at(pentad_engine::Timestamp(store.now().0 + 1_000 * 1_000_000_000));
+            store.commit(later).unwrap();
         }
         let counts = || [false, true].map(|force| count(&from, &into, 2, force).ok());
         assert_eq!(counts(), [None, None]);

@@ -22,6 +22,9 @@ use crate::terminal;
 use crate::text::human;
 use crate::text::time::rfc3339;
 
+/// The width of one of the two columns on a terminal.
+const HALF_COLUMNS: usize = 34;
+
 /// Prints the sizes.
 pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
     let (lines, object) = session::read(global, arguments.reading, AsOf::default(), |place| {
@@ -30,7 +33,12 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
         lines.extend(spaces.iter().map(Space::row).map(line));
         object["namespaces"] = spaces.iter().map(Space::object).collect();
         if let Some(columns) = terminal::columns().filter(|_| !global.json) {
+            let keys = lines[0].clone();
+            lines = in_two_columns(&lines, columns);
             lines.extend(charts::lines(place, &spaces, columns));
+            if !terminal::has_room_for(&lines) {
+                lines.extend([String::new(), keys]);
+            }
         }
         Ok((lines, object))
     })?;
@@ -43,6 +51,14 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
         }
     }
     output.finish()
+}
+
+/// Puts the first rows side by side, as long as they are short. So the whole report fits a usual screen.
+fn in_two_columns(rows: &[String], columns: usize) -> Vec<String> {
+    let short = rows.iter().take_while(|row| row.len() + 2 <= HALF_COLUMNS).count();
+    let half = if columns >= 2 * HALF_COLUMNS { short / 2 } else { 0 };
+    let pairs = (0..half).map(|at| format!("{:<HALF_COLUMNS$}{}", rows[at], rows[half + at]));
+    pairs.chain(rows[2 * half..].iter().cloned()).collect()
 }
 
 /// The statistics that every backend has.

@@ -84,3 +84,19 @@ fn a_named_format_and_a_directory_are_exported_despite_their_extensions() {
     sandbox.done(&["export", "shop.com.br"]);
     assert_eq!(sandbox.read("shop.com.br/a"), b"1");
 }
+
+#[test]
+fn zeros_after_the_last_member_are_padding() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "k", "v"]);
+    sandbox.done(&["export", "rows.csv.gz"]);
+    let member = sandbox.read("rows.csv.gz");
+    for zeros in [1, 100_000] {
+        sandbox.done(&["del", "k"]);
+        sandbox.write("padded.csv.gz", [&member[..], &vec![0; zeros]].concat());
+        sandbox.done(&["import", "padded.csv.gz"]);
+        assert_eq!(sandbox.done(&["get", "k"]).bytes, b"v");
+    }
+    sandbox.write("hole.csv.gz", [&member[..], &[0; 50], &member].concat());
+    assert_eq!(sandbox.run(&["import", "hole.csv.gz"]).code, 2);
+}

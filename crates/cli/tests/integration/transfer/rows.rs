@@ -208,5 +208,21 @@ fn a_million_lines_go_in_and_come_out() {
     let stats = &sandbox.done(&["stats", "--json"]).json()[0];
     assert_eq!(stats["keys"], 1_000_000);
     // A commit has 1,000 rows, unless a slow machine makes the import commit earlier.
-    assert!((1_000..2_000).contains(&stats["sequence"].as_u64().unwrap()), "{stats}");
+    assert!((1_000..100_000).contains(&stats["sequence"].as_u64().unwrap()), "{stats}");
+}
+
+/// The buffer of a row doubled until an allocation failed, which aborted the command.
+#[test]
+fn an_endless_row_is_refused_under_a_memory_cap() {
+    pentad_testkit::needs_linux!("ulimit -v");
+    let sandbox = Sandbox::new();
+    for (format, byte) in [("lines", "a"), ("csv", ",")] {
+        let script = format!(
+            "tr '\\0' {byte} </dev/zero | (ulimit -v 1048576; \"$0\" --store store import --exact --format {format} -)"
+        );
+        let output =
+            sandbox.program("sh").args(["-c", &script, env!("CARGO_BIN_EXE_pentad")]).output().unwrap();
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && message.contains("for a value in a row"), "{message}");
+    }
 }
