@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
     /// Only these; all by default
     #[arg(value_name = "NAME", value_parser = SYSTEMS)]
     names: Vec<String>,
-    /// Also import from exoware's own engine; this needs libclang, and compiles RocksDB unless ROCKSDB_LIB_DIR is set
+    /// Also compare with and import from exoware's own engine; this needs libclang, and compiles RocksDB unless ROCKSDB_LIB_DIR is set
     #[arg(long)]
     rocksdb: bool,
 }
