@@ -1,4 +1,4 @@
-//! Bounds the bytes that a write allocates. This is a program of its own with one test, because it counts all
+//! Bounds the bytes that a write or a scan allocates. This is a program of its own with one test, because it counts all
 //! allocations of the process.
 
 use std::alloc::System;
@@ -19,7 +19,7 @@ const ROWS: usize = 200;
 const VALUE: &[u8] = &[7; 100];
 
 #[tokio::test]
-async fn writes_allocate_few_bytes() {
+async fn calls_allocate_few_bytes() {
     the_traits_of_a_directory_copy_a_batch_once().await;
     a_put_of_a_node_has_small_futures().await;
 }
@@ -53,6 +53,8 @@ async fn the_traits_of_a_directory_copy_a_batch_once() {
     let adapted = bytes_of_batches(&Interfaces(backend.keyspace())).await;
     println!("bytes for a row: {adapted:?} through the keyspace, {direct:?} without it");
     assert!(adapted.into_iter().zip(direct).all(|(adapted, direct)| adapted <= direct + 32));
+    a_scan_costs_as_much_as_its_rows(&backend).await;
+    a_scan_costs_as_much_as_its_rows(&Interfaces(backend.keyspace())).await;
     backend.close().unwrap();
 }
 
@@ -65,5 +67,17 @@ async fn a_put_of_a_node_has_small_futures() {
     let bytes = bytes_per_row(async || _ = puts().await.unwrap()).await;
     println!("bytes for a put: {bytes}");
     assert!(bytes < 12_000);
+    a_scan_costs_as_much_as_its_rows(&node).await;
     node.shutdown().await;
+}
+
+/// The conformance suite skips this rule, because its stores have no process of their own to count in.
+async fn a_scan_costs_as_much_as_its_rows(store: &impl StoreEngine) {
+    let pairs = Vec::from_iter((0..5_000).map(|row| (Bytes::from(format!("k{row}")), Bytes::from(VALUE))));
+    store.put_batch(&pairs).unwrap();
+    for forward in [true, false] {
+        let bytes_of =
+            |limit| bytes_per_row(async move || _ = store.range_scan(b"k", b"l", limit, forward).unwrap());
+        assert!(10 * bytes_of(1).await < bytes_of(pairs.len()).await);
+    }
 }

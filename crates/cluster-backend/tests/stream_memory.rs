@@ -3,17 +3,36 @@
 //! `PENTAD_STREAM_MIB` sets the length of the stream, and adds a second node.
 
 use std::alloc::System;
-use std::io::{self, Read as _};
-use std::time::{Duration, Instant};
+use std::io::{self, Read};
 
 use cap::Cap;
 use pentad_client::Client;
 use pentad_cluster_backend::Node;
 use pentad_testkit::PATIENCE;
 use pentad_traits::{AsyncDataStoreWriter as _, ClientApi as _};
+use tokio::sync::mpsc;
 
 #[global_allocator]
 static HEAP: Cap<System> = Cap::new(System, usize::MAX);
+
+const PAUSE_BYTES: u64 = 8 << 20;
+
+/// A reader that goes on after each [`PAUSE_BYTES`] only when another put has been committed.
+struct Pausing {
+    rest: io::Take<io::Repeat>,
+    asks: mpsc::UnboundedSender<std::sync::mpsc::Sender<()>>,
+}
+
+impl Read for Pausing {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.rest.limit().is_multiple_of(PAUSE_BYTES) {
+            let (done, is_done) = std::sync::mpsc::channel();
+            self.asks.send(done).unwrap();
+            is_done.recv().unwrap();
+        }
+        self.rest.read(buffer)
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f14_a_stream_takes_bounded_memory_while_other_writers_go_on() {
@@ -28,16 +47,15 @@ async fn f14_a_stream_takes_bounded_memory_while_other_writers_go_on() {
     nodes[0].ready(PATIENCE).await.unwrap();
     let client = Client::connect([address]).await.unwrap().with_deadline(PATIENCE);
 
-    let (streamer, runtime, begun) = (client.clone(), tokio::runtime::Handle::current(), Instant::now());
-    let stream = tokio::task::spawn_blocking(move || {
-        runtime.block_on(streamer.write_stream(b"long", &mut io::repeat(7).take(length)))
-    });
-    let (mut writes, mut longest) = (0, Duration::ZERO);
-    while !stream.is_finished() {
-        let sent = Instant::now();
+    let (asks, mut asked) = mpsc::unbounded_channel();
+    let mut reader = Pausing { rest: io::repeat(7).take(length), asks };
+    let runtime = tokio::runtime::Handle::current();
+    let streamer = client.clone();
+    let stream =
+        tokio::task::spawn_blocking(move || runtime.block_on(streamer.write_stream(b"long", &mut reader)));
+    while let Some(done) = asked.recv().await {
         client.put("short", "value").await.unwrap();
-        (writes, longest) = (writes + 1, longest.max(sent.elapsed()));
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        done.send(()).unwrap();
     }
     assert!(stream.await.unwrap().unwrap() > length);
     for node in &nodes {
@@ -45,17 +63,12 @@ async fn f14_a_stream_takes_bounded_memory_while_other_writers_go_on() {
         let store = node.store().unwrap();
         let info = store.entry_info("long").unwrap().unwrap();
         assert_eq!(info.length, length);
-        assert!(info.sequence.0 > 2, "other writes were committed during the stream");
+        assert!(info.sequence.0 > length / PAUSE_BYTES, "other writes were committed during the stream");
         let value = store.get("long").unwrap().unwrap();
         assert!(value.chunks(1 << 16).all(|chunk| chunk == &[7; 1 << 16][..chunk.len()]));
     }
     let peak = HEAP.max_allocated() as u64;
-    println!(
-        "{} MiB in {:.1?}; {writes} other writes, the longest {longest:.1?}; peak {} MiB",
-        length >> 20,
-        begun.elapsed(),
-        peak >> 20
-    );
+    println!("{} MiB; peak {} MiB", length >> 20, peak >> 20);
     assert!(peak < 100_000_000 * nodes.len() as u64, "the nodes and the client took {peak} bytes together");
     for node in nodes {
         node.shutdown().await;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pentad_engine::{Options, Retention, WatchFilter};
-use pentad_testkit::until_within;
+use pentad_testkit::{until, until_within};
 
 /// The context switches of each background thread.
 fn switches() -> BTreeMap<PathBuf, u64> {
@@ -36,13 +36,15 @@ fn three_hundred_idle_stores_have_two_threads_that_sleep() {
         readers.push((watched.watch(WatchFilter::All, None).unwrap(), watched.snapshot().unwrap()));
         watched.put("key", "new").unwrap();
     }
-    // A slow machine only needs more attempts.
-    let is_quiet = (0..30).any(|_| {
+    // Each store has a few tasks left after its last commit. Their number does not depend on the machine.
+    let wakeups = || switches().values().sum::<u64>();
+    let wakeups_max = wakeups() + 20 * stores.len() as u64;
+    until("the threads sleep", || {
         let before = switches();
         std::thread::sleep(Duration::from_millis(1500));
+        assert!(wakeups() <= wakeups_max, "idle stores wake their threads: {:?}", switches());
         before.len() == 2 && switches() == before
     });
-    assert!(is_quiet, "{:?}", switches());
 
     drop((readers, stores));
     until_within(Duration::from_secs(45), "the threads end", || switches().is_empty());

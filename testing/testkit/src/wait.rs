@@ -1,6 +1,6 @@
 //! Waits for a condition, so that a slow machine only makes a test longer.
 //!
-//! A test of an upper bound on time repeats its measurement with these functions until one attempt meets it.
+//! A test may also repeat a setup that has missed its case. It never repeats a verdict.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};

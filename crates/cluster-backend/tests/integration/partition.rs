@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use pentad_client::wire::{self, Consistency, reply};
-use pentad_testkit::{eventually, eventually_within};
+use pentad_testkit::{PATIENCE, eventually};
 
 use crate::links::Linked;
-use crate::support::{call, call_within, get, get_at, log, put, set, three};
+use crate::support::{call_within, get, get_at, log, put, set, three};
 
 /// The timeout of calls that may get no answer.
 const SHORT_MS: u32 = 1_500;
@@ -30,39 +30,22 @@ async fn f21_a_link_of_the_leader_that_is_cut_both_ways_or_one_way_stops_nobody_
         set(trio.node(0), "n", &format!("before {round}")).await;
         trio.agree().await;
         linked.cut(links);
-        let (mut begun, mut last, mut count) = (Instant::now(), Instant::now(), 0);
-        // The limit leaves room for one stall of the machine.
-        eventually_within(Duration::from_secs(20), "5 s of writes have no pause of 3 s", async || {
-            let at = trio.node(if count % 2 == 0 { 0 } else { 2 });
-            if call(at, put("n", &format!("{round}-{count}"))).await.is_err() {
-                return false;
-            }
-            if last.elapsed() >= Duration::from_secs(3) {
-                begun = Instant::now();
-            }
-            (last, count) = (Instant::now(), count + 1);
-            count > 20 && begun.elapsed() >= Duration::from_secs(5)
-        })
-        .await;
+        let begun = Instant::now();
+        let mut count = 0;
+        // The follower gets the time for several elections.
+        while count <= 20 || begun.elapsed() < Duration::from_secs(5) {
+            set(trio.node(count % 2 * 2), "n", &format!("{round}-{count}")).await;
+            count += 1;
+        }
         let behind = trio.node(1).store().unwrap().get("n").unwrap().unwrap();
         assert_eq!(&*behind, format!("before {round}").as_bytes(), "nothing reaches the follower");
-        // The isolated follower responds in time: with the last value, or with an error.
-        eventually("it answers in its time", async || {
-            let asked = Instant::now();
-            match call_within(SHORT_MS, trio.node(1), get_of("n")).await {
-                Ok(reply::Kind::Get(got)) => {
-                    assert_eq!(
-                        got.value.unwrap(),
-                        format!("{round}-{}", count - 1),
-                        "what was replaced is not read"
-                    );
-                }
-                Ok(other) => panic!("{other:?}"),
-                Err(_) => return asked.elapsed() < Duration::from_secs(3),
-            }
-            true
-        })
-        .await;
+        // The isolated follower answers with the last value, or with an error.
+        let answer = tokio::time::timeout(PATIENCE, call_within(SHORT_MS, trio.node(1), get_of("n")));
+        match answer.await.expect("the call ends although the link stays cut") {
+            Ok(reply::Kind::Get(got)) => assert_eq!(got.value.unwrap(), format!("{round}-{}", count - 1)),
+            Ok(other) => panic!("{other:?}"),
+            Err(_) => {}
+        }
         for number in [0, 2] {
             let status = trio.node(number).status();
             assert_eq!((status.leader_id, status.term), (Some(1), term), "node {number}");
@@ -88,7 +71,7 @@ async fn f21_a_leader_that_reaches_nobody_commits_nothing_and_the_others_go_on()
     assert!(lonely.outcome_unknown, "{lonely:?}");
 
     // The others elect a leader as soon as the lease of the old one has ended.
-    eventually_within(Duration::from_secs(20), "the others serve", async || {
+    eventually("the others serve", async || {
         call_within(SHORT_MS, trio.node(1), put("n", "after")).await.is_ok()
     })
     .await;

@@ -27,7 +27,7 @@ fn closing_does_not_wait_for_the_next_read_of_a_slow_scrub() {
     let begun = Instant::now();
     store.close().unwrap();
     assert!(
-        begun.elapsed() < Duration::from_secs(45),
+        begun.elapsed() < pentad_testkit::PATIENCE,
         "the next read is due in hours: {:?}",
         begun.elapsed()
     );

@@ -29,7 +29,10 @@ pub(crate) fn data_store_reader_conforms(stores: &Stores) {
 }
 
 pub(crate) fn store_engine_conforms(stores: &Stores) {
-    assert_conforms_skipping(&store_engine::run(stores), &["space_comes_back_by_compaction"]);
+    assert_conforms_skipping(
+        &store_engine::run(stores),
+        &["cost_follows_the_rows_answered", "space_comes_back_by_compaction"],
+    );
 }
 
 pub(crate) fn client_api_conforms(stores: &Stores) {

@@ -42,6 +42,12 @@ pub trait StoreEngineFactory {
     /// within a few MiB. Small segments help.
     fn disk_bytes(&self, store: &Self::Store) -> Option<u64>;
 
+    /// A counter that grows with the work of the store's reads: rows visited, bytes allocated, or instructions.
+    /// Without one, the suite skips its rule on the cost of a scan.
+    fn read_work(&self, _store: &Self::Store) -> Option<u64> {
+        None
+    }
+
     /// The limits of the stores, if options lower them.
     fn limits(&self) -> Limits {
         Limits::CONTRACT

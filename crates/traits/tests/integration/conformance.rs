@@ -16,9 +16,6 @@ use pentad_traits::conformance::{
 use pentad_traits::{ClientApi, ErrorCode};
 use reference::ReferenceFactory;
 
-/// Some rules compare times or need a race. They pass a store in doubt, so on a busy machine one run can miss a defect.
-const RUNS_MAX: usize = 10;
-
 fn run(suite: Suite, defect: Option<Defect>) -> Report {
     let factory = ReferenceFactory::new(defect);
     match suite {
@@ -45,13 +42,7 @@ fn suite_finds_every_defect(suite: Suite) {
     for name in &defects {
         let of_defect = || listed().filter(|(defect, ..)| format!("{defect:?}") == *name);
         let defect = of_defect().next().map(|(defect, ..)| *defect);
-        let mut broken = BTreeSet::new();
-        for _ in 0..RUNS_MAX {
-            broken.extend(run(suite, defect).broken().map(|outcome| outcome.rule));
-            if of_defect().all(|(_, _, rule)| broken.contains(rule)) {
-                break;
-            }
-        }
+        let broken = BTreeSet::from_iter(run(suite, defect).broken().map(|outcome| outcome.rule));
         for (_, _, rule) in of_defect().filter(|(_, _, rule)| !broken.contains(rule)) {
             missed.push(format!("{name} does not break {rule}; it breaks {broken:?}"));
         }

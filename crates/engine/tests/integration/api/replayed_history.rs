@@ -115,7 +115,8 @@ fn f37_a_large_delete_stays_readable_with_the_default_settings() {
     store.close().unwrap();
     let store = options.open(dir.path()).unwrap();
     assert!(store.oldest_batch() > Some(Sequence(8)), "whole segments have left the batch log");
-    std::thread::sleep(Duration::from_secs(1));
+    // One round of that task.
+    store.maintain().unwrap();
     let then = store.at(saved).unwrap();
     assert_eq!((then.len().unwrap(), then.get([0]).unwrap().unwrap().len()), (80, 1 << 20));
     drop(then);

@@ -104,24 +104,17 @@ fn f19_transactions_of_many_threads_lose_no_update() {
             let store = &store;
             scope.spawn(move || {
                 for round in 0..ROUNDS {
-                    // Retry beyond the limit of `transact`: on a busy machine a thread may lose many times in
-                    // a row.
-                    loop {
-                        let done = store.transact(|transaction| {
-                            let sum: u32 = transaction
-                                .get("sum")?
-                                .map_or(0, |value| std::str::from_utf8(&value).unwrap().parse().unwrap());
-                            let count = transaction.prefix("entry:").count();
-                            assert_eq!(sum as usize, count, "sum and entries are of one moment");
-                            transaction.put("sum", (sum + 1).to_string());
-                            transaction.put(format!("entry:{thread}:{round}"), "");
-                            Ok(())
-                        });
-                        match done {
-                            Ok(()) => break,
-                            Err(error) => assert_eq!(error.kind(), ErrorKind::Conflict),
-                        }
-                    }
+                    let done = store.transact(|transaction| {
+                        let sum: u32 = transaction
+                            .get("sum")?
+                            .map_or(0, |value| std::str::from_utf8(&value).unwrap().parse().unwrap());
+                        let count = transaction.prefix("entry:").count();
+                        assert_eq!(sum as usize, count, "sum and entries are of one moment");
+                        transaction.put("sum", (sum + 1).to_string());
+                        transaction.put(format!("entry:{thread}:{round}"), "");
+                        Ok(())
+                    });
+                    done.unwrap();
                 }
             });
         }

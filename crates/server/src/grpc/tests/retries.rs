@@ -52,19 +52,23 @@ async fn f19_a_write_that_is_not_answered_is_of_unknown_outcome() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("store"), swallowing(u32::MAX)).await;
     let client = server.client().await;
-    // On a busy machine the deadline may pass before the write leaves.
-    eventually("the outcome is unknown, and the deadline holds", async || {
-        let (begun, mut batch) = (Instant::now(), Batch::new());
-        batch.put("k", "v");
+    // On a busy machine the deadline may pass before the write leaves. Only such a write has a known outcome.
+    let mut attempt = 0;
+    let key = eventually("a write leaves", async || {
+        attempt += 1;
+        let mut batch = Batch::new();
+        batch.put(attempt.to_string(), "v");
         let failure =
             client.with_deadline(Duration::from_millis(300)).keys().commit(batch).await.unwrap_err();
-        failure.outcome_unknown && begun.elapsed() < Duration::from_secs(3)
+        assert!(failure.outcome_unknown || server.local.store.is_empty(), "{failure}");
+        failure.outcome_unknown.then(|| attempt.to_string())
     })
     .await;
     assert_eq!(
-        eventually("it is applied after all", async || client.keys().get("k").await.unwrap()).await,
+        eventually("it is applied after all", async || client.keys().get(&key).await.unwrap()).await,
         "v"
     );
+    assert_eq!(server.local.store.len(), 1, "a write with a known outcome was applied");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

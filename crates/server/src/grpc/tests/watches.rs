@@ -113,19 +113,36 @@ async fn f12_commits_pruned_while_a_watch_was_cut_off_are_reported_as_lost() {
 /// ended together with its connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f12_a_watch_of_what_seldom_changes_outlives_the_connection_too() {
-    // On a busy machine the restart alone may take longer than the deadline.
+    // On a busy machine the restart alone may take longer than the deadline. Only that run is repeated.
     let commit = eventually("the watch outlives the restart", async || {
         let directory = tempfile::tempdir().unwrap();
         let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
         let client = server.client().await.with_deadline(Duration::from_secs(1));
         let mut watch = client.watch(WatchFilter::All, WatchFrom::now());
         assert_eq!(watch.next().await?.ok()?, WatchEvent::Watching(1));
-        let stream = tokio::spawn(async move { next_commit(&mut watch).await });
+        let stream = tokio::spawn(async move {
+            loop {
+                match watch.next().await.expect("a watch ends with an error") {
+                    Ok(WatchEvent::Commit(commit)) => return Ok((commit.sequence, commit.changes.len())),
+                    Ok(_) => {}
+                    Err(failure) => return Err((failure, std::time::Instant::now())),
+                }
+            }
+        });
         // Longer than the client's deadline, but shorter than the longest silence of a node.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
+        let stopped_at = std::time::Instant::now();
         let server = server.restart().await;
         server.local.store.put("a", "1").unwrap();
-        stream.await.ok()
+        let result = stream.await.unwrap();
+        if let Err((failure, failed_at)) = &result {
+            // A watch may give up a little early, if its next pause would pass the deadline.
+            assert!(
+                *failed_at >= stopped_at + Duration::from_millis(500),
+                "the watch did not wait: {failure}"
+            );
+        }
+        result.ok()
     })
     .await;
     assert_eq!(commit, (1, 1));

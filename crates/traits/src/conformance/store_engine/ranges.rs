@@ -1,13 +1,11 @@
 //! Rules about ranges: bounds, order, limit and cost.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 
 use super::StoreEngineFactory;
 use super::puts::{pairs, put};
 use crate::StoreEngine;
-use crate::conformance::check::{Check, Unmet, ensure, equal, shown, works};
+use crate::conformance::check::{Check, Unmet, ensure, equal, skip, works};
 
 /// The keys that a scan returns.
 fn scan<S: StoreEngine>(
@@ -126,10 +124,13 @@ pub(super) fn rows_are_the_live_keys_with_their_newest_values<F: StoreEngineFact
 }
 
 /// Compares scans of one row with scans of all rows of the same range. The full scan returns ten thousand
-/// times as many rows, so a threshold of a tenth of its time leaves a wide margin on both sides.
+/// times as many rows, so a threshold of a tenth of its work leaves a wide margin on both sides.
 pub(super) fn cost_follows_the_rows_answered<F: StoreEngineFactory>(factory: &F) -> Check {
     const KEYS: usize = 10_000;
     let store = factory.create();
+    if factory.read_work(&store).is_none() {
+        return skip("the factory does not count the work of reads");
+    }
     let keys: Vec<usize> = (0..KEYS).collect();
     for chunk in keys.chunks(factory.limits().batch_operations_max.min(1_000)) {
         let batch: Vec<(Bytes, Bytes)> = chunk
@@ -138,40 +139,23 @@ pub(super) fn cost_follows_the_rows_answered<F: StoreEngineFactory>(factory: &F)
             .collect();
         put(&store, &batch)?;
     }
+    let work_of = |limit, forward| {
+        let before = factory.read_work(&store).unwrap_or(0);
+        let rows = works("range_scan", store.range_scan(b"key", b"key z", limit, forward))?;
+        equal("the number of rows", rows.len(), limit)?;
+        Ok::<_, Unmet>(factory.read_work(&store).unwrap_or(0).saturating_sub(before))
+    };
+    // The first scan may have to sort the keys.
+    work_of(KEYS, true)?;
     for forward in [true, false] {
-        let all = best_time(&store, KEYS, forward, 2, Duration::ZERO)?;
-        // On a busy machine, many short scans in a row can be slow.
-        let one = best_time(&store, 1, forward, 500, all / 10)?;
-        let (one, all) = (one.as_nanos(), all.as_nanos());
+        let all = work_of(KEYS, forward)?;
+        let one = work_of(1, forward)?;
         ensure(
             one * 10 < all,
             format_args!(
-                "one row of {KEYS} took {} ns, all of them {} ns (forward: {forward})",
-                shown(&one),
-                shown(&all)
+                "one row of {KEYS} took {one} units of work, all of them {all} (forward: {forward})"
             ),
         )?;
     }
     Ok(())
-}
-
-/// The best of several attempts, because other processes may use the machine. Stops at one below `enough`.
-fn best_time<S: StoreEngine>(
-    store: &S,
-    limit: usize,
-    forward: bool,
-    attempts: u32,
-    enough: Duration,
-) -> Result<Duration, Unmet> {
-    let mut best = Duration::MAX;
-    for _ in 0..attempts {
-        let start = Instant::now();
-        let rows = works("range_scan", store.range_scan(b"key", b"key z", limit, forward))?;
-        best = best.min(start.elapsed());
-        equal("the number of rows", rows.len(), limit)?;
-        if best < enough {
-            break;
-        }
-    }
-    Ok(best)
 }

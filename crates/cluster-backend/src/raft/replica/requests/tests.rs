@@ -147,19 +147,22 @@ fn watermarks_are_bounded_and_the_oldest_is_dropped_first() {
 }
 
 /// Regression: all rows had the same `settled_below`, and the table searched for the highest value again for
-/// every removed row.
+/// every removed row. With this many rows, that search hangs the test.
 #[test]
 fn many_requests_that_are_settled_together_go_in_a_moment() {
-    until("they go within 5 s", || {
-        let mut stored = Stored::new(100_000, 64 << 20, 10);
-        for number in 1..=60_000 {
-            stored.apply((A, number), 1, 5);
-        }
-        let begun = std::time::Instant::now();
-        stored.apply((A, 60_001), 60_001, 5);
-        assert_eq!(stored.table.by_index.len(), 1);
-        begun.elapsed() < std::time::Duration::from_secs(5)
+    const ROWS: u64 = 200_000;
+    let mut stored = Stored::new(1 << 20, 64 << 20, 10);
+    for number in 1..=ROWS {
+        stored.table.insert((A, number), Row { index: number, settled_below: 1, bytes: 5 });
+    }
+    let settling = std::thread::spawn(move || {
+        let key = (A, ROWS + 1);
+        let eviction = stored.table.plan_eviction(&key, key.1);
+        stored.table.apply(&eviction, key, Row { index: key.1, settled_below: key.1, bytes: 5 });
+        stored.table.by_index.len()
     });
+    until("the rows are gone", || settling.is_finished());
+    assert_eq!(settling.join().unwrap(), 1);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The factory of reference stores. It advances the clock instead of waiting.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -169,6 +169,10 @@ impl StoreEngineFactory for ReferenceFactory {
 
     fn disk_bytes(&self, store: &Store) -> Option<u64> {
         Some(store.lock().disk_bytes)
+    }
+
+    fn read_work(&self, store: &Store) -> Option<u64> {
+        Some(store.inner.scanned_rows.load(Ordering::SeqCst))
     }
 
     fn limits(&self) -> Limits {

@@ -91,6 +91,8 @@ pub(crate) struct State {
     /// The state before the last commit, for the defects that return to it.
     pub(crate) before_last: Option<Box<State>>,
     pub(crate) puts: usize,
+    /// The thread of the last `put_batch`.
+    pub(crate) writer: Option<std::thread::ThreadId>,
 }
 
 impl State {

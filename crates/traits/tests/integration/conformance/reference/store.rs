@@ -1,7 +1,7 @@
 //! The reference store: the state behind a lock, the clock, and the functions that the traits share.
 
 use std::io::{Error, ErrorKind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 
@@ -26,8 +26,7 @@ pub(crate) struct Inner {
     pub(crate) limits: Limits,
     pub(crate) options: OptionLimits,
     pub(crate) unanswered: bool,
-    /// Whether the store reports a commit before it is applied; only a defect does.
-    pub(crate) reported_early: AtomicBool,
+    pub(crate) scanned_rows: AtomicU64,
 }
 
 impl Store {

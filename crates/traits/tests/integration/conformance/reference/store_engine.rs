@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 use std::thread;
-use std::time::Duration;
 
 use bytes::Bytes;
 use pentad_traits::StoreEngine;
@@ -12,9 +11,6 @@ use pentad_traits::StoreEngine;
 use super::state::{Change, Entry, Id, State};
 use super::store::Store;
 use crate::conformance::defect::Defect as D;
-
-/// Long enough for another thread to read, short enough to repeat often.
-const A_MOMENT: Duration = Duration::from_micros(200);
 
 type Rows = Vec<(Bytes, Bytes)>;
 
@@ -31,15 +27,17 @@ impl Store {
             }
         }
     }
+}
 
-    fn put_in_steps(&self, changes: Vec<Change>) -> Result<u64, String> {
-        let mut sequence = 0;
-        for change in changes {
-            sequence = self.commit(vec![change])?;
-            thread::sleep(A_MOMENT);
-        }
-        Ok(sequence)
+/// The value that a reader sees of `key` if `defect` makes it lose a race against another thread's batch. It loses
+/// every such race, so one run of a suite finds the defect.
+fn raced(state: &State, defect: D, key: &[u8]) -> Option<Bytes> {
+    if !state.has(defect) || state.writer? == thread::current().id() {
+        return None;
     }
+    // The last key of a batch stays behind the others.
+    let (last, outdated) = state.log.get(&1)?.last()?;
+    (last == key || defect == D::SequenceIsReportedEarly).then(|| outdated.clone())
 }
 
 /// The rows between two keys, without a limit.
@@ -76,25 +74,14 @@ fn between<'a>(
     })
 }
 
-fn row((key, entry): (&Bytes, &Entry)) -> (Bytes, Bytes) {
-    (key.clone(), entry.payload.clone())
-}
-
 impl StoreEngine for Store {
     fn put_batch(&self, kvs: &[(Bytes, Bytes)]) -> Result<u64, String> {
         if kvs.is_empty() && self.has(D::EmptyBatchTakesNoSequence) {
             return Ok(self.lock().sequence);
         }
         let changes: Vec<Change> = kvs.iter().map(|(key, value)| Change::put(Id::key(key), value)).collect();
-        if self.has(D::BatchIsAppliedInSteps) {
-            return self.put_in_steps(changes);
-        }
-        if self.has(D::SequenceIsReportedEarly) {
-            self.inner.reported_early.store(true, Ordering::SeqCst);
-            thread::sleep(A_MOMENT);
-        }
+        self.lock().writer = Some(thread::current().id());
         let sequence = self.commit(changes);
-        self.inner.reported_early.store(false, Ordering::SeqCst);
         if self.has(D::BuffersOfTheCallerAreKept)
             && let Ok(sequence) = sequence
         {
@@ -105,6 +92,11 @@ impl StoreEngine for Store {
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
         self.delete_expired();
+        for defect in [D::BatchIsAppliedInSteps, D::SequenceIsReportedEarly] {
+            if let Some(outdated) = raced(&self.lock(), defect, key) {
+                return Ok(Some(outdated.into()));
+            }
+        }
         Ok(self.lock().live(&Id::key(key), self.now_ns()).map(|entry| entry.payload.to_vec()))
     }
 
@@ -119,27 +111,17 @@ impl StoreEngine for Store {
         if state.has(D::DeletedKeysUseUpTheLimit) {
             limit = limit.saturating_sub(state.deleted_keys.len());
         }
-        let rows = between(&state, start, end, now_ns).map(row);
+        let rows = between(&state, start, end, now_ns).map(|(key, entry)| {
+            self.inner.scanned_rows.fetch_add(1, Ordering::SeqCst);
+            (key.clone(), raced(&state, D::ScanIsTorn, key).unwrap_or_else(|| entry.payload.clone()))
+        });
         let whole = state.has(D::ScanReadsTheWholeRange)
             || state.has(D::KeysAreSignedBytes)
             || (forward && state.has(D::ForwardTakesHighest))
             || (!forward
                 && (state.has(D::BackwardScanReadsTheWholeRange) || state.has(D::BackwardTakesLowest)));
         if !whole {
-            let rows: Rows =
-                if forward { rows.take(limit).collect() } else { rows.rev().take(limit).collect() };
-            if !state.has(D::ScanIsTorn) {
-                return Ok(rows);
-            }
-            drop(state);
-            let reread = |(key, _): (Bytes, Bytes)| {
-                let value = self.lock().live(&Id::Key(key.clone()), now_ns)?.payload.clone();
-                Some((key, value))
-            };
-            let mut rows = rows.into_iter();
-            let first = rows.next().and_then(reread);
-            thread::sleep(A_MOMENT);
-            return Ok(first.into_iter().chain(rows.filter_map(reread)).collect());
+            return Ok(if forward { rows.take(limit).collect() } else { rows.rev().take(limit).collect() });
         }
         let mut rows: Rows = rows.collect();
         if state.has(D::KeysAreSignedBytes) {
@@ -171,9 +153,7 @@ impl StoreEngine for Store {
     }
 
     fn current_sequence(&self) -> u64 {
-        // The flag signals a commit that the state does not have yet, so lock the state first.
-        let state = self.lock();
-        state.sequence + u64::from(self.inner.reported_early.load(Ordering::SeqCst))
+        self.lock().sequence
     }
 
     fn get_batch(&self, sequence_number: u64) -> Result<Option<Rows>, String> {
@@ -220,19 +200,11 @@ impl StoreEngine for Store {
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String> {
         self.delete_expired();
         let now_ns = self.now_ns();
-        if self.has(D::GetManyIsTorn) {
-            // Like the default method, but with a pause between the reads.
-            return keys
-                .iter()
-                .map(|key| {
-                    let row = (key.to_vec(), self.get(key)?);
-                    thread::sleep(A_MOMENT);
-                    Ok(row)
-                })
-                .collect();
-        }
         let state = self.lock();
-        let value = |key: &[u8]| state.live(&Id::key(key), now_ns).map(|entry| entry.payload.to_vec());
+        let value = |key: &[u8]| {
+            let current = state.live(&Id::key(key), now_ns).map(|entry| entry.payload.to_vec());
+            raced(&state, D::GetManyIsTorn, key).map(Vec::from).or(current)
+        };
         if state.has(D::GetManySortsKeys) {
             let sorted: BTreeSet<&[u8]> = keys.iter().copied().collect();
             return Ok(sorted.into_iter().map(|key| (key.to_vec(), value(key))).collect());
