@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use bytes::{Bytes, BytesMut};
 use pentad_turns::KeySet;
 
-use crate::effects::{Visitor, visit_steps, written_keys};
+use crate::effects::{Visitor, written_keys};
 use crate::error::{Error, ErrorKind, Result};
 use crate::range::KeyRange;
 
@@ -180,6 +180,15 @@ pub struct Batch {
     pub tail: bool,
     /// Whether the commit takes a sequence even if it changes nothing.
     pub always: bool,
+    /// Whether a key and its hash name one entry, as in `AsyncDataStoreWriter`:
+    ///
+    /// - [`Batch::put_hashed`] gives its value to the live key with that hash, if there is exactly one.
+    /// - A put, a delete and a rename also remove the entries that were stored under the hashes of their keys.
+    /// - A rename and a condition on a key find the entry of [`Lookup::KeyOrHash`](crate::Lookup::KeyOrHash).
+    ///
+    /// A token for a prefix reaches no entry without a key, so this changes nothing for it. A server of 0.1.1
+    /// ignores it, and so does a cluster with such a node.
+    pub merges_hashes: bool,
     /// Refuses the batch if it adds keys and leaves more live keys than this.
     pub keys_max: Option<u64>,
     /// The failures that the commit survives once it has returned.
@@ -342,7 +351,7 @@ impl Batch {
 
     /// For implementations: the keys that the batch may change, if the keyspace `namespace` commits it.
     pub fn written_keys<'b>(&'b self, namespace: &'b str) -> KeySet {
-        written_keys(&|visitor: Visitor<'_>| visit_steps(namespace, &self.steps, visitor))
+        written_keys(&|visitor: Visitor<'_>| self.visit_steps(namespace, visitor))
     }
 
     /// The number of operations. This counts the steps.

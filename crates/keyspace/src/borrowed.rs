@@ -13,6 +13,7 @@ pub struct BorrowedBatch<'a> {
     pub writes: Writes<'a>,
     pub tail: bool,
     pub always: bool,
+    pub merges_hashes: bool,
     pub keys_max: Option<u64>,
 }
 
@@ -46,7 +47,7 @@ impl Writes<'_> {
 
 impl<'a> BorrowedBatch<'a> {
     pub(crate) fn new(writes: Writes<'a>) -> Self {
-        Self { writes, tail: false, always: false, keys_max: None }
+        Self { writes, tail: false, always: false, merges_hashes: false, keys_max: None }
     }
 
     /// Copies even `Bytes`, because a backend may keep them, and with them the caller's whole buffer.
@@ -54,6 +55,7 @@ impl<'a> BorrowedBatch<'a> {
         let mut batch = Batch::new();
         batch.tail = self.tail;
         batch.always = self.always;
+        batch.merges_hashes = self.merges_hashes;
         batch.keys_max = self.keys_max;
         batch.steps.reserve_exact(self.writes.count());
         match self.writes {

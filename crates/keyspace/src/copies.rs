@@ -3,22 +3,29 @@
 //! Invariant: at every moment of a transfer at least one of the two has the entry. An overwrite between the copy and
 //! the delete is not lost, because the delete depends on the version that was copied.
 
-use crate::batch::{Batch, Content, Durability, Expect};
+use crate::batch::{Batch, Content, Durability, Expect, Outcome};
 use crate::blocking::Blocking;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::handoff::on_thread;
 use crate::keyspace::{At, Keyspace};
 use crate::view::{Info, Lookup, SHORT_BYTES_MAX, View};
 
-/// Copies the entry of `key` with its deadline, and returns the end of the target's log.
+/// The most copies that a transfer makes of an entry that keeps changing.
+const COPIES_MAX: usize = 100;
+
+/// Copies the entry of `key` with its deadline, and returns the end of the target's log. As in
+/// `AsyncDataStoreWriter`, a key and its hash name one entry.
 ///
 /// # Errors
 ///
 /// The errors of both backends. [`ErrorKind::KeyNotFound`] if the key is absent, and
 /// [`ErrorKind::InvalidInput`] if the target is the source.
 pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
-    let copy =
-        async { Ok(put(source, key, target, Durability::Default).await?.ok_or_else(|| missing(source))?.0) };
+    let copy = async {
+        let (outcome, _) =
+            put(source, key, target, Durability::Default).await?.ok_or_else(|| missing(source))?;
+        Ok(outcome.tail)
+    };
     copy.await.map_err(attempted("copy", key, target))
 }
 
@@ -26,20 +33,33 @@ pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> R
 ///
 /// # Errors
 ///
-/// As [`copy`].
+/// As [`copy`]. [`ErrorKind::Conflict`] if the entry was overwritten after each of 100 copies. Both stores then
+/// have the key.
 pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
     let transfer = async {
-        let mut copied = None;
-        // If the entry is gone after a copy, another caller has deleted it. The transfer has succeeded then.
-        while let Some((tail, info)) = put(source, key, target, Durability::Durable).await? {
-            copied = Some(tail);
+        let mut last: Option<Outcome> = None;
+        // A directory and its server have different ids. But there each copy is the next version of the source.
+        let mut is_own_target = true;
+        for _ in 0..COPIES_MAX {
+            let Some((outcome, info)) = put(source, key, target, Durability::Durable).await? else {
+                // If the entry is gone after a copy, another caller has deleted it. The transfer has succeeded then.
+                return last.map(|last| last.tail).ok_or_else(|| missing(source));
+            };
             let mut delete = Batch::new();
+            delete.merges_hashes = true;
             delete.when(key, Expect::Unmodified(info.sequence)).delete(key);
             if source.commit(delete).await?.applied {
-                break;
+                return Ok(outcome.tail);
             }
+            is_own_target &= last.is_none_or(|last| last.sequence == Some(info.sequence));
+            last = Some(outcome);
         }
-        copied.ok_or_else(|| missing(source))
+        if is_own_target {
+            return Err(Error::new(ErrorKind::InvalidInput, "the source and the target are the same store"));
+        }
+        let text =
+            format!("the entry was overwritten after each of {COPIES_MAX} copies, so the source keeps it");
+        Err(Error::new(ErrorKind::Conflict, text))
     };
     transfer.await.map_err(attempted("transfer", key, target))
 }
@@ -72,13 +92,13 @@ pub async fn carry(
     Ok(Some((staged?.await??.into(), info)))
 }
 
-/// Writes the current entry into `target`. Returns the end of its log, and the version that was copied.
+/// Writes the current entry into `target`. Returns the outcome, and the version that was copied.
 async fn put(
     source: &dyn Keyspace,
     key: &[u8],
     target: &dyn Keyspace,
     durability: Durability,
-) -> Result<Option<(u64, Info)>> {
+) -> Result<Option<(Outcome, Info)>> {
     if source.store_id() == target.store_id() && source.name() == target.name() {
         return Err(Error::new(
             ErrorKind::InvalidInput,
@@ -86,11 +106,13 @@ async fn put(
         ));
     }
     let view = source.view(At::NOW).await?;
-    let Some((value, info)) = carry(&*view, Lookup::Key(key), target).await? else { return Ok(None) };
+    let Some((value, info)) = carry(&*view, Lookup::KeyOrHash(key), target).await? else { return Ok(None) };
     let mut batch = Batch::new();
     batch.put_content(key, value, info.deadline);
-    (batch.durability, batch.tail) = (durability, true);
-    Ok(Some((target.commit(batch).await?.tail, info)))
+    batch.durability = durability;
+    batch.tail = true;
+    batch.merges_hashes = true;
+    Ok(Some((target.commit(batch).await?, info)))
 }
 
 fn missing(source: &dyn Keyspace) -> Error {

@@ -76,8 +76,8 @@ pub type Visitor<'v> = &'v mut dyn FnMut(Effect<'_>);
 pub trait Effects {
     fn visit(&self, visitor: Visitor<'_>);
 
-    /// Turns each delete of a [key and its hash](Target::KeyAndHash) into a delete of the key alone.
-    fn delete_by_key_alone(&mut self) {}
+    /// Turns each write of a [key and its hash](Target::KeyAndHash) into a write of the key alone.
+    fn narrow_to_keys(&mut self) {}
 }
 
 /// The keys that a call may change.
@@ -126,6 +126,17 @@ impl<'a> Effect<'a> {
     #[must_use]
     pub fn storing(self) -> Self {
         Self { stores: true, ..self }
+    }
+
+    /// The same effect in a batch that [merges hashes](Batch::merges_hashes).
+    #[must_use]
+    pub fn merging_hashes(self) -> Self {
+        let target = match self.target {
+            Target::Key(key) => Target::KeyAndHash(key),
+            Target::Keyless => Target::All,
+            other => other,
+        };
+        Self { target, ..self }
     }
 
     #[inline]
@@ -210,14 +221,26 @@ impl Effects for Batch {
     #[inline(always)]
     fn visit(&self, visitor: Visitor<'_>) {
         visit_commit(self.previous, self.keys_max, visitor);
-        visit_steps("", &self.steps, visitor);
+        self.visit_steps("", visitor);
     }
 
-    fn delete_by_key_alone(&mut self) {
+    fn narrow_to_keys(&mut self) {
+        self.merges_hashes = false;
         for step in &mut self.steps {
             if let Step::DeleteWithHashed { key } = step {
                 *step = Step::Delete { key: std::mem::take(key) };
             }
+        }
+    }
+}
+
+impl Batch {
+    #[inline(always)]
+    pub(crate) fn visit_steps(&self, namespace: &str, visitor: Visitor<'_>) {
+        if self.merges_hashes {
+            visit_steps(namespace, &self.steps, &mut |effect| visitor(effect.merging_hashes()));
+        } else {
+            visit_steps(namespace, &self.steps, visitor);
         }
     }
 }

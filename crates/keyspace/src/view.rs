@@ -31,7 +31,7 @@ pub type Items<T> = BoxStream<'static, Result<T>>;
 pub enum Lookup<'k> {
     /// The entry of a key.
     Key(&'k [u8]),
-    /// The entry of a key, or else the entry that was stored under its hash without a key.
+    /// The entry of a key or the entry that was stored under its hash without a key, whichever is newer.
     KeyOrHash(&'k [u8]),
     /// The newest entry with this hash, with or without a key.
     Hash(u64),

@@ -57,10 +57,15 @@ impl LocalBackend {
         Err(io::Error::new(ErrorKind::InvalidInput, text))
     }
 
+    /// Submits a batch in which a key and its hash name one entry.
+    fn commit_merging(&self, fill: impl FnOnce(&mut Batch)) -> CommitFuture {
+        self.commit(|batch| fill(batch.merge_hashes()))
+    }
+
     /// Commits a batch of several entries. An error names the store.
     async fn commit_batch(&self, attempted: &str, fill: impl FnOnce(&mut Batch)) -> io::Result<u64> {
         let path = self.store.path().display();
-        tail_after(self.commit(fill), fmt::from_fn(|f| write!(f, "cannot {attempted} {path}"))).await
+        tail_after(self.commit_merging(fill), fmt::from_fn(|f| write!(f, "cannot {attempted} {path}"))).await
     }
 }
 
@@ -84,7 +89,7 @@ impl AsyncDataStoreWriter for LocalBackend {
         let drained = streams::drain(&self.store, reader, &attempted);
         Box::pin(async move {
             let staged = streams::finish(drained?, &attempted).await?;
-            let commit = self.commit(|batch| {
+            let commit = self.commit_merging(|batch| {
                 batch.put(key, staged);
             });
             tail_after(commit, attempted).await
@@ -106,7 +111,7 @@ impl AsyncDataStoreWriter for LocalBackend {
         let drained = streams::drain(&self.store, reader, &attempted);
         Box::pin(async move {
             let staged = streams::finish(drained?, &attempted).await?;
-            let commit = self.commit(|batch| {
+            let commit = self.commit_merging(|batch| {
                 batch.put_hashed(key_hash, staged);
             });
             tail_after(commit, attempted).await
@@ -116,7 +121,7 @@ impl AsyncDataStoreWriter for LocalBackend {
     async fn write(&self, key: &[u8], payload: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", escape_key(key)));
         refuse_empty(payload, &attempted)?;
-        let commit = self.commit(|batch| {
+        let commit = self.commit_merging(|batch| {
             batch.put(key, payload);
         });
         tail_after(commit, attempted).await
@@ -125,7 +130,7 @@ impl AsyncDataStoreWriter for LocalBackend {
     async fn write_with_key_hash(&self, key_hash: u64, payload: &[u8]) -> io::Result<u64> {
         let attempted = fmt::from_fn(|f| write!(f, "cannot write {}", hash_text(key_hash)));
         refuse_empty(payload, &attempted)?;
-        let commit = self.commit(|batch| {
+        let commit = self.commit_merging(|batch| {
             batch.put_hashed(key_hash, payload);
         });
         tail_after(commit, attempted).await
@@ -170,7 +175,7 @@ impl AsyncDataStoreWriter for LocalBackend {
     }
 
     async fn rename(&self, old_key: &[u8], new_key: &[u8]) -> io::Result<u64> {
-        let commit = self.commit(|batch| {
+        let commit = self.commit_merging(|batch| {
             batch.rename(old_key, new_key);
         });
         match commit.await {
@@ -195,7 +200,7 @@ impl AsyncDataStoreWriter for LocalBackend {
     }
 
     async fn delete(&self, key: &[u8]) -> io::Result<u64> {
-        let commit = self.commit(|batch| {
+        let commit = self.commit_merging(|batch| {
             batch.delete_with_hashed(key);
         });
         tail_after(commit, fmt::from_fn(|f| write!(f, "cannot delete {}", escape_key(key)))).await

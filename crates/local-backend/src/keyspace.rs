@@ -111,10 +111,7 @@ impl Keyspace for Directory {
     }
 
     fn store_id(&self) -> Vec<u8> {
-        // A copy of a directory has the same incarnation, and may take its path after a rename. But only the
-        // handles of one open store share the memory of that path.
-        let open_store = std::ptr::from_ref(self.store.path()).addr();
-        [&self.store.incarnation()[..], &open_store.to_le_bytes()].concat()
+        self.store.directory_id()
     }
 
     fn name(&self) -> &str {

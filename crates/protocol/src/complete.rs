@@ -104,7 +104,7 @@ impl From<wire::Write> for complete::Write {
             .into_iter()
             .map(|operation| complete::Operation { kind: operation.kind.map(Into::into) })
             .collect();
-        Self { conditions, operations, previous, always, keys_max }
+        Self { conditions, operations, previous, always, keys_max, merges_hashes: false }
     }
 }
 

@@ -37,9 +37,9 @@ impl Effects for call::Kind {
         }
     }
 
-    fn delete_by_key_alone(&mut self) {
+    fn narrow_to_keys(&mut self) {
         if let Self::Write(WriteRequest { write: Some(write), .. }) = self {
-            write.delete_by_key_alone();
+            write.narrow_to_keys();
         }
     }
 }
@@ -75,11 +75,14 @@ impl Effects for TurnRequest {
 impl Effects for Write {
     fn visit(&self, visitor: Visitor<'_>) {
         visit_commit(self.previous, self.keys_max, visitor);
+        let visitor: Visitor<'_> =
+            if self.merges_hashes { &mut |effect| visitor(effect.merging_hashes()) } else { visitor };
         visit_conditions(self, visitor);
         visit_operations(self, visitor);
     }
 
-    fn delete_by_key_alone(&mut self) {
+    fn narrow_to_keys(&mut self) {
+        self.merges_hashes = false;
         for operation in &mut self.operations {
             if let Some(Kind::DeleteWithHashed(delete)) = &mut operation.kind {
                 operation.kind = Some(Kind::Delete(std::mem::take(delete)));

@@ -107,9 +107,13 @@ async fn write_staged(
         if !fits(&write) {
             // The leader has to see a fence, and it does not read the parts.
             let conditions = write.take_fences();
+            let merges_hashes = std::mem::take(&mut write.merges_hashes);
             let steps = write.into_parts().map(Step::Part);
-            write =
-                Write { conditions, ..alone(Kind::StagedWrite(stage(caller, steps, &mut uploads).await?)) };
+            write = Write {
+                conditions,
+                merges_hashes,
+                ..alone(Kind::StagedWrite(stage(caller, steps, &mut uploads).await?))
+            };
         }
         send(caller, WriteRequest { write: Some(write), ..request }).await
     };

@@ -27,10 +27,14 @@ pub use entry_metadata::EntryMetadata;
 ///
 /// # Entries without a key
 ///
-/// The `*_with_key_hash` writes of [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter) store an entry under
-/// a hash, without a key. A lookup by that hash finds it. In this trait alone, so does a lookup by any key
-/// with that hash, if the key has no entry of its own. A lookup by hash returns the newest live entry with
-/// the hash, with or without a key.
+/// In this trait and in [`AsyncDataStoreWriter`](crate::AsyncDataStoreWriter), a key and its hash name one entry.
+/// After `write(key, old)` and `write_with_key_hash(key_hash(key), new)`, the key has the new value, in all
+/// five traits.
+///
+/// If no live key has the hash, or if several do, a write by hash stores an entry without a key. These two traits
+/// find it by the hash and by any key with that hash, and their next write of such a key replaces it. The other
+/// three traits neither see nor replace it, so a store can have both entries. A read then returns the newer one.
+/// A lookup by hash returns the newest live entry with the hash.
 ///
 /// # Errors
 ///

@@ -122,7 +122,8 @@ pub trait AsyncDataStoreWriter {
         'life1: 'async_trait,
         'life2: 'async_trait;
 
-    /// Writes everything that `reader` yields as the payload of an entry without a key, under `key_hash`.
+    /// Writes everything that `reader` yields under `key_hash`, like
+    /// [`write_with_key_hash`](Self::write_with_key_hash).
     ///
     /// In all other respects this is [`write_stream`](Self::write_stream).
     ///
@@ -148,9 +149,10 @@ pub trait AsyncDataStoreWriter {
     /// [`InvalidInput`](std::io::ErrorKind::InvalidInput) for an empty payload and beyond the limits.
     async fn write(&self, key: &[u8], payload: &[u8]) -> Result<u64>;
 
-    /// Writes `payload` (1 byte to 1 GiB) as an entry without a key, under `key_hash`.
+    /// Writes `payload` (1 byte to 1 GiB) under `key_hash`.
     ///
-    /// The entry replaces an earlier entry without a key under the same hash, never the entry of a key. It
+    /// If exactly one live key has this hash, this is a [`write`](Self::write) of that key. Otherwise it stores an
+    /// [entry without a key](crate::AsyncDataStoreReader#entries-without-a-key). Such an entry
     /// takes a sequence and counts in [`len`](crate::AsyncDataStoreReader::len), but does not appear in
     /// ranges, lists or the batch log.
     ///
@@ -170,7 +172,8 @@ pub trait AsyncDataStoreWriter {
     /// the whole batch (1,048,576 entries, 1 GiB) is beyond the limits. Nothing of the batch is written.
     async fn batch_write(&self, entries: &[(&[u8], &[u8])]) -> Result<u64>;
 
-    /// Writes all of `prehashed_keys`, pairs of hash and payload, as entries without a key in one commit.
+    /// Writes all of `prehashed_keys`, pairs of hash and payload, in one commit, each as
+    /// [`write_with_key_hash`](Self::write_with_key_hash) does.
     ///
     /// If a hash occurs more than once, its last payload counts. For an empty vector the result is the
     /// current tail.
@@ -196,7 +199,7 @@ pub trait AsyncDataStoreWriter {
     ///
     /// # Errors
     ///
-    /// [`NotFound`](std::io::ErrorKind::NotFound) if `old_key` has no live entry of its own;
+    /// [`NotFound`](std::io::ErrorKind::NotFound) if `old_key` has no live entry;
     /// [`InvalidInput`](std::io::ErrorKind::InvalidInput) if both keys are equal, whether the entry exists or
     /// not, or if `new_key` is too long.
     async fn rename(&self, old_key: &[u8], new_key: &[u8]) -> Result<u64>;
@@ -206,8 +209,8 @@ pub trait AsyncDataStoreWriter {
     ///
     /// # Errors
     ///
-    /// [`InvalidInput`](std::io::ErrorKind::InvalidInput) if `target` is this same store,
-    /// [`NotFound`](std::io::ErrorKind::NotFound) if `key` has no live entry of its own.
+    /// [`InvalidInput`](std::io::ErrorKind::InvalidInput) if `target` is any handle of this store and namespace,
+    /// [`NotFound`](std::io::ErrorKind::NotFound) if `key` has no live entry.
     async fn copy(&self, key: &[u8], target: &Self::DataStoreType) -> Result<u64>;
 
     /// Moves the entry of `key`, with its deadline, into `target`. Returns the tail of `target`.
@@ -218,7 +221,7 @@ pub trait AsyncDataStoreWriter {
     ///
     /// # Errors
     ///
-    /// The errors of [`copy`](Self::copy).
+    /// The errors of [`copy`](Self::copy). It also fails if the entry keeps changing; Pentad gives up after 100 copies.
     async fn transfer(&self, key: &[u8], target: &Self::DataStoreType) -> Result<u64>;
 
     /// Deletes the entry of `key` and the entry without a key under its hash, if they exist.

@@ -42,6 +42,19 @@ fn a_transfer_between_two_handles_of_one_cluster_is_refused() {
     assert!(client.contains_key("key").unwrap());
 }
 
+/// Each copy was a new version of the source, so the transfer never ended.
+#[test]
+fn a_transfer_between_two_opens_of_one_directory_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || pentad_any::Options::new().shared(true).open(directory.path().to_str().unwrap()).unwrap();
+    let (one, other) = (open(), open());
+    one.put("key", "value").unwrap();
+    for refused in [one.copy(b"key", &other), one.transfer(b"key", &other)] {
+        assert_eq!(wait(refused).unwrap_err().kind(), std::io::ErrorKind::InvalidInput);
+    }
+    assert_eq!(other.entry_info("key").unwrap().unwrap().sequence, 1);
+}
+
 /// A task of Tokio has a budget of 128 polls, and a blocking call never yields to get a new one.
 #[tokio::test]
 async fn blocking_calls_work_on_the_only_thread_of_a_runtime() {

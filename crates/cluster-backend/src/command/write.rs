@@ -59,6 +59,9 @@ pub(crate) fn batch_of(
     if write.previous {
         batch.with_previous();
     }
+    if write.merges_hashes {
+        batch.merge_hashes();
+    }
     if write.always {
         batch.always();
     }

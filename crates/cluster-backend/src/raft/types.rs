@@ -77,7 +77,12 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use wire::command::Kind;
         match &self.0.kind {
-            Some(Kind::Write(write) | Kind::LargeWrite(write) | Kind::ExtendedWrite(write)) => {
+            Some(
+                Kind::Write(write)
+                | Kind::LargeWrite(write)
+                | Kind::ExtendedWrite(write)
+                | Kind::MergingWrite(write),
+            ) => {
                 write!(f, "write of {} operations", write.operations.len())
             }
             Some(Kind::Clock(_)) => f.write_str("clock"),

@@ -23,6 +23,8 @@ const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(super) const ENTRY_ITEMS_MAX: usize = 16_384;
 /// The level of staged writes.
 const STAGING: u32 = 1;
+/// The level of writes that merge hashes.
+const MERGING: u32 = 3;
 
 /// Proposes a change on this node.
 pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply::Kind> {
@@ -53,11 +55,16 @@ fn should_stage(group: &Group, write: &wire::Write) -> Result<bool> {
 /// Appends the parts of `write`, and then the entry that commits them.
 async fn append_staged(
     group: &Group,
-    write: wire::Write,
+    mut write: wire::Write,
     request: Option<wire::RequestId>,
 ) -> Result<reply::Kind> {
+    let merges_hashes = std::mem::take(&mut write.merges_hashes);
     let alone = |kind: operation::Kind| {
-        command::Kind::Write(wire::Write { operations: vec![kind.into()], ..Default::default() })
+        command::Kind::Write(wire::Write {
+            operations: vec![kind.into()],
+            merges_hashes,
+            ..Default::default()
+        })
     };
     let upload = Bytes::from(random::id()?.to_vec());
     let step = |offset, step| {
@@ -112,7 +119,11 @@ async fn append(
         let store = group.view().store();
         convert_deadlines(write, &store);
         fix_times(write, time_ns);
-        if level > 0 {
+        // Beside an older member the write keeps its older meaning, so that an upgrade refuses no call.
+        write.merges_hashes = write.merges_hashes && group.all_know(MERGING)?;
+        if write.merges_hashes {
+            kind = command::Kind::MergingWrite(std::mem::take(write));
+        } else if level > 0 {
             kind = command::Kind::ExtendedWrite(std::mem::take(write));
         } else if may_delete_many(&store, write) {
             kind = command::Kind::LargeWrite(std::mem::take(write));
@@ -151,7 +162,8 @@ fn needs_space(kind: &command::Kind) -> bool {
     match kind {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
-        | command::Kind::ExtendedWrite(write) => !write.operations.iter().all(frees_space),
+        | command::Kind::ExtendedWrite(write)
+        | command::Kind::MergingWrite(write) => !write.operations.iter().all(frees_space),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => false,
     }
 }
@@ -160,7 +172,8 @@ fn bytes_of(kind: &command::Kind) -> usize {
     match kind {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
-        | command::Kind::ExtendedWrite(write) => write.encoded_len(),
+        | command::Kind::ExtendedWrite(write)
+        | command::Kind::MergingWrite(write) => write.encoded_len(),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => 0,
     }
 }

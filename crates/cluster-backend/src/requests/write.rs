@@ -229,7 +229,8 @@ impl Change {
             }
             command::Kind::Write(write)
             | command::Kind::LargeWrite(write)
-            | command::Kind::ExtendedWrite(write) => write,
+            | command::Kind::ExtendedWrite(write)
+            | command::Kind::MergingWrite(write) => write,
             command::Kind::Clock(_) | command::Kind::Commands(_) => wire::Write::default(),
         };
         // A write that waited in the leader would hold a stream between the nodes.

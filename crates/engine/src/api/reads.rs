@@ -142,7 +142,7 @@ impl Store {
         PointReader::now(&self.state(), self.keyspace).contains(Target::Hash(hash))
     }
 
-    /// The value of `key`; if the key has no entry, the value stored under its hash alone.
+    /// The value of `key` or the value stored under its hash alone, whichever is newer.
     ///
     /// # Errors
     ///

@@ -78,6 +78,7 @@ impl<E: Entries> Index<E> {
         while spaces != 0 {
             let space = Space::ALL[spaces.trailing_zeros() as usize];
             spaces &= spaces - 1;
+            self.note_records_in(space);
             let visible = changes.iter().filter(|change| change.space == space && !change.is_hidden);
             let records = visible.map(|change| (change.key, change.version.address, change.version.kind));
             if self.ordered(space).append(records, &self.keys_of(space), &self.merge_filter(space)) {

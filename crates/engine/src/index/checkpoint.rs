@@ -192,6 +192,9 @@ impl<E: Entries> Index<E> {
         index.slots = SlotTable::of_checkpoint(secret, slots, groups, helpers)?;
         index.system = OrderedIndex::of_runs(parts.system);
         for space in Space::ALL.into_iter().filter(|space| *space != Space::System) {
+            if parts.runs.lengths(space).iter().any(|records| *records > 0) {
+                index.note_records_in(space);
+            }
             *index.ordered_mut(space) = OrderedIndex::deferring(Arc::clone(&parts.runs), space);
         }
         let mut by_hash: HashMap<u64, Bucket> = HashMap::new();

@@ -18,7 +18,7 @@ use super::state::Index;
 use super::version::{CommitPosition, Version, View};
 use super::visibility::Visibility;
 use crate::format::address::Address;
-use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::space::Space;
 use crate::planted::{Bug, planted};
 
@@ -127,6 +127,45 @@ impl<E: Entries> Index<E> {
             // A range delete does not change an absent key.
             Visibility::Dead => true,
         })
+    }
+
+    /// Whether `one` was written after `other`; `None` if compaction has moved either since its lookup.
+    fn is_newer(&self, one: &Version, other: &Version) -> Option<bool> {
+        if let (CommitPosition::Offset(one), CommitPosition::Offset(other)) =
+            (one.commit_position, other.commit_position)
+        {
+            return Some(one > other);
+        }
+        let is_newer = self.rank(one) > self.rank(other);
+        let have_stayed = [one, other].iter().all(|version| self.version_at(version.address).is_some());
+        have_stayed.then_some(is_newer)
+    }
+
+    /// The newer one of the live entry of `key` and the hash-only entry under its hash, with its space.
+    pub(crate) fn find_key_or_hash(
+        &self,
+        keyspace: Keyspace,
+        key: &[u8],
+        view: View,
+    ) -> Option<(Space, Version)> {
+        let hash = key_hash(key);
+        let find = |space, key: &[u8]| Some((space, self.find(space, key, keyspace.mixed(hash), view)?));
+        let mut before = None;
+        loop {
+            let keyed = find(keyspace.keys(), &keyspace.full(key));
+            let hashed = find(keyspace.hashes(), &keyspace.hash_key(hash));
+            let (Some((_, of_key)), Some((_, of_hash))) = (keyed, hashed) else { return keyed.or(hashed) };
+            // An unreadable entry may be the newer one, and its read reports the damage.
+            if !of_key.is_readable() {
+                return keyed;
+            }
+            let addresses = Some([of_key.address, of_hash.address]);
+            match self.is_newer(&of_hash, &of_key) {
+                Some(true) => return hashed,
+                None if addresses != before => before = addresses,
+                Some(false) | None => return keyed,
+            }
+        }
     }
 
     /// The rank of a version, or the lowest rank if its frame is unreadable.

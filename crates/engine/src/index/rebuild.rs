@@ -216,6 +216,9 @@ impl<E: Entries> Index<E> {
             );
             index.enter_newest(space, &mut newest);
             *index.ordered_mut(space) = OrderedIndex::of_runs(vec![run.finish()]);
+            if index.ordered(space).current_records() > 0 {
+                index.note_records_in(space);
+            }
         }
         index.queue(waiting_versions);
         index.reap(now);

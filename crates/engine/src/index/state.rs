@@ -48,6 +48,9 @@ pub(crate) struct Index<E> {
     pub(super) system: OrderedIndex,
     pub(super) named: OrderedIndex,
     pub(super) named_hashes: OrderedIndex,
+    /// Whether a hash-only entry was ever added.
+    // Relaxed: it is set before the commit is published.
+    has_seen_hash_only: AtomicBool,
     /// The range tombstones that still hide a version.
     pub(super) ranges: RangeTombstones,
     /// A thread holds this lock while it changes the parts, so that they all change in the same order.
@@ -90,6 +93,7 @@ impl<E: Entries> Index<E> {
             system: OrderedIndex::default(),
             named: OrderedIndex::default(),
             named_hashes: OrderedIndex::default(),
+            has_seen_hash_only: AtomicBool::new(false),
             ranges: RangeTombstones::default(),
             logged_expiries: AtomicU64::new(0),
             oldest_snapshot: Watermark::default(),
@@ -275,6 +279,20 @@ impl<E: Entries> Index<E> {
         let merge_filter = self.merge_filter(space);
         let range_deletes = self.range_tombstones().swept().seen_by(space, merge_filter.oldest_snapshot);
         VisibilityFilter { range_deletes, ..merge_filter }
+    }
+
+    /// False if no view has a hash-only entry, so that a key need not be looked up under its hash too.
+    #[inline]
+    pub(crate) fn has_seen_hash_only(&self) -> bool {
+        self.has_seen_hash_only.load(Ordering::Relaxed)
+    }
+
+    /// Notes that `space` gets records.
+    #[inline]
+    pub(super) fn note_records_in(&self, space: Space) {
+        if matches!(space, Space::Hashes | Space::NamedHashes) {
+            self.has_seen_hash_only.store(true, Ordering::Relaxed);
+        }
     }
 
     pub(super) fn ordered(&self, space: Space) -> &OrderedIndex {

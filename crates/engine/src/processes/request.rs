@@ -26,9 +26,9 @@ use crate::write::job::{Job, JobResult};
 use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
-/// The newest version of the protocol. Version 2 adds turns, version 3 the request ids of batches, and version 4
-/// leases. A connection uses the lower version of its ends.
-const VERSION: u64 = 4;
+/// The newest version of the protocol. Version 2 adds turns, version 3 the request ids of batches, version 4
+/// leases, and version 5 batches that merge hashes. A connection uses the lower version of its ends.
+const VERSION: u64 = 5;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
 
@@ -99,7 +99,7 @@ pub(super) enum Request {
 
 impl Request {
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
-        let Connection { input, has_turns, has_ids, has_leases, .. } = connection;
+        let Connection { input, has_turns, has_ids, has_leases, has_merging, .. } = connection;
         Ok(Self::Command(match input.number()? {
             0 => {
                 let (id, is_repeated) = (u128::from_le_bytes(input.array()?), input.flag()?);
@@ -112,7 +112,9 @@ impl Request {
                         };
                         let request = if *has_ids { input.option(Decode::blob)? } else { None };
                         let has_waited = if *has_leases { input.flag()? } else { false };
+                        let merges_hashes = if *has_merging { input.flag()? } else { false };
                         Ok(Batch::decode(input, committer)?.map(|mut batch| {
+                            batch.merges_hashes = merges_hashes;
                             batch.as_request(request.map(Into::into));
                             batch.in_turn(turn).admission.returned =
                                 (may_return || has_waited).then(Arc::default);
@@ -167,7 +169,7 @@ pub(super) fn send_jobs(
     jobs: &[Job],
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
-    let Connection { input, output, has_turns, has_ids, has_leases } = connection;
+    let Connection { input, output, has_turns, has_ids, has_leases, has_merging } = connection;
     let is_refused = |job: &Job| !*has_ids && job.batch().and_then(Batch::request).is_some();
     output.number(0)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
@@ -183,6 +185,9 @@ pub(super) fn send_jobs(
             }
             if *has_leases {
                 output.flag(batch.admission.has_waited)?;
+            }
+            if *has_merging {
+                output.flag(batch.merges_hashes)?;
             }
             batch.encode(output, durability)
         }
@@ -342,6 +347,8 @@ pub(super) struct Connection {
     has_ids: bool,
     /// Whether both ends have version 4.
     pub(super) has_leases: bool,
+    /// Whether both ends have version 5.
+    has_merging: bool,
 }
 
 impl Connection {
@@ -356,6 +363,7 @@ impl Connection {
             has_turns: false,
             has_ids: false,
             has_leases: false,
+            has_merging: false,
         }
     }
 
@@ -372,6 +380,7 @@ impl Connection {
                 has_turns: version > 1,
                 has_ids: version > 2,
                 has_leases: version > 3,
+                has_merging: version > 4,
                 ..connection
             }),
             other => {
@@ -389,6 +398,7 @@ impl Connection {
         self.has_turns = version > 1;
         self.has_ids = version > 2;
         self.has_leases = version > 3;
+        self.has_merging = version > 4;
         self.input.option(Decode::number)
     }
 
@@ -398,9 +408,8 @@ impl Connection {
     }
 
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        self.output
-            .number(1 + u64::from(self.has_turns) + u64::from(self.has_ids) + u64::from(self.has_leases))?
-            .flush()
+        let additions = [self.has_turns, self.has_ids, self.has_leases, self.has_merging];
+        self.output.number(1 + additions.into_iter().map(u64::from).sum::<u64>())?.flush()
     }
 
     pub(super) fn answer_jobs(&mut self, results: &[Option<JobResult>]) -> io::Result<()> {

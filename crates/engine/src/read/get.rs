@@ -80,6 +80,12 @@ impl<'a> PointReader<'a> {
         self.read_one(target, |found| found.into_value())
     }
 
+    /// Whether a hash-only entry may be newer than the entry of the target's key.
+    #[cfg_attr(optimized, inline(always))]
+    fn may_be_shadowed(self, target: Target<'_>) -> bool {
+        matches!(target, Target::KeyOrHash(_)) && self.state.index.has_seen_hash_only()
+    }
+
     /// Lends the value of `key` to `read`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn with_value<R>(self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
@@ -233,7 +239,7 @@ impl<'a> PointReader<'a> {
     ) -> Newest<'l> {
         let index = &self.state.index;
         match target {
-            _ if !self.keyspace.is_own() => Newest::Unsure,
+            _ if !self.keyspace.is_own() || self.may_be_shadowed(target) => Newest::Unsure,
             Target::Key(key) | Target::KeyOrHash(key) => index.newest_plain_with(key, hash, log, on_address),
             Target::Hash(_) => index.only_plain_with(hash, log, on_address),
         }
@@ -243,7 +249,8 @@ impl<'a> PointReader<'a> {
     /// after the other, so the fast path answers only if no commit was published meanwhile.
     #[cfg_attr(optimized, inline(always))]
     fn sequence_for(self, target: Target<'_>) -> Option<Sequence> {
-        (matches!(target, Target::Hash(_)) && self.view.is_none()).then(|| self.state.published.sequence())
+        let is_by_hash = matches!(target, Target::Hash(_)) || self.may_be_shadowed(target);
+        (is_by_hash && self.view.is_none()).then(|| self.state.published.sequence())
     }
 
     /// Continues the fast path for a newest entry of any kind, and then takes the general path. It gets the fields
@@ -304,6 +311,7 @@ impl<'a> PointReader<'a> {
             lookups.iter_mut().take(items.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
             for (target, lookup) in items.iter().map(&target_of).zip(&lookups) {
                 let newest = match target {
+                    _ if reader.may_be_shadowed(target) => Newest::Unsure,
                     Target::Key(key) | Target::KeyOrHash(key) => index.finish(lookup, key, &log),
                     Target::Hash(_) => index.finish_by_hash(lookup, &log),
                 };
@@ -348,6 +356,13 @@ impl<'a> PointReader<'a> {
             read(Some(entry), exists.filter(|_| has_keyspace()))
         };
         let seen = match target {
+            Target::KeyOrHash(key) if self.may_be_shadowed(target) => {
+                let answers = |entry: &Entry<'_>| {
+                    entry.is(keyspace.keys(), &keyspace.full(key))
+                        || (entry.space == keyspace.hashes() && entry.space.keyspace(entry.key) == keyspace)
+                };
+                state.index.see_only(hash, |entry| answers(entry).then(|| see(entry))).flatten()
+            }
             Target::Key(key) | Target::KeyOrHash(key) => {
                 state.index.see_newest_fast(keyspace.keys(), &keyspace.full(key), hash, &mut see)
             }

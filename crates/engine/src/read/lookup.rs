@@ -25,7 +25,7 @@ const RECENT_COMMITS_MAX: usize = 1024;
 pub(crate) enum Target<'a> {
     /// The entry with this key.
     Key(&'a [u8]),
-    /// The entry with this key, or else the hash-only entry under its hash.
+    /// The entry with this key or the hash-only entry under its hash, whichever is newer.
     KeyOrHash(&'a [u8]),
     /// The newest entry with this key hash.
     Hash(u64),
@@ -56,20 +56,22 @@ impl StoreState {
         if !self.namespaces.is_visible(keyspace, view) {
             return None;
         }
-        let keyed = |key: &[u8], hash| {
-            let full = keyspace.full(key);
-            let version = self.index.find(keyspace.keys(), &full, keyspace.mixed(hash), view)?;
-            Some(Hit { version, subject: keyspace.keys().owned_subject(&full), hash })
-        };
         match target {
-            Target::Key(key) => keyed(key, key_hash(key)),
+            Target::Key(key) => {
+                let full = keyspace.full(key);
+                let hash = key_hash(key);
+                let version = self.index.find(keyspace.keys(), &full, keyspace.mixed(hash), view)?;
+                Some(Hit { version, subject: keyspace.keys().owned_subject(&full), hash })
+            }
             Target::KeyOrHash(key) => {
                 let hash = key_hash(key);
-                keyed(key, hash).or_else(|| {
-                    let (space, key_buffer) = (keyspace.hashes(), keyspace.hash_key(hash));
-                    let version = self.index.find(space, &key_buffer, keyspace.mixed(hash), view)?;
-                    Some(Hit { version, subject: space.owned_subject(&key_buffer), hash })
-                })
+                let (space, version) = self.index.find_key_or_hash(keyspace, key, view)?;
+                let subject = if space == keyspace.keys() {
+                    space.owned_subject(&keyspace.full(key))
+                } else {
+                    space.owned_subject(&keyspace.hash_key(hash))
+                };
+                Some(Hit { version, subject, hash })
             }
             Target::Hash(hash) => {
                 let (space, key, version) = self.index.newest_with_hash_in(keyspace, hash, view)?;

@@ -88,6 +88,7 @@ pub struct Batch {
     /// The earliest store time of the commit.
     pub(crate) at: Option<Timestamp>,
     pub(crate) always: bool,
+    pub(crate) merges_hashes: bool,
     pub(crate) keys_max: Option<u64>,
     /// Whether each key of a deleted range counts as an entry.
     pub(crate) limits_ranges: bool,
@@ -143,10 +144,33 @@ impl Batch {
     }
 
     /// Stores `value` under a key hash, without a key. The entry is found by that hash, and by
-    /// [`Store::get_with_hashed`](crate::Store::get_with_hashed) for any key that has this hash and no entry
-    /// of its own. Such entries count in `len` and appear in no range.
+    /// [`Store::get_with_hashed`](crate::Store::get_with_hashed) for any key that has this hash and no newer
+    /// entry of its own. Such entries count in `len` and appear in no range. See also [`Batch::merge_hashes`].
     pub fn put_hashed<'v>(&mut self, hash: u64, value: impl Into<Payload<'v>>) -> &mut Self {
         self.contents.put_hash(hash, value.into());
+        self
+    }
+
+    /// Lets a key and its hash name one entry throughout this batch, as they do in simd-r-drive:
+    ///
+    /// - [`Batch::put_hashed`] gives its value to the live key with that hash, if there is exactly one.
+    /// - A put, a delete and a rename also remove the hash-only entries under the hashes of their keys.
+    /// - A rename and a condition on a key find the entry that
+    ///   [`Store::get_with_hashed`](crate::Store::get_with_hashed) reads.
+    ///
+    /// A shared store ignores this while Pentad 0.1.1 leads it.
+    ///
+    /// ```
+    /// # let store = pentad_engine::Store::in_memory()?;
+    /// store.put("key", "old")?;
+    /// let mut batch = pentad_engine::Batch::new();
+    /// batch.merge_hashes().put_hashed(pentad_engine::key_hash(b"key"), "new");
+    /// store.commit(batch)?;
+    /// assert_eq!(store.get("key")?.unwrap(), b"new");
+    /// # Ok::<(), pentad_engine::Error>(())
+    /// ```
+    pub fn merge_hashes(&mut self) -> &mut Self {
+        self.merges_hashes = true;
         self
     }
 

@@ -3,10 +3,12 @@
 //! A batch sees the published state and the earlier commits of its group, at the store time of its commit.
 //! That is the time of the group, unless the commit brings its own. [`current_state`] reads this state.
 //! [`keyspaces`], [`ranges`] and [`system`] evaluate namespaces, range operations and system entries.
+//! [`hashes`] has the operations by hash.
 //!
 //! Invariant: later batches see nothing of a batch that fails or is not applied.
 
 pub(crate) mod current_state;
+mod hashes;
 mod keyspaces;
 mod plan;
 mod ranges;
@@ -15,12 +17,10 @@ mod system;
 use std::cell::Cell;
 use std::ops::Bound;
 
-use bytes::Bytes;
-
 use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span, StoreKeyspace};
 use super::committer::size_bound::Shortfall;
 use super::item::{Item, ItemKey, ItemValue};
-use super::overlay::{Overlay, PendingKey};
+use super::overlay::Overlay;
 use super::stream::StagedStream;
 use crate::env::reserve_large;
 use crate::error::{Error, ErrorKind, Result, escape_key};
@@ -56,6 +56,10 @@ pub(crate) struct Evaluation<'g> {
     streams: Vec<StagedStream>,
     /// The keyspace of the current operation.
     keyspace: Keyspace,
+    /// Whether the store or the group may have a hash-only entry.
+    has_hash_only: bool,
+    /// Whether that is so, and the current batch [merges hashes](Batch::merge_hashes).
+    merges_hashes: bool,
     /// The most entries of the current commit.
     entries_max: usize,
     /// Namespaces that the group has dropped.
@@ -89,8 +93,14 @@ impl<'g> Evaluation<'g> {
         // Only a later operation on the same key could read the changes of an operation.
         let has_successors = !is_alone
             || batches.clone().any(|batch| batch.contents.operations.len() > 1 && !batch.has_distinct_keys);
+        let has_hash_only = state.index.has_seen_hash_only()
+            || batches.clone().any(|batch| batch.contents.summary.hash_puts > 0);
         // The conditions of the first batch precede all changes of the group.
         let reads_changes = |(at, batch): (usize, &Batch)| {
+            if has_hash_only && batch.merges_hashes {
+                // Puts by hash create no key, so they do not depend on each other.
+                return at > 0 || batch.contents.summary.hash_puts < batch.contents.operations.len();
+            }
             batch.contents.summary.reads_state && (at > 0 || !has_only_blind_puts(batch))
         };
         let needs_overlay = counts_keys || (has_successors && batches.enumerate().any(reads_changes));
@@ -106,6 +116,8 @@ impl<'g> Evaluation<'g> {
             last_sequence,
             streams: Vec::new(),
             keyspace: Keyspace::OWN,
+            has_hash_only,
+            merges_hashes: false,
             entries_max: 0,
             dropped: Vec::new(),
             is_alone,
@@ -145,6 +157,7 @@ impl<'g> Evaluation<'g> {
         let streams = self.streams.len();
         self.view.time = self.time.max(batch.at.unwrap_or_default());
         self.entries_max = batch.operations_max(&self.state.options);
+        self.merges_hashes = batch.merges_hashes && self.has_hash_only;
         let planned = self.try_plan(batch);
         match &planned {
             Ok(plan) if plan.is_written() => {
@@ -198,7 +211,12 @@ impl<'g> Evaluation<'g> {
         let mut plan =
             Plan { applied: true, time: self.view.time, items, has_distinct_keys, ..Plan::default() };
         match contents.plain_puts() {
-            Some(rows) if self.overlay.is_none() && !batch.previous && self.keyspace.is_own() => {
+            Some(rows)
+                if self.overlay.is_none()
+                    && !batch.previous
+                    && !self.merges_hashes
+                    && self.keyspace.is_own() =>
+            {
                 plan.take_plain(rows, self.state.log.identity.alignment.bytes());
             }
             _ => self.plan_operations(batch, &mut plan)?,
@@ -293,17 +311,17 @@ impl<'g> Evaluation<'g> {
                 let (key, value) = (key(*span), self.value(contents, value)?);
                 let deadline = self.deadline(*expiry);
                 self.add(plan, self.item(key, value, deadline));
+                self.remove_merged(plan, key);
             }
             Operation::PutHash { hash, value } => {
                 let value = self.value(contents, value)?;
-                let key = ItemKey::hash(self.keyspace, *hash);
-                self.add(plan, Item { key, hash: self.keyspace.mixed(*hash), value, deadline: None });
+                self.put_hashed(plan, *hash, value);
             }
-            Operation::Delete { key: span } => {
+            Operation::Delete { key: span } if !self.merges_hashes => {
                 let key = key(*span);
                 self.delete(plan, ItemKey::given(self.keyspace, key), self.keyspace.hash(key));
             }
-            Operation::DeleteAny { key: span } => {
+            Operation::Delete { key: span } | Operation::DeleteAny { key: span } => {
                 let key = key(*span);
                 let hash = self.keyspace.hash(key);
                 self.delete(plan, ItemKey::given(self.keyspace, key), hash);
@@ -333,14 +351,18 @@ impl<'g> Evaluation<'g> {
             let text = format!("cannot rename {} to itself", escape_key(from));
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        let Some(found) = self.find_key(from) else {
+        let Some(found) = self.find_merged(from) else {
             let text = format!("cannot rename {}: there is no such key", escape_key(from));
             return Err(Error::new(ErrorKind::KeyNotFound, text));
         };
         let value = self.value_to_move(from, &found.at)?;
         let deadline = found.deadline;
         self.add(plan, self.item(to, value, deadline));
-        self.add(plan, self.item(from, ItemValue::Tombstone, None));
+        if !self.merges_hashes || self.find_key(from).is_some() {
+            self.add(plan, self.item(from, ItemValue::Tombstone, None));
+        }
+        self.remove_merged(plan, from);
+        self.remove_merged(plan, to);
         Ok(())
     }
 
@@ -382,30 +404,6 @@ impl<'g> Evaluation<'g> {
         if self.find(item.entry().subject, hash).is_some() {
             self.add(plan, item);
             plan.deleted += 1;
-        }
-    }
-
-    fn delete_all(&mut self, plan: &mut Plan<'g>, hash: u64) {
-        let keyspace = self.keyspace;
-        let held = self.state.index.all_with_hash_in(keyspace, hash, self.view).into_iter();
-        let held = held.map(|(space, key)| {
-            if space == keyspace.keys() {
-                ItemKey::Found(space, Bytes::copy_from_slice(&key))
-            } else {
-                ItemKey::hash(keyspace, hash)
-            }
-        });
-        let mixed = keyspace.mixed(hash);
-        let group =
-            self.overlay.iter_mut().flat_map(|overlay| overlay.with_hash(keyspace, mixed)).map(|owner| {
-                match owner {
-                    PendingKey::Key(space, key) => ItemKey::Found(*space, Bytes::copy_from_slice(key)),
-                    PendingKey::Hash(keyspace, hash) => ItemKey::hash(*keyspace, *hash),
-                }
-            });
-        let keys: Vec<_> = held.chain(group).collect();
-        for key in keys {
-            self.delete(plan, key, mixed);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::numbers::{Sequence, Timestamp};
 #[derive(Clone, Debug)]
 pub(crate) enum Pending<'g> {
     Deleted,
-    Live { value: ItemValue<'g>, deadline: Option<Timestamp>, sequence: Sequence },
+    Live { value: ItemValue<'g>, deadline: Option<Timestamp>, sequence: Sequence, position: usize },
 }
 
 /// The changes of the group so far.
@@ -34,6 +34,8 @@ pub(crate) struct Overlay<'g> {
     /// Likewise the first `sorted` subjects in key order: those of `keys`, and those of `named`.
     in_order: [BTreeSet<Cow<'g, [u8]>>; 2],
     sorted: usize,
+    /// The number of recorded changes. It gives each one its position in the group.
+    changes: usize,
     undo: Vec<(PendingKey<'g>, Option<Pending<'g>>)>,
 }
 
@@ -96,9 +98,15 @@ impl<'g> Overlay<'g> {
 
     /// Records the effect of `item` in the commit `sequence`.
     pub(crate) fn record(&mut self, item: &Item<'g>, sequence: Sequence) {
+        self.changes += 1;
         let pending = match &item.value {
             ItemValue::Tombstone => Pending::Deleted,
-            value => Pending::Live { value: value.clone(), deadline: item.deadline, sequence },
+            value => Pending::Live {
+                value: value.clone(),
+                deadline: item.deadline,
+                sequence,
+                position: self.changes,
+            },
         };
         let owner = match &item.key {
             ItemKey::Key(key) => PendingKey::Key(Space::Keys, Cow::Borrowed(key)),

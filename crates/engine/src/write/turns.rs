@@ -94,7 +94,7 @@ pub(crate) fn turned_away() -> Error {
 /// The keys that `batches` may change.
 pub(crate) fn written_keys<'b>(state: &StoreState, batches: impl IntoIterator<Item = &'b Batch>) -> KeySet {
     let mut keys = KeySet::default();
-    for Batch { contents, keyspace, admission, .. } in batches {
+    for Batch { contents, keyspace, admission, merges_hashes, .. } in batches {
         let mut name = state.namespaces.name_of(*keyspace).unwrap_or_default();
         if admission.is_exclusive {
             // The turn has the whole namespaces anyway, and a list of the keys would slow a load down.
@@ -127,6 +127,7 @@ pub(crate) fn written_keys<'b>(state: &StoreState, batches: impl IntoIterator<It
                 Operation::Enter(place) => {
                     name = state.namespaces.name_of(place.keyspace).unwrap_or_default()
                 }
+                Operation::PutHash { .. } if *merges_hashes => keys.add_namespace(&name),
                 Operation::PutHash { .. } => {}
             }
         }

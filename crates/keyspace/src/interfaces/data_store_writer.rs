@@ -37,12 +37,13 @@ impl Interfaces {
     async fn tail_after(&self, attempted: impl Display, fill: impl FnOnce(&mut Batch)) -> io::Result<u64> {
         let mut batch = Batch::new();
         batch.tail = true;
+        batch.merges_hashes = true;
         fill(&mut batch);
         Ok(self.0.commit(batch).await.map_err(|error| error.context(attempted))?.tail)
     }
 
     async fn tail_after_writes(&self, attempted: impl Display, writes: Writes<'_>) -> io::Result<u64> {
-        let batch = BorrowedBatch { tail: true, ..BorrowedBatch::new(writes) };
+        let batch = BorrowedBatch { tail: true, merges_hashes: true, ..BorrowedBatch::new(writes) };
         Ok(self.0.commit_borrowed(batch).await.map_err(|error| error.context(attempted))?.tail)
     }
 

@@ -28,6 +28,9 @@ pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
     if batch.previous {
         made.with_previous();
     }
+    if batch.merges_hashes {
+        made.merge_hashes();
+    }
     if batch.always {
         made.always();
     }
@@ -73,7 +76,7 @@ pub(super) fn add_steps(
 
 pub(super) fn add_borrowed(made: &mut engine::Batch, store: &Store, batch: BorrowedBatch<'_>) {
     // The engine always reports the tail.
-    let BorrowedBatch { writes, tail: _, always, keys_max } = batch;
+    let BorrowedBatch { writes, tail: _, always, keys_max, merges_hashes } = batch;
     match writes {
         Writes::Put { key, value, expiry } => _ = made.put_expiring(key, value, expiry_of(store, expiry)),
         Writes::PutSlices(rows) => _ = made.put_all(rows),
@@ -93,6 +96,9 @@ pub(super) fn add_borrowed(made: &mut engine::Batch, store: &Store, batch: Borro
                 };
             }
         }
+    }
+    if merges_hashes {
+        made.merge_hashes();
     }
     if always {
         made.always();

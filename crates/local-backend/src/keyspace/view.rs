@@ -96,8 +96,12 @@ impl View for DirectoryView {
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
-        let Lookup::Key(key) = lookup else {
-            return Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()));
+        let key = match lookup {
+            Lookup::Key(key) => key,
+            Lookup::KeyOrHash(key) if self.info(Lookup::Key(key)).await? == self.info(lookup).await? => key,
+            Lookup::KeyOrHash(_) | Lookup::Hash(_) => {
+                return Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()));
+            }
         };
         // A reader verifies piece by piece, so the first byte does not wait for the checksum of the last.
         let Some(reader) = self.0.reader(key).map_err(keyspace_error)? else { return Ok(None) };

@@ -22,6 +22,7 @@ use super::source::Published;
 use super::stream::{Pieces, Stream};
 use super::unindexed::Unindexed;
 use super::view::View;
+use super::writer::searched_hash;
 use crate::background::{Around, Background, Threads};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -248,7 +249,7 @@ impl Store {
     ) -> Result<keyspace::Outcome> {
         // A batch beyond a limit must not wait for room first.
         batch::check(&batch, &self.shared.limits)?;
-        if batch.steps.iter().any(|step| matches!(step, Step::DeleteHashed { .. })) {
+        if batch.steps.iter().any(|step| searched_hash(step, batch.merges_hashes).is_some()) {
             self.await_indexes().await?;
         }
         let bytes = u32::try_from(batch::weight(&batch)).unwrap_or(u32::MAX).min(WAITING_BYTES_MAX);

@@ -73,8 +73,10 @@ impl View {
     pub(crate) async fn find(&self, lookup: Lookup<'_>) -> Result<Option<Entry>> {
         let keyed = |key| Owner::Key(self.space, Bytes::copy_from_slice(key));
         let owners = match lookup {
-            Lookup::Key(key) => vec![keyed(key)],
-            Lookup::KeyOrHash(key) => vec![keyed(key), Owner::Hash(self.space, layout::key_hash(key))],
+            Lookup::KeyOrHash(key) if self.may_have_prehashed() => {
+                return self.newest_of(&[keyed(key), Owner::Hash(self.space, layout::key_hash(key))]).await;
+            }
+            Lookup::Key(key) | Lookup::KeyOrHash(key) => vec![keyed(key)],
             Lookup::Hash(hash) if self.state.indexes == Indexes::Complete => {
                 self.unindexed.forget_keys();
                 reading::owners_of_hash(&self.rows, self.space, hash).await?

@@ -4,6 +4,7 @@
 //! [`Writer::written`] shows whether a refused batch has written rows.
 
 mod conditions;
+mod hashes;
 mod indexes;
 mod key_filter;
 mod lookups;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use pentad_keyspace::{Batch, Expiry, KeyRange, Outcome, Step, escape_key};
 use slatedb::{DbTransaction, IterationOrder};
 
+pub(super) use self::hashes::searched_hash;
 pub(super) use self::indexes::INDEXED_ROWS_MAX;
 pub(super) use self::key_filter::KeyFilter;
 pub(super) use self::lookups::STEPS_MAX;
@@ -47,6 +49,8 @@ pub(super) struct Writer<'t> {
     /// The long values that the next steps replace and return, by id.
     previous: HashMap<u64, Bytes>,
     log: LogReader,
+    /// Whether a key and its hash name one entry in the current batch.
+    merges_hashes: bool,
 }
 
 /// A batch during its application.
@@ -88,6 +92,7 @@ impl<'t> Writer<'t> {
             prefetched: HashMap::new(),
             previous: HashMap::new(),
             log: LogReader::default(),
+            merges_hashes: false,
         }
     }
 
@@ -110,6 +115,8 @@ impl<'t> Writer<'t> {
 
     /// Applies a batch that begins in `home`, or refuses it.
     pub(super) async fn apply(&mut self, home: Space, batch: &Batch) -> Result<Outcome> {
+        // Without the indexes, every entry has a key.
+        self.merges_hashes = batch.merges_hashes && self.state.indexes != Indexes::Absent;
         let spaces = self.spaces_of(home, batch).await?;
         if !self.all_hold(&batch.steps, &spaces).await? {
             return Ok(Outcome { tail: self.state.tail, ..Outcome::default() });
@@ -181,21 +188,16 @@ impl<'t> Writer<'t> {
         match step {
             Step::InNamespace(_) | Step::When { .. } | Step::WhenRange { .. } => Ok(()),
             Step::Put { key, value, expiry } => {
+                self.remove_merged(space, key).await?;
                 let owner = commit.owner(key);
                 let old = self.entry(&owner).await?;
                 let (value, checksum) = self.keep(value, 2).await?;
                 let deadline_ns = self.deadline(*expiry);
                 self.insert(commit, &owner, old, value, checksum, deadline_ns).await
             }
-            Step::PutHashed { hash, value } => {
-                self.state.indexes = self.state.indexes.max(Indexes::Partial);
-                let owner = Owner::Hash(space, *hash);
-                let old = self.entry(&owner).await?;
-                let (value, checksum) = self.keep(value, 1).await?;
-                self.insert(commit, &owner, old, value, checksum, NEVER).await
-            }
-            Step::Delete { key } => self.delete(commit, commit.owner(key)).await,
-            Step::DeleteWithHashed { key } => {
+            Step::PutHashed { hash, value } => self.put_hashed(commit, *hash, value).await,
+            Step::Delete { key } if !self.merges_hashes => self.delete(commit, commit.owner(key)).await,
+            Step::Delete { key } | Step::DeleteWithHashed { key } => {
                 self.delete(commit, commit.owner(key)).await?;
                 self.delete(commit, Owner::Hash(space, layout::key_hash(key))).await
             }
@@ -284,6 +286,13 @@ impl<'t> Writer<'t> {
         self.release(&entry.value).await
     }
 
+    /// Removes the live entry of `owner` without logging that. Returns whether there was one.
+    async fn remove_live(&mut self, owner: &Owner) -> Result<bool> {
+        let Some(entry) = self.live(owner).await? else { return Ok(false) };
+        self.remove(owner, &entry).await?;
+        Ok(true)
+    }
+
     async fn delete(&mut self, commit: &mut Commit, owner: Owner) -> Result<()> {
         let Some(entry) = self.live(&owner).await? else { return Ok(()) };
         self.delete_entry(commit, owner, entry).await
@@ -344,17 +353,20 @@ impl<'t> Writer<'t> {
             let text = format!("cannot rename {} to itself", escape_key(from));
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        let source = commit.owner(from);
-        let Some(entry) = self.live(&source).await? else {
+        let Some(entry) = self.live_merged(commit.space, from).await? else {
             let text = format!("cannot rename {}: there is no such key", escape_key(from));
             return Err(Error::new(ErrorKind::KeyNotFound, text));
         };
         let target = commit.owner(to);
         let old = self.entry(&target).await?;
         self.share(&entry.value, 2).await?;
-        self.remove(&source, &entry).await?;
+        let had_key = self.remove_live(&commit.owner(from)).await?;
+        self.remove_merged(commit.space, from).await?;
+        self.remove_merged(commit.space, to).await?;
         self.insert(commit, &target, old, entry.value, entry.checksum, entry.deadline_ns).await?;
-        commit.log.delete(commit.space, from);
+        if had_key {
+            commit.log.delete(commit.space, from);
+        }
         Ok(())
     }
 

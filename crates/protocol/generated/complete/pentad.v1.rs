@@ -126,6 +126,12 @@ pub struct Write {
     /// Refuses the write if it would add keys to the default keyspace and leave more live keys there than this.
     #[prost(uint64, optional, tag = "5")]
     pub keys_max: ::core::option::Option<u64>,
+    /// Lets a key and its hash name one entry. A put by hash gives its value to the live key with that hash, if there
+    /// is exactly one. Puts, deletes and renames also remove the entries under the hashes of their keys. Renames and
+    /// conditions take the newer of the two entries. The leader ignores this unless every member knows level 3. For a
+    /// staged write it stands beside `staged_write`, and means nothing in the parts.
+    #[prost(bool, tag = "6")]
+    pub merges_hashes: bool,
 }
 /// The result of a write.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -172,7 +178,7 @@ pub struct Command {
     pub known_level: ::core::option::Option<KnownLevel>,
     /// A node stops at a kind that it does not know: it must not continue without a change that the others
     /// applied.
-    #[prost(oneof = "command::Kind", tags = "3, 4, 5, 6, 7, 9")]
+    #[prost(oneof = "command::Kind", tags = "3, 4, 5, 6, 7, 9, 10")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -200,6 +206,9 @@ pub mod command {
         /// An encoded `Commands`, which nodes pass on without decoding it. Level 2.
         #[prost(bytes, tag = "9")]
         Commands(::prost::bytes::Bytes),
+        /// Like `extended_write`, for a write with `merges_hashes`, which older nodes would overlook. Level 3.
+        #[prost(message, tag = "10")]
+        MergingWrite(super::Write),
     }
 }
 /// The result of applying a command. Equal on all nodes.
@@ -497,7 +506,7 @@ pub mod view_lookup {
         /// The entry of a key.
         #[prost(bytes, tag = "1")]
         Key(::prost::bytes::Bytes),
-        /// The entry of a key, or else the entry under its hash alone. A token with a prefix finds only the former.
+        /// The newer one of the entry of a key and the entry under its hash alone. A token with a prefix finds only the former.
         #[prost(bytes, tag = "2")]
         KeyOrHash(::prost::bytes::Bytes),
         /// The newest entry with this XXH3-64 hash. A token with a prefix may not ask for it.

@@ -20,9 +20,15 @@ use crate::wire::complete::{
 
 /// [`Keyspace::commit`] of `keyspace`.
 pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch: Batch) -> Result<Outcome> {
-    let Batch { steps, is_ensured, previous, tail, always, keys_max, turn, .. } = batch;
-    let write =
-        Write { operations: Vec::with_capacity(steps.len()), previous, always, keys_max, ..Write::default() };
+    let Batch { steps, is_ensured, previous, tail, always, keys_max, merges_hashes, turn, .. } = batch;
+    let write = Write {
+        operations: Vec::with_capacity(steps.len()),
+        previous,
+        always,
+        keys_max,
+        merges_hashes,
+        ..Write::default()
+    };
     let mut conversion = Conversion { keyspace, write, selection: None, leases: Vec::new() };
     if !keyspace.name().is_empty() {
         conversion.select(keyspace.name().to_owned());
@@ -45,7 +51,7 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
 async fn send(caller: &impl CompleteCaller, write: Write, turn: Option<u64>) -> Result<WriteResult, Failure> {
     let has_deletes = write.kinds().any(|kind| matches!(kind, Kind::DeleteWithHashed(_)));
     let plain = has_deletes.then(|| write.clone()).and_then(|mut plain| {
-        plain.delete_by_key_alone();
+        plain.narrow_to_keys();
         (plain.level() == 0).then_some(plain)
     });
     let request = |write| WriteRequest { write: Some(write), turn, ..WriteRequest::default() };

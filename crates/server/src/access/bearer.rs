@@ -175,7 +175,7 @@ impl Access {
         let Self::Limited(bearer) = self else { return Ok(()) };
         let rights = bearer.rights()?;
         if !rights.record.prefix.is_empty() && rights.is_restricted() {
-            call.delete_by_key_alone();
+            call.narrow_to_keys();
         }
         bearer.check(&rights, call)
     }

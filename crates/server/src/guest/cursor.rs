@@ -229,12 +229,6 @@ async fn look_up(
     if wanted.values && info.length <= SHORT_BYTES_MAX {
         found.entry.value = view.get(lookup).await?;
     } else if wanted.values {
-        // Only the value of a key is verified piece by piece.
-        if let Lookup::KeyOrHash(key) = lookup
-            && view.info(Lookup::Key(key)).await?.is_some()
-        {
-            lookup = Lookup::Key(key);
-        }
         (found.entry.missing_bytes, found.pieces) = (info.length, view.pieces(lookup).await?);
     }
     Ok(found)

@@ -34,6 +34,7 @@ impl Plan {
 
     pub(super) fn of(mut write: wire::Write, uploads: &Uploads) -> Result<Self> {
         let mut plan = Self::default();
+        plan.batch.merges_hashes = write.merges_hashes;
         if let [wire::Operation { kind: Some(Kind::StagedWrite(staged)) }] = &write.operations[..] {
             plan.used_up.push(staged.upload.clone());
             let mut whole =

@@ -19,7 +19,7 @@ pub fn check_write(write: &wire::Write) -> Result<()> {
         }
     }
     let is_alone = || {
-        let wire::Write { conditions, operations, previous, always, keys_max } = write;
+        let wire::Write { conditions, operations, previous, always, keys_max, merges_hashes: _ } = write;
         // The leader removes either a fence or the operation.
         let mut unfenced = wire::Write { conditions: conditions.clone(), ..wire::Write::default() };
         unfenced.take_fences();

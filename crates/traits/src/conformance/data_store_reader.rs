@@ -42,7 +42,7 @@ pub async fn run<F: DataStoreFactory>(factory: &F) -> Report {
         ],
         "entry without key": [
             hashes::a_hash_only_entry_is_found_by_hash_and_by_key,
-            hashes::a_keyed_entry_hides_it_from_its_key_alone,
+            hashes::a_key_and_its_hash_name_one_entry,
             hashes::the_newest_of_keyed_and_hash_only_answers_the_hash,
             hashes::a_hash_only_entry_counts_and_survives_reopening,
         ],

@@ -62,6 +62,7 @@ pub async fn run<F: DataStoreFactory>(factory: &F) -> Report {
         ],
         "rename": [
             renames::the_entry_moves,
+            renames::an_entry_moves_by_either_name,
             renames::a_missing_old_key_is_not_found,
             renames::to_itself_is_invalid,
             renames::an_existing_new_key_is_overwritten,
@@ -76,6 +77,7 @@ pub async fn run<F: DataStoreFactory>(factory: &F) -> Report {
         ],
         "transfer": [
             copies::the_entry_moves_to_the_target,
+            copies::an_entry_is_copied_and_transferred_by_either_name,
             copies::transferring_into_the_same_store_is_invalid,
             copies::transferring_a_missing_key_is_not_found,
             copies::a_transfer_carries_the_deadline,

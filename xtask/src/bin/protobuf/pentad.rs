@@ -39,7 +39,7 @@ const OF_COMPLETE: Additions = &[
     ("AppendResponse", &["applied_index", "version", "level"]),
     ("Call", &["view", "turn"]),
     ("Calls", &[]),
-    ("Command", &["extended_write", "commands", "known_level"]),
+    ("Command", &["extended_write", "commands", "merging_write", "known_level"]),
     ("CommandResult", &[]),
     ("Condition", &["range", "staged_value"]),
     ("ForwardRequest", &[]),
@@ -57,7 +57,7 @@ const OF_COMPLETE: Additions = &[
     ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids", "serves_bucket"]),
     ("VoteRequest", &["transfer_from"]),
     ("WatchWithinRequest", &["in_pieces"]),
-    ("Write", &[]),
+    ("Write", &["merges_hashes"]),
     ("WriteRequest", &["turn", "can_wait", "waits_for_locks"]),
     ("WriteResult", &["tail", "last_sequence"]),
 ];

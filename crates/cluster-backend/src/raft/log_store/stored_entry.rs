@@ -81,6 +81,7 @@ fn encode_in_parts(command: &wire::Command, bytes: &mut BytesMut) {
         Some(Kind::Write(write)) => (Kind::Write, write),
         Some(Kind::LargeWrite(write)) => (Kind::LargeWrite, write),
         Some(Kind::ExtendedWrite(write)) => (Kind::ExtendedWrite, write),
+        Some(Kind::MergingWrite(write)) => (Kind::MergingWrite, write),
         _ => unreachable!("only writes have values"),
     };
     let operations = std::mem::take(&mut write.operations);
@@ -202,8 +203,14 @@ mod tests {
                 put(2, 1, Some(at)),
             ];
             let conditions = vec![wire::Condition { key: "key".into(), expect: None }];
-            let write =
-                wire::Write { conditions, operations, previous: true, always: true, keys_max: Some(0) };
+            let write = wire::Write {
+                conditions,
+                operations,
+                previous: true,
+                always: true,
+                keys_max: Some(0),
+                merges_hashes: true,
+            };
             let kind = if shift % 2 == 0 { Kind::Write(write) } else { Kind::LargeWrite(write) };
             let command = wire::Command {
                 time_ns: 7,

@@ -229,7 +229,11 @@ fn is_quick(entry: &Entry) -> bool {
     use operation::Kind::{DeleteRange, DropNamespace, PutStaged, Stage, StagedWrite};
     let EntryPayload::Normal(command) = &entry.payload else { return true };
     match &command.0.kind {
-        Some(command::Kind::Write(write) | command::Kind::ExtendedWrite(write)) => {
+        Some(
+            command::Kind::Write(write)
+            | command::Kind::ExtendedWrite(write)
+            | command::Kind::MergingWrite(write),
+        ) => {
             write.operations.len() + write.conditions.len() <= QUICK_ITEMS_MAX
                 && write.encoded_len() <= QUICK_BYTES_MAX
                 && !write.kinds().any(|kind| {

@@ -14,7 +14,7 @@ use pentad_protocol::wire::complete::{self as wire, command::Kind, command_resul
 use prost::Message as _;
 
 use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestRecord, SystemEntry};
-use super::machine::{Machine, Tail, fatal, request_of, written};
+use super::machine::{Machine, Tail, fatal, level_of, request_of, written};
 use super::namespaces;
 use super::requests::{RequestStatus, Row};
 use super::write::is_of_the_command;
@@ -26,7 +26,7 @@ use crate::raft::types::{CommandResults, LogId};
 /// A request that the table does not have yet.
 struct New<'c> {
     write: &'c wire::Write,
-    is_extended: bool,
+    level: u64,
     /// The error of a write that never reaches the store.
     refusal: Option<Box<Error>>,
 }
@@ -79,7 +79,7 @@ impl Machine {
         }
         batches[0].at(Timestamp(time_ns));
 
-        let (store, before) = (self.store.clone(), (self.offsets, self.is_extended));
+        let (store, before) = (self.store.clone(), (self.offsets, self.used_level));
         let mut last = store.sequence().0;
         let committed = store.commit_recorded(&batches, &mut |outcome, entries| {
             let Some(request) = new.get_mut(results.len()) else {
@@ -94,7 +94,7 @@ impl Machine {
             Ok(())
         });
         if let Err(error) = committed {
-            (self.offsets, self.is_extended) = before;
+            (self.offsets, self.used_level) = before;
             if error.kind() == pentad_engine::ErrorKind::DiskFull {
                 self.load_requests().map_err(fatal)?;
             }
@@ -136,8 +136,10 @@ impl Machine {
         answers.reserve(commands.len());
         new.reserve(commands.len());
         for command in commands {
-            let (Some(Kind::Write(write) | Kind::ExtendedWrite(write)), Some(request)) =
-                (&command.kind, request_of(command).transpose())
+            let (
+                Some(Kind::Write(write) | Kind::ExtendedWrite(write) | Kind::MergingWrite(write)),
+                Some(request),
+            ) = (&command.kind, request_of(command).transpose())
             else {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a bundle holds an unknown command"));
             };
@@ -158,8 +160,7 @@ impl Machine {
             answers.push(Answer::New(at));
             if at == new.len() {
                 *settled = settled_below.max(*settled);
-                let is_extended = matches!(command.kind, Some(Kind::ExtendedWrite(_)));
-                new.push(New { write, is_extended, refusal: None });
+                new.push(New { write, level: level_of(command), refusal: None });
             }
         }
         Ok(Plan { answers, new, clients })
@@ -173,18 +174,19 @@ impl Machine {
         last: &mut u64,
         entries: &mut Vec<SystemEntry>,
     ) -> pentad_engine::Result<command_result::Result> {
-        if request.is_extended && !std::mem::replace(&mut self.is_extended, true) {
-            entries.push((keys::USED_LEVEL.into(), Some(1_u64.to_be_bytes().into())));
+        if request.level > self.used_level {
+            self.used_level = request.level;
+            entries.push((keys::USED_LEVEL.into(), Some(request.level.to_be_bytes().into())));
         }
         Ok(match (request.refusal.take(), outcome) {
             (Some(refusal), _) => failure(*refusal),
             (None, Ok(outcome)) => {
-                if self.is_extended && outcome.applied {
+                if self.used_level > 0 && outcome.applied {
                     let add = |name, value| entries.push((name, Some(value)));
                     self.offsets = self.offsets.record(*last, request.write, add);
                 }
                 *last = outcome.sequence.map_or(*last, u64::from);
-                written(&outcome, request.is_extended.then_some(Tail { last: *last, offsets: self.offsets }))
+                written(&outcome, (request.level > 0).then_some(Tail { last: *last, offsets: self.offsets }))
             }
             (None, Err(error)) if is_of_the_command(&error) => failure(error.into()),
             (None, Err(error)) => return Err(error),

@@ -35,8 +35,8 @@ pub(super) struct Machine {
     highest_id: u64,
     retention_watermark: u64,
     pub(super) requests: Requests,
-    /// Whether a command of level 1 was applied.
-    pub(super) is_extended: bool,
+    /// The highest level of any applied write.
+    pub(super) used_level: u64,
     pub(super) offsets: Offsets,
     pub(super) uploads: Uploads,
 }
@@ -47,8 +47,9 @@ impl Machine {
         let SnapshotMeta { last_log_id: applied, last_membership: membership } = meta_of(&store)?;
         let (highest_id, retention_watermark) =
             (number(&store, keys::HIGHEST_ID)?, number(&store, keys::RETENTION_WATERMARK)?);
-        let (is_extended, offsets, uploads) =
-            (used_level(&store)? > 0, Offsets::load(&store)?, Uploads::load(&store)?);
+        let used_level = used_level(&store)?;
+        let offsets = Offsets::load(&store)?;
+        let uploads = Uploads::load(&store)?;
         let mut machine = Self {
             store,
             applied,
@@ -56,7 +57,7 @@ impl Machine {
             highest_id,
             retention_watermark,
             requests: Requests::default(),
-            is_extended,
+            used_level,
             offsets,
             uploads,
         };
@@ -130,7 +131,7 @@ impl Machine {
             },
         };
         self.applied = Some(entry.log_id);
-        self.is_extended |= is_extended(entry);
+        self.used_level = self.used_level.max(level_of_entry(entry));
         Ok(result)
     }
 
@@ -150,9 +151,12 @@ impl Machine {
             eviction: self.requests.plan_eviction(&key, settled_below),
         });
         match command.kind.as_ref() {
-            Some(Kind::Write(write) | Kind::LargeWrite(write) | Kind::ExtendedWrite(write)) => {
-                self.write(entry, command, request, write)
-            }
+            Some(
+                Kind::Write(write)
+                | Kind::LargeWrite(write)
+                | Kind::ExtendedWrite(write)
+                | Kind::MergingWrite(write),
+            ) => self.write(entry, command, request, write),
             Some(Kind::Clock(_)) => {
                 let result = command_result::Result::Clock(wire::Nothing {});
                 let mut batch = at(command);
@@ -241,10 +245,11 @@ impl Machine {
         Ok(result)
     }
 
-    /// Records the first command of level 1 in its commit, whatever its result is.
+    /// Records the first command of a level in its commit, whatever its result is.
     pub(super) fn add_level(&self, entry: &Entry, batch: &mut Batch) {
-        if !self.is_extended && is_extended(entry) {
-            batch.put_system(keys::USED_LEVEL, 1_u64.to_be_bytes());
+        let level = level_of_entry(entry);
+        if level > self.used_level {
+            batch.put_system(keys::USED_LEVEL, level.to_be_bytes());
         }
     }
 
@@ -397,9 +402,17 @@ impl Tail {
     }
 }
 
-/// Whether an entry has a command of level 1.
-pub(super) fn is_extended(entry: &Entry) -> bool {
-    matches!(&entry.payload, EntryPayload::Normal(command) if matches!(command.0.kind, Some(Kind::ExtendedWrite(_))))
+/// The level of a write; 0 for every other command.
+pub(super) fn level_of(command: &wire::Command) -> u64 {
+    match command.kind {
+        Some(Kind::MergingWrite(_)) => 3,
+        Some(Kind::ExtendedWrite(_)) => 1,
+        _ => 0,
+    }
+}
+
+fn level_of_entry(entry: &Entry) -> u64 {
+    if let EntryPayload::Normal(command) = &entry.payload { level_of(&command.0) } else { 0 }
 }
 
 /// The level that the members knew at the last record.

@@ -11,7 +11,7 @@ use openraft::EntryPayload;
 use pentad_engine::Batch;
 use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result, operation};
 
-use super::machine::{Machine, Request, Tail, add_entry, at, fatal, is_extended, written};
+use super::machine::{Machine, Request, Tail, add_entry, at, fatal, level_of, written};
 use super::{namespaces, previous, uploads};
 use crate::command::{batch_of, convert_deadlines};
 use crate::error::Result;
@@ -34,6 +34,7 @@ impl Machine {
             // The leader has not seen the operations of a staged write.
             if let Some(joined) = &mut joined {
                 convert_deadlines(joined, &self.store);
+                joined.merges_hashes = write.merges_hashes;
             }
             let batch = self.prepare(entry, joined.as_ref().unwrap_or(write))?;
             Ok((joined, batch))
@@ -56,8 +57,8 @@ impl Machine {
         let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
         let used: BTreeSet<Bytes> = used.map(|staged| staged.upload.clone()).collect();
         used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
-        let (last, is_extended) = (self.store.sequence().0, is_extended(entry));
-        let offsets = match self.is_extended || is_extended {
+        let (last, is_extended) = (self.store.sequence().0, level_of(command) > 0);
+        let offsets = match self.used_level > 0 || is_extended {
             true => self.offsets.record(last, write, |name, value| _ = batch.put_system(name, value)),
             false => self.offsets,
         };

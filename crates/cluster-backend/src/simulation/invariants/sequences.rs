@@ -22,7 +22,12 @@ pub(super) fn check(ledger: &mut Ledger, entry: &Entry, results: &CommandResults
 }
 
 fn check_one(ledger: &mut Ledger, entry: &Entry, command: &Command, result: &command_result::Result) {
-    let Some(command::Kind::Write(write) | command::Kind::ExtendedWrite(write)) = &command.kind else {
+    let Some(
+        command::Kind::Write(write)
+        | command::Kind::ExtendedWrite(write)
+        | command::Kind::MergingWrite(write),
+    ) = &command.kind
+    else {
         return;
     };
     let command_result::Result::Write(result) = result else { return };

@@ -41,6 +41,7 @@ impl Batch {
             keys_max,
             limits_ranges,
             limits_operations: _,
+            merges_hashes: _,
             previous,
             reads,
             has_distinct_keys: _,

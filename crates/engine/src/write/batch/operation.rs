@@ -183,6 +183,8 @@ pub(crate) struct Summary {
     pub(crate) keyspace_switches: usize,
     /// How many operations put a value in memory without an expiry.
     plain_puts: usize,
+    /// How many operations put a value under a hash.
+    pub(crate) hash_puts: usize,
     /// How many operations are deletes.
     pub(crate) deletes: usize,
     /// Whether a system entry has a reserved key.
@@ -312,6 +314,7 @@ impl Contents {
     pub(super) fn put_hash(&mut self, hash: u64, value: Payload<'_>) {
         let value = self.value(value);
         self.summary.bytes += 8;
+        self.summary.hash_puts += 1;
         self.operations.push(Operation::PutHash { hash, value });
     }
 

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use super::Evaluation;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::entry::Subject;
+use crate::format::keyspace::key_hash;
+use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer, Version};
 use crate::log::frame_writer::OwnedSubject;
 use crate::log::payload::PayloadRef;
@@ -25,11 +27,13 @@ pub(super) const PREFETCH_OPERATIONS: usize = 32;
 pub(super) struct LiveEntry<'g> {
     pub(super) at: EntryPlace<'g>,
     pub(super) deadline: Option<Timestamp>,
+    /// `None` if the entry is older than the group.
+    pub(super) position_in_group: Option<usize>,
 }
 
 #[derive(Debug)]
 pub(super) enum EntryPlace<'g> {
-    Index(Version),
+    Index(Version, Space),
     Group(ItemValue<'g>, Sequence),
 }
 
@@ -49,12 +53,14 @@ pub(super) fn condition_error(key: &[u8], expect: &Expect) -> Error {
 impl<'g> Evaluation<'g> {
     /// Whether `key` is in the expected state.
     pub(super) fn condition_holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
-        let found = self.find_key(key);
+        let found = self.find_merged(key);
         // An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
-        if let Some(LiveEntry { at: EntryPlace::Index(version), .. }) = &found
+        if let Some(LiveEntry { at: EntryPlace::Index(version, space), .. }) = &found
             && !version.is_readable()
         {
-            self.read_with_retry(version, key, |version, subject| self.state.payload_at(version, subject))?;
+            self.read_with_retry(version, *space, key, |version, subject| {
+                self.state.payload_at(version, subject)
+            })?;
         }
         Ok(match (expect, found) {
             (Expect::Absent, found) => found.is_none(),
@@ -90,9 +96,11 @@ impl<'g> Evaluation<'g> {
             return match pending {
                 Pending::Deleted => None,
                 Pending::Live { deadline: Some(deadline), .. } if *deadline <= self.view.time => None,
-                Pending::Live { value, deadline, sequence } => {
-                    Some(LiveEntry { at: EntryPlace::Group(value.clone(), *sequence), deadline: *deadline })
-                }
+                Pending::Live { value, deadline, sequence, position } => Some(LiveEntry {
+                    at: EntryPlace::Group(value.clone(), *sequence),
+                    deadline: *deadline,
+                    position_in_group: Some(*position),
+                }),
             };
         }
         let mut key_buffer = KeyBuffer::default();
@@ -101,13 +109,11 @@ impl<'g> Evaluation<'g> {
             return None;
         }
         let version = self.state.index.find(space, key, hash, self.view)?;
-        Some(LiveEntry { at: EntryPlace::Index(version), deadline: version.deadline() })
-    }
-
-    /// The live entry of a key in the published state.
-    fn published(&self, key: &[u8]) -> Option<Version> {
-        let full = self.keyspace.full(key);
-        self.state.index.find(self.keyspace.keys(), &full, self.keyspace.hash(key), self.view)
+        Some(LiveEntry {
+            at: EntryPlace::Index(version, space),
+            deadline: version.deadline(),
+            position_in_group: None,
+        })
     }
 
     /// Calls `read` with a version, and again with its new address if compaction has moved it since the
@@ -115,17 +121,23 @@ impl<'g> Evaluation<'g> {
     fn read_with_retry<T>(
         &self,
         version: &Version,
+        space: Space,
         key: &[u8],
         read: impl Fn(&Version, &OwnedSubject) -> Result<T>,
     ) -> Result<T> {
-        let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));
+        let name: &[u8] = if space == self.keyspace.keys() {
+            &self.keyspace.full(key)
+        } else {
+            &self.keyspace.hash_key(key_hash(key))
+        };
+        let subject = space.owned_subject(name);
         let mut version = *version;
         loop {
             let result = read(&version, &subject);
             if result.is_ok() || self.state.segment_of(&version).is_some() {
                 return result;
             }
-            match self.published(key) {
+            match self.state.index.find(space, name, self.keyspace.hash(key), self.view) {
                 Some(moved) if moved.address != version.address => version = moved,
                 _ => return result,
             }
@@ -146,10 +158,12 @@ impl<'g> Evaluation<'g> {
     pub(super) fn value_to_move(&self, key: &[u8], at: &EntryPlace<'g>) -> Result<ItemValue<'g>> {
         match at {
             EntryPlace::Group(value, _) => Ok(value.clone()),
-            EntryPlace::Index(version) => self.read_with_retry(version, key, |version, subject| {
-                self.count_read(version.bytes)?;
-                Ok(self.state.owned_value_at(version, subject)?.into())
-            }),
+            EntryPlace::Index(version, space) => {
+                self.read_with_retry(version, *space, key, |version, subject| {
+                    self.count_read(version.bytes)?;
+                    Ok(self.state.owned_value_at(version, subject)?.into())
+                })
+            }
         }
     }
 
@@ -157,7 +171,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn sequence_of(&self, key: &[u8], found: &LiveEntry<'g>) -> Result<Sequence> {
         match &found.at {
             EntryPlace::Group(_, sequence) => Ok(*sequence),
-            EntryPlace::Index(version) => self.read_with_retry(version, key, |version, _| {
+            EntryPlace::Index(version, space) => self.read_with_retry(version, *space, key, |version, _| {
                 let segment = self.state.segment_of(version);
                 let sequence = self.state.sequence_of(version);
                 if sequence.0 > 0 {
@@ -177,9 +191,9 @@ impl<'g> Evaluation<'g> {
             }
             EntryPlace::Group(ItemValue::Tombstone, _) => Ok(false),
             EntryPlace::Group(..) => self.with_bytes(key, found, |bytes| *bytes == *expected),
-            EntryPlace::Index(version) => {
+            EntryPlace::Index(version, space) => {
                 // If the lengths differ, the value need not be read.
-                let payload = self.read_with_retry(version, key, |version, subject| {
+                let payload = self.read_with_retry(version, *space, key, |version, subject| {
                     self.state.payload_at(version, subject)
                 })?;
                 if payload.length() != expected.len() as u64 {
@@ -193,9 +207,10 @@ impl<'g> Evaluation<'g> {
     /// The value of a key, if it exists.
     pub(super) fn previous(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(found) = self.find_key(key) else { return Ok(None) };
-        if let EntryPlace::Index(version) = &found.at {
-            let payload = self
-                .read_with_retry(version, key, |version, subject| self.state.payload_at(version, subject))?;
+        if let EntryPlace::Index(version, space) = &found.at {
+            let payload = self.read_with_retry(version, *space, key, |version, subject| {
+                self.state.payload_at(version, subject)
+            })?;
             self.count_read(payload.length())?;
             return Ok(Some(payload.value()?.into()));
         }
@@ -220,8 +235,8 @@ impl<'g> Evaluation<'g> {
             EntryPlace::Group(ItemValue::External { segment, length, checksum }, _) => {
                 read(&self.external(*segment, *length, *checksum, key)?)
             }
-            EntryPlace::Index(version) => {
-                let payload = self.read_with_retry(version, key, |version, subject| {
+            EntryPlace::Index(version, space) => {
+                let payload = self.read_with_retry(version, *space, key, |version, subject| {
                     self.state.payload_at(version, subject)
                 })?;
                 self.count_read(payload.length())?;

@@ -16,7 +16,7 @@ fn write(batch: &mut Batch, key: &str, history: usize) -> [Option<&'static str>;
         0 => (batch, None, None),
         1 => (batch.put(key, "keyed"), Some("keyed"), Some("keyed")),
         2 => (batch.put_hashed(hash, "hashed"), Some("hashed"), Some("hashed")),
-        3 => (batch.put(key, "keyed").put_hashed(hash, "hashed"), Some("keyed"), Some("hashed")),
+        3 => (batch.put(key, "keyed").put_hashed(hash, "hashed"), Some("hashed"), Some("hashed")),
         4 => (batch.put_hashed(hash, "hashed").put(key, "keyed"), Some("keyed"), Some("keyed")),
         5 => (batch.put(key, "keyed").delete(key), None, None),
         6 => (batch.put_hashed(hash, "hashed").put(key, "keyed").delete(key), Some("hashed"), Some("hashed")),
@@ -72,4 +72,40 @@ fn f15_a_read_by_hash_takes_the_newer_of_two_colliding_keys() {
     check(&store, &keys, &[[Some("third"), Some("third")], [Some("second"), Some("third")]]);
     store.delete(&keys[0]).unwrap();
     check(&store, &keys, &[[None, Some("second")], [Some("second"), Some("second")]]);
+}
+
+/// Replicas group their commits differently, and must get the same entries.
+#[test]
+fn merged_hashes_give_the_same_entries_in_one_commit_and_in_several() {
+    let keys = [COLLIDING[0], COLLIDING[1], "other"];
+    let add = |batch: &mut Batch, random: &mut pentad_testkit::Random| {
+        let key = random.pick(&keys);
+        let hash = key_hash(key.as_bytes());
+        let value = random.bits().to_string();
+        match random.below(6) {
+            0 | 1 => batch.put(key, value),
+            2 | 3 => batch.put_hashed(hash, value),
+            4 => batch.delete(key),
+            _ => batch.put_hashed(hash, value).rename(key, "moved"),
+        };
+    };
+    let [whole, split] = [(); 2].map(|()| Store::in_memory().unwrap());
+    for seed in 0..300 {
+        let contents = [(&whole, 3), (&split, 1)].map(|(store, steps)| {
+            let mut random = pentad_testkit::Random::new(seed);
+            let mut unmerged = Batch::new();
+            unmerged.put_hashed(key_hash(random.pick(&keys).as_bytes()), "unmerged");
+            store.commit(unmerged).unwrap();
+            for _ in 0..3 / steps {
+                let mut batch = Batch::new();
+                (0..steps).for_each(|_| add(batch.merge_hashes(), &mut random));
+                store.commit(batch).unwrap();
+            }
+            assert_eq!(store.len(), store.snapshot().unwrap().newest_first().count() as u64, "seed {seed}");
+            let values = [store.get_many(&keys).unwrap(), store.get_many_with_hashed(&keys).unwrap()];
+            (store.len(), values, store.get("moved").unwrap())
+        });
+        assert_eq!(contents[0], contents[1], "seed {seed}");
+    }
+    assert_eq!(whole.verify().unwrap().damage, []);
 }

@@ -41,7 +41,8 @@ pub(crate) fn check_points(store: &Store, state: &State, now: u64, probes: &[Vec
         let model = expected.map(|entry| (Some(entry.revision.0), Some(entry.revision.1)));
         assert_eq!(revision, model, "{context}: creation and number of versions of {shown}");
         let hash = key_hash(key);
-        let either = expected.or(state.get_hash_only(hash, now));
+        let either =
+            expected.into_iter().chain(state.get_hash_only(hash, now)).max_by_key(|entry| entry.stamp);
         let value = store.get_with_hashed(key).unwrap();
         let model = either.map(|entry| &entry.value[..]);
         assert_eq!(value.as_deref(), model, "{context}: value of {shown} or its hash");

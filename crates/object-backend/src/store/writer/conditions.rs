@@ -2,6 +2,7 @@
 //!
 //! Invariant: a condition sees the earlier commits of its group, and no operation of its own batch.
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_keyspace::{Expect, KeyRange, Step};
 use slatedb::IterationOrder;
@@ -10,7 +11,7 @@ use super::Writer;
 use super::lookups::STEPS_MAX;
 use crate::error::{Error, ErrorKind, Result};
 use crate::store::deadlines::ExpiredCounts;
-use crate::store::layout::{Entry, Owner, Space};
+use crate::store::layout::{Entry, Space};
 use crate::store::reading;
 
 impl Writer<'_> {
@@ -31,7 +32,7 @@ impl Writer<'_> {
     /// Whether `step` holds in `space`. An operation always does.
     async fn holds(&self, space: Space, step: &Step) -> Result<bool> {
         match step {
-            Step::When { key, expect } => self.key_holds(&Owner::Key(space, key.clone()), expect).await,
+            Step::When { key, expect } => self.key_holds(space, key, expect).await,
             Step::WhenRange { range, keys, since } => self.range_holds(space, range, *keys, *since).await,
             Step::InNamespace(_)
             | Step::Put { .. }
@@ -47,8 +48,8 @@ impl Writer<'_> {
         }
     }
 
-    async fn key_holds(&self, owner: &Owner, expect: &Expect) -> Result<bool> {
-        let Some(found) = self.live(owner).await? else { return Ok(*expect == Expect::Absent) };
+    async fn key_holds(&self, space: Space, key: &Bytes, expect: &Expect) -> Result<bool> {
+        let Some(found) = self.live_merged(space, key).await? else { return Ok(*expect == Expect::Absent) };
         Ok(match expect {
             Expect::Absent => false,
             Expect::Present => true,

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use pentad_keyspace::Step;
 
-use super::Writer;
+use super::{Writer, searched_hash};
 use crate::error::Result;
 use crate::store::layout::{self, Entry, Owner, Space, Stored};
 use crate::store::reading;
@@ -35,10 +35,11 @@ fn owner_of(step: &Step, space: Space) -> Option<Owner> {
 }
 
 /// The entry that `step` reads second.
-fn second_owner_of(step: &Step, space: Space) -> Option<Owner> {
+fn second_owner_of(step: &Step, space: Space, merges_hashes: bool) -> Option<Owner> {
     match step {
         Step::Rename { to, .. } => Some(Owner::Key(space, to.clone())),
         Step::DeleteWithHashed { key } => Some(Owner::Hash(space, layout::key_hash(key))),
+        Step::Put { key, .. } if merges_hashes => Some(Owner::Hash(space, layout::key_hash(key))),
         _ => None,
     }
 }
@@ -50,7 +51,7 @@ impl Writer<'_> {
         steps: impl Iterator<Item = (&'s Step, &'s Space)>,
     ) -> Vec<Vec<u8>> {
         let owners = steps.take(STEPS_MAX).flat_map(|(step, space)| {
-            owner_of(step, *space).into_iter().chain(second_owner_of(step, *space))
+            owner_of(step, *space).into_iter().chain(second_owner_of(step, *space, self.merges_hashes))
         });
         owners.filter(|owner| self.filter.may_exist(owner)).map(|owner| owner.row()).collect()
     }
@@ -90,12 +91,14 @@ impl Writer<'_> {
         self.prefetch_rows(counts).await.map(drop)
     }
 
-    /// Reads the entries that the first of these steps delete by hash. The block cache keeps their index rows.
+    /// Reads the entries that the first of these steps find by hash. The block cache keeps their index rows.
     pub(super) async fn prefetch_hashed(&mut self, steps: &[Step], spaces: &[Space]) -> Result<()> {
         let mut scans = Vec::new();
         for (step, space) in steps.iter().zip(spaces).take(STEPS_MAX) {
-            if let Step::DeleteHashed { hash } = step {
-                scans.push(reading::owners_of_hash(self.rows, *space, *hash));
+            if let Some(hash) = searched_hash(step, self.merges_hashes)
+                && self.filter.may_exist(&Owner::Hash(*space, hash))
+            {
+                scans.push(reading::owners_of_hash(self.rows, *space, hash));
             }
         }
         if scans.is_empty() {

@@ -1,6 +1,7 @@
 //! Rules about key hashes: entries with a key, entries without one, and several entries with the same hash.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use super::lookups::{counts, payloads, reads, reads_hash};
 use crate::conformance::DataStoreFactory;
@@ -93,33 +94,54 @@ pub(super) async fn a_hash_only_entry_is_found_by_hash_and_by_key<F: DataStoreFa
     counts(&store, 1).await
 }
 
-pub(super) async fn a_keyed_entry_hides_it_from_its_key_alone<F: DataStoreFactory>(factory: &F) -> Check {
-    let ([one, other], hash) = colliding(factory)?;
+pub(super) async fn a_key_and_its_hash_name_one_entry<F: DataStoreFactory>(factory: &F) -> Check {
+    let hash = factory.key_hash(b"k");
+    let has_only = async |store: &F::Store, wanted: &[u8]| {
+        reads(store, b"k", Some(wanted)).await?;
+        reads_hash(store, hash, Some(wanted)).await?;
+        counts(store, 1).await
+    };
     let store = factory.create().await;
-    works("write_with_key_hash", store.write_with_key_hash(hash, b"hash-only").await)?;
-    works("write", store.write(&one, b"keyed").await)?;
-    reads(&store, &one, Some(b"keyed")).await?;
-    reads(&store, &other, Some(b"hash-only")).await?;
-    counts(&store, 2).await?;
-    // The key's own entry wins, even against a newer entry without a key.
-    works("write_with_key_hash", store.write_with_key_hash(hash, b"newest").await)?;
-    reads(&store, &one, Some(b"keyed")).await?;
-    reads(&store, &other, Some(b"newest")).await?;
-    counts(&store, 2).await
+    works("write_with_key_hash", store.write_with_key_hash(hash, b"1").await)?;
+    let store = factory.reopen(store).await;
+    works("batch_write", store.batch_write(&[(b"k", b"first"), (b"k", b"2")]).await)?;
+    has_only(&store, b"2").await?;
+    works("write_with_key_hash", store.write_with_key_hash(hash, b"3").await)?;
+    has_only(&store, b"3").await?;
+    works("write_stream_with_key_hash", store.write_stream_with_key_hash(hash, &mut &b"4"[..]).await)?;
+    has_only(&store, b"4").await?;
+
+    works("delete", store.delete(b"k").await)?;
+    works("write_with_key_hash", store.write_with_key_hash(hash, b"5").await)?;
+    works("write_stream", store.write_stream(b"k", &mut &b"6"[..]).await)?;
+    has_only(&store, b"6").await?;
+
+    // Another trait may leave both entries.
+    works("delete", store.delete(b"k").await)?;
+    works("write_with_key_hash", store.write_with_key_hash(hash, b"7").await)?;
+    factory.put_expiring(&store, b"k", b"8", Duration::from_secs(3_600)).await;
+    reads(&store, b"k", Some(b"8")).await?;
+    let result = store.batch_write_with_key_hashes(vec![(hash, b"first"), (hash, b"9")], false).await;
+    works("batch_write_with_key_hashes", result)?;
+    has_only(&store, b"9").await?;
+    has_only(&factory.reopen(store).await, b"9").await
 }
 
 pub(super) async fn the_newest_of_keyed_and_hash_only_answers_the_hash<F: DataStoreFactory>(
     factory: &F,
 ) -> Check {
-    let hash = factory.key_hash(b"k");
+    let ([one, other], hash) = colliding(factory)?;
     let store = factory.create().await;
-    works("write_with_key_hash", store.write_with_key_hash(hash, b"1").await)?;
-    works("write", store.write(b"k", b"2").await)?;
-    reads_hash(&store, hash, Some(b"2")).await?;
+    works("batch_write", store.batch_write(&[(&one, b"1"), (&other, b"2")]).await)?;
     works("write_with_key_hash", store.write_with_key_hash(hash, b"3").await)?;
+    counts(&store, 3).await?;
+    let store = factory.reopen(store).await;
     reads_hash(&store, hash, Some(b"3")).await?;
-    works("write", store.write(b"k", b"4").await)?;
-    reads_hash(&store, hash, Some(b"4")).await
+    reads(&store, &one, Some(b"3")).await?;
+    equal("batch_read", payloads(&works("batch_read", store.batch_read(&[&one]).await)?), [Some(&b"3"[..])])?;
+    works("write", store.write(&one, b"4").await)?;
+    reads_hash(&store, hash, Some(b"4")).await?;
+    reads(&store, &other, Some(b"2")).await
 }
 
 pub(super) async fn a_hash_only_entry_counts_and_survives_reopening<F: DataStoreFactory>(

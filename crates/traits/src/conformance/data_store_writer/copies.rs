@@ -135,3 +135,20 @@ pub(super) async fn an_overwrite_during_a_transfer_is_not_lost<F: DataStoreFacto
     }
     Ok(())
 }
+
+pub(super) async fn an_entry_is_copied_and_transferred_by_either_name<F: DataStoreFactory>(
+    factory: &F,
+) -> Check {
+    let (store, target) = (factory.create().await, factory.create().await);
+    for key in [b"a", b"b"] {
+        works("write_with_key_hash", store.write_with_key_hash(factory.key_hash(key), key).await)?;
+        works("write_with_key_hash", target.write_with_key_hash(factory.key_hash(key), b"old").await)?;
+    }
+    works("copy", store.copy(b"a", &target).await)?;
+    works("transfer", store.transfer(b"b", &target).await)?;
+    reads(&target, b"a", Some(b"a")).await?;
+    reads(&target, b"b", Some(b"b")).await?;
+    counts(&target, 2).await?;
+    reads(&store, b"b", None).await?;
+    counts(&store, 1).await
+}

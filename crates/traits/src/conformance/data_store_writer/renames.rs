@@ -116,3 +116,19 @@ pub(super) async fn no_reader_sees_both_keys_or_neither<F: DataStoreFactory>(fac
     renamed?;
     read
 }
+
+pub(super) async fn an_entry_moves_by_either_name<F: DataStoreFactory>(factory: &F) -> Check {
+    let store = factory.create().await;
+    for key in [b"a", b"b", b"c"] {
+        works("write_with_key_hash", store.write_with_key_hash(factory.key_hash(key), key).await)?;
+    }
+    works("rename", store.rename(b"a", b"b").await)?;
+    reads(&store, b"a", None).await?;
+    reads(&store, b"b", Some(b"a")).await?;
+    // Another trait may leave both entries. The older one must not come back.
+    factory.put_expiring(&store, b"c", b"newer", std::time::Duration::from_secs(3_600)).await;
+    works("rename", store.rename(b"c", b"d").await)?;
+    reads(&store, b"c", None).await?;
+    reads(&store, b"d", Some(b"newer")).await?;
+    counts(&store, 2).await
+}

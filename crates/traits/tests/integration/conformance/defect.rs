@@ -182,7 +182,9 @@ defects! {
     HashAnswersOldest: Reader a_lookup_by_hash_answers_the_newest, Reader without_keys_it_reads_by_hash;
     DeleteTakesTheWholeHash: Reader deleting_one_of_two_keys_with_one_hash_leaves_the_other;
     HashOnlyIsNotFoundByKey: Reader a_hash_only_entry_is_found_by_hash_and_by_key;
-    HashOnlyHidesKeyed: Reader a_keyed_entry_hides_it_from_its_key_alone;
+    KeyAndHashAreTwoEntries: Reader a_key_and_its_hash_name_one_entry,
+        Writer an_entry_moves_by_either_name,
+        Writer an_entry_is_copied_and_transferred_by_either_name;
     HashPrefersKeyed: Reader the_newest_of_keyed_and_hash_only_answers_the_hash;
     HashOnlyDoesNotCount: Reader a_hash_only_entry_counts_and_survives_reopening;
     MissingReadsEmpty: Reader what_is_missing_is_none;

@@ -39,7 +39,7 @@ pub(super) fn newest_with_hash(state: &State, hash: u64, now_ns: u64) -> Option<
 }
 
 /// The entry that a lookup by key returns.
-fn entry_of<'a>(state: &'a State, key: &[u8], now_ns: u64) -> Option<(&'a Id, &'a Entry)> {
+pub(super) fn entry_of<'a>(state: &'a State, key: &[u8], now_ns: u64) -> Option<(&'a Id, &'a Entry)> {
     let id = Id::key(key);
     let hash = hash_of(state, &id);
     if state.has(D::KeysAreNotCompared) {
@@ -51,12 +51,7 @@ fn entry_of<'a>(state: &'a State, key: &[u8], now_ns: u64) -> Option<(&'a Id, &'
     };
     let (keyed, hash_only) =
         (find(&id), find(&Id::Hash(hash)).filter(|_| !state.has(D::HashOnlyIsNotFoundByKey)));
-    match (keyed, hash_only) {
-        (Some(keyed), Some(hash_only)) if state.has(D::HashOnlyHidesKeyed) => {
-            Some(if hash_only.1.order > keyed.1.order { hash_only } else { keyed })
-        }
-        (keyed, hash_only) => keyed.or(hash_only),
-    }
+    keyed.into_iter().chain(hash_only).max_by_key(|(_, entry)| entry.order)
 }
 
 impl Store {

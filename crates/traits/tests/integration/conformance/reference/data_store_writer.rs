@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pentad_traits::{AsyncDataStoreWriter, async_trait};
 
-use super::data_store_reader::{hash_of, newest_with_hash};
-use super::state::{Change, Id, State};
+use super::data_store_reader::{entry_of, hash_of, newest_with_hash};
+use super::state::{Change, Entry, Id};
 use super::store::{Store, yield_once};
 use crate::conformance::defect::Defect as D;
 
@@ -23,6 +23,34 @@ impl Store {
     fn commit_io(&self, changes: Vec<Change>) -> Result<u64> {
         self.commit(changes).map_err(|message| self.invalid(message))?;
         Ok(self.tail())
+    }
+
+    fn entry(&self, key: &[u8]) -> Option<Entry> {
+        entry_of(&self.lock(), key, self.now_ns()).map(|(_, entry)| entry.clone())
+    }
+
+    /// Lets a key and its hash name one entry in these changes.
+    fn merged(&self, changes: Vec<Change>) -> Vec<Change> {
+        let state = self.lock();
+        if state.has(D::KeyAndHashAreTwoEntries) {
+            return changes;
+        }
+        let mut merged = Vec::new();
+        for mut change in changes {
+            let hash = hash_of(&state, &change.id);
+            if change.id == Id::Hash(hash) {
+                let ids = state.live_entries(self.now_ns()).map(|(id, _)| id);
+                let keys = Vec::from_iter(ids.filter(|id| **id != change.id && hash_of(&state, id) == hash));
+                if let [only] = keys[..] {
+                    change.id = only.clone();
+                }
+            }
+            if change.id != Id::Hash(hash) && state.entries.contains_key(&Id::Hash(hash)) {
+                merged.push(Change::delete(Id::Hash(hash)));
+            }
+            merged.push(change);
+        }
+        merged
     }
 
     fn put_all(&self, entries: Vec<(Id, &[u8])>) -> Result<u64> {
@@ -44,7 +72,7 @@ impl Store {
             left_behind.extend_from_slice(payload);
             Change::put(id, &std::mem::take(&mut left_behind))
         });
-        self.commit_io(changes.collect())
+        self.commit_io(self.merged(changes.collect()))
     }
 
     /// Reads everything that the reader yields.
@@ -156,7 +184,7 @@ impl Store {
         if old == new && !self.has(D::RenameToItselfIsOk) {
             return Err(self.invalid(format!("\"{}\" cannot be renamed to itself", self.shown(old_key))));
         }
-        let Some(entry) = self.lock().live(&old, now_ns).cloned() else {
+        let Some(entry) = self.entry(old_key) else {
             return if self.has(D::RenameOfMissingIsOk) {
                 Ok(self.tail())
             } else {
@@ -173,6 +201,7 @@ impl Store {
         if self.has(D::RenameKeepsTheOldKey) {
             changes.remove(0);
         }
+        let changes = self.merged(changes);
         let mut state = self.lock();
         state
             .check(&changes, &self.inner.limits)
@@ -190,17 +219,15 @@ impl Store {
         if Arc::ptr_eq(&self.inner, &target.inner) && !self.has(D::CopyIntoItselfIsOk) {
             return Err(self.invalid(format!("\"{}\" would be copied into its own store", self.shown(key))));
         }
-        let Some(entry) = self.lock().live(&Id::key(key), self.now_ns()).cloned() else {
+        let Some(entry) = self.entry(key) else {
             return if self.has(D::CopyOfMissingIsOk) { Ok((0, 0)) } else { Err(self.missing(key)) };
         };
         let deadline = entry.deadline.filter(|_| !self.has(D::CopyDropsTheDeadline));
-        target.commit_io(vec![Change { deadline, ..Change::put(Id::key(key), &entry.payload) }])?;
+        target.commit_io(
+            target.merged(vec![Change { deadline, ..Change::put(Id::key(key), &entry.payload) }]),
+        )?;
         Ok(entry.order)
     }
-}
-
-fn order_of(state: &State, id: &Id) -> Option<(u64, usize)> {
-    state.entries.get(id).map(|entry| entry.order)
 }
 
 #[async_trait]
@@ -313,14 +340,14 @@ impl AsyncDataStoreWriter for Store {
             yield_once().await;
             let copied = self.copy_now(key, target)?;
             yield_once().await;
-            let unchanged = order_of(&self.lock(), &id) == Some(copied);
+            let unchanged = self.entry(key).map(|entry| entry.order) == Some(copied);
             let blind = [D::TransferDeletesBlindly, D::CopyOfMissingIsOk, D::CopyIntoItselfIsOk];
             if unchanged || blind.into_iter().any(|defect| self.has(defect)) {
                 break;
             }
         }
         if !self.has(D::TransferKeepsTheSource) {
-            self.delete_all(vec![Change::delete(id)])?;
+            self.delete_all(self.merged(vec![Change::delete(id)]))?;
         }
         Ok(target.tail())
     }
