@@ -88,6 +88,10 @@ pub(crate) enum Bug {
     FalseRemovalKept,
     /// A leader stays the leader while its disk hangs.
     StalledLeaderStays,
+    /// A node takes part in the next election as soon as its slow disk has saved a vote.
+    ElectionIgnoresDisk,
+    /// A leader hands over after a long sync, although the other disks are slow too.
+    HandsOverToSlowDisk,
     /// Writes wait for the size of a hung store, and no entry reveals the stall.
     MeasurementHidesStall,
     /// A node whose store hangs stands for election.

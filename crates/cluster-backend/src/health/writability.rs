@@ -80,8 +80,14 @@ pub(crate) fn stall(state: &State, silent_max: Duration) -> Option<String> {
     if able <= all / 2 && !behind.is_empty() {
         return Some(too_few(able, all, no_answer(&silent).into_iter().chain(behind)));
     }
-    (state.stalled > silent_max)
-        .then(|| format!("writes wait, and the leader has completed none for {} s", state.stalled.as_secs()))
+    if state.stalled <= silent_max {
+        return None;
+    }
+    let mut why = format!("writes wait, and the leader has completed none for {} s", state.stalled.as_secs());
+    for member in voters().filter(|member| member.has_slow_disk()) {
+        why += &format!("; the disk of {} is slow", named(member));
+    }
+    Some(why)
 }
 
 /// Whether the cluster accepts writes, based on the status of each member.

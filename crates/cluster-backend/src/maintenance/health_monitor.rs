@@ -59,6 +59,7 @@ struct MemberObservation {
     /// The reason why the member refuses a snapshot.
     refusal: Option<String>,
     is_lagging: bool,
+    is_slow: bool,
 }
 
 /// The previous state, and the start of conditions that have to last before they are reported.
@@ -68,6 +69,8 @@ struct Monitor {
     led_since: Option<Instant>,
     leaderless_since: Option<Instant>,
     slow_at: Option<Instant>,
+    /// When each other member last reported a slow sync.
+    others_slow_at: BTreeMap<u32, Instant>,
     appends: Counted,
     snapshot: Option<u64>,
 }
@@ -98,6 +101,10 @@ impl Monitor {
         let silent_max = health.node.timing.silent_max();
         let led_for = since(&mut self.led_since, state.is_leader());
         let me = health.node.me.now().node_id;
+        for member in state.members.iter().filter(|it| it.info.id != me && it.has_slow_disk()) {
+            self.others_slow_at.insert(member.info.id, env::now());
+        }
+        self.others_slow_at.retain(|_, at| env::now() - *at < FAST_AGAIN);
         let members = state.members.iter().map(|member| {
             let is_known = led_for.is_some_and(|led_for| led_for > silent_max) && member.info.id != me;
             let answers = match member.is_responsive(silent_max) {
@@ -114,6 +121,7 @@ impl Monitor {
                 log_losses: replication.log_losses,
                 is_set_back: replication.is_set_back,
                 refusal: replication.snapshot_refusal.as_ref().map(|refusal| refusal.why.clone()),
+                is_slow: self.others_slow_at.contains_key(&id),
                 // Two thresholds, so that a lag near the limit is reported once.
                 is_lagging: match was_lagging {
                     true => replication.lag > LAG_MAX / 2,
@@ -125,8 +133,12 @@ impl Monitor {
         let leaderless_for = since(&mut self.leaderless_since, state.leader.is_none());
 
         let appends = health.node.appends.read();
-        if appends.since(&self.appends).longer_than(SLOW) > 0 {
+        let new_appends = appends.since(&self.appends);
+        if new_appends.longer_than(SLOW) > 0 {
             self.slow_at = Some(env::now());
+        } else if new_appends.count() > 0 {
+            // Only a fast sync shows that the disk has recovered. A cluster without a leader makes none.
+            self.slow_at.take_if(|at| env::now() - *at >= FAST_AGAIN);
         }
         self.appends = appends;
 
@@ -146,7 +158,7 @@ impl Monitor {
             is_cut_off,
             stall: if state.is_leader() && !is_cut_off { stall(state, silent_max) } else { None },
             own_stall: state.own_stall,
-            is_slow: self.slow_at.is_some_and(|at| env::now() - at < FAST_AGAIN),
+            is_slow: self.slow_at.is_some(),
             scarce,
         }
     }
@@ -223,9 +235,16 @@ fn differences(before: Option<&Observation>, now: &Observation) -> Reports {
 
 fn leader(before: &Observation, now: &Observation, reports: &mut Reports) {
     if now.is_leaderless && !before.is_leaderless {
-        let text = "the cluster has had no leader for 5 seconds: writes and linearizable reads fail until a majority of the voters reach \
-                    each other";
-        reports.push((Severity::Warning, text.to_owned()));
+        let cause = if now.is_slow || now.own_stall.is_some() {
+            "have saved their votes, and the disk of this node is slow"
+        } else {
+            "reach each other"
+        };
+        let text = format!(
+            "the cluster has had no leader for 5 seconds: writes and linearizable reads fail until a majority of the \
+             voters {cause}"
+        );
+        reports.push((Severity::Warning, text));
     }
     if now.leader == before.leader && now.term == before.term {
         return;
@@ -294,6 +313,11 @@ fn replication(name: &str, was: &MemberObservation, current: &MemberObservation,
             "{name} refuses the snapshot that it needs, and stays behind: {why}. The leader sends it again after longer and longer pauses"
         );
         reports.push((Severity::Warning, text));
+    }
+    match (was.is_slow, current.is_slow) {
+        (false, true) => reports.push((Severity::Warning, format!("the disk of {name} is slow"))),
+        (true, false) => reports.push((Severity::Info, format!("{name} reports no slow syncs any more"))),
+        _ => {}
     }
     match (was.is_lagging, current.is_lagging) {
         (false, true) => {

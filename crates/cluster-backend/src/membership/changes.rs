@@ -282,7 +282,8 @@ impl Membership {
             };
             asked.push(next);
             group.transfer(next).await?;
-            if group.wait_for(self.node.timing.election_max, has_moved).await.is_some() {
+            let limit = self.node.timing.election_max + state.election_cost(next);
+            if group.wait_for(limit, has_moved).await.is_some() {
                 break;
             }
         }

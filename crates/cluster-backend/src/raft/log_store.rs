@@ -255,6 +255,10 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        // The node has promised its vote to this leader already. Only the news of its victory is left, which a crash
+        // may lose. A wait for that sync would silence the heartbeats.
+        let is_promised = self.last_vote()?.is_some_and(|last| last.leader_id == vote.leader_id);
+        let begun = crate::env::now();
         let (sender, outcome) = oneshot::channel();
         let record = vote.to_wire().encode_to_vec();
         let writes = Arc::clone(&self.writes);
@@ -264,10 +268,14 @@ impl RaftLogStorage<Types> for LogStore {
             writes.finish(bytes);
             drop(sender.send(result));
         })?;
-        if planted(Bug::VoteNotSynced) {
+        if is_promised || planted(Bug::VoteNotSynced) {
             return Ok(());
         }
-        callback_result(outcome.await)
+        callback_result(outcome.await)?;
+        let took = crate::env::now() - begun;
+        self.writes.note_saved_vote(took);
+        self.appends.record(took);
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

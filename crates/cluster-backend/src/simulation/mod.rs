@@ -31,6 +31,8 @@ mod raft_runtime;
 mod removal_tests;
 mod scenario;
 mod scripted_tests;
+mod slow;
+mod slow_tests;
 mod stall_tests;
 mod storage;
 mod tasks;

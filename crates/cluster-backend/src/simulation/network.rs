@@ -39,6 +39,8 @@ const KEEPALIVE_NS: u64 = 5_000 * MS;
 pub(super) struct Links {
     /// The sender and the receiver of each link that carries nothing.
     pub(super) cut: BTreeSet<(usize, usize)>,
+    /// A time that every message takes in addition.
+    pub(super) delay_ns: u64,
     pub(super) lost_per_mille: u64,
     pub(super) late_per_mille: u64,
     pub(super) duplicated_per_mille: u64,
@@ -122,7 +124,8 @@ async fn duplicate(uri: Uri, message: Bytes) {
 pub(super) fn latency_ns() -> u64 {
     let cluster = cluster();
     let is_late = chance(cluster.links.borrow().late_per_mille);
-    MS / 10 + below(if is_late { 1_000 * MS } else { cluster.plan.network_latency_ns })
+    let delay_ns = cluster.links.borrow().delay_ns;
+    MS / 10 + delay_ns + below(if is_late { 1_000 * MS } else { cluster.plan.network_latency_ns })
 }
 
 enum Packet {

@@ -1,5 +1,6 @@
 //! One run: found a cluster, inject faults under load, wait for calm, and compare everything.
 
+use super::slow;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use pentad_protocol::wire::complete::{self as wire, Consistency, call, reply};
 
 use super::client::{ask, put, read};
 use super::cluster::{Cluster, address_of, cluster, machine_at, on_node};
-use super::executor::{self, MS, Report, below, fail, pick, time_ns};
+use super::executor::{self, MS, Report, below, chance, fail, pick, time_ns};
 use super::invariants::observe_store;
 use super::plan::Plan;
 use super::process::Process;
@@ -62,6 +63,10 @@ async fn faults_under_load() {
     in_time("the last read of the lists", lists.check()).await;
     in_time("the last expiry", expiry::check_at_rest()).await;
     in_time("the watch", watcher.catch_up()).await;
+    if chance(60) {
+        slow::random_period().await;
+        recover().await;
+    }
 }
 
 /// Waits until every member is a voter that writes and reads, and compares their stores.

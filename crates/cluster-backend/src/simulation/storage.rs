@@ -33,6 +33,8 @@ pub(crate) struct Storage {
     pub(super) shares_every_value: Cell<bool>,
     /// The longest time for a group of writes to the log.
     pub(super) log_latency_ns: Cell<u64>,
+    /// A time that each such group takes in addition.
+    pub(super) log_delay_ns: Cell<u64>,
     /// The longest time for a job of the store.
     pub(super) store_latency_ns: Cell<u64>,
     /// Whether an injected error of the disk may end the node.
@@ -56,6 +58,7 @@ impl Storage {
             segment_bytes,
             shares_every_value: Cell::new(false),
             log_latency_ns: Cell::new(latency_ns),
+            log_delay_ns: Cell::new(0),
             store_latency_ns: Cell::new(latency_ns),
             is_faulty: Cell::new(false),
             free_bytes: Cell::new(TOTAL_BYTES),
@@ -109,7 +112,7 @@ pub(crate) fn delay_writes(log: &RecordLog) {
     let (log, owner) = (log.clone(), Rc::clone(&process));
     let mut writing = Box::pin(async move {
         let (_held, last) = (log.group(), log.last_index());
-        pass(1 + below(owner.storage.log_latency_ns.get())).await;
+        pass(1 + owner.storage.log_delay_ns.get() + below(owner.storage.log_latency_ns.get())).await;
         while owner.storage.free_bytes.get() == 0
             || owner.storage.is_log_stalled.get()
             || (owner.storage.stalls_at_truncation.get() && log.last_index() < last)

@@ -36,7 +36,7 @@ const OF_LATEST: Additions = &[
 /// The same for `wire::complete`. New additions go here.
 const OF_COMPLETE: Additions = &[
     ("AppendRequest", &["acknowledged", "former_cluster_ids"]),
-    ("AppendResponse", &["applied_index", "version", "level"]),
+    ("AppendResponse", &["applied_index", "version", "level", "sync_ms"]),
     ("Call", &["view", "turn"]),
     ("Calls", &[]),
     ("Command", &["extended_write", "commands", "merging_write", "known_level"]),

@@ -78,6 +78,7 @@ impl Group {
                     version,
                     level: Some(crate::raft::LEVEL),
                     applied,
+                    sync_time: std::time::Duration::from_millis(self.log.writes().sync_ms().into()),
                     log_losses,
                     is_set_back,
                     ..Replication::default()

@@ -1,8 +1,8 @@
 //! Keeps a node from leading while its disk hangs.
 //!
 //! A node is *stalled* if work has waited for seconds, and its log or its store has finished none. It then stands
-//! for no election. A stalled leader hands over if another voter has been ahead of it for as long. So a long entry
-//! or a slow disk that holds up all nodes alike moves no leadership.
+//! for no election. A stalled leader hands over if another voter has been ahead of it for as long, and for longer
+//! than the election would take on that voter's disk. So a long entry, or disks that are all slow, move no leadership.
 //!
 //! Invariant: the watcher runs beside the heartbeats and touches no file, so a leader that is heard is also watched.
 
@@ -23,6 +23,11 @@ const ROUND: Duration = Duration::from_millis(200);
 const STALL_MIN: Duration = Duration::from_secs(3);
 /// After a stall of the log this long, the watches of a follower end, so that they continue on another node.
 const WATCH_STALL_MAX: Duration = Duration::from_secs(10);
+
+/// The syncs between a handover and the first write of the new leader.
+const SYNCS_PER_ELECTION: u32 = 5;
+/// A leader waits at most this much longer because its successor is slow.
+const ELECTION_COST_MAX: Duration = Duration::from_secs(30);
 
 /// Measures how long work has waited at one position. It counts rounds, so a pause of the process adds nothing.
 #[derive(Default)]
@@ -86,7 +91,11 @@ impl Watcher {
         let state = group.state();
         let limit = group.timing.silent_max().max(STALL_MIN);
         let writes = group.log.writes();
-        let log = self.log.after_round(writes.are_waiting(), Some(writes.finished()));
+        let finished = Some(writes.finished());
+        if self.log.position != finished {
+            writes.note_sync(self.log.time);
+        }
+        let log = self.log.after_round(writes.are_waiting(), finished);
         let store = self.store.after_round(state.applied < state.committed, state.applied);
         let stall = if log >= limit {
             Some(Stall::Log(log))
@@ -105,7 +114,7 @@ impl Watcher {
         let successor = voter_ahead(&state, position, group.timing.election_max);
         let overtaken = self.overtaken.after_round(successor.is_some(), position);
         if let (Some(stall), Some(node)) = (stall, successor)
-            && overtaken >= limit
+            && overtaken >= limit + state.election_cost(node)
             && self.handed_over.replace(state.term) != Some(state.term)
             && !planted(Bug::StalledLeaderStays)
         {
@@ -125,4 +134,15 @@ fn voter_ahead(state: &State, position: Option<u64>, silent_max: Duration) -> Op
         .filter(|member| member.is_responsive(silent_max) && member.replication.applied > position)
         .max_by_key(|member| (member.replication.applied.min(member.matched), member.matched))
         .map(|member| member.info.id)
+}
+
+impl State {
+    /// How long the disk of `successor` would hold up the writes if it took over.
+    pub(crate) fn election_cost(&self, successor: u32) -> Duration {
+        if planted(Bug::HandsOverToSlowDisk) {
+            return Duration::ZERO;
+        }
+        let sync_time = self.member(successor).map_or(Duration::ZERO, |member| member.replication.sync_time);
+        (sync_time * SYNCS_PER_ELECTION).min(ELECTION_COST_MAX)
+    }
 }

@@ -35,6 +35,8 @@ pub(crate) struct Replication {
     pub(crate) lag: Duration,
     /// The age of the oldest committed entry that its log lacks; known only to the leader.
     pub(crate) log_lag: Duration,
+    /// About how long the last sync of its log took; zero for a fast disk.
+    pub(crate) sync_time: Duration,
     /// How often this node has seen it lose acknowledged entries.
     pub(crate) log_losses: u64,
     /// Whether it still lacks such entries.
@@ -107,6 +109,11 @@ pub(crate) struct State {
 }
 
 impl MemberState {
+    /// Whether its last sync took about a second or more. The measurement rounds down by up to 0.2 s.
+    pub(crate) fn has_slow_disk(&self) -> bool {
+        self.replication.sync_time >= Duration::from_millis(800)
+    }
+
     /// Whether the leader has heard from the member in the last `silent_max`.
     pub(crate) fn is_responsive(&self, silent_max: Duration) -> bool {
         self.heard.is_some_and(|heard| heard < silent_max)

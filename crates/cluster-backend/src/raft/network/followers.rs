@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use pentad_protocol::wire::complete as wire;
 use pentad_protocol::wire::complete::append_response;
+use tokio::time::Instant;
 
 use crate::raft::convert::Wire as _;
 use crate::raft::group::state::{Refusal, Replication};
@@ -21,6 +23,7 @@ pub(in crate::raft) struct Followers(Mutex<BTreeMap<u32, Follower>>);
 #[derive(Debug, Default)]
 struct Follower {
     is_full: bool,
+    answered_at: Option<Instant>,
     leader: Option<LeaderId>,
     /// The last entry that the member has acknowledged to `leader`.
     acknowledged: Option<LogId>,
@@ -54,6 +57,7 @@ impl Followers {
         let mut all = self.all();
         let follower = all.entry(stream.node).or_default();
         follower.is_full = answer.is_full;
+        follower.answered_at = Some(crate::env::now());
         if follower.leader != Some(stream.leader) {
             return;
         }
@@ -74,7 +78,9 @@ impl Followers {
             }
             _ => return,
         }
-        (replication.applied, replication.level) = (answer.applied_index, Some(answer.level));
+        replication.applied = answer.applied_index;
+        replication.level = Some(answer.level);
+        replication.sync_time = Duration::from_millis(answer.sync_ms.into());
         if !std::mem::replace(&mut stream.is_answered, true) {
             replication.version.clone_from(&answer.version);
         }
@@ -91,6 +97,10 @@ impl Followers {
 
     pub(super) fn forget_refusal(&self, node: u32) {
         self.all().entry(node).or_default().replication.snapshot_refusal = None;
+    }
+
+    pub(super) fn answered_at(&self, node: u32) -> Option<Instant> {
+        self.all().get(&node)?.answered_at
     }
 
     /// Whether a member has reported a full disk in its last answer.

@@ -174,6 +174,7 @@ impl Group {
                     applied_index: Some(group.view.progress().applied.map_or(0, |id| id.index)),
                     version: std::mem::take(&mut version),
                     level: crate::raft::LEVEL,
+                    sync_ms: group.log.writes().sync_ms(),
                     ..append_answer(result)
                 },
                 Err(error) => append_failure(Error::new(ErrorKind::Stopped, error.to_string())),
@@ -226,7 +227,9 @@ impl Group {
         Box::pin(async move {
             let request = self.vote_request(message)?;
             let answer = self.raft.pre_vote(request).await;
-            Ok(self.vote_answer(&answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?))
+            let mut answer = answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
+            answer.vote_granted &= !self.log.writes().has_fresh_vote();
+            Ok(self.vote_answer(&answer))
         })
     }
 

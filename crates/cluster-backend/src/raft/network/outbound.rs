@@ -43,11 +43,13 @@ use crate::raft::types::{LogId, Member, NodeId, Snapshot, Types, Vote};
 use crate::{env, peers};
 
 /// How long a follower may take to respond to an append, as a multiple of openraft's timeout for a message
-/// that needs no disk access. After that its disk is slow or the node is gone. With the default timeouts this
+/// that needs no disk access. After that it must at least answer heartbeats. With the default timeouts this
 /// is 4.8 s.
 const ANSWER_TIMES: u32 = 32;
 /// How long a request of an election may take, as a multiple of the shortest election timeout.
 const VOTE_TIMES: u32 = 4;
+/// How long an answer may wait for the disk of the other node. A repeated request would only wait again.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The pause after the first refusal of a snapshot. Each further refusal doubles it, up to the maximum.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -139,6 +141,11 @@ impl PeerLink {
         }
     }
 
+    /// Whether the node has answered on any stream, such as that of the heartbeats.
+    fn has_answered_within(&self, time: Duration) -> bool {
+        self.network.followers.answered_at(self.target.0).is_some_and(|at| env::now() - at < time)
+    }
+
     fn late(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
         RPCError::Timeout(Timeout {
             action,
@@ -152,10 +159,12 @@ impl PeerLink {
         &self,
         action: RPCTypes,
         option: &RPCOption,
+        disk_wait: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RPCError<Types>> {
         let timeout = option.hard_ttl() * VOTE_TIMES;
-        let answer = env::timeout(timeout, call).await.map_err(|_| self.late(action, timeout))?;
+        let limit = timeout + disk_wait;
+        let answer = env::timeout(limit, call).await.map_err(|_| self.late(action, limit))?;
         let answer = answer.map_err(|status| self.failed(&status))?;
         if let Ok(channel) = &self.channel {
             self.network.vote_channels.keep(&self.address, channel.clone(), env::now() + timeout);
@@ -247,12 +256,17 @@ impl RaftNetworkV2<Types> for PeerLink {
             let stream =
                 futures_util::stream::unfold(Some((answers, unanswered, record)), move |state| async move {
                     let (mut answers, unanswered, mut record) = state?;
+                    let mut waited = Duration::ZERO;
                     loop {
                         let message = match env::timeout(answer_max, answers.message()).await {
                             Ok(Ok(message)) => message?,
                             Ok(Err(status)) => return Some((Err(link.failed(&status)), None)),
                             // No request is pending, so no response is due.
                             Err(_) if unanswered.load(Relaxed) == 0 => continue,
+                            Err(_) if waited < DISK_WAIT_MAX && link.has_answered_within(answer_max / 2) => {
+                                waited += answer_max;
+                                continue;
+                            }
                             Err(_) => {
                                 return Some((Err(link.late(RPCTypes::AppendEntries, answer_max)), None));
                             }
@@ -285,7 +299,7 @@ impl RaftNetworkV2<Types> for PeerLink {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.vote_client()?;
         let message = self.vote_message(&rpc);
-        let answer = self.ask(RPCTypes::Vote, &option, client.vote(message)).await?;
+        let answer = self.ask(RPCTypes::Vote, &option, DISK_WAIT_MAX, client.vote(message)).await?;
         self.vote_answer(&rpc, answer)
     }
 
@@ -294,9 +308,12 @@ impl RaftNetworkV2<Types> for PeerLink {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        if self.network.log.writes().has_fresh_vote() {
+            return Err(RPCError::Network(NetworkError::from_string("this node has just voted")));
+        }
         let mut client = self.vote_client()?;
         let message = self.vote_message(&rpc);
-        let answer = self.ask(RPCTypes::Vote, &option, client.pre_vote(message)).await?;
+        let answer = self.ask(RPCTypes::Vote, &option, Duration::ZERO, client.pre_vote(message)).await?;
         self.vote_answer(&rpc, answer)
     }
 
@@ -355,7 +372,9 @@ impl RaftNetworkV2<Types> for PeerLink {
             last_log_id: req.last_log_id().map(Wire::to_wire),
         };
         let mut client = self.client()?;
-        let answer = self.ask(RPCTypes::TransferLeader, &option, client.transfer_leader(message)).await?;
+        let answer = self
+            .ask(RPCTypes::TransferLeader, &option, Duration::ZERO, client.transfer_leader(message))
+            .await?;
         match answer.failure {
             None => Ok(Ok(())),
             Some(failure) => Err(RPCError::Network(NetworkError::from_string(failure.message))),
