@@ -1,10 +1,13 @@
-//! `Wal`: reads the write-ahead log of SlateDB, and reports a missing object as damage.
+//! `Wal`: reads the write-ahead log of SlateDB, and reports a missing or emptied object as damage.
 //!
 //! SlateDB probes for the end of the log, and can take a gap for the end. Its reader then shows an older store, and its
 //! writer fills the gap. Here a listing determines the end.
 //!
 //! An empty object is the fence of a writer. Earlier versions took the answer 409 for an existing object, skipped its
 //! id, put their fence behind it, and then failed to open. Such a gap holds no commit.
+//!
+//! A new writer continues the sequence numbers of the rows. If they jump across an empty object, that object has lost
+//! its bytes.
 //!
 //! Invariant: a gap counts as skipped only if nothing but fences follows it, and no manifest has counted its id. A
 //! writer that replays commits puts a row behind its fence, so their loss never looks like that.
@@ -20,6 +23,7 @@ use object_store::path::Path;
 use object_store::{ObjectStoreExt as _, PutMode, PutPayload};
 use slatedb::admin::Admin;
 use slatedb::wal::{SlateDbWalReaderBuilder, WalError, WalFileRange, WalIterator, WalReader, WalRows};
+use slatedb::{RowEntry, VersionedManifest};
 
 use super::layout::damaged;
 use super::watchdog::Watchdog;
@@ -71,21 +75,89 @@ impl Wal {
             return Ok(Vec::new());
         }
         // Garbage collection also leaves only fences, so the manifest must be newer than the listing.
-        let Location { objects, prefix, name, .. } = &self.location;
-        let watchdog = Watchdog::new(Arc::clone(objects), Duration::ZERO);
-        let admin = Admin::builder(prefix.clone(), Arc::new(watchdog.clone())).build();
-        let manifest =
-            watchdog.call(&format!("cannot read the manifest of {name}"), admin.read_manifest(None)).await?;
-        let is_unused = manifest.is_some_and(|manifest| {
+        let is_unused = self.manifest().await?.is_some_and(|manifest| {
             absent[0] > manifest.replay_after_wal_id() && absent[0] >= manifest.next_wal_sst_id()
         });
         Ok(if is_unused { absent } else { Vec::new() })
+    }
+
+    async fn manifest(&self) -> Result<Option<VersionedManifest>> {
+        let Location { objects, prefix, name, .. } = &self.location;
+        let watchdog = Watchdog::new(Arc::clone(objects), Duration::ZERO);
+        let admin = Admin::builder(prefix.clone(), Arc::new(watchdog.clone())).build();
+        watchdog.call(&format!("cannot read the manifest of {name}"), admin.read_manifest(None)).await
+    }
+
+    /// The rows of one object; `None` if it is gone.
+    async fn rows_of(&self, id: u64) -> Result<Option<Vec<RowEntry>>> {
+        match async { self.reader((id..id + 1).into()).await?.next().await }.await {
+            Ok(rows) => Ok(Some(rows.map(|rows| rows.rows).unwrap_or_default())),
+            Err(WalError::WalTruncated(_)) => Ok(None),
+            Err(error) => {
+                let kind = if let WalError::DataError(_) = error {
+                    ErrorKind::Damaged
+                } else {
+                    ErrorKind::Unavailable
+                };
+                Err(Error::caused(kind, format!("cannot read the log of {}", self.location.name), &error))
+            }
+        }
+    }
+
+    async fn reader(&self, range: WalFileRange) -> Result<Box<dyn WalIterator>, WalError> {
+        let reader = SlateDbWalReaderBuilder::new()
+            .with_path(self.location.prefix.clone())
+            .with_object_store(Arc::clone(&self.location.objects))
+            .build()
+            .map_err(|error| WalError::InternalError(Arc::new(error)))?;
+        reader.iterator(range).await
+    }
+
+    /// Fails if an empty object among the `listed` ones is no fence.
+    async fn check_fences(&self, listed: &BTreeMap<u64, u64>) -> Result<()> {
+        let follows_fence = |(id, length): &(&u64, &u64)| **length > 0 && listed.get(&(**id - 1)) == Some(&0);
+        let mut manifest = None;
+        for (&id, _) in listed.iter().filter(follows_fence) {
+            let Some(first) = self.rows_of(id).await?.into_iter().flatten().map(|row| row.seq).min() else {
+                continue;
+            };
+            if manifest.is_none() {
+                manifest = self.manifest().await?;
+            }
+            let Some(manifest) = manifest.as_ref().filter(|manifest| first > manifest.last_l0_seq() + 1)
+            else {
+                continue;
+            };
+            let flushed = manifest.replay_after_wal_id();
+            if id - 1 > flushed
+                && self.last_sequence_between(flushed, id).await?.is_some_and(|last| first > last + 1)
+            {
+                return Err(damaged(format!(
+                    "the object {} in the log of {} has lost its bytes; put it back, or restore a backup",
+                    self.path(id - 1),
+                    self.location.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The last sequence number between two objects, or 0. `None` if an object is gone, which the replay reports.
+    async fn last_sequence_between(&self, after: u64, before: u64) -> Result<Option<u64>> {
+        for id in (after + 1..before - 1).rev() {
+            let Some(rows) = self.rows_of(id).await? else { return Ok(None) };
+            if let Some(last) = rows.iter().map(|row| row.seq).max() {
+                return Ok(Some(last));
+            }
+        }
+        Ok(Some(0))
     }
 
     /// Checks for a writer that the log after the id `after` has lost no object, and then fills the skipped ids with
     /// fences. Returns the time of the last row in milliseconds.
     pub(super) async fn prepare(&self, after: u64) -> Result<Option<i64>> {
         let listed = self.list(after).await?;
+        self.check_fences(&listed).await?;
         let skipped = self.skipped(after, &listed).await?;
         for id in absent(after, &listed).filter(|id| !skipped.contains(id)) {
             self.location.objects.head(&self.path(id)).await.map_err(|error| match error {
@@ -107,13 +179,8 @@ impl Wal {
             }
         }
         let Some(id) = last_with_rows(&listed) else { return Ok(None) };
-        let read = async { self.iterator((id..id + 1).into()).await?.next().await };
-        let rows = read.await.map_err(|error| {
-            let kind =
-                if let WalError::DataError(_) = error { ErrorKind::Damaged } else { ErrorKind::Unavailable };
-            Error::caused(kind, format!("cannot read the log of {}", self.location.name), &error)
-        })?;
-        Ok(rows.into_iter().flat_map(|rows| rows.rows).filter_map(|row| row.create_ts).max())
+        let rows = self.rows_of(id).await?.ok_or_else(|| self.missing(id))?;
+        Ok(rows.into_iter().filter_map(|row| row.create_ts).max())
     }
 
     /// Fails if the store has a log but no manifest. Returns whether it has a manifest; a killed creator leaves none.
@@ -155,17 +222,16 @@ fn absent(after: u64, listed: &BTreeMap<u64, u64>) -> impl Iterator<Item = u64> 
 #[async_trait]
 impl WalReader for Wal {
     async fn iterator(&self, range: WalFileRange) -> Result<Box<dyn WalIterator>, WalError> {
-        let reader = SlateDbWalReaderBuilder::new()
-            .with_path(self.location.prefix.clone())
-            .with_object_store(Arc::clone(&self.location.objects))
-            .build()
-            .map_err(|error| WalError::InternalError(Arc::new(error)))?;
-        Ok(Box::new(Replay { rows: reader.iterator(range).await?, wal: self.clone() }))
+        Ok(Box::new(Replay { rows: self.reader(range).await?, wal: self.clone() }))
     }
 
     async fn last_wal_file_id(&self, after: u64) -> Result<u64, WalError> {
         let unavailable = |error| WalError::Unavailable(Arc::new(error));
         let listed = self.list(after).await.map_err(unavailable)?;
+        self.check_fences(&listed).await.map_err(|error| match error.kind() {
+            ErrorKind::Damaged => WalError::DataError(Arc::new(error)),
+            _ => unavailable(error),
+        })?;
         // The previous writer can still use a skipped id, so a reader stops before it.
         let end = match self.skipped(after, &listed).await.map_err(unavailable)?.first() {
             Some(skipped) => skipped - 1,
