@@ -20,6 +20,9 @@ use super::source::{EmbeddedSource, PathSource, Source};
 use super::unsupported;
 use crate::{BackupOptions, BackupStatus, BackupSubject, Options, Store};
 
+/// How long a drop waits for the last round.
+const LAST_ROUND_MAX: Duration = Duration::from_secs(10);
+
 const NOT_FOR_A_BUCKET: &str =
     "a continuous backup is for a directory or a cluster; a store in a bucket takes single backups";
 
@@ -89,8 +92,10 @@ fn hold_for(to: &OsStr) -> LogHold {
 
 /// A running backup, from [`Store::backup_continuously`]. It keeps the store open, as a clone would.
 ///
-/// Call [`Self::stop`] before you close the store. A drop ends the backup without a last round, and waits for its thread.
-/// The start, a flush, the stop and a drop all wait for a target that hangs: by default 30 seconds for each request to a
+/// Call [`Self::stop`] before you close the store. A drop, as after an early `?`, also runs a last round, but cannot
+/// report its failure. It cancels the round after ten seconds; the thread then releases the store after its present request.
+///
+/// The start, a flush and the stop wait for a target that hangs: by default 30 seconds for each request to a
 /// bucket, and without a limit for a directory.
 #[derive(Debug)]
 #[must_use = "the backup ends when it is dropped"]
@@ -111,7 +116,7 @@ enum Request {
 #[derive(Debug)]
 pub(super) struct Shared {
     progress: Mutex<Progress>,
-    is_dropped: AtomicBool,
+    is_cancelled: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -133,8 +138,8 @@ impl Shared {
         self.update(|_| {})
     }
 
-    pub(super) fn is_dropped(&self) -> bool {
-        self.is_dropped.load(Ordering::Relaxed)
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
     }
 }
 
@@ -164,7 +169,8 @@ impl ContinuousBackup {
     fn start(source: Box<dyn Source>, to: Address, options: &BackupOptions) -> Result<Self> {
         options.check()?;
         let progress = Progress { status: BackupStatus::default(), complete_at: Instant::now() };
-        let shared = Arc::new(Shared { progress: Mutex::new(progress), is_dropped: AtomicBool::new(false) });
+        let shared =
+            Arc::new(Shared { progress: Mutex::new(progress), is_cancelled: AtomicBool::new(false) });
         let (requests, received) = mpsc::channel();
         // Without a buffer, the thread learns whether this call has taken its answer.
         let (accept, accepted) = mpsc::sync_channel(0);
@@ -211,9 +217,15 @@ impl ContinuousBackup {
 
 impl Drop for ContinuousBackup {
     fn drop(&mut self) {
-        self.shared.is_dropped.store(true, Ordering::Relaxed);
-        // No round follows, so there is no result.
-        drop(self.stop());
+        let (reply, result) = mpsc::channel();
+        // After a stop nobody takes the request, and the wait ends at once.
+        drop(self.requests.send(Request::Flush(reply)));
+        let is_late = matches!(result.recv_timeout(LAST_ROUND_MAX), Err(RecvTimeoutError::Timeout));
+        self.shared.is_cancelled.store(true, Ordering::Relaxed);
+        if !is_late {
+            // No further round follows, so this only waits until the thread has released the store.
+            drop(self.stop());
+        }
     }
 }
 

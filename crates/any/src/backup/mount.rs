@@ -22,8 +22,6 @@ use super::lasting;
 use super::target::{Purpose, Target};
 use crate::Options;
 
-/// The file that names the owner of the backups. The engine does not write it again.
-const HEADER: &str = "repository";
 /// The engine records a finding by creating or removing a file with one of these suffixes.
 const MARKERS: [&str; 3] = [".damaged", ".abandoned", ".new"];
 
@@ -83,13 +81,6 @@ impl Target for BucketTarget {
     }
 
     fn prepare_writes(&mut self) -> Result<()> {
-        if self.archive.file(HEADER).is_some_and(|header| header.length() == 0) {
-            let text = format!(
-                "{} has lost the object with its header; bring it back, or use a new prefix",
-                self.path.display()
-            );
-            return Err(Error::new(keyspace::ErrorKind::Damaged, text));
-        }
         self.archive.check_writable().map_err(classify)?;
         if self.has_stale_leftovers {
             self.archive.remove_leftovers().map_err(classify)?;

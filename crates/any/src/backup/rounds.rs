@@ -32,6 +32,8 @@ const CHECK_PERIOD: Duration = Duration::from_secs(300);
 const REREAD_PERIOD: Duration = DAY.saturating_mul(7);
 /// A check rereads multiples of the longest object in a bucket.
 const REREAD_BYTES: u64 = 8 << 20;
+/// How often an idle backup in a bucket records that the store is unchanged. Each time costs a few requests.
+const CONFIRM_PERIOD: Duration = Duration::from_secs(60);
 /// The longest pause that a slow round causes.
 const REST_MAX: Duration = Duration::from_secs(30);
 /// How often a node looks whether the backup has become its task.
@@ -65,6 +67,8 @@ pub(super) struct Rounds {
 struct Saved {
     position: BackupPosition,
     backup: engine::BackupInfo,
+    /// When the record was last written.
+    at: Instant,
 }
 
 impl Rounds {
@@ -194,8 +198,8 @@ impl Rounds {
             let bytes = if is_check_due { self.plan_reread() } else { 0 };
             self.check(target, saved, bytes)?;
         }
-        let has_copied = self.copy(target)?;
-        if has_copied && self.is_cleanup_due() {
+        let has_written = self.copy(target, must_check)?;
+        if has_written && self.is_cleanup_due() {
             self.clean_up(target)?;
         }
         Ok(())
@@ -248,8 +252,8 @@ impl Rounds {
         self.reload(target)
     }
 
-    /// Copies the new log, and returns whether there was any.
-    fn copy(&mut self, target: &mut dyn Target) -> Result<bool> {
+    /// Copies the new log, and returns whether the target has changed.
+    fn copy(&mut self, target: &mut dyn Target, must_confirm: bool) -> Result<bool> {
         let begun = Instant::now();
         let shared = Arc::clone(&self.shared);
         let options = self.options.clone();
@@ -259,10 +263,19 @@ impl Rounds {
         let Loan { record, owner, former_owners, sender } = self.source.lend(target, &mut progress)?;
         let position = BackupPosition::of_record(&record).map_err(keyspace_error)?;
         if !self.is_preparing_base
-            && self.saved.is_some_and(|saved| position.has_same_state_as(&saved.position))
+            && let Some(saved) = self.saved
+            && position.has_same_state_as(&saved.position)
         {
-            shared.update(|progress| progress.complete_at = begun);
-            return Ok(false);
+            let is_due = must_confirm
+                || matches!(self.to, Address::Directory(_))
+                || saved.at.elapsed() >= CONFIRM_PERIOD;
+            if is_due {
+                self.confirm_unchanged(target, saved, &record)?;
+            }
+            if self.saved.is_some() {
+                shared.update(|progress| progress.complete_at = begun);
+                return Ok(is_due);
+            }
         }
         let arriving = engine::Backups::receive_round(
             target.path(),
@@ -280,7 +293,7 @@ impl Rounds {
         let sent = sender.send(&mut arriving, &mut progress);
         let report = target.keep_findings(sent.and_then(|()| arriving.finish().map_err(keyspace_error)))?;
         target.publish_round()?;
-        self.saved = Some(Saved { position, backup: report.backup });
+        self.saved = Some(Saved { position, backup: report.backup, at: begun });
         self.rounds_since_cleanup += 1;
 
         let backup = BackupInfo::of_engine(report.backup);
@@ -302,6 +315,16 @@ impl Rounds {
         }
         self.source.release_before(position)?;
         Ok(true)
+    }
+
+    /// Extends the times of the backup to the lent `record`. Forgets the last round if the target has lost it.
+    fn confirm_unchanged(&mut self, target: &mut dyn Target, saved: Saved, record: &[u8]) -> Result<()> {
+        let confirmed = match target.backups() {
+            Err(error) if error.kind() == ErrorKind::StoreNotFound => None,
+            backups => backups?.confirm_unchanged(&saved.backup, record).map_err(keyspace_error)?,
+        };
+        self.saved = confirmed.map(|backup| Saved { backup, at: Instant::now(), ..saved });
+        if confirmed.is_some() { target.publish_round() } else { Ok(()) }
     }
 
     /// An emptied target looks like a new one, so only this thread knows that the `earlier` backup was there.
@@ -385,7 +408,7 @@ impl Rounds {
     }
 }
 
-/// Whether the backup still has its handle, and is the task of this node.
+/// Whether the backup is not cancelled, and is the task of this node.
 fn is_wanted(shared: &Shared, options: &BackupOptions) -> bool {
-    !shared.is_dropped() && (options.is_active)()
+    !shared.is_cancelled() && (options.is_active)()
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use pentad_engine::replica::{ArrivingBackup, BackupPosition, BackupSource, LentBackup, MissingPart};
 use pentad_engine::{self as engine, BackupReport, Backups};
 use pentad_keyspace::files::{LentFiles, LogHold, Observer};
-use pentad_keyspace::{Error, ErrorKind, Keyspace, Result};
+use pentad_keyspace::{Address, Error, ErrorKind, Keyspace, Result};
 use pentad_local_backend::keyspace_error;
 
 use super::target::Target;
@@ -175,7 +175,9 @@ impl EmbeddedSource {
         let mut beside = None;
         if let Some(directory) = crate::store::directory(&*keyspace) {
             let path = directory.store().path();
-            if super::real_path(to)?.starts_with(super::real_path(path)?) {
+            if let Address::Directory(to) = &Address::resolve(to)?
+                && super::real_path(to)?.starts_with(super::real_path(path)?)
+            {
                 let text = format!("{} is inside the store; backups go elsewhere", to.display());
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }

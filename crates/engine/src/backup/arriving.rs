@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use super::bridge;
 use super::continuous::Round;
 use super::file_check::{FileCheck, OnPiece, read_into};
 use super::markers::{Marker, Markers};
@@ -297,6 +298,11 @@ impl ArrivingBackup {
         self.read_back(on_piece)?;
         if self.verifies {
             self.reread(on_piece)?;
+        }
+        if let Some(end) = self.round.bridged {
+            let base = &mut self.round.records[0];
+            base.start = Some(bridge::start_at(&self.backups, base, end)?);
+            self.report.backup = info(base);
         }
         if !planted(Bug::BackupRecordFirst) {
             self.backups.sync(&self.backups.segments())?;

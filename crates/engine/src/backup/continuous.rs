@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use super::bridge;
 use super::markers::Markers;
 use super::report::BackupInfo;
 use super::repository::{Backups, incarnation_of, info};
@@ -37,6 +38,8 @@ pub(super) struct Round {
     pub(super) segments: Vec<SegmentRecord>,
     /// The earlier backup that the store cannot continue.
     pub(super) interrupted: Option<BackupInfo>,
+    /// The end of the backup of another replica, if the new record [reaches back](bridge) to there.
+    pub(super) bridged: Option<Start>,
     /// Whether some of `segments` belong to a base that later rounds complete.
     pub(super) is_preparing_base: bool,
 }
@@ -49,6 +52,7 @@ impl Round {
             segments: record.catalog.segments.clone(),
             records: vec![record],
             interrupted: None,
+            bridged: None,
             is_preparing_base: false,
         }
     }
@@ -70,6 +74,13 @@ impl Round {
             return Ok(Self::of_new(base));
         };
         let markers = backups.markers()?;
+        if incarnation_of(&previous) != incarnation_of(&base)
+            && !markers.is_abandoned(&previous)
+            && backups.timelines()?.join(previous.number, base.number)
+            && bridge::reaches_back_to(&base.catalog, previous.catalog.last_sequence)
+        {
+            return Ok(Self { bridged: Some(Start::of(&previous.catalog)), ..Self::of_new(base) });
+        }
         let Some(extended) = extend_if_whole(backups, &markers, &previous, &base)? else {
             return Ok(Self { interrupted: Some(info(&previous)), ..Self::of_new(base) });
         };

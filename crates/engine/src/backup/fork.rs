@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use super::markers::Markers;
 use super::repository::{incarnation_of, info};
+use super::timelines::Timelines;
 use crate::format::backup::BackupRecord;
 use crate::format::catalog::SegmentRecord;
 use crate::format::segment_header::SegmentKind;
@@ -17,10 +18,14 @@ pub(super) fn reused_sequences(
     earlier: &BackupRecord,
     later: &BackupRecord,
     markers: &Markers,
+    timelines: &Timelines,
 ) -> Option<RangeInclusive<Sequence>> {
     if markers.is_abandoned(earlier) && !markers.is_abandoned(later) {
         // The store was set back to a copy of an unknown age.
         return Some(Sequence(1)..=earlier.catalog.last_sequence);
+    }
+    if timelines.join(earlier.number, later.number) {
+        return None;
     }
     if incarnation_of(earlier) != incarnation_of(later) {
         // Two replicas share no file, so nothing tells where their histories part.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::arriving::ArrivingBackup;
 use super::continuous::Round;
-use super::repository::Backups;
+use super::report::BackupInfo;
+use super::repository::{Backups, info};
 use crate::env::LockMode;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{BackupFault, BackupRecord, Owner};
@@ -85,6 +86,27 @@ impl Backups {
         Self::begin(dir, cluster_id, former_ids, record, options, plan)
     }
 
+    /// Records that the store still had the last state of the continuous `backup` when it lent `record`. A restore
+    /// then takes the times up to there. Returns `None` if the repository no longer has exactly that backup.
+    ///
+    /// # Errors
+    ///
+    /// As [`Backups::receive`].
+    #[doc(hidden)]
+    pub fn confirm_unchanged(&self, backup: &BackupInfo, record: &[u8]) -> Result<Option<BackupInfo>> {
+        let _lock = self.lock(LockMode::Exclusive)?;
+        let mut stored = match self.record(backup.number) {
+            Ok(stored) if info(&stored) == *backup => stored,
+            Err(error) if !matches!(error.kind(), ErrorKind::StoreNotFound | ErrorKind::Damaged) => {
+                return Err(error);
+            }
+            Ok(_) | Err(_) => return Ok(None),
+        };
+        stored.taken_ns = decode_sent(record)?.taken_ns;
+        self.write_record(&stored)?;
+        Ok(Some(info(&stored)))
+    }
+
     fn begin(
         dir: &Path,
         cluster_id: [u8; 16],
@@ -105,6 +127,9 @@ impl Backups {
         let backups = Self::open_or_create(dir, owner, options)?;
         let lock = backups.lock(LockMode::Exclusive)?;
         record.number = backups.next_number()?;
+        if let Owner::Cluster(_) = owner {
+            backups.record_timeline(cluster_id, &record)?;
+        }
         let sent = record.catalog.clone();
         let round = plan(&backups, record)?;
         ArrivingBackup::new(backups, Some(lock), round, &sent)

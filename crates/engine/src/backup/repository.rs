@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use super::fork::reused_sequences;
 use super::report::{BackupInfo, RestorePoint};
 use super::segment_check::CheckError;
+use super::timelines::Timelines;
 use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{
@@ -20,7 +21,7 @@ use crate::format::backup::{
 use crate::format::catalog::SegmentRecord;
 use crate::format::identity::Identity;
 use crate::format::{NUMBERS_END, names};
-use crate::log::catalog_file::{read_file, write_file};
+use crate::log::catalog_file::write_file;
 use crate::log::create::sync_name;
 use crate::log::directory::{Directory, inspect};
 use crate::log::frame_reader::{FileSource, Source as _};
@@ -205,6 +206,7 @@ impl Backups {
     fn check_used_once(&self, sequence: Sequence, covering: u64) -> Result<()> {
         let history = self.history_id(&self.record(covering)?);
         let markers = self.markers()?;
+        let timelines = self.timelines()?;
         // Of the backups so far, this one has ended last.
         let mut latest: Option<BackupRecord> = None;
         for number in self.numbers()? {
@@ -214,7 +216,7 @@ impl Backups {
                 Ok(_) | Err(_) => continue,
             };
             if let Some(earlier) = &latest
-                && reused_sequences(earlier, &record, &markers)
+                && reused_sequences(earlier, &record, &markers, &timelines)
                     .is_some_and(|reused| reused.contains(&sequence))
             {
                 let text = format!(
@@ -311,7 +313,13 @@ impl Backups {
         &*self.options.environment.disk
     }
 
+    /// Also writes the file `repository` again, if it is lost.
     pub(super) fn lock(&self, mode: LockMode) -> Result<Box<dyn Lock>> {
+        if matches!(read_header(self.disk(), &self.dir), Err(error) if is_loss(&error))
+            && owner_by_records(self.disk(), &self.dir) == Some(self.owner)
+        {
+            create(self.disk(), &self.dir, self.owner)?;
+        }
         let path = self.dir.join(names::REPOSITORY);
         self.options.while_locked(|| {
             let lock = self.disk().lock(&path, mode).map_err(|e| Error::io("lock", &path, &e))?;
@@ -388,43 +396,87 @@ pub(super) fn info(record: &BackupRecord) -> BackupInfo {
         is_continuous: record.start.is_some(),
         first_sequence: record.start.map_or(record.catalog.last_sequence, |start| start.sequence),
         first_time: record.start.map_or(taken, |start| start.time),
-        last_time: record.start.map_or(taken, |_| record.catalog.time),
+        last_time: record.start.map_or(taken, |_| record.catalog.time.max(taken)),
     }
 }
 
 /// Identifies the contents of `dir`. Everything but a repository or an empty directory is an error that says
 /// what it is.
 fn identify(disk: &dyn Disk, dir: &Path) -> Result<Contents> {
-    let refused = |what: &str| {
-        let text = format!("{} is not a directory of backups: {what}", dir.display());
-        Err(Error::new(ErrorKind::NotAStore, text))
-    };
+    let refused = |what: &str| Err(not_backups(dir, what));
     match disk.kind(dir).map_err(|e| Error::io("look at", dir, &e))? {
         None => return Ok(Contents::Nothing),
         Some(PathKind::Directory) => {}
         Some(PathKind::File | PathKind::Other) => return refused("it is a file"),
     }
-    let path = dir.join(names::REPOSITORY);
-    let Some(bytes) = read_file(disk, &path, REPOSITORY_LENGTH as u64)? else {
-        if let Ok(Directory::Store(_)) = inspect(disk, dir) {
-            return refused("it is a store");
-        }
-        let listed = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
-        // The leftovers of an interrupted creation.
-        let is_ours = |name: &OsStr| name == names::BACKED_UP || name == names::REPOSITORY_NEW;
-        return match listed.iter().find(|name| !is_ours(name) && !is_incidental(name)) {
-            None => Ok(Contents::Empty),
-            Some(_) => refused("it holds other things"),
-        };
+    let error = match read_header(disk, dir) {
+        Ok(owner) => return Ok(Contents::Repository(owner)),
+        Err(error) => error,
     };
-    match decode_repository(&bytes) {
-        Ok(owner) => Ok(Contents::Repository(owner)),
-        Err(BackupFault::Foreign) => refused("its `repository` file was written by another program"),
-        Err(BackupFault::Version(version)) => Err(newer(&path, version)),
-        Err(BackupFault::Damaged) => {
-            Err(Error::damaged(&path, 0, "the header of the repository fails its checksum"))
-        }
+    if is_loss(&error)
+        && let Some(owner) = owner_by_records(disk, dir)
+    {
+        return Ok(Contents::Repository(owner));
     }
+    if error.kind() != ErrorKind::StoreNotFound {
+        return Err(error);
+    }
+    if let Ok(Directory::Store(_)) = inspect(disk, dir) {
+        return refused("it is a store");
+    }
+    let listed = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
+    // The leftovers of an interrupted creation.
+    let is_ours = |name: &OsStr| name == names::BACKED_UP || name == names::REPOSITORY_NEW;
+    match listed.iter().find(|name| !is_ours(name) && !is_incidental(name)) {
+        None => Ok(Contents::Empty),
+        Some(_) => refused("it holds other things"),
+    }
+}
+
+fn not_backups(dir: &Path, what: &str) -> Error {
+    Error::new(ErrorKind::NotAStore, format!("{} is not a directory of backups: {what}", dir.display()))
+}
+
+/// The owner that the file `repository` names.
+fn read_header(disk: &dyn Disk, dir: &Path) -> Result<Owner> {
+    let path = dir.join(names::REPOSITORY);
+    let file = match disk.open(&path, Access::Read) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            return Err(Error::new(ErrorKind::StoreNotFound, format!("{} is missing", path.display())));
+        }
+        opened => opened.map_err(|e| Error::io("read", &path, &e))?,
+    };
+    let mut bytes = [0; REPOSITORY_LENGTH + 1];
+    let length =
+        file.read_full_at(&mut bytes, 0).map_err(|e| CheckError::of_read(&path, 0, &e).into_error())?;
+    decode_repository(&bytes[..length]).map_err(|fault| match fault {
+        BackupFault::Version(version) => newer(&path, version),
+        BackupFault::Foreign if owner_by_records(disk, dir).is_none() => {
+            not_backups(dir, "its `repository` file was written by another program")
+        }
+        BackupFault::Foreign | BackupFault::Damaged => {
+            Error::damaged(&path, 0, "the header of the repository fails its checksum")
+        }
+    })
+}
+
+fn is_loss(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::StoreNotFound | ErrorKind::Damaged)
+}
+
+/// The owner that the other files name; `None` if none of them can be read. The backups that 0.1.1 took of a cluster
+/// have no timeline, so they count as those of their replicas.
+fn owner_by_records(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
+    let listed =
+        BTreeSet::from_iter(disk.list(dir).ok()?.into_iter().filter_map(|name| name.into_string().ok()));
+    if let Some(id) = Timelines::among(&listed).first_cluster() {
+        return Some(Owner::Cluster(id));
+    }
+    listed.iter().rev().filter(|name| names::parse_backup(name).is_some()).find_map(|name| {
+        let bytes = read_record(&*disk.open(&dir.join(name), Access::Read).ok()?).ok()?;
+        let identity = Identity::decode(&BackupRecord::decode(&bytes).ok()?.catalog.identity).ok()?;
+        Some(Owner::Store(identity.store_id))
+    })
 }
 
 /// Creates a repository in `dir`, which is empty or has leftovers of an earlier attempt. The file

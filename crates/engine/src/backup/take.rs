@@ -140,7 +140,12 @@ fn open_outside(state: &StoreState, to: &Path) -> Result<Backups> {
 
 /// Fails if `to` is inside the store in `dir`.
 pub(super) fn check_outside(disk: &dyn Disk, dir: &Path, to: &Path) -> Result<()> {
-    let mut around = Some(to);
+    let mut around = match to.to_str().and_then(|to| to.split_once("://")) {
+        Some(("file", path)) => Some(Path::new(path)),
+        // The URL of a bucket would pass for a path in the current directory.
+        Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => None,
+        _ => Some(to),
+    };
     while let Some(path) = around {
         let here = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         if disk.kind(here).map_err(|e| Error::io("look at", here, &e))?.is_some() {

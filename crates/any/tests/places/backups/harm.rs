@@ -64,9 +64,8 @@ impl Case {
         let mut bucket = self.service.bucket();
         let key = bucket.objects.keys().nth(self.random.index(bucket.objects.len())).unwrap().clone();
         let mut bytes = bucket.objects[&key].bytes.clone();
-        let (newest, index) = bucket.objects.last_key_value().unwrap();
-        let header = format!("name repository\nchunk {}", key.rsplit('/').next().unwrap());
-        let is_vital = key == *newest || String::from_utf8_lossy(&index.bytes).contains(&header);
+        let (newest, _) = bucket.objects.last_key_value().unwrap();
+        let is_vital = key == *newest;
         let at = self.random.index(bytes.len().max(1));
         let harm = self.random.pick(&["lose", "change", "cut", "refuse", "fill"]);
         match harm {
