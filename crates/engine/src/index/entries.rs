@@ -37,7 +37,7 @@ pub(crate) struct Entry<'a> {
 impl Entry<'_> {
     /// Whether it is an entry of this key.
     #[inline]
-    pub(super) fn is(&self, space: Space, key: &[u8]) -> bool {
+    pub(crate) fn is(&self, space: Space, key: &[u8]) -> bool {
         !self.is_damaged && self.space == space && self.key == key
     }
 
