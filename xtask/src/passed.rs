@@ -1,6 +1,9 @@
 //! Remembers which checks have passed on exactly the current files, so that a second `ci` does not repeat
 //! them.
 //!
+//! A check keeps no record if it fails, is interrupted or skips a test, or if a file changes while it runs. A
+//! failure of the matching task, such as `cargo xtask crash`, removes the record too.
+//!
 //! Invariant: a record exists only if the last run of its check passed and skipped no test. It is valid only
 //! for the same contents of all files that git tracks or would add, the same compiler, and the same
 //! environment variables for tests. Without git, all checks run.

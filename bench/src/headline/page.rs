@@ -14,6 +14,9 @@ use crate::report::{Layout, Report, publish};
 
 pub(super) const LAYOUT: Layout = Layout { json: "headline.json", markdown: "headline.md", text };
 
+/// The page for the figures that the manual only links to.
+const DETAILS_PAGE: &str = "bench/figures.md";
+
 const HEAD: &str = "row | beside | Pentad | ratio | range";
 
 fn text(report: &Report) -> String {
@@ -30,7 +33,11 @@ fn text(report: &Report) -> String {
 /// Replaces the blocks of the documentation for which the run has figures. Each block names its run.
 pub(super) fn publish_measured(report: &Report, root: &Path) -> Result<()> {
     for (group, part) in embedded_parts(report).filter(|(_, part)| !part.results.rows.is_empty()) {
-        publish(&root.join("docs/benchmarks/embedded.md"), group.name(), &embedded_figures(&part))?;
+        let page = match group {
+            Group::Application => "docs/benchmarks/embedded.md",
+            _ => DETAILS_PAGE,
+        };
+        publish(&root.join(page), group.name(), &embedded_figures(&part))?;
         if group == Group::Application {
             let path = root.join("docs/benchmarks/application.svg");
             let mut lines = embedded_lines(&part.results);
@@ -43,7 +50,9 @@ pub(super) fn publish_measured(report: &Report, root: &Path) -> Result<()> {
         publish(&root.join(page), group.name(), &server_figures(&part))?;
     }
     if let Some(part) = other_part(report).filter(|part| !part.results.rows.is_empty()) {
-        publish(&root.join("docs/benchmarks.md"), "", &figures(&part))?;
+        let run = part.conditions(|_| true);
+        publish(&root.join("docs/benchmarks.md"), "", &(summary(&part) + &run))?;
+        publish(&root.join(DETAILS_PAGE), "rows", &(details(&part) + &run))?;
     }
     Ok(())
 }
@@ -104,6 +113,11 @@ fn embedded_figures(report: &Report) -> String {
 
 /// The headline, the costs, the rows behind the headline, and the conditions of the run.
 fn figures(report: &Report) -> String {
+    summary(report) + &details(report) + &report.conditions(|_| true)
+}
+
+/// The headline and the costs.
+fn summary(report: &Report) -> String {
     let (speeds, costs): (Vec<_>, _) =
         report.results.by_heading().into_iter().partition(|it| is_speed(it[0]));
     let headline = speeds.iter().map(|rows| {
@@ -111,14 +125,18 @@ fn figures(report: &Report) -> String {
         let row = slowest(rows);
         line(&(title(row) + &count), row)
     });
-    let rows = speeds.iter().filter(|rows| rows.len() > 1).flatten();
-    let (methods, others): (Vec<&Row>, _) = rows.partition(|row| row.group == Group::Methods.name());
-    let methods = methods.iter().map(|row| format!("{} | {}", row.first().name, cells(row)));
     table("## The headline", HEAD, headline)
         + &table("## Costs", HEAD, costs.iter().flatten().map(|row| line(&title(row), row)))
-        + &table("## Every method", "method | trait | ÷ the engine | range", methods)
+}
+
+/// The rows behind the headline.
+fn details(report: &Report) -> String {
+    let headings = report.results.by_heading();
+    let rows = headings.iter().filter(|rows| rows.len() > 1 && is_speed(rows[0])).flatten();
+    let (methods, others): (Vec<&Row>, _) = rows.partition(|row| row.group == Group::Methods.name());
+    let methods = methods.iter().map(|row| format!("{} | {}", row.first().name, cells(row)));
+    table("## Every method", "method | trait | ÷ the engine | range", methods)
         + &table("## The other rows", HEAD, others.iter().map(|row| line(&row.first().name, row)))
-        + &report.conditions(|_| true)
 }
 
 fn missed_goals(results: &Results) -> String {

@@ -9,6 +9,16 @@
 //! | `repository` | lists, verifies, removes and restores backups |
 //! | `of_bucket` | the same for a store in a bucket, whose backups have another form |
 //! | `options`, `report`, `asynchronous` | the other public types |
+//!
+//! This module presents an archive in a bucket to the engine as a disk. There, a file seems to end before its
+//! first lost chunk, so the engine copies it again. A listing finds the chunks that are missing or were
+//! written after their index, and the scrub compares their hashes.
+//!
+//! A failed attempt publishes nothing but markers. The next attempt computes the same names for the same
+//! chunks, and skips their upload. If useless leftovers outweigh the useful ones, it first publishes an
+//! unchanged index and deletes them.
+//!
+//! `PENTAD_BACKUP_SEEDS=100` lengthens the test that harms a bucket.
 
 #[cfg(feature = "directory")]
 pub(crate) mod asynchronous;

@@ -1,4 +1,19 @@
 //! `Draft`: the reads and the writes of a transaction in one namespace.
+//!
+//! A transaction has one *draft* for each namespace. A write appends its key and a short value to one buffer.
+//! The draft indexes its writes only for a read:
+//!
+//! | read | index |
+//! | --- | --- |
+//! | a key | a hash table of positions in the buffer |
+//! | a range | persistent sorted maps, which the range copies in constant time |
+//! | a count | a sorted set of the written keys |
+//!
+//! So a load allocates nothing for a row. Millions of freed rows would stall a later commit for seconds,
+//! while the allocator joins them.
+//!
+//! A range records how far each of its ends has come. When it passes deleted rows, it joins them into one
+//! *gap*, and the next range skips them with one seek. Successive pops of a prefix share one range.
 
 use std::task::{Context, Poll, Waker, ready};
 

@@ -1,5 +1,14 @@
 //! `Keyspace`: the trait that every backend implements.
 //!
+//! The code of each place is in its module `keyspace`. A node gets its keyspace from `guest/` of the server.
+//!
+//! The engine lies below the trait, so its `transact` and `page` are its own. A call through the trait
+//! allocates a future. So `LocalBackend` bypasses it, and so do the gets and ranges of `pentad-any` on a
+//! directory.
+//!
+//! `pentad-any` implements each call once, for its asynchronous types. The blocking types wait for that call;
+//! `any/src/blocking.rs` generates most of their methods.
+//!
 //! Invariants of every implementation:
 //! - Its futures and streams need no runtime of the caller. Any thread may poll them or [`wait`] for them, also
 //!   a thread of an asynchronous runtime.

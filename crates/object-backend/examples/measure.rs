@@ -3,7 +3,7 @@
 //!     cargo run --release -p pentad-object-backend --features s3 --example measure -- URL MIB MEMORY_MIB
 //!
 //! `MIB` is the size of the load. The program fails if its resident memory ever exceeds `MEMORY_MIB`.
-//! The figures of `docs/benchmarks/servers.md` come from this program. It reads every value
+//! A bucket's figures in `bench/figures.md` come from this program. It reads every value
 //! again and compares it, and leaves the store where it is.
 
 use std::env;

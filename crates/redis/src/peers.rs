@@ -1,5 +1,9 @@
 //! Requests between the Redis servers of the nodes: messages, cursors, scripts and event names.
 //!
+//! The call `Peer.Relay` passes a message to the Redis server of another member, without the leader or the
+//! log. Adjacent `PUBLISH` commands of up to 8 KiB share one call, unless the receiver takes only one at a
+//! time. A node of version 0.1.0 does not know `Peer.Relay`, and counts as a node without Redis clients.
+//!
 //! Invariants: a member that fails a request is skipped until it answers again, so it delays clients only once.
 //! If it has missed a published message, it then disconnects its subscribers. Field numbers never change.
 

@@ -1,4 +1,7 @@
 //! The Redis server of a node, and the state that its connections share.
+//!
+//! The server stores nothing but the keys of its clients. Scripts, cursors, subscriptions and event names
+//! stay in memory.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;

@@ -1,5 +1,24 @@
 //! A connection: reads its requests, and writes the replies in the same order.
 //!
+//! A command takes these steps:
+//!
+//! 1. `session` parses the request, and `permission` checks it against the token.
+//! 2. Commands and `MULTI` blocks that arrive together form a job. A block after `WATCH`, or with a command
+//!    that has no key, is a job of its own. A job that only reads runs at once, on one view. A job of plain
+//!    `GET` commands needs no transaction (`batcher/gets.rs`), and a single one no view either.
+//! 3. A job that may write joins the queue of its token and database (`batcher`). All waiting jobs share one
+//!    transaction, and so one commit. If they hold only `SET` commands that read nothing, they become one
+//!    batch without a view (`batcher/sets.rs`). A lone job skips the queue. After half a second the next
+//!    batch begins beside a slow one; up to eight slow batches run at once.
+//! 4. `databases` holds one keyspace transaction for each database, on the same view, and joins them into one
+//!    commit. After a conflict all jobs run again.
+//! 5. The server checks the token on the commit. A directory takes the buffered writes as they are, and
+//!    checks the reads only if another commit came in between. A node gets a condition for each key that was
+//!    read.
+//!
+//! A script runs on a thread of its queue, inside the same transaction. The cluster replicates only its
+//! effects.
+//!
 //! Invariants: for a client that does not read, the server buffers the replies to at most one group of
 //! requests. Key commands and MULTI blocks that arrive together go to the store together, and adjacent
 //! messages go to the other nodes together.

@@ -3,6 +3,15 @@
 //! The holder marks its calls, and the queue marks the loss of the lock. If the queue is in another process,
 //! [`Renewals`] carry both marks.
 //!
+//! Each call changes a counter in the lease, which the queue's timer reads. The length of the turn is the
+//! time for which the holder may be idle. No write overtakes it. A client sends a renewal every 500 ms on a
+//! stream of its own, and a member every 100 ms. Each says whether there was a call, and its answer says
+//! whether the lock holds. A call after a pause of the whole length waits for that answer.
+//!
+//! The lease also records the thread and the Tokio task of the last call. A write of that caller to a locked
+//! namespace could wait in a circle. It waits before the queue, and fails when these transactions have been
+//! idle for 30 s.
+//!
 //! Invariant: a lease only informs. The fence of the commit decides whether the lock has held.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};

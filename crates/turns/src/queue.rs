@@ -2,6 +2,10 @@
 //!
 //! The queue is *active* from a turn until shortly after the last one. Invariants: while it is not active, a write
 //! takes no lock, and nobody computes its keys. While it is, a timer runs, so no wait depends on the holder of a turn.
+//!
+//! The queue holds 65,536 turns with 256 MiB of keys; further transactions run without one.
+//!
+//! The queue stays active for half a second after the last turn. An unlisted write costs two counters.
 
 mod index;
 mod rules;

@@ -3,6 +3,10 @@
 //! A task leaves the futures of `buffer_unordered` alone while it handles a result. Their turns would delay all
 //! writers of their keys, often that task too. No queue can tell such a future from a busy one, but its waker can.
 //!
+//! After a conflict, the asynchronous `transact` runs under a watchdog, which wraps its waker. If no poll
+//! follows a wake within 50 ms, a thread drops the turn or the request for it. The run goes on without a
+//! turn. Each loss doubles the time, so a transaction on a busy executor finishes too.
+//!
 //! Invariant: a future keeps its turn while it is being polled, and while it waits for an event.
 
 use std::future::poll_fn;

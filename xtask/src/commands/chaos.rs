@@ -1,5 +1,7 @@
 //! Runs real nodes under faults of processes, links, disks and clocks, and checks that the answers to the
 //! clients are linearizable.
+//!
+//! Most nodes get eight threads on any host, because a node with two can hide a stall by going silent.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,18 @@
 //! Runs the quick checks, with `--all` those that decide about a change, or with `--slow` the rest.
 //!
+//! These rules keep the checks short:
+//!
+//! - Clippy is the compiler of the tests, so one build serves both. `xtask/src/commands/build.rs` selects its
+//!   packages and features for all tasks, because cargo compiles again for any other selection. `cargo xtask
+//!   test --all NAME` uses that build, and `cargo test` makes another.
+//! - Every crate has one integration test program. A test gets a program of its own only if it changes the
+//!   whole process, for example its limit of file descriptors.
+//! - `SLOW` in `xtask/src/commands/test.rs` names the tests that plain `ci` leaves out of the programs that
+//!   it builds.
+//! - After the build, four checks run at a time. Their compilers have a low priority, and use the time in
+//!   which tests wait.
+//! - All workspaces share the target directory and the profiles of the main one. No check compiles RocksDB.
+//!
 //! Invariant: no tracked file is changed, including the lock file. Build results go to the target directory.
 //! A failure ends the run after its stage, and names the failed command and the remedy.
 

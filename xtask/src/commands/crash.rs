@@ -1,6 +1,20 @@
 //! Runs the crash tests of the real program on the real kernel: with kills at random moments, failing system
 //! calls, and a full disk.
 //!
+//! `PART` is a piece of a test name:
+//!
+//! - `kill` sends `kill -9` during imports, compactions, and a mixed load of four writing threads and one that
+//!   prunes and compacts; and SIGTERM during imports. The load reports each acknowledgement through a pipe.
+//!   After the kill every acknowledged change has to be there, at most one unacknowledged step more for each
+//!   thread, the batch log without a gap, and no stray file.
+//! - `syscalls` uses `strace` to fail one system call after the other during imports, puts, compactions, reads
+//!   and `verify`. The program has to report the failure or to do without the call. Afterwards the store has
+//!   to open, verify, and accept a put.
+//! - `three_machines` follows `security.md` with three network namespaces in place of machines: certificates,
+//!   tokens, metrics, a backup, then the loss of one machine, of two, and of all.
+//! - `disk` fills a `tmpfs` of 64 MiB by an import, empties it by `del` and `compact --prune`, and fills it
+//!   again.
+//!
 //! Invariant: the summary names every test that could not run on this machine, with the reason, and does not
 //! count it as passed.
 

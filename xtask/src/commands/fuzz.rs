@@ -5,6 +5,14 @@
 //! memory maps, which their simulated disk does not use. A counting allocator and the limits below find the
 //! remaining kinds of errors. Inputs that reach new code are kept in `fuzz/grown`, failing inputs in
 //! `fuzz/artifacts`; git ignores both.
+//!
+//! | target | input | property |
+//! | --- | --- | --- |
+//! | `decoders` | bytes for one decoder of the format | The encoder writes accepted input back byte for byte. |
+//! | `record_log_image` | changes of a golden record log | A refused open changes no file. Accepted logs hold the appended records. |
+//! | `store_image` | changes of a golden store | A refused open, `verify` and `repair` change no file. A repaired store verifies. Errors name the place. |
+//! | `operations` | a program of commits, reads, crashes and reopening | The store agrees with the model of the crash tests. |
+//! | `command` | a command line, rows of a format, text, a path | Bad lines are refused with a message. Rows do not depend on how the input is split. Paths stay in their directory. |
 
 use std::fs;
 use std::path::{Path, PathBuf};

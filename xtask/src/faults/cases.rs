@@ -1,10 +1,10 @@
-//! Reads the fault cases from the table in `docs/reference/faults.md`.
+//! Reads the fault cases from the table in `docs/internals/faults.md`.
 
 use crate::finding::Finding;
 use crate::tidy::Tree;
 
 /// The page with the table.
-pub(super) const PAGE: &str = "docs/reference/faults.md";
+pub(super) const PAGE: &str = "docs/internals/faults.md";
 
 /// A row of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,17 @@
 //!
 //! This is swarm testing (A. Groce and others, 2012). A seed fixes the calls, but not the timing of the background
 //! work. `cargo xtask combinations` runs more seeds, or repeats one.
+//!
+//! A seed has twelve events, such as a kill, a repair or a tight disk. At the end, the test prints which
+//! pairs of features have met in a passing run.
+//!
+//! After each event, the rows, deadlines and table types must equal those of a store in memory. So must the
+//! size under a bound. Events also check their own promises: a restored store has all recorded settings,
+//! files stay in proportion to the data, and a promised undo works. Any error that the test has not caused
+//! fails the seed.
+//!
+//! The nodes run inside the test, so a killed node is only dropped without a shutdown. A tight disk is a
+//! `tmpfs`, and needs `unshare`.
 
 mod command;
 mod copies;

@@ -19,6 +19,15 @@
 //! | `outages.rs` | ranges, readers and watches of a client whose node stops |
 //! | `listings.rs` | a snapshot, and the watch that continues it |
 //! | `between.rs` | copies between places, addresses, and the example of the README |
+//!
+//! `cargo test -p pentad-any` runs one suite on a directory, a served directory, a node and a client of three
+//! nodes; `cargo xtask object` runs it on a bucket, and on a client of its servers. Each store is tested new,
+//! restarted, pruned and with expired keys, and a cluster also after the loss of its leader. The suite has
+//! the conformance suites of the five traits, rules for everything beyond them, and a random program whose
+//! answers must equal those of a store in memory.
+//!
+//! To save time, each conformance suite runs in one state of each place. With `PENTAD_EVERY_STATE=1` it runs
+//! in all of them.
 
 mod applications;
 mod asynchronous;

@@ -1,4 +1,7 @@
 //! A snapshot of this replica as a backup.
+//!
+//! Backups are snapshots. The node waits for a confirmed read index, and its server sends the files. Replicas
+//! are stores with ids of their own; a directory of a cluster's backups accepts all of them.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,5 +1,8 @@
 //! Bundles: several short writes in one entry of the log.
 //!
+//! A bundle takes puts below 8 KiB, deletes and increments, with their conditions, in writes of up to 64 KiB.
+//! Any other write gets its own entry, and so does one that asks for previous values or limits the keys.
+//!
 //! Invariant: a bundled write has a request id, and the bytes that it writes and returns follow from its own length.
 
 use bytes::Bytes;

@@ -1,5 +1,11 @@
 //! Measures the free space on the disk of a node, and decides whether it is enough for puts.
 //!
+//! The leader refuses puts if its own disk lacks space. It also refuses them while no majority has that
+//! space; followers report their free space in their replies to appends. If a write still meets a full disk,
+//! nothing was written, and the node retries it until space is free. Only a new snapshot frees the log and
+//! the files that the old one holds. If the snapshot does not fit, the node seals the last segment of the
+//! store, so that the snapshot consists of links, and releases the ballast for it.
+//!
 //! Invariant: puts are refused while there is still space for everything that frees space: deletes,
 //! compaction, and snapshots that allow the log to be purged. An admitted write counts before it is written,
 //! once for the Raft log and once for the store.

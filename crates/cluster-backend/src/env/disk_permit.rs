@@ -3,6 +3,10 @@
 //! A handover to another thread and back takes about as long as a sync of a fast disk. So the worker syncs and
 //! applies a lone write itself. Under load the threads of the log and of the state machine do that.
 //!
+//! A lone write has up to 64 KiB and finds the log idle. Only a leader applies it on the worker. After a read
+//! the node refuses 64 permits, because a reader would wait for the sync. Eventual reads through the keyspace
+//! do not count. The watchdog acts after 10 to 20 ms, so a slow disk delays a heartbeat only that long.
+//!
 //! Invariants: at most one worker of a node waits for the disk, and never the only one. It holds no task of the
 //! consensus meanwhile. Tokio may leave sockets and timers unattended while a worker is busy, so a watchdog
 //! wakes another worker after two ticks at most.

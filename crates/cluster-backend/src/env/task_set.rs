@@ -4,6 +4,9 @@
 //! they would move between the workers, and each move costs more than the work of the task. Here a wakeup
 //! starts a *turn*: a task of Tokio that polls the tasks of the set until all of them wait.
 //!
+//! The tasks never wait for the disk: another thread reads the entries that are no longer in memory. Together
+//! with `disk_permit.rs`, the set lets a put on a node of one take four context switches instead of ten.
+//!
 //! Invariants: one thread at a time polls the tasks, and they must not block. No wakeup is lost. The tasks end
 //! with the runtime.
 

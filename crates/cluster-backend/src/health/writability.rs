@@ -1,4 +1,16 @@
 //! Decides whether the cluster accepts writes, as far as one node knows, and gives the reason for operators.
+//!
+//! Followers report their applied index and their version with their answers to appends. The leader samples
+//! the end of its log, and so knows the age of the oldest committed entry that a member has not applied. A
+//! follower answers heartbeats even while it takes no entries, so answers alone prove nothing. The leader
+//! reports that it commits nothing, and `/readyz` fails on all nodes, in three cases:
+//!
+//! - No majority has answered for three seconds.
+//! - The majority that answers depends on voters that lack committed entries. These voters were rolled back,
+//!   refuse a snapshot, or have lacked an entry for three seconds.
+//! - Entries have waited for three seconds, and the leader has applied none in that time.
+//!
+//! An idle cluster writes no probes, so a hung disk shows three seconds after the next write.
 
 use std::time::Duration;
 

@@ -1,6 +1,10 @@
 //! The membership status of this node, as other nodes report it: the node was removed from its cluster, or
 //! another cluster claims its address.
 //!
+//! A removed node refuses its clients. It learns of its removal when it applies that entry, or from a member
+//! that has applied it and so refuses its messages. Until then members accept them, because the next leader
+//! may drop the entry.
+//!
 //! Invariant: only a committed removal ends a member. Older versions also report an uncommitted one, so a node
 //! takes a report back when a leader still counts on it.
 

@@ -1,6 +1,10 @@
 //! Reports events of the cluster: new leaders, lost, lagging and returning members, stalled commits, a slow
 //! disk, a disk that fills up.
 //!
+//! The health monitor compares the cluster with its previous state five times a second, and sends each
+//! difference once to the log and to the status page. The node decides from the replies of the members
+//! whether the cluster accepts writes; the status page and the command show the same sentence.
+//!
 //! Invariant: each event is reported when it begins and when it ends, not while it lasts. Only the leader
 //! reports members that do not respond, because no other node hears from all of them.
 

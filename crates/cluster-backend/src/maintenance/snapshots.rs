@@ -1,4 +1,8 @@
 //! Takes snapshots: when the log has grown, when the last one keeps deleted files, and when an operator asks.
+//!
+//! Compaction and verification on request (`maintenance.proto`) act on the store of the receiving node and
+//! need no entry in the log. After a compaction the node takes a snapshot, because the previous one has links
+//! to the old segments.
 
 use std::sync::Arc;
 use std::time::Duration;

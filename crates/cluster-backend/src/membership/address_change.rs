@@ -1,5 +1,9 @@
 //! Changes the address of a member. The member notifies the others, and the leader updates the membership.
 //!
+//! A member that was started with `moved` greets the others. A node accepts a new address when the member
+//! answers there and not at the old one. So members that have all moved can elect a leader, which writes the
+//! addresses into the membership.
+//!
 //! Invariants: the member keeps its id, its store and its votes. While a node responds at the old address as
 //! this member, the node at the new address is a copy, and is refused.
 

@@ -1,5 +1,9 @@
 //! Membership changes on the leader, one at a time.
 //!
+//! The leader refuses to promote a learner that does not answer. A change adds or removes one voter, so one
+//! entry is enough. A separate task performs it, independent of the caller. Older versions take two steps,
+//! and the next leader completes a change that one of them left half done.
+//!
 //! Invariants:
 //! - An id is never reused, not even after its member was removed.
 //! - A node with the id, address or store of a member that is not that member is refused until the member is

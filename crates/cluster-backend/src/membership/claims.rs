@@ -1,6 +1,11 @@
 //! Detects that this node has the address of a member of another cluster, for example after the loss of a
 //! disk. A message for that member is a *claim*.
 //!
+//! Members keep dialling a lost member's address. So a node with an empty directory serves nobody for three
+//! seconds, and learns from the first message whether a cluster considers it a member. In that case it does
+//! not bootstrap another cluster. A node that bootstraps a cluster with others writes their addresses into
+//! `node` first, and continues with them after a restart.
+//!
 //! Invariant: a node with an empty directory serves no client until such a cluster has had time to contact
 //! it.
 

@@ -4,6 +4,15 @@
 //! with its own. A node that was restored from an older image would compare with too short a log. Its disk
 //! cannot reveal that, but its leader can.
 //!
+//! Each stream of appends names the last entry that the follower has acknowledged to this leader. A conflict
+//! up to that entry shows the loss to both, and both report it. The leader stops counting the old
+//! acknowledgements, and sends the entries or a snapshot again.
+//!
+//! The node records the end of the loss in its log's small record `lost`. Every node also compares candidates
+//! with the highest commit that it has heard of since its start. That rule also covers leaders that do not
+//! know of the loss: a leader of an older version, or a leader elected after the acknowledgements. Such a new
+//! leader updates the node without a report.
+//!
 //! Invariants:
 //! - The node supports no candidate, itself included, whose log ends before an entry that a leader has named as
 //!   committed, or as acknowledged by this node and now missing.

@@ -1,6 +1,11 @@
 //! A stopped Raft group, and its recovery with a single member: after the loss of a majority, or around a
 //! store that has no group yet.
 //!
+//! The new cluster id is written first, so an interrupted recovery never leaves a node that leads the old
+//! cluster alone. After a restore the log is empty, so members that join get a snapshot. A survivor keeps its
+//! former cluster ids in the small record `former-clusters`, and leaders pass them on. `pentad backup`
+//! accepts a directory of any of them.
+//!
 //! Invariants: the recovery drops none of the node's data. The log keeps every entry, whether a majority had
 //! it or not, and gets a new last entry that names the only member. The term of that entry is higher than any
 //! that the node knows.

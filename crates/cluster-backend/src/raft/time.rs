@@ -1,5 +1,9 @@
 //! The time of the cluster, which decides about deadlines.
 //!
+//! If the time of the first store was ahead of the wall clock, that store records a permanent offset, and
+//! snapshots carry it to the other nodes. Each node adds it to its wall clock. Writes add it to their
+//! deadlines, and reads subtract it.
+//!
 //! Invariants:
 //! - The time advances by measured durations. The leader counts with its running clock, and corrects the
 //!   result towards its wall clock by a thousandth at most. A wrong or changed wall clock therefore moves no

@@ -1,4 +1,21 @@
-//! A whole cluster in one thread, driven by one seed. `docs/internals/simulation.md` is the manual.
+//! A whole cluster in one thread, driven by one seed. `docs/internals/fault-injection.md` is the manual.
+//!
+//! | real | simulated |
+//! | --- | --- |
+//! | openraft, with its assertions but without its validation at every access | tasks and timers: the seed picks the next ready task |
+//! | the Raft log, the state machine, the engine, snapshots and their transfer | the disk: the simulated disk of the engine's crash tests |
+//! | the gRPC services between nodes, and their encoded messages | HTTP/2 and TCP |
+//! | bootstrap, joining, forwarding, reads, watches, background tasks | clocks, random numbers, clients |
+//!
+//! The simulation has these limits:
+//!
+//! - A task runs until it waits, so races between threads within such a step do not occur.
+//! - A node has no task set and no permits here, so the log and the state machine do all their work.
+//! - Only scripts start a node from an older image of its disk. At a random moment that can lose writes.
+//! - TLS, tokens, the client library, namespaces, moved members and restored clusters take no part.
+//! - On a full disk the simulation holds back the log. Other tests cover the log's own waiting.
+//! - The simulated disk renames only within a directory, so a received snapshot is copied.
+//! - Stores hold a few keys. The table of requests never fills, and each file of a snapshot is one chunk.
 //!
 //! Invariant: the seed decides everything, so a seed that fails once fails every time.
 //!

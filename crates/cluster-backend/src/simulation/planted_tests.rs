@@ -2,6 +2,11 @@
 //!
 //! A test names the faults that expose its bug, and tries seeds until one does. So no test depends on the
 //! order of random draws.
+//!
+//! `crates/cluster-backend/src/planted.rs` lists more than 40 bugs, for example a vote that is not synced, a
+//! clock read while applying, and a retry that is applied twice. Only the unit tests of the crate compile
+//! them in. This file covers 23 of them. The scripts in the other `*_tests.rs` expose the rest with fixed
+//! faults.
 
 use super::executor::MS;
 use super::faults::Fault;

@@ -1,4 +1,13 @@
 //! One run: found a cluster, inject faults under load, wait for calm, and compare everything.
+//!
+//! The seed chooses one to five initial members, latencies, small limits for segments, snapshots and the log,
+//! and some kinds of faults. In a third of the seeds, the stores refer to all values in the Raft logs, and
+//! not only to long ones. Eight clients and a watch then work for three, six or twelve simulated seconds,
+//! while faults overlap. Their writes include prehashed entries, conditions on ranges, uploads and staged
+//! writes. After the last fault, every member has to write and read within thirty seconds.
+//!
+//! Some transactions take turns, stall in them, or abandon their tickets. Under a lock they send a fence and
+//! no other condition, so a wrong lock breaks serializability.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -27,6 +27,25 @@
 //! | `continuous` | plans a round of a backup that follows the log |
 //! | `cut` | ends the log of such a backup at the point of a restore |
 //! | `report` | the public reports |
+//!
+//! Local, received and continuous backups share this code. `docs/format.md` §12 describes their files.
+//!
+//! | bytes | are verified |
+//! | --- | --- |
+//! | new ones | on their way, before they are written or linked |
+//! | a resumed file, or a received linked segment | by reading them back before the file gets its name |
+//! | old ones in a single backup or a first base, and those of a failed round | by reading them again before the record is written |
+//! | old ones in a continuous backup | by their lengths in each round, and by a slow scrub |
+//! | the newest backup, before a rule removes older ones | unless every state of the older ones needs them too |
+//! | the snapshot of a replica | by its receiver |
+//!
+//! A damaged file gets a marker, and the next attempt copies it again. If the store has compacted that
+//! segment, a continuous backup begins a new base. The damaged file stays until then, because a repair can
+//! save its sound entries.
+//!
+//! A store that is set back to a copy writes other frames into the same segment. So each backup compares the
+//! end of the known log with the store. After a difference it begins anew, or fails if it would have to
+//! replace an earlier backup's file.
 
 mod arriving;
 mod continuous;

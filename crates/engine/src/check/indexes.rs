@@ -3,6 +3,9 @@
 //! The comparison sorts the keys of the log, as an open without a checkpoint does. Both indexes must give the newest
 //! entry of each live key, and nothing for a dead key.
 //!
+//! `verify` compares neither older versions nor the count of keys. In the writer's own process it also omits
+//! system entries, which have no snapshots.
+//!
 //! Invariant: a store whose indexes are wrong stops, because its next compaction could remove live keys.
 
 use std::ops::ControlFlow;

@@ -1,5 +1,9 @@
 //! The fast path of lookups: finds the newest entry of a key in the common case.
 //!
+//! A lookup waits for memory: most of a get is two cache misses, for the slot and for the entry. So a batch
+//! read makes passes over its keys (slots, then entries, then values), and the waits overlap. A fast path
+//! reads twelve bytes of an entry's header, and does not decode the rest.
+//!
 //! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
 //! damage, entries with flags, a split in progress, and collision buckets.
 

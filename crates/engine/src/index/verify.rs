@@ -1,5 +1,16 @@
 //! Verifies the arrays of the index that are in files, and compares single keys with the log.
 //!
+//! | source | verified | after damage |
+//! | --- | --- | --- |
+//! | a group of the hash index | at each copy into memory or into a checkpoint | the log replaces it |
+//! | a mapped or spilled run | around each merge and full compaction; after its copy into a checkpoint | the store stops |
+//! | mapped or spilled deadlines | after each merge and copy, and when their array is used up | the store stops |
+//! | other spilled arrays | at their drop, and before a compaction or checkpoint relies on them | the store stops |
+//!
+//! The first compaction copies all remaining groups, while the segments for a replacement still exist. A run
+//! cannot be replaced once merges and snapshots depend on it. So the store fails all calls, and the next open
+//! recovers as after a kill.
+//!
 //! Invariant: damage in an array is reported to the [`Scratch`](crate::env::Scratch), which stops the store.
 
 use super::entries::Entries;

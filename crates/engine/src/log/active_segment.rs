@@ -1,5 +1,8 @@
 //! The file to which the log appends, and the steps that keep its syncs short.
 //!
+//! A helper thread starts the writeback for every 2 MiB without a sync, and syncs every 8 MiB. In the last 8
+//! MiB of a segment, it also syncs each time the free part halves.
+//!
 //! Invariant: only [`ActiveSegment::sync`] makes anything durable.
 
 use std::ops::RangeInclusive;

@@ -8,6 +8,14 @@
 //! Frames are written with `pwrite`, never through the map. A write through a map cannot report a full disk,
 //! and a simulated disk cannot see it.
 //!
+//! The writer seals a full segment itself, and then syncs only the bytes that the helper has not reached. It
+//! cannot leave that step to another thread: recovery and the readers of released versions trust a sealed
+//! segment, and ignore an unlisted one. So no commit can go into the new segment before the old one is
+//! synced.
+//!
+//! The segment after a full one gets all its blocks at once, if segments have at least 64 MiB and 32 more fit
+//! on the disk. Any other segment grows by a quarter each time, so that a small store stays small.
+//!
 //! Invariants: both copies of the catalog list a segment before a frame is written into it. A segment is
 //! sealed only after its sync. The durable watermark never passes a frame that was not synced.
 

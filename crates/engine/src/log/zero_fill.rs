@@ -3,6 +3,10 @@
 //! A file system marks reserved blocks as unwritten. The first sync of such a block must also change that mark on the
 //! disk, which can double its time. So a writer whose syncs keep reaching new blocks fills many of them at once.
 //!
+//! While synced groups average 1 to 32 KiB, the writer fills the next 256 KiB with zeros. Such a
+//! load writes each block twice. Only ext4 and XFS get zeros, because a copy-on-write file system would spend
+//! the reserved blocks on them.
+//!
 //! Invariant: a range lies after the end of the log and within the file, where all bytes read as zero already.
 
 use std::ops::{Range, RangeInclusive};

@@ -5,6 +5,10 @@
 //! Commits wait only while the index is frozen. That is quick, because runs are immutable and the
 //! hash index saves the old contents of a slot before it changes the slot.
 //!
+//! An idle writer renews its checkpoint if a close would write one, so that new readers replay nothing. It
+//! waits two seconds, or one second for each time that the uncovered log fits into the checkpoint. So a large
+//! store with rare writes does not keep rewriting its indexes. A disk with little free space gets no renewal.
+//!
 //! Invariants:
 //! - A checkpoint describes the state between two groups of commits.
 //! - The file gets its name only when it and all frames that it covers are durable. Then the catalog commits

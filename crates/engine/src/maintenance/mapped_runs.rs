@@ -4,6 +4,9 @@
 //! pages. A mapped run keeps its checkpoint file on the disk, even after the removal of that file, until a
 //! merge or the next checkpoint replaces the run.
 //!
+//! A store does this after a period with few writes. A run that was merged after the checkpoint stays in
+//! memory.
+//!
 //! Invariant: a copy replaces a run only if their records are equal. No compaction runs meanwhile, so they
 //! stay equal.
 

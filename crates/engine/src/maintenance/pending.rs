@@ -6,6 +6,17 @@
 //! compactions. A crash before that undoes them: the open removes their outputs like those of any
 //! interrupted compaction.
 //!
+//! A checkpoint is due when the obsolete segments take twice the interval between checkpoints. The store
+//! checks this after each compaction, so the inputs of one compaction may exceed that bound. A pause in the
+//! writes, `Store::compact`, a sort and a close commit at once.
+//!
+//! A compaction stays pending only while the free space exceeds the obsolete segments, a checkpoint and
+//! sixteen segments together. With less space, or after a failed background checkpoint, the store commits
+//! without a checkpoint. An open then reads the whole log, until the next checkpoint is written.
+//!
+//! An open cannot repair the old checkpoint from the outputs. The keys of the removed entries are gone, so
+//! the open cannot tell which slots and counts belong to dropped keys.
+//!
 //! Invariants:
 //! - A file stays for as long as the catalog on disk lists it.
 //! - No commit in the log relies on a pending compaction. So [`super::sweep`] keeps the range tombstones that

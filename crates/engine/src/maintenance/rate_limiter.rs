@@ -3,6 +3,10 @@
 //! The work runs in time slices with pauses of the same length, so it uses about half a processor at most.
 //! Compaction skips the pauses if garbage accumulates too fast.
 //!
+//! A compaction holds index locks for a few entries at a time, and a helper thread syncs its output in steps.
+//! It needs 32 bytes of memory for each entry that it keeps, 16 for each entry that it has moved, and about 6
+//! for each entry in its log inputs.
+//!
 //! Invariant: during a pause, the thread holds no lock except the compaction lock.
 
 use std::cell::{Cell, RefCell};

@@ -1,5 +1,9 @@
 //! Removes the receipts of requests: after ten minutes, or earlier if they take too much space.
 //!
+//! One task does this work. Each time 32 MiB of new ones have come, it also evicts those from before the
+//! previous time. An eviction leaves the client's highest evicted number for ten minutes. Requests up to that
+//! number without a receipt fail with an unknown outcome.
+//!
 //! Invariant: no request applies twice within those ten minutes. An early eviction raises the *watermark* of
 //! the client in the same commit, and the store refuses unknown requests up to that number.
 

@@ -4,6 +4,15 @@
 //! The log is divided into steps of equal length. A run owes one partial compaction for each step that it has
 //! completed. Log offsets survive a close, so the writes of many small runs add up without a counter on disk.
 //!
+//! A close cancels the background compaction. So a writer that was open for less than a minute compacts
+//! before it closes, if the garbage exceeds the limit of a busy store. It runs at most one compaction for
+//! each multiple of 4 MiB (a sixteenth of a segment) that its writes have passed in the log. Most small runs
+//! therefore do nothing, and one of them pays for its predecessors.
+//!
+//! A run that never closes the store leaves a segment that is not full. Once there are three, an open
+//! compacts up to 256 MiB in their place. More than sixteen nearly empty log segments also make a compaction
+//! due, whatever their garbage.
+//!
 //! Invariant: a run that completes no step does no work here, unless it writes to a store with long streams, or
 //! has replayed the whole log for [an undo](super::undo).
 

@@ -13,7 +13,36 @@
 //! | warm-up | bulk | maps the log as it grows, and preloads segments |
 //! | preload | index | preloads the hash index after an open |
 //!
-//! A read-only store has at most the last two.
+//! A read-only store has at most the last two tasks.
+//!
+//! The tasks of a store run periodically until about two seconds after its last change. Then they sleep.
+//!
+//! | event | wakes |
+//! | --- | --- |
+//! | a commit, sync, prune, checkpoint or expiry; the end of the history | the marker task, which wakes the merger and the compactor |
+//! | the first watch begins, or the last one ends | the same |
+//! | a read notices that the wall clock has jumped ahead | the same |
+//! | a write buffer of the ordered index is long | the flush task, which wakes the merger |
+//! | a range reads several runs | the merger |
+//! | the oldest snapshot is dropped | the compactor |
+//! | readers miss pages of a segment, or the log grows by 2 MiB | the warm-up task |
+//! | readers need the hash index after an open | its preload |
+//!
+//! An idle store has these timers:
+//!
+//! | time | purpose |
+//! | --- | --- |
+//! | the next deadline of a key | records and reports the expiry |
+//! | the oldest commit reaches `Retention::Age` | drops the commit |
+//! | growing pauses, while a longer idle time may justify a merge | merges a large index into one run |
+//! | an hour after a scrub pass began | begins the next pass |
+//! | every minute, once the store has had a client's request | removes old receipts |
+//! | within a second after a failed marker, compaction or checkpoint | retries |
+//! | every minute | checks the wall clock and the disk reserve |
+//! | every five seconds, on a nearly full disk | grows the reserve in time |
+//! | every second, with both a watch and a deadline | reports expiries after a jump of the wall clock |
+//!
+//! The last three fall on the same instants in all stores, so the stores share those wakeups.
 //!
 //! Invariants: a task that panics poisons its store, so that no caller waits for its work. If a necessary
 //! thread cannot be started, no task keeps running.

@@ -1,4 +1,8 @@
 //! Ends the wait of compaction for [an undo](crate::state::undo): on request, or when it would take too much space.
+//!
+//! An open from a checkpoint has no history, so no segment can be rewritten until the earlier deletes have
+//! left the window. A job that deletes a range in every run would prolong that wait forever. So a store with
+//! too much garbage gives up its checkpoint. The next open replays the log, has the history, and compacts.
 
 use super::tasks::Maintenance;
 use crate::error::Result;

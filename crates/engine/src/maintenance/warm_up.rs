@@ -4,6 +4,22 @@
 //! its pages. Written pages are cached but not mapped, and the system evicts such pages first, so this module maps
 //! them. Finally it moves sealed segments into huge pages, which make random reads cheaper.
 //!
+//! The warm-up task maps each *extent* of 2 MiB as the log completes it. A compaction or a sort maps each
+//! segment that it finishes, and reads any evicted part again before the swap.
+//!
+//! Missed pages begin a preload, also in a read-only store. After an open, the first read of a page counts as
+//! a miss. Later, a thread that has read from a disk probes a sample of its pages. After one miss for each
+//! extent of a segment, readers load the extents that they need, which is noticeable on a slow disk. The
+//! warm-up task loads the others, and verifies their keys. Readers load checkpoints and spilled runs in the
+//! same way, without the task. Streams, segments of long values, and values in a node's Raft log are not
+//! preloaded.
+//!
+//! Huge pages save misses of the TLB. Preloads read into them. Compacted segments, long streams and
+//! checkpoints are written in steps of 2 MiB to get them. That needs a recent Linux and a file system with
+//! large folios, and transparent huge pages must not be set to `never`. The log is written in small pages,
+//! because a huge page slows down short appends. A quiet store moves its sealed segments into huge pages, if
+//! the kernel has `CONFIG_READ_ONLY_THP_FOR_FS`.
+//!
 //! Invariant: only the speed depends on this module. It reads a byte only after the operating system has
 //! mapped its page, so a bad block that no reader needs does not end the process.
 

@@ -1,5 +1,8 @@
 //! Reads a retained commit that lies before the history: opens the store a second time, read-only and from its log.
 //!
+//! The snapshot belongs to that second state, which is cached. The first state counts those older versions as
+//! garbage, so a compaction ends such reads. It waits only for an undo.
+//!
 //! Invariants: one thread at a time replays, and the others share its result. No compaction of this process runs
 //! meanwhile. Commits go on, and the second state never sees them.
 

@@ -1,5 +1,8 @@
 //! Loads the registrations of namespaces from the system entries at open.
 //!
+//! If a registration is damaged, the store refuses to look up unknown names and to create namespaces, because
+//! the number could belong to the lost namespace.
+//!
 //! Invariant: a damaged registration is neither ignored nor a reason to refuse the store. Known namespaces
 //! keep working, and calls that depend on the lost registration fail. This module only reads.
 

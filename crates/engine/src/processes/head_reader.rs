@@ -3,6 +3,13 @@
 //! Usually a map of the head shows that. But a store may have no head yet, and on overlayfs a map from before the
 //! first writer may stay with the file in the lower layer. The reader then looks at the file once in each [`LEASE`].
 //!
+//! A reader creates nothing. If the store has no head yet, the reader looks for one every 10 ms, and a new
+//! writer waits twice as long before its first commit.
+//!
+//! overlayfs copies a file to its upper layer when a writer opens it, and earlier maps keep the old file. So
+//! a reader that opens there without a writer also reads the head every 10 ms, and maps it again once it
+//! changes. Until then it keeps the flag `Scanning`, so the writer begins a new segment.
+//!
 //! Invariant: the flag `Polling` is raised until the reader has a map that it can trust. So no writer acknowledges
 //! a commit during a lease.
 

@@ -11,6 +11,16 @@
 //! - Clients: [`serving`] admits one network server, if the leader applies its options.
 //!
 //! `docs/internals/processes.md` has the protocol and its reasons.
+//!
+//! These parts of the engine share that work:
+//!
+//! | code | job |
+//! | --- | --- |
+//! | `env/ipc/` | flags, shared words, sockets, inotify |
+//! | `log/head.rs`, `log/publisher.rs` | the signals, and the writer's duties |
+//! | `log/leadership.rs` | the locks of an idle leader |
+//! | `open/observe.rs`, `open/replayer.rs`, `open/follow.rs` | a reader's open, its replay, and its promotion |
+//! | `processes/` | generations, members, the leader's server |
 
 mod background;
 mod follower;

@@ -1,5 +1,8 @@
 //! Admits the network server of a store.
 //!
+//! A network server raises a flag that keeps a second one out. It compares its options with the recorded
+//! settings, and with the options that the leader stores in the head.
+//!
 //! Invariants: at most one server writes to a store, because it keeps leases and subscriptions in its memory. It
 //! starts only if the leader applies its options.
 

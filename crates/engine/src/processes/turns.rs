@@ -1,5 +1,12 @@
 //! How a member waits in the leader's queue of turns.
 //!
+//! Beyond 128 turns, a member's optimistic transactions get none. Beyond 64 waiting writes, those to the same
+//! namespaces share one thread and one connection. Like a client, a member queues its own transactions before
+//! it asks.
+//!
+//! A member with version 1 of the protocol asks for no turns. After every third conflict in a row, the leader
+//! gives it one on the keys that it writes. That turn lasts until its next request, or for a second.
+//!
 //! Invariant: no wait uses the connection of the commits, so the other commits of the process go on. A turn ends with
 //! its own connection, also if the process is killed.
 

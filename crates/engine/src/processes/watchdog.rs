@@ -4,6 +4,9 @@
 //! While a request waits, the member sends a *probe*: a greeting on a second connection. A running leader of any
 //! version answers it without the commit queue or the disk, except while it opens or closes the store.
 //!
+//! A waiting member checks the leader once per second. It reads the state of the process, and sends a probe.
+//! An abandoned request keeps its slot busy in the leader, so the member's next request cannot overtake it.
+//!
 //! Invariant: the watchdog counts its checks and not the time, so a stall of the whole machine counts once.
 
 use std::io;

@@ -1,5 +1,8 @@
 //! Finds the namespace that a name meant at an older commit.
 //!
+//! An older view resolves a name to the first namespace of that name that was dropped after the view. The
+//! store keeps such names in memory. After an open, it reads them from the commits of the drops.
+//!
 //! Invariant: an older view never takes a new namespace for the dropped one of the same name.
 
 use crate::error::{Error, ErrorKind, Result, escape_key};

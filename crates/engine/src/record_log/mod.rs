@@ -12,6 +12,14 @@
 //! [`open`] and [`replay`] recover a log. [`share`] lets a store refer to synced records.
 //!
 //! Lock order: the writer before the queue. Callbacks run with neither lock held.
+//!
+//! Readers get the newest records from memory, and the others from the maps. A caller that may block can save
+//! the two context switches: `append_later` leaves the thread asleep, and `write_now` drains the queue in its
+//! place.
+//!
+//! A purge removes whole segments from the beginning of the log. It does so after the callbacks, and after
+//! the small records in these segments have been rewritten and synced. The first failed write or sync stops
+//! the log for good. So does a full disk, unless the log was opened with the option to wait for space.
 
 mod handle;
 mod index;

@@ -1,5 +1,12 @@
 //! Reads at an older sequence: how far back they reach, and the view that they get.
 //!
+//! Expired entries are not kept for the commit that is the base of a history. Its view therefore judges
+//! deadlines at the time of the next commit, or at the current time if there is none.
+//!
+//! Two rules bound the cost of the history. Only versions that were replaced within the window cost anything,
+//! so a load costs nothing. When dead entries exceed a limit, the history begins later, while the batch log
+//! stays.
+//!
 //! Invariants:
 //! - The history begins with a commit that the batch log retains, and its beginning never moves back.
 //! - Versions that a view within the history sees, and versions that its first commit replaced, are not

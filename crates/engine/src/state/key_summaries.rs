@@ -1,6 +1,10 @@
 //! `KeySummaries`: a cache of the sorted keys of past commits. Watches that catch up together share it, so each of
 //! them reads only its own commits. `read/watch/dispatcher.rs` builds the summaries.
 //!
+//! With eight or more watches, those that catch up share *summaries*: the sorted keys of up to 128 past
+//! commits. A watch finds its next commit there by binary search. The summaries take about 64 MiB at most.
+//! The dispatcher frees them in its first run after 10 s, and so does the end of the last watch.
+//!
 //! Invariant: a summary has every key that its commits change, or says that it lacks some.
 
 use std::collections::BTreeMap;

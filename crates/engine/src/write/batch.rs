@@ -2,6 +2,10 @@
 //!
 //! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
 //! values, and [`reads`] and [`writes`] serve transactions. [`spare`] saves the allocations of short batches.
+//!
+//! A batch copies its keys and short borrowed values into one buffer, and shares owned values. So a value is
+//! copied at most once before its frame. Short batches, the tickets of the queue and the vectors of the group
+//! leader are used again. A steady stream of short puts therefore allocates nothing, with or without a sync.
 
 mod encoding;
 mod operation;

@@ -1,5 +1,8 @@
 //! The commit queue: it holds waiting callers, chooses their leader, and wakes them.
 //!
+//! The group leader wakes callers outside the queue's lock. Wakeups under that lock would halve the durable
+//! puts of eight threads.
+//!
 //! Invariants:
 //! - There is at most one leader at a time.
 //! - Every admitted ticket gets exactly one result, even if the leader panics.

@@ -1,6 +1,10 @@
 //! Tracks the range tombstones in the log, and where the entries that they hide may remain.
 //!
 //! Commits add to the list. `maintenance/sweep.rs` removes from it.
+//!
+//! For a range tombstone, the group leader scans the range once, for the exact count. It writes the deleted
+//! keys into the same frame, a few bytes each, for the batch log and watches. Such a commit is a group of its
+//! own.
 
 use std::sync::PoisonError;
 

@@ -1,5 +1,8 @@
 //! The commit of a transaction: as drafts on the direct path, or else as a batch with conditions.
 //!
+//! An exclusive transaction sends a fence in place of its conditions. A new deadline needs a condition, which
+//! an expiry can fail. So the commit puts a renewed value again. A value of over 1 MiB keeps its condition.
+//!
 //! Invariant: the turn leaves the transaction when its commit begins, so a dropped commit ends the turn.
 
 use pentad_turns::Claim;

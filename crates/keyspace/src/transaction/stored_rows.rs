@@ -1,5 +1,9 @@
 //! `StoredRows`: the rows of a view that a transaction merges with its own writes.
 //!
+//! A dropped range leaves its stored rows to the transaction of a front end. If the next range lies within
+//! their keys, it *restarts* them, as the seek of a cursor does. A short step forward then needs no new scan,
+//! and no round trip.
+//!
 //! Invariant: they never leave the span with which they were opened, because a server has checked only that span.
 
 use std::fmt;

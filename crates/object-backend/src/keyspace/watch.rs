@@ -1,5 +1,8 @@
 //! Watches of a bucket. A watch reads the batch log, and waits for the next visible state at its end.
 //!
+//! Watches read the batch log. A watch keeps the deadlines of its keys in memory. Unless it watches one key,
+//! it reads all deadlines of the store when it opens.
+//!
 //! Invariants: a watch holds no view between two events. It keeps the deadlines of its keys itself, because the writer
 //! removes expired entries without a commit. It reports an expiry before the first commit at or after the deadline.
 

@@ -1,5 +1,9 @@
 //! Finds and counts the entries that have expired and are not removed yet.
 //!
+//! Expired keys leave with later commits. Each group of commits removes up to 128 of them, and one more for
+//! each of its steps. The store records the progress, so writes and counts skip the deadlines that it has
+//! passed.
+//!
 //! Invariants: no deadline row exists at or before the [`Watermark`] of a state, so scans skip the tombstones there.
 //! The watermark never passes the store time.
 

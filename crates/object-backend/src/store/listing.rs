@@ -1,5 +1,9 @@
 //! `Range` and `Newest`: the entries of a view by key and by age.
 //!
+//! Ranges read only the blocks within their bounds, and a limit shortens the read-ahead. Deleted rows count
+//! until a compaction removes them. After an error the next call repeats the failed read. A stream of rows or
+//! a watch ends after three failed reads in a row.
+//!
 //! Invariant: the call after an error repeats the failed read, so a listing skips no entry and repeats none. Only the
 //! error of a damaged value takes the place of its entry.
 

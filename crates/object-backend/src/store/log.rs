@@ -1,5 +1,8 @@
 //! The batch log: the changes of each commit, in their order, in rows of about 1 MiB at most.
 //!
+//! The batch log of a large batch refers to its entries. So reading an old commit can take a request for each
+//! key, 32 at a time.
+//!
 //! Invariant: the rows of a commit are written in the same atomic write as its entries, and are removed together.
 //!
 //! A put has a copy of its value, or refers to the value in its entry. `docs/reference/bucket-format.md` has the bytes.

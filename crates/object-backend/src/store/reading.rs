@@ -1,4 +1,8 @@
 //! Reads entries and values from rows, for views and for transactions.
+//!
+//! Long values arrive eight pieces at a time. A listing reads up to 32 long values ahead, within 8 MiB.
+//! Watches and prunes read up to 256 commits with one scan. `verify`, backups and restores read one value or
+//! object after another.
 
 use std::ops::Bound;
 

@@ -1,5 +1,8 @@
 //! `Replica`: a reader of SlateDB that polls for new commits only on request.
 //!
+//! A reader keeps two copies of the commits that are not in tables yet. Its snapshots can hold up to 32
+//! different commits, and each takes one more copy.
+//!
 //! Invariant: its rows change only during [`Replica::refresh`].
 //!
 //! SlateDB has neither snapshots of readers nor a call for a refresh. A reader refreshes at each tick of its clock, and

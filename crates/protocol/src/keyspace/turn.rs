@@ -1,4 +1,10 @@
 //! Asks the leader for a turn, renews and releases it, and finds the fences of its write.
+//!
+//! A request for a turn has a random ticket. The client repeats it until the turn begins, and keeps its
+//! position. With an older leader it gets a shorter turn and no lock, or it pauses for a random time.
+//!
+//! The request fails at the client's deadline. The transactions in the handle's queue then fail too, each
+//! when it has waited for that long.
 
 use std::pin::pin;
 use std::time::Duration;

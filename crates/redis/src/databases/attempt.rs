@@ -1,5 +1,7 @@
 //! One attempt of a transaction over any databases.
 //!
+//! The time of a view advances only with entries, so times to live use the time of the cluster instead.
+//!
 //! Invariants: all databases share one view, one time and one commit. Nothing is published or created before
 //! the commands have run, so a dropped attempt has no effect.
 

@@ -2,6 +2,9 @@
 //!
 //! The log has only the last value of each key in a commit. The journal adds the commands behind it, in memory.
 //!
+//! The journal holds 16 MiB of event names. The notifying node asks for them by sequence. Without
+//! subscribers, a write therefore costs no further byte on a disk or on the network.
+//!
 //! Invariant: a lookup first waits for the running commits, because a replica can apply a commit before its
 //! writer learns the sequence.
 

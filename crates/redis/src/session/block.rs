@@ -1,5 +1,8 @@
 //! Transactions of a connection: MULTI, EXEC and WATCH.
 //!
+//! `WATCH` records the version of a key, and the commit depends on that version. An absent key has no
+//! version, so `EXEC` also searches the batch log for it.
+//!
 //! Invariants: no command of a block runs before EXEC, and none runs if one was refused. EXEC commits the
 //! commands on keys first, and then runs the others in their order.
 

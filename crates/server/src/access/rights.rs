@@ -2,6 +2,18 @@
 //!
 //! Every call lists its [effects](pentad_keyspace::effects), whatever protocol it came by. The token needs the scope
 //! for the action of each effect, and its namespace and prefix must cover the target.
+//!
+//! | call | lists its effects in |
+//! | --- | --- |
+//! | a message of the wire protocol | `protocol/src/effects.rs` |
+//! | a batch, or the drafts of a transaction | `keyspace/src/effects.rs` |
+//! | a read of Redis, of etcd or of a held view | `server/src/guest/reads.rs` |
+//! | a command of Redis or etcd, before it runs | `permission.rs` of those crates, through `Guest::may_read` and its siblings |
+//! | a method of gRPC, before its request is read | `server/src/grpc/authentication.rs` |
+//!
+//! Admission sizes a write by the same list, and the queue of turns takes the written keys from it. A call
+//! passes its effects to a visitor one by one, so the list needs no memory. The engine lies below the
+//! keyspace, and lists the keys of its own batches itself.
 
 use std::borrow::Cow;
 use std::ops::Bound;

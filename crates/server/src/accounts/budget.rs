@@ -1,5 +1,14 @@
 //! The memory budget for the requests and replies of all clients.
 //!
+//! Each connection has an `Account`, and holds its part of the budget as `Reservation`s. A port reserves a
+//! request before it reads it. The service `Keys` then counts the repeated fields of the encoded message, and
+//! reserves their memory before it decodes them. If either step fails on the stream `Exchange`, the server
+//! reads only the numbers of the calls, and refuses each. Short calls for views and turns still run.
+//!
+//! The size of a reply is known only after the work, so a unary read, a Redis job and an etcd transaction
+//! reserve it before any commit. If it does not fit, they drop the reply, wait, and run again. The streams of
+//! `Keys` frame their own messages, because tonic keeps a buffer of the longest one.
+//!
 //! Invariants:
 //! - A small call never waits, and large calls leave a quarter of the budget to connections that hold little.
 //! - Other calls wait in order, and for at most [`WAIT_MAX`].

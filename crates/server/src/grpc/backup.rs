@@ -1,5 +1,10 @@
 //! `Cluster.Backup`: streams a snapshot of the store to a directory of backups elsewhere.
 //!
+//! The server sends the record of a backup, then the parts that the caller asks for. Names of segments hold a
+//! random number of 16 bytes, so the caller knows which segments it already has. A node sends a snapshot. A
+//! directory lends its live files, so compaction waits. The server disconnects a caller that stalls for a
+//! minute.
+//!
 //! Invariants: the backup contains every write acknowledged before the request. The caller can read only the
 //! files of the snapshot. These files are kept while the caller reads; a caller that stops reading is
 //! disconnected.

@@ -1,5 +1,15 @@
 //! `HeldViews`: the views that a node holds for one stream of calls.
 //!
+//! A page ends after 1 MiB, and a longer value travels in pieces. Each request names the remaining work, so a
+//! read can continue at another node, even inside a value.
+//!
+//! The first pages of a scan without a limit end after 16, 64 and 256 KiB. In a held view they also end after
+//! 16, 256 and 4,096 rows.
+//!
+//! Taking a view costs one round trip. `get`, `get_many`, `info` and `scan` of the keyspace need none for
+//! their view, and the server holds it only while pages remain. A transaction with one `get_many` takes
+//! three, for up to 4,096 keys and 1 MiB.
+//!
 //! Invariants:
 //! - A view is held until its client releases it or the stream ends. The pings of the server end the stream of a dead
 //!   client.

@@ -1,5 +1,13 @@
 //! `CatchUpWatch`: a watch that reads the log on other threads while it is far behind.
 //!
+//! A watch that is more than 64 KiB of the log behind reads on other threads. It reads 64 KiB of events or
+//! one longer event, and goes on when its client has taken them. A paused client therefore keeps no thread
+//! and no queue. Values stay in the files, unless they are compressed.
+//!
+//! The wire protocol reads a large commit in parts: 4,096 changes, or a quarter of those already sent if that
+//! is more. The other protocols, listings of the log and watches with previous values hold the keys of one
+//! whole commit.
+//!
 //! Invariant: the watch reads one batch of events at a time, and only when its caller has taken the last batch. A
 //! pending poll therefore does not mean that the watch has caught up; [`Watch::resume_at`] says so.
 

@@ -1,5 +1,13 @@
 //! `ReadThreads`: runs long reads of a local store beside the threads that answer calls.
 //!
+//! A server has two pools of threads for long reads: one for watches, and one for scans. Each has a thread
+//! for every second processor, and at least two.
+//!
+//! | read | runs |
+//! | --- | --- |
+//! | a count, the length of a namespace or the last value, among more than about 4,096 keys | in the pool for scans |
+//! | rows, lookups of many keys, the batch log, a count in a bucket | in its task, which yields after 512 rows or changes |
+//!
 //! Invariants: the number of threads is bounded, and reads start in the order of their arrival. A read needs no poll
 //! of its caller, so a paused client keeps no thread. A dropped read does not start.
 

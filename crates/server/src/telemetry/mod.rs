@@ -12,6 +12,9 @@
 //! | `backup` | the state of a continuous backup |
 //! | `exposition` | the text format of Prometheus |
 //! | `counters` | combines all of the above, and counts open change streams |
+//!
+//! Lock-free histograms count the calls. The server reads the figures of the store and of the backend at the
+//! moment of a scrape.
 
 mod backup;
 mod calls;

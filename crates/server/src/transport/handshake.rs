@@ -1,5 +1,8 @@
 //! The start of an encrypted connection: separates nodes from clients, and requests the right certificates.
 //!
+//! In TLS 1.3 a client finishes before the server has verified its certificate. The client therefore counts a
+//! connection as established when the first bytes of the server arrive, and reports a refusal with its cause.
+//!
 //! Invariant: a peer counts as a node only if it presents a certificate of the nodes' CA. Nodes identify
 //! themselves by their ALPN protocol. For clients, a certificate is optional.
 

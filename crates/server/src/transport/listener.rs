@@ -1,5 +1,7 @@
 //! Accepts the connections of every protocol, up to the limits of the node.
 //!
+//! A connection for gRPC has 5 s to send the first 24 bytes of HTTP/2.
+//!
 //! Invariants:
 //! - Connections never take the last file descriptors of the process, because a node ends when it cannot open
 //!   its files. The system always assigns the lowest free number, so it is enough to close each connection

@@ -1,5 +1,12 @@
 //! `Turns`: the queue of turns in the terms of the protocol, for a leader or for the writer of a store.
 //!
+//! A write waits for three quarters of its call. If the client has time for another call, the leader then
+//! reports an overload. Otherwise the write goes first, and breaks the turn, unless that is exclusive.
+//!
+//! The leader cannot see the keys of a staged write. Such a write waits for all turns, or only for exclusive
+//! ones if it has a turn itself. The commit of an exclusive transaction counts as a write of its own
+//! namespaces.
+//!
 //! Invariant: a lock is valid only in the *epoch* of its grant. All writes of an epoch pass this queue.
 
 use std::collections::BTreeMap;

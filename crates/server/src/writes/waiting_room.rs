@@ -1,5 +1,11 @@
 //! `WaitingRoom`: the writes that an exclusive transaction has turned away, and whose clients would not repeat them.
 //!
+//! A write on a server holds a slot of its stream and memory, and in the store also slots of admission. So it
+//! is *impatient*: a lock that is older than 250 ms turns it away. It then waits in its client, or else in
+//! the server's waiting room of 32 MiB. One write for each set of namespaces is sent again every 50 ms, and
+//! the others follow when it passes. After such a lock, the next exclusive transaction on its keys waits for
+//! 200 ms, so these writes get their chance.
+//!
 //! Invariant: they hold no slot, and only a small part of the memory budget. Further writes fail with a known outcome.
 
 use pentad_keyspace::effects::Effects;

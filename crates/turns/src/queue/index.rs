@@ -2,6 +2,10 @@
 //!
 //! Sets of a few single keys find each other by their hashes. A search compares all other sets one by one, from the
 //! newest on. So a waiter on a busy key or a busy range finds its predecessor in one step.
+//!
+//! Each entry waits for one other entry, and the queue looks at it again only when that one changes. A turn
+//! waits for its predecessor, so a step on a busy key visits two waiters, however many there are. Entries
+//! with up to 32 single keys find each other by hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};

@@ -4,6 +4,16 @@
 //! 2. A turn waits for the same, and for the entries that have waited longer.
 //! 3. A turn that has its keys waits for the writes in flight.
 //!
+//! Turns and writes go through the same states, and only a turn drains:
+//!
+//! | state | meaning | time limit | after the limit |
+//! | --- | --- | --- | --- |
+//! | waiting | The entry waits for its keys. | | |
+//! | draining | A turn has its keys, and waits for the writes in flight. | 5 s; its own length if that is 7 s or more | offered |
+//! | offered | The entry has its keys, and starts with the next poll. | 20 ms, doubled after each miss up to 5 s | skipped |
+//! | running | The transaction runs, or the write is in flight. | the length of the turn; 5 s for a write | A turn ends. Turns below 7 s no longer wait for a write. |
+//! | skipped | The entry delays nobody. The next poll returns it to its position. | 60 s for a turn | The turn ends. |
+//!
 //! Invariants: a turn that has its keys waits for no other turn, so there is no deadlock. A turn is *intact* only if
 //! no write to its keys has been in flight since it began to run.
 

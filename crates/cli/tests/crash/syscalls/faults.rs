@@ -1,4 +1,4 @@
-//! The injected failures, with one test per case of `docs/reference/faults.md`.
+//! The injected failures, with one test per case of `docs/internals/faults.md`.
 
 use std::collections::BTreeMap;
 

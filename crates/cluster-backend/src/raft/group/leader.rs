@@ -2,6 +2,9 @@
 //!
 //! openraft syncs the name of a new leader before it reports any further state. On a hung disk it therefore names
 //! the former leader for ever, which may be this node. The senders of appends show the truth.
+//!
+//! A waiting write or read index checks at each heartbeat whether the leader has changed. It then goes to the
+//! new one, a write under its request id.
 
 use std::pin::Pin;
 

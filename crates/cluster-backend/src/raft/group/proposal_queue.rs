@@ -4,6 +4,10 @@
 //! that arrives alone. So new proposals gather while earlier batches are undecided. Adjacent short writes of a
 //! batch share one entry.
 //!
+//! - While two batches of writes are uncommitted, the leader gathers new writes for up to 5 ms.
+//! - With eight or more recent callers, it then waits until two thirds of them are back. That takes up to 5
+//!   ms, and ends 1 to 2 ms after the earlier batches are decided.
+//!
 //! Invariant: a proposal waits at most [`WAIT_MAX`] for earlier ones, and under load as long for later ones.
 
 use std::cell::LazyCell;

@@ -5,6 +5,8 @@
 //!
 //! openraft collects all entries that wait for the state machine, whatever their size, and decoded rows take ten
 //! times their bytes. So it gets placeholders for most commands, and the state machine loads those piece by piece.
+//!
+//! A piece has one mebibyte.
 
 use std::fmt::Debug;
 use std::io;

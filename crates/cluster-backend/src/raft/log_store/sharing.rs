@@ -1,5 +1,17 @@
 //! Offers the long values of decided entries to the store, which then refers to them in the log.
 //!
+//! 1. Align. The Raft log pads an entry so that its values start on multiples of 8 bytes.
+//! 2. Wait. The node must have synced the entry. It waits 20 ms for the sync, and otherwise copies the value.
+//! 3. Share. The store keeps whole segments, so long values must make up seven eighths of the log's recent
+//!    bytes. When they first do, the log starts a new segment.
+//! 4. Link. Each linked segment begins a new segment of the store's log. Retention and compaction count the
+//!    two as one.
+//! 5. Compact. Compaction copies the values that are still live, and removes the link.
+//!
+//! Shorter values are written twice. Beside them the framing of a put, about 400 bytes, would soon be enough
+//! garbage for a compaction, which copies them after all. A node also copies if it compresses, if its store
+//! aligns values to 64 bytes, or if the file system has no hard links. The status page shows a refused link.
+//!
 //! Invariant: an entry means the same with and without its record. So each node decides alone, and copies a
 //! value whenever it cannot share it.
 

@@ -6,6 +6,12 @@
 //!
 //! A follower is *spare* if the others have committed its last entries without it. It gets entries in larger steps.
 //!
+//! - If a commit has not needed a follower, that follower gets new entries at most every 5 ms. If another
+//!   node then stalls, one commit waits that long.
+//! - The commit index travels with the next entries. If there are none, followers get it 1 to 6 ms later.
+//!
+//! A follower that asks for a read index gets entries and commit index at once.
+//!
 //! Invariant: entries wait only for a spare follower, and only a request with entries delays the next one. So heartbeats and
 //! confirmations for reads never wait either.
 

@@ -1,5 +1,8 @@
 //! Applies a bundle: each write is a commit of its own, and all of them are one write of the store.
 //!
+//! The last frame holds the applied position, and one row of results for each client. Counters, deletes and
+//! refusals have results that the sequence does not show.
+//!
 //! Invariants:
 //! - A crash may keep only the first commits. The first one records its result, and so does each whose result is
 //!   more than the next sequence. So the replay finds all their results, and applies the rest.

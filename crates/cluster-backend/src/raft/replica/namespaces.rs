@@ -1,5 +1,8 @@
 //! Creates and finds the namespaces that a write names.
 //!
+//! An entry that creates a namespace registers it before its own commit, and a replay finds it there. Calls
+//! on namespaces have kinds of their own, so that an older node refuses them instead of ignoring a field.
+//!
 //! Invariant: the existing namespaces depend only on the entries before the write, so all nodes find the same
 //! ones and refuse the same writes. The internal numbers of namespaces may differ between nodes: a node that
 //! started from a snapshot does not know namespaces that were dropped before it. These numbers therefore

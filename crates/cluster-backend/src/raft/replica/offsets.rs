@@ -3,6 +3,10 @@
 //! Every commit counts 16 bytes. From the first write of level 1 on, the keys and values of puts count
 //! too. Older nodes apply only the entries before that write, so an upgrade changes no count.
 //!
+//! A replica knows the offset before each of its last 1,024 commits. For an older entry, `prev_offset` is a
+//! lower bound: 16 for each earlier commit. A token that is limited to a namespace or a prefix always gets
+//! offsets of that kind, because the full count would reveal the size of foreign values.
+//!
 //! Invariant: the count is part of the commit that raises it, so it survives whatever the commit survives.
 
 use pentad_engine::Store;

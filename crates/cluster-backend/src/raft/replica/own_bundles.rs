@@ -1,5 +1,8 @@
 //! `OwnBundles`: the commands of the bundles that this node has proposed, so that it need not decode them.
 //!
+//! The leader encodes a bundle once, and the log and the network copy those bytes. Only followers decode
+//! them: the leader keeps the commands of its last eight undecided bundles, and finds them by these bytes.
+//!
 //! Invariant: commands are returned only for the very bytes that they encode to. So a lost or a stale bundle costs a
 //! decoding, and never changes a result.
 

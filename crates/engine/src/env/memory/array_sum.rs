@@ -3,6 +3,8 @@
 //! The checksum adds up the words, each multiplied by a weight that depends on its position. So a change of one
 //! word updates the checksum in constant time. It exists only in memory.
 //!
+//! Compaction changes addresses in place, and the system then copies their page with any damage.
+//!
 //! Invariant: an update adds the difference between two values, so it never hides earlier damage.
 
 use std::ops::Range;

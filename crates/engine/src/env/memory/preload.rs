@@ -3,6 +3,13 @@
 //! Readers count the pages that they miss. Enough misses begin a *round*, in which each extent is loaded at most once,
 //! by the first thread that asks for it.
 //!
+//! Only Linux repeats a preload, and three rules prevent thrashing:
+//!
+//! - All open stores of the process together must fit into half of the memory.
+//! - An eighth of the memory must be free, or hold cached pages that no process has mapped.
+//! - Each preload of a file doubles the misses that the next one needs, up to an eighth of its pages. The
+//!   number halves after five minutes without a preload.
+//!
 //! Invariant: memory pressure cannot cause endless reads. Except after an open, a round needs spare memory for each
 //! extent. Each round also doubles the misses that the next one needs, until they take about as long as a round.
 

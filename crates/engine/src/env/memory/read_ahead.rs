@@ -4,6 +4,14 @@
 //! that it really reads from a disk, and makes none while its data is cached. The state belongs to the thread,
 //! because an iterator reads a long range in many calls.
 //!
+//! The engine turns the kernel's read-ahead off, because it reads entries one by one and read-ahead would
+//! evict other pages. Opens and compactions request the next pages themselves. Ranges and batch reads do so
+//! only while their thread really reads from a disk.
+//!
+//! Such a thread also requests all pages of an entry at once. It guesses the length from the last values that
+//! it read, and a second request fetches the rest of a longer value. The first read of a long value always
+//! requests all its pages.
+//!
 //! Invariant: only the speed depends on this module.
 
 use std::cell::{Cell, RefCell};

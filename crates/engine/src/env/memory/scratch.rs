@@ -1,5 +1,13 @@
 //! Decides where the long arrays of a store live: in memory up to a limit, and in unnamed files beyond it.
 //!
+//! No crash leaves these files behind and no open reads them, so they need no format and no sync. Their
+//! checksums stay in memory. Maps of the checkpoint cannot replace them, because each address update would
+//! copy a page into memory. The first compaction after an open therefore rewrites large runs.
+//!
+//! A write through a map cannot report a full disk. So the engine reserves the blocks first, and uses no such
+//! files on copy-on-write file systems (Btrfs, ZFS, bcachefs). There, outside Linux, and on a full disk, the
+//! index stays in memory.
+//!
 //! Invariant: an array gets memory only if it takes at most half of the rest of the limit. So the longest
 //! arrays go to files, and short-lived ones find free memory. If the disk gives no file, the array gets memory
 //! beyond the limit, and [`Scratch::failure`] says why.

@@ -3,6 +3,8 @@
 //! The private maps and scratch files of a simulated disk are usually plain memory, which no damage reaches. On
 //! request they are maps of real unnamed files, so the system decides which pages were copied on write.
 //!
+//! `SimDisk::allow_late_damage` makes that request. The tests of F34 use it on Linux.
+//!
 //! Invariant: only [`SimDisk::damage`] and [`SimDisk::damage_scratch`] write to those files after they are mapped.
 
 use std::fs;

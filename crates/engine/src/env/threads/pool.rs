@@ -1,5 +1,20 @@
 //! [`Task`]: background work on the threads that all stores of a process share.
 //!
+//! | thread | work | number |
+//! | --- | --- | --- |
+//! | `pentad-timer` | fires timers and starts workers | one |
+//! | `pentad-urgent` | commits of futures, sync markers, watches, scrubs | one for each running task |
+//! | `pentad-index` | flushes of write buffers, merges, the preload of the hash index | at most one per processor, or four |
+//! | `pentad-bulk` | compactions, sorts, checkpoints, warming up | the same |
+//!
+//! The workers of one name form a *lane*. Lanes are independent, so no compaction delays a sync marker of
+//! another store. If the bulk lane is full, a compaction under writes returns its thread after each part. A
+//! scrub keeps its thread for a whole pass.
+//!
+//! A worker ends after 1.5 seconds without work. The timer thread and one urgent worker stay until the last
+//! store is closed. An open for writing fails if it cannot start these two. If the system refuses a further
+//! thread, tasks wait for the existing workers, and the timer thread retries.
+//!
 //! Invariants:
 //! - A task runs on one thread at a time. After a wakeup, a new call of its work begins.
 //! - A task never waits behind a task of another lane.

@@ -2,6 +2,8 @@
 //!
 //! A task calls [`Trigger::take`], examines the state, and calls [`Trigger::arm`] before it sleeps.
 //!
+//! In a busy store, a trigger costs a commit one relaxed load.
+//!
 //! Invariant: after `take`, an event makes `arm` fail or wakes the task. An event that races with `take` may
 //! find the flag still set. The task sees its change if a lock protects that change. For other changes,
 //! the task runs once more after each `take` that returns `true`.

@@ -4,6 +4,8 @@
 //! Most lengths are short, so the rank fits into the bits that the lengths leave free, and the entry is as
 //! long as it was in the log.
 //!
+//! Keys of 16 bytes with values of 100, in batches of 1,000, leave enough bits for 67 million commits.
+//!
 //! Invariant: each number takes the narrowest width that holds it, so an entry has one packed form.
 
 use crate::format::bytes::u64_at;

@@ -3,6 +3,11 @@
 //! An [encoded](super::encoding) page omits its empty slots. So the first lookup in a group notes where each
 //! line begins, in two bytes for each line.
 //!
+//! A reader copies a group only to apply a change, or if the whole table is below 4 MiB or an explicit
+//! `Options::index_memory_bytes`. A writer copies each group at its first use, because the copy is faster.
+//! Once it has needed a share of the groups, a background task copies the rest. If the table would take most
+//! of the memory, a writer reads in place too. Runs are mapped copy-on-write.
+//!
 //! Invariant: a mapped line has the entries of the written line in their order, and is closed if that was.
 
 use std::fmt::Debug;

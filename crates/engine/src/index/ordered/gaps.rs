@@ -17,6 +17,14 @@
 //! splits it, because the rows of a view never change.
 //!
 //! Gaps are only a cache, so they may be forgotten at any time. A *position* lies just before the key that names it.
+//!
+//! A range joins the dead keys that it passes with the next gap, so a queue keeps one gap in any order of its
+//! ids. The index remembers the last 256 such additions. A shared gap also covers keys under a range
+//! tombstone. The validation of a transaction uses no private gap.
+//!
+//! The first range over dead keys still passes them. The index keeps the longest 1,024 shared gaps, and as
+//! many private gaps for each open view. So dead keys that are scattered among more rows cost a step each,
+//! until a merge or the sweep of their range removes them.
 
 #[cfg(all(test, loom))]
 mod loom_tests;

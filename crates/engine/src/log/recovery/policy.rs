@@ -1,5 +1,11 @@
 //! The recovery policy for unreadable acknowledged bytes: refuse the store, or skip and report them.
 //!
+//! A damaged store can be read with `Options::open_damaged`. The same recovery code then reports and skips
+//! bad frames, missing segments and a lost copy of the catalog. After a gap it accepts only frames below the
+//! durable watermark, and the frames that directly follow them. If both catalogs are lost, it finds the
+//! segments by their headers. The handle is read-only, has no batch log, and reports whether values may be
+//! older than the acknowledged ones.
+//!
 //! Invariant: nothing is skipped silently. Under [`RecoveryPolicy::Refuse`] the first finding is an error;
 //! under [`RecoveryPolicy::Skip`] every finding is in the list of the store's handle.
 

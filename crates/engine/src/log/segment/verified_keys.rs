@@ -4,6 +4,10 @@
 //! with the checksums in the checkpoint. If a page has no checksum or a different one, the read verifies the
 //! frames that overlap the page.
 //!
+//! If a key turns out to be damaged, the engine does not guess it. A range returns an error for every key
+//! that it could have been. Runs whose order depends on that key are no longer merged, and a page of the hash
+//! index that depends on its hash is not split.
+//!
 //! Invariant: the head and the key of an entry are used only after their pages or their frame were verified.
 //! A damaged frame fails again at every read. Frames that the open read, and frames written since, count as
 //! verified.

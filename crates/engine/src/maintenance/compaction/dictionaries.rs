@@ -1,5 +1,15 @@
 //! Chooses a dictionary for each segment of an output, and compresses the short values with it.
 //!
+//! A short value hardly repeats itself, but it repeats its neighbours. So a compaction samples about a
+//! thousand kept entries of each input, and sorts them by key. At the start of each output segment it takes
+//! the samples whose keys will land there. One half of them fills a dictionary of 16 KiB, and the other half
+//! shows whether that pays. The segment then has a copy of the dictionary at each end, and its values of 24
+//! bytes to 4 KiB use it. Each such value is decoded once before it is written.
+//!
+//! A later compaction expands these values, and compresses them with a new dictionary. It does so without the
+//! option too, because the store would grow otherwise. On a nearly full disk, the copy of a single segment
+//! keeps the old dictionary, so that it cannot outgrow its input.
+//!
 //! Invariant: a value that used the dictionary of its input is always coded again, also if the store was opened without
 //! compression. Such an open compresses no other value.
 

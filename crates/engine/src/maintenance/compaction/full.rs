@@ -1,5 +1,9 @@
 //! A full compaction: walks the index for the entries to keep.
 //!
+//! In key order, each entry costs several cache misses. So if the store fits into memory, up to eight threads
+//! verify the inputs and read neighbouring ranges of keys into buffers. The caller writes the buffers in
+//! order. Background compactions use one thread.
+//!
 //! Invariant: the output does not depend on the number of threads. Helpers only read, and the caller writes.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,6 +3,11 @@
 //! The module samples ranges of the ordered index, and compares only the addresses of their entries.
 //! Loads in key order, queues and long entries never need a sort.
 //!
+//! The module chooses log segments in which the ranges jump about, and compacted segments that hold few of
+//! the keys between their ends.
+//!
+//! Entries of more than half a page count as long.
+//!
 //! Invariants: the chosen log segments are a prefix of the log. A sort takes at least an eighth of all keys,
 //! and a compacted segment is sparse below a sixteenth. So the output of a sort is sorted again only after
 //! the store has doubled.

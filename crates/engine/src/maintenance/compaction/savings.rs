@@ -1,5 +1,9 @@
 //! Finds the cold segments that a dictionary would shrink, so that an idle store compresses itself.
 //!
+//! An idle store tries 64 values of each cold segment. It sorts the segments that would shrink by an eighth,
+//! counting their new dictionaries, once that saves a 32nd of the store. It also rewrites a segment whose
+//! copies are adjacent, or one of them damaged. Both happen without `auto_sort` too.
+//!
 //! Invariant: the chosen log segments are a prefix of the log.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,11 @@
 //! Finds the entries that a partial compaction must keep. The scan reads only the inputs, so other segments
 //! cost nothing.
 //!
+//! A partial compaction scans its inputs, not the index. It keeps a tombstone or an expired entry while a
+//! compacted segment outside its inputs may hold an older entry of the key. Otherwise the next open would
+//! bring that entry back. `Stats::hiding_bytes` counts these bytes. When they exceed the other garbage, one
+//! compaction of all segments removes them.
+//!
 //! Invariants: the scan finds every version that the index holds in an input. A tombstone or an expired entry
 //! may hide an older entry in a compacted segment outside the inputs. The scan also finds the newest such
 //! entry of each key. Compaction keeps it as a tombstone until that segment is removed.

@@ -5,6 +5,15 @@
 //! sequentially, and need the page cache for only one segment. An idle store also sorts the segments that
 //! [a dictionary would shrink](super::savings), and those with a fragile one.
 //!
+//! Other compactions and checkpoints wait meanwhile. Afterwards, ranges read ahead in each sorted sequence,
+//! in both directions. The hash index may leave little memory to the page cache, so the merge keeps the
+//! current frame of each file on the heap.
+//!
+//! A sort writes its entries twice, into at most half of the free disk. If that is too little, it sorts the
+//! segments in equal parts, one after the other. A part has a minimum size, so a store stays unsorted if less
+//! than half of its size is free. A budget bounds all sorts of an open store, in proportion to the bytes that
+//! it held at the open or has appended since. Each sort also writes a checkpoint and changes the index files.
+//!
 //! Invariants:
 //! - The runs never enter the catalog, so the next open removes the runs that a crash leaves.
 //! - The output replaces the inputs like the output of any compaction.

@@ -5,6 +5,19 @@
 //! If tombstones then take much space, it also rewrites the other compacted segments, and finally those with
 //! tombstones.
 //!
+//! | round | rewrites | condition |
+//! | --- | --- | --- |
+//! | 1 | compacted segments with garbage, and the log up to its last garbage | The garbage is 1/64 of the input, or one page while puts are refused. |
+//! | 2 | the segments that a dictionary shrinks | The store compresses. |
+//! | 3 | all other compacted segments | Tombstones take 1/32 of the compacted segments. |
+//! | 4 | the segments with tombstones | The same. No segment has a version that these tombstones hide any more, so they go. |
+//!
+//! The copy of a log segment can be a little longer than its input. The reserve includes that growth for the
+//! whole log, so a compaction reaches the garbage behind any number of live segments.
+//!
+//! A replaced file keeps its blocks while it is mapped or linked. So a requested compaction waits up to ten
+//! seconds for the other processes of a shared store, and a node takes a snapshot between the steps.
+//!
 //! Invariant: a step drops a tombstone only if the oldest snapshot at the start of the pass includes it, and if
 //! this pass has written all other compacted segments. These segments hold no version that the tombstone hides.
 //!

@@ -1,5 +1,10 @@
 //! The checks between the copy of a compaction and its swap.
 //!
+//! A compaction verifies each value at its copy. Headers and keys share the checksum of their frame, so it
+//! verifies them before and after the copy. A full compaction also compares the copied bytes with the live
+//! bytes of its inputs. If they differ, it looks each omitted entry up in the hash index, and stops the store
+//! if one is live.
+//!
 //! Invariant: a failed check leaves the inputs in place.
 
 use std::collections::BTreeSet;

@@ -2,6 +2,12 @@
 //!
 //! It merges often while there are writes, down to one run when there are none, and at once when a range asks.
 //!
+//! A close cancels a merge of the merger task, but waits for a merge that a compaction or a checkpoint has
+//! begun.
+//!
+//! A store that takes more than half of the memory waits much longer for a pause in the writes before it
+//! merges. The merge would rewrite its spilled runs and evict hot pages. Ranges still start it at once.
+//!
 //! Invariant: the task sleeps without a timer only when a longer idle time would justify no further merge.
 
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! The log still holds dead entries that had left the index. They must not return to the hash index, because
 //! the counts of the checkpoint exclude them.
 //!
+//! After the replacement of a group, the store may count some dead entries of that group as live bytes, those
+//! of dropped namespaces too, until it compacts their segments.
+//!
 //! Invariants:
 //! - Every view since the checkpoint gets the same answers from a replacement as from the original.
 //! - A new group has no entry that the original lacked. A new run has every value of the original hash index,

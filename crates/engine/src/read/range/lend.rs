@@ -1,4 +1,10 @@
 //! Lends the rows of a range, without a copy or an allocation for each row.
+//!
+//! Cursors, `visit`, tables and iterators take the same step through a range. A cursor holds the table of
+//! segments between two rows, and renews it when a compaction has changed it. An iterator holds none, and
+//! pays with atomic operations for each row. Python borrows the rows of a store or a snapshot. Servers and
+//! transactions use the iterator, because they keep a row beyond the next step. A scan of keys alone, such as
+//! Redis's `SCAN`, takes them from the index.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

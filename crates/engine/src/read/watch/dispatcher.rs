@@ -1,6 +1,10 @@
 //! Reads the keys of each commit once for all watches: new commits to wake the idle watches of their keys, and past
 //! commits to summarise them for the watches that catch up.
 //!
+//! A writer only checks a counter and wakes the watch task, which wakes the watches. For asynchronous watches
+//! it runs the *dispatcher*, which reads each commit once and wakes only the affected ones. A dropped
+//! namespace wakes all. A thread that blocks in a watch of the engine wakes at every commit.
+//!
 //! Invariant: if the keys of a commit are unreadable, every watch reads that commit itself, and reports the error.
 
 use std::ops::{ControlFlow, Range};

@@ -1,5 +1,11 @@
 //! Keeps a store within its size bound: refuses the commits that do not fit, or evicts before them.
 //!
+//! The size that a bound limits is the live bytes of the segments minus the older versions (`state/size.rs`).
+//!
+//! The group leader measures it again after a sixty-fourth of the bound, and checks each commit when it
+//! evaluates it. Replicas measure different sizes, so in a cluster only the leader checks, before it proposes
+//! the write.
+//!
 //! Invariants:
 //! - A commit that adds no data is never refused.
 //! - A commit that does not fit ends the group before it. Only the first commit of a group is refused, or evicts.

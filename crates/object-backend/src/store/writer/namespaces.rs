@@ -1,5 +1,8 @@
 //! Creates and drops namespaces, counts their entries, and removes the rows of dropped ones.
 //!
+//! A drop is one small commit; the writer removes the entries afterwards. Older views keep their entries.
+//! Handles and watches of the dropped namespace fail with `KeyNotFound`.
+//!
 //! Invariants: a drop changes three rows, however large the namespace is. No entry is written to a namespace
 //! after its drop. The marker row of a dropped namespace stays until its last row is gone, so the next writer
 //! continues the removal.

@@ -4,6 +4,9 @@
 //! 2. Once it is *long*, it turns impatient entries away. They wait elsewhere, and come again.
 //! 3. It then leaves a *gap*, in which no other exclusive turn begins on its keys. So those entries do not starve.
 //! 4. Once it is *slow*, its waiters hold up no turn on other keys. Until then they do, or short locks would starve them.
+//!
+//! A waiter for several namespaces keeps its position in all of them. Behind a lock that is older than 2 s,
+//! it lets the turns of the other namespaces pass.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

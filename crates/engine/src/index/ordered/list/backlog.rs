@@ -3,6 +3,16 @@
 //! A commit only appends to the write buffer. While nobody reads it, the buffer grows until the background task
 //! flushes it. A reader flushes a long buffer itself, and the writer then keeps the next one short.
 //!
+//! | the buffer has | who sorts it |
+//! | --- | --- |
+//! | up to 256 records | The next range sorts the new records in, and reads the buffer in place. The writer copies a buffer that a range still holds. |
+//! | more | The next range turns the buffer into a run. The writer then flushes the next buffer at 256 records, because more ranges are likely. |
+//! | more than 16,384 records | The flush task turns it into a run, while commits fill the next buffer. |
+//! | 65,536 records | The writer does that itself. This bounds the backlog, and the wait of the first range after a load to some milliseconds. |
+//!
+//! Long keys reach these limits earlier. A larger commit becomes a run at once, and a store with little
+//! memory keeps its buffer short.
+//!
 //! Invariants:
 //! - The backlog is bounded: the writer flushes a full buffer itself.
 //! - A reader finds each record that was appended before its call, and finds it once.

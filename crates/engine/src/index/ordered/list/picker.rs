@@ -1,5 +1,10 @@
 //! Picks the runs of a list that a push or the background thread merges next.
 //!
+//! A flush merges the smallest runs, and more if the list has 48. The merger task merges the others, down to
+//! one run when the store is idle or when a long range meets several runs. Short ranges record their read
+//! amplification, and the thread spends as much work on merging the young runs. A long range moves on to the
+//! merged run.
+//!
 //! Invariant: the picked runs are adjacent, and none of them is damaged or part of a running merge.
 
 use std::ops::Range;

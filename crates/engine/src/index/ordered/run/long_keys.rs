@@ -1,5 +1,9 @@
 //! Reads the keys that a run has cut, from the log.
 //!
+//! A run stores 127 bytes of a key, so a record takes at most about 140. The index reads keys from the log if
+//! they agree in these bytes, which is slow in a store beyond the memory. If such a key is damaged, its run
+//! is never merged again, and a range reports each row that it could hide.
+//!
 //! Invariant: the index reads a key only to order it against a key with the same stored part, or to find the ends of a
 //! stretch of dead keys.
 

@@ -1,5 +1,9 @@
 //! A cache of stretches of records in one run, so that only the first reader passes them one by one.
 //!
+//! A range finds the version of its view by binary search, and skips the older ones. A run remembers where
+//! the versions of a hot key end. It also remembers its stretches of long keys whose entries compaction has
+//! removed, because no search can order those.
+//!
 //! Invariant: the stretches do not overlap.
 
 use std::collections::BTreeMap;
