@@ -59,6 +59,7 @@ mod tests {
         let example = words(concat!(
             include_str!("../../../crates/any/examples/readme.rs"),
             include_str!("../../../crates/any/examples/anywhere.rs"),
+            include_str!("../../../crates/local-backend/examples/two_traits.rs"),
         ));
         let blocks: Vec<_> = include_str!("../../../README.md").split("```rust").skip(1).collect();
         assert!(!blocks.is_empty());
