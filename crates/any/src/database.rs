@@ -28,6 +28,20 @@ use crate::store::Store;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # From a store
+///
+/// `store.traits()` is a `Database`, with the five traits, on the same keys. `Store` itself implements none, so
+/// an import never changes the meaning of `store.get`. The result of the blocking `namespace` has them too,
+/// until you call `into_store`.
+///
+/// ```
+/// use pentad_any::StoreEngine;
+/// let store = pentad_any::Store::in_memory()?;
+/// store.traits().put_batch(&[("salt".into(), "fine".into())])?;
+/// assert_eq!(store.get("salt")?.expect("it was just written"), "fine");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Database(Store, OnceLock<Interfaces>);
 

@@ -144,6 +144,25 @@ impl Options {
     }
 
     /// Lets several processes write a directory. Each of them must set this.
+    ///
+    /// | in a shared store | behaviour |
+    /// | --- | --- |
+    /// | options | The leader's options decide compression, retention and maintenance. Give all processes the same ones. |
+    /// | transactions | A key that expires after the transaction has read it is a conflict; `transact` still finishes (`docs/guide/transactions.md`). |
+    /// | `begin_write` | Its lock holds against all processes, also if the leader exits. An idle holder can lose it after 60 s. |
+    /// | streams | Other processes than the leader write them twice. |
+    /// | `replace`, `take`, `with_previous` | The log records the previous values too, up to 1 GiB for a commit. |
+    /// | a failed write or sync | All writes fail until the leader closes the store. The error names its process. |
+    ///
+    /// # On macOS
+    ///
+    /// - A watch polls, so it may get a commit of another process 256 ms late. Reads see each commit at once.
+    /// - The file `head` carries the locks, so never remove it from an open store. A restored store, or one from
+    ///   Windows, gets it from its first writer. Until then a reader keeps writers out.
+    /// - After a move of the directory, members must open the store again. Their new connections fail with a
+    ///   message.
+    /// - A member cannot see that the leader is paused. It deposes an idle one after 3 s. Behind a busy one its
+    ///   write fails after 60 s, and behind a starting one after 10 minutes.
     #[cfg(feature = "directory")]
     pub fn shared(mut self, is_shared: bool) -> Self {
         self.is_shared = Some(is_shared);

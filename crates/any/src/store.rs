@@ -58,6 +58,49 @@ pub struct Store(pub(crate) AsyncStore);
 ///
 /// Dropping the last handle of a directory or a bucket closes it, and that blocks. Snapshots, ranges and
 /// transactions count as handles, so await [`AsyncStore::close`] first.
+///
+/// # Cancellation
+///
+/// | you drop | effect |
+/// | --- | --- |
+/// | a read | none |
+/// | the `next` of a range, a cursor or a watch | none; the next call gets the item |
+/// | a write or a commit | It may still take effect, even after your next write, but never in part. |
+/// | `transact` | Nothing is written, unless its commit has already begun. |
+/// | a writer, or its value before the commit | The value is discarded. |
+/// | `open` | The store opens and closes. The next open of the same address waits for that. |
+/// | `backup`, `restore`, `compact`, `verify`, `close` | The work goes on to its end. |
+/// | the last handle of a directory or a bucket; snapshots, ranges and transactions count | The store closes, and **that blocks**. Await `close` first. |
+///
+/// # Expiries in a watch
+///
+/// To continue a snapshot with a watch, take both from the same store or its clones, and keep the snapshot
+/// until the watch has begun. The watch then copies the deadlines of its keys into memory, and also reports
+/// keys that expired in between. Those events come after the missed commits. Ignore an expiry of a key that you
+/// have not listed.
+///
+/// Without a snapshot, a watch misses the keys that expire before it begins or while it reconnects, because
+/// expiries are not in the log.
+///
+/// # Time on your thread
+///
+/// Streams yield to other tasks now and then. Single reads do not, and these take longer:
+///
+/// - `count` and `page` visit their rows.
+/// - A watch from an old commit reads the log up to its next event.
+/// - If other processes (`docs/guide/processes.md`) write the directory, a read first catches up with them.
+///   After a compaction or a takeover, that can take as long as an open.
+///
+/// # A namespace that is dropped and created again
+///
+/// | object | behaviour |
+/// | --- | --- |
+/// | an older snapshot or range | Keeps the old keys. In a cluster it fails if its node is lost. |
+/// | `at` an older commit, in the new namespace | Fails. |
+/// | an open watch | Reports the commits before the drop, and fails. It can miss a drop while it moves between the servers of a bucket. |
+/// | a new watch from an older commit | Reports only the new namespace. Before you resume a watch, `at(resume_at - 1)` detects a drop. |
+/// | an old handle of a cluster | Follows the name to the new namespace. |
+/// | an old handle of a directory or a bucket | Fails. The engine's `Store` and `LocalBackend` find nothing, and refuse writes. |
 #[derive(Clone, Debug)]
 pub struct AsyncStore {
     pub(crate) interfaces: Interfaces,

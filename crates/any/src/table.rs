@@ -57,6 +57,77 @@ use crate::{
 /// assert_eq!(store.table(STOCK).get("tea")?, Some(2));
 /// # Ok::<(), pentad_any::Error>(())
 /// ```
+///
+/// # Calls
+///
+/// - Pass text and bytes in a key by reference, as in `get((&name, 7))` and `get_many(&[&first, &second])`.
+///   Rows return owned keys. Pass a value as `V` or `&V`. `put_ref` takes a `&str` for a `String`, and a slice
+///   for a `Vec` or `Bytes`.
+/// - A table borrows its transaction, so use one at a time. `transaction.table(..)` costs nothing. A range
+///   borrows nothing, so a loop over it can write to any table.
+/// - `transaction.read().table(..)` needs only `&self`, so you can read several tables at once. A table has
+///   `read` too: `stock.put("tea", stock.read().get("tea")?.unwrap_or(0) + 1)`.
+/// - In a transaction or a batch, `put` refuses a bad row at once, and the other writes stay. A key and its
+///   table's name together must have less than 65,535 bytes. The deletes return no `Result`.
+/// - `count(..)` counts the table. It passes every key, but reads no value. For plain keys, write
+///   `count(KeyRange::ALL)`.
+/// - A prefix is the first part of a tuple, or the beginning of a text. `within(first)` is a table of the
+///   remaining parts, so `within("ada").prefix(2026)` is a prefix of two parts. Its keys lack the first part.
+/// - `rev` reverses a range or a `PageRequest`. A page's `next` is text for a URL, and works in any process.
+/// - `watch(None)` begins now, and `watch(snapshot.sequence() + 1)` continues an open snapshot
+///   (`docs/guide/service.md`).
+/// - An event of a watch has a `sequence`, and `changes` with a `key` and a `value`. The value is `None` after
+///   a delete or an expiry, and the event's field `is_expiry` tells them apart.
+/// - A `put` clears the deadline of its row.
+/// - A row that does not decode is a `WrongType` error. Ranges and watches go on after it, and a page fails.
+/// - `batch.table` needs the trait `BatchTables`.
+///
+/// # The check of the key type
+///
+/// A handle remembers the checks of 16,384 tables. The check has these limits:
+///
+/// - A record binds only while its table has rows. It stays after `drop_table`, and the next put may replace
+///   it.
+/// - A handle trusts a check for 60 s, or for 1 s if the table has no record. So it notices another program's
+///   new type late.
+/// - A table from before 0.1.1 or from `pentad-engine` is unlisted and unchecked until its next put through
+///   `pentad-any`.
+/// - Two simultaneous first writers with different types both pass.
+/// - A client skips the check if its token does not cover the whole table, or if a server before 0.1.1 refuses
+///   it the records. `tables` needs a token for the whole namespace, and `--table` one for the whole table.
+/// - `pentad copy` takes the records along, and refuses a table of another type. An export has them only with
+///   `--all-namespaces`, and its import then replaces the records of the target. If a token cannot reach the
+///   records, a copy moves the rows without them. Both verbs say when they leave types out.
+///
+/// If a record is wrong, delete its key (`docs/format.md`) in the namespace `pentad-tables`. Then put a row
+/// with the right type. This example does so for a table of the main keyspace:
+///
+/// ```
+/// use pentad_any::{ErrorKind, Store, TableDefinition};
+/// const WRONG: TableDefinition<i64, bool> = TableDefinition::new("users");
+/// const USERS: TableDefinition<u64, bool> = TableDefinition::new("users");
+/// let store = Store::in_memory()?;
+/// store.table(WRONG).put(1, true)?;
+/// assert_eq!(store.table(USERS).get(1).unwrap_err().kind(), ErrorKind::WrongType);
+///
+/// store.namespace("pentad-tables")?.store().delete(b"\xffusers\0")?;
+/// store.table(USERS).put(1, true)?; // the row of the wrong type stays until you delete it
+/// assert_eq!(store.tables()?[0].key_type, "u64");
+/// # Ok::<(), pentad_any::Error>(())
+/// ```
+///
+/// # Values that a codec refuses
+///
+/// A put refuses the following values with `InvalidInput`, and the old row stays.
+///
+/// - JSON has no NaN, no infinity, no `Some(None)` or `Some(())`, and at most 127 levels of nesting. Postcard
+///   has all of these.
+/// - Postcard does not support serde's `untagged`, `tag`, `flatten` and `skip_serializing_if`.
+///
+/// Some types cannot read their own output: a field has `skip_serializing` and no default, two fields have one
+/// name, or a tagged enum holds a `u128`. A put needs only `Serialize`, so it cannot see that. After
+/// `with_codec`, also with `Codec::Json`, each put decodes its value once and refuses such a row. An `untagged`
+/// enum always reads as its first variant that fits.
 #[derive(Debug)]
 pub struct Table<P, K, V> {
     place: P,

@@ -40,6 +40,27 @@ use crate::{AsyncRange, AsyncStore, Range, Store};
 /// assert!(store.contains_key("running")?);
 /// # Ok::<(), pentad_any::Error>(())
 /// ```
+///
+/// # Rare cases
+///
+/// | case | result |
+/// | --- | --- |
+/// | another writer of a directory adds a key and deletes it again | That can be a conflict too. |
+/// | a transaction on a directory only writes | Values that it overwrites stay in memory, up to the size of a commit. |
+/// | several turns (`docs/guide/transactions.md`) are queued for a key | A plain write waits for one. A transaction waits for all of them. |
+/// | one handle starts many transactions on a key | They ask for turns one by one, and each request has the whole deadline. |
+/// | a client pauses or disconnects | A pause usually delays other writers for two turns. A disconnect ends its turns. |
+/// | a woken `transact` is not polled for 50 ms, as under `buffer_unordered` | It loses its turn, and may run again. Awaiting a slow call is fine. |
+/// | several conflicts, or thousands of keys | The turn also covers keys nearby (`docs/internals/transactions.md`). |
+/// | `transact` conflicts a hundred times | Each run outlasts its turn, clients with short deadlines go first, a node runs a version before 0.1.1, or the function writes through the store. |
+/// | a server grants no turn within the deadline | `transact` fails with `Unavailable`, and writes nothing. |
+/// | a program repeats `store.transaction()` on its own | It gets no turns. |
+/// | the holder of a lock writes through a second `open`, or through a lower crate | The write waits like that of a stranger, without `Locked`. |
+/// | a server is too old for `begin_write`, or grants no lock in time | `Unavailable` |
+/// | the server restarts | Reads and the commit may fail with `NotRetained`. |
+/// | `set_expiry` in `begin_write`, on a key that expires or is evicted meanwhile | A conflict if the value exceeds 1 MiB. A shorter one is put again, which `Outcome::renewed` does not count. |
+/// | a plain `commit` of `pentad-engine` without `shared` | An expiry is not a conflict, so two commits can both take an expiring row. Use `transact`. |
+/// | a `commit` of `pentad-keyspace` fails or is dropped | All later calls of that attempt fail. |
 #[derive(Debug)]
 pub struct Transaction {
     inner: AsyncTransaction,

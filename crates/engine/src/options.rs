@@ -29,6 +29,35 @@ pub enum Durability {
 }
 
 /// How many commits the batch log retains.
+///
+/// # When space comes back
+///
+/// **Short runs,** such as cron jobs, compact when they close the store, in proportion to their writes. The
+/// close takes longer after many deletes, or if a full compaction is needed or requested. If the runs never
+/// close the store, the next opens compact. Each such run leaves a file, so the default retention keeps only
+/// the last 64 that wrote less than 1 MiB.
+///
+/// **Streamed values** count against the retention once they are replaced, deleted or expired. If you delete a
+/// stream that is longer than a retention in bytes, the store drops the commit that wrote it and all earlier
+/// ones. So retain by commits or by age if your watches may lag. The file is freed within seconds, or in 10 to
+/// 70 s if the writer has a watch. A stream stays while it shares a log segment with a retained commit.
+///
+/// # The cost of an undo
+///
+/// The store keeps the entries of a range delete for a day, so that you can undo it.
+///
+/// | part | bound |
+/// | --- | --- |
+/// | the deleted entries | They keep their disk space, and their index memory in the running process. Further range deletes can extend the day to two. |
+/// | the batch log | A retention in bytes grows by the size of the deleted entries without compression, and at most by that of the whole store. |
+/// | entries that are replaced meanwhile | They stay too, which matters only with a long retention. |
+/// | older garbage | After a restart, it waits for the end of the undo. |
+/// | all segments, if every run deletes a range | The deleted entries, plus twice the live data and the batch log. Beyond that, one open reads the whole log, and that run compacts. |
+///
+/// An undo ends below 1 GiB of free space, which is sixteen times `segment_bytes`. A store with a limit in
+/// `history_bytes` protects no undo, and neither does a server of version 0.1.1; the command cannot see either
+/// through a server. The default retention also ends an undo after 4,000 runs that did not close the store. A
+/// retention in commits counts those of the undo, one for each 1,000 keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
@@ -324,6 +353,18 @@ impl Options {
     /// The files need Linux and a file system that overwrites in place, such as ext4 or XFS. Elsewhere, and
     /// on a full disk, the index stays in memory, and
     /// [`Stats::upkeep_failures`](crate::Stats::upkeep_failures) says why it exceeds a limit that was set.
+    ///
+    /// | work | cost in a store that is larger than memory (`bench/README.md`) |
+    /// | --- | --- |
+    /// | a get | One page, or two if the hash index exceeds the memory. After an open, gets compete with the preload of that index. |
+    /// | an overwrite | The page of the older version, and a search in the file of deadlines if it has one. |
+    /// | a range, an export, a range delete, dropping a namespace | One page per row, until the idle store has sorted its rows. |
+    /// | the sort after a large load | Writes each row twice, and takes several times as long as the load. Rows in the batch log stay unsorted; `Retention::Bytes` limits them. |
+    /// | an open | Reads the keys that expired meanwhile. After a crash, also one page per version replaced since the checkpoint. |
+    /// | an open without a checkpoint | Reads the whole store: minutes for 100 million rows. `verify` needs about the same time and temporary space to compare the indexes. |
+    /// | the first range, the first write | Verify about 25 and 35 bytes per key of the checkpoint. |
+    /// | a reading command without a checkpoint | An estimated 75 bytes of memory per key. `--index-memory-bytes` lets it use files. |
+    /// | `repair` | Holds the hash indexes of both stores. Give it `--index-memory-bytes` too. |
     pub fn index_memory_bytes(mut self, bytes: u64) -> Self {
         self.index_memory_bytes = Some(bytes);
         self

@@ -16,6 +16,91 @@
 //! ```
 //!
 //! A revision is the sequence of a commit plus one, and the history is the batch log. `docs/guide/etcd.md` lists what differs.
+//!
+//! # The JSON gateway
+//!
+//! As in etcd, keys and values are standard base64 with padding, names of enums are in capitals, and unknown
+//! fields are ignored. A malformed request gets status 400. The node also refuses three mistakes that etcd lets
+//! pass: an unknown number as `result` or `target` of a comparison, two alternatives such as `version` and
+//! `mod_revision` in one object, and a malformed later message of a stream.
+//!
+//! # Health
+//!
+//! `/version`, `/health`, `/livez` and `/readyz` need no token. The node reports the version 3.5.13.
+//!
+//! A member with a full disk (`docs/operations/recovery.md`) has the alarm `NOSPACE`. `/health` then fails on
+//! that member, and on all members if it leads, unless the query has `exclude=NOSPACE`. The alarm ends by
+//! itself when the disk has space; `alarm disarm` changes nothing.
+//!
+//! # Ranges
+//!
+//! A range answers with up to 2 GiB. In key order, the node sends it in parts and holds only those in memory.
+//! It holds all rows if they have another order, or belong to a `Txn` or to `prev_kv`.
+//!
+//! # Transactions
+//!
+//! A `Txn` is atomic: it commits only if the keys and ranges of its comparisons are unchanged. Otherwise the
+//! node evaluates the request again. After a second conflict it queues at the leader, so a hot key does not
+//! make it fail.
+//!
+//! `prev_kv`, ranges in a branch and counts of deleted keys cause no conflict. The node reads them from the
+//! revision just before the commit. If the history has dropped that revision in the meantime, the call fails
+//! with `UNKNOWN` and says that the transaction was committed.
+//!
+//! # Watches
+//!
+//! The answer to a progress request has the node's current revision, and follows all events up to it. As in
+//! etcd, there is no answer before the start revision of a watch. Events at the compacted revision have no
+//! previous values.
+//!
+//! A write costs only the watches of its keys. A connection holds 16,384 streams of watches and renewals: 16
+//! times `--streams-max`, and at least 1,024. The node refuses further streams with `RESOURCE_EXHAUSTED`, and
+//! still answers calls.
+//!
+//! The node sends long values from its files, without a copy. It cancels a watch whose message would exceed 2
+//! GiB, and a watch of the JSON gateway at a value above 63 MiB. The reason names the revision.
+//!
+//! If a client requires a leader, its streams end with "no leader" some seconds after its node has lost the
+//! majority.
+//!
+//! # Leases
+//!
+//! One node, the lessor, keeps the deadlines in memory, so a renewal writes nothing. The lessor is the leader,
+//! if the leader serves etcd. After an election or an outage, every lease gets its whole time to live and two
+//! more seconds.
+//!
+//! One commit deletes a lease and its keys. Beyond 4 MiB of keys that takes several commits, and the lease goes
+//! last. Other leases are renewed and expire meanwhile.
+//!
+//! A key leaves its lease when any interface deletes it or writes it again. The lessor deletes the records of
+//! such keys in a sweep. A sweep takes two seconds, and two more for every 1,000 leased keys.
+//!
+//! A token needs `read` and `write` to hold leases. It finds only those that a token within its prefix has
+//! granted.
+//!
+//! # Tests
+//!
+//! `cargo xtask etcd` runs these programs unchanged, on three nodes with TLS:
+//!
+//! | program | steps |
+//! | --- | --- |
+//! | kube-apiserver 1.34 | consistent and streamed lists, custom resources, compaction, a killed leader, a restart of everything with 70 MB of Secrets |
+//! | Patroni 4.1, PostgreSQL 18 | replication, a killed leader of Pentad, a failover, the return of the old primary |
+//! | CoreDNS 1.8 | a record appears and disappears |
+//!
+//! `cargo test -p pentad-etcd` compares a node with a real etcd, if `etcd` is installed: 4,000 random calls,
+//! watches around compactions, and the JSON gateway. For both, it also checks a history of concurrent clients
+//! with leases, compactions and outages.
+//!
+//! # Smaller differences
+//!
+//! - A node becomes the lessor by a write. If the lessor stops while the disks are full, leases are neither
+//!   renewed nor expired.
+//! - `Status` reports sizes of 0 to a token with a prefix or a namespace.
+//! - While a member runs a version before 0.1.1, a comparison over a range depends only on the keys that it
+//!   found. It misses a key that another client adds to the range during the transaction.
+//! - A member's client URL has the host of `--etcd`, or of `--advertise` if that is `0.0.0.0`. A member that is
+//!   down and has not answered since this node's start is listed with its peer URL.
 
 #![forbid(unsafe_code)]
 

@@ -62,6 +62,15 @@ impl Default for Retention {
 ///     .open("s3://bucket/orders")?;
 /// # Ok::<(), pentad_object_backend::Error>(())
 /// ```
+///
+/// # Settings of AWS
+///
+/// | setting of AWS | Pentad |
+/// | --- | --- |
+/// | `AWS_CA_BUNDLE` | trusts the certificates in this PEM file besides those of the system. An unusable file fails the open. |
+/// | `AWS_PROFILE`, `~/.aws` | reads neither. Without other credentials the open fails, and says so. With credentials from the environment, programs and servers log a warning about `AWS_PROFILE`. |
+///
+/// To use a profile, set `AWS_REGION`, and run `eval "$(aws configure export-credentials --format env)"`.
 #[derive(Clone)]
 #[must_use = "options do nothing until a store is opened with them"]
 pub struct ObjectOptions {

@@ -27,6 +27,17 @@ use crate::{grpc, monitoring};
 type Opened = (Arc<dyn Backend>, Option<BoxFuture<'static, Result<()>>>);
 
 /// The options of a server, with working defaults.
+///
+/// # Settings beside a local writer
+///
+/// Only the options of the process that leads a shared store apply.
+///
+/// | case | the server |
+/// | --- | --- |
+/// | the leader does not apply the server's `--retention`, `--size-max`, `--compress` or `history_bytes` | fails with `Locked`, and names the setting |
+/// | the leader does not keep the history for `--etcd` or `whole_history` | warns, because reads at older revisions may fail |
+/// | a later leader overrides a setting | warns in its log and on its status page |
+/// | the leader runs a version before 0.1.1 | assumes no compression and no whole history, and refuses writes with request ids; upgrade or restart that process |
 #[derive(Clone, Debug)]
 #[must_use = "a server runs when it is started"]
 pub struct ServerBuilder {

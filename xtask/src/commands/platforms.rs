@@ -1,4 +1,23 @@
-//! Checks Windows, macOS and Arm from a Linux machine. `docs/reference/platforms.md` says what each part shows.
+//! Checks Windows, macOS and Arm from a Linux machine.
+//!
+//! ```text
+//! cargo xtask platforms [PART…] [-- TEST…]
+//! ```
+//!
+//! It needs Debian on x86-64 and `micromamba`. It installs a second toolchain into `target/platforms`, and, as
+//! root, Wine, qemu and two linkers. All parts take about an hour on two processors. `.ci/run --slow` runs the
+//! first two.
+//!
+//! | part | work |
+//! | --- | --- |
+//! | `compile` | Clippy checks all three targets. It links nothing, and omits the C code of `ring` and Lua. |
+//! | `rules` | The crash tests run on a simulated disk with the rules of Windows. The tests of several processes run with POSIX calls. |
+//! | `python` | Python's workers run under `spawn` with POSIX calls. |
+//! | `windows`, `arm` | The tests of the engine and the local backend run under Wine and qemu, with one seed. The longest ones run only by name. |
+//! | `exchange` | Each of the three commands imports this repository, serves a store and is killed. Each opens the others' stores and backups, and the golden stores. |
+//!
+//! `PENTAD_SIM_WINDOWS=1` selects those rules for any test. In a debug build, `PENTAD_TEST_POSIX=1` selects
+//! those calls.
 
 mod toolchain;
 

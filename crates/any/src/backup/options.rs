@@ -12,6 +12,15 @@ use crate::{BackupEvent, Options};
 
 /// The settings of [`Store::backup_with`](crate::Store::backup_with) and
 /// [`Store::backup_continuously`](crate::Store::backup_continuously). By default all backups stay.
+///
+/// # Costs
+///
+/// | work in a bucket | requests |
+/// | --- | --- |
+/// | a round with commits; 8,640 on a busy day | 3 PUT and 1 HEAD; one more PUT for each further 8 MiB or file |
+/// | a check; 288 a day, also for an idle store | 1 listing, a GET for each backup, and a few more |
+/// | the reread; at most one pass a day | in each check, the GETs for 8 MiB, or for a 2,016th of the backups if that is more |
+/// | a cleanup; hourly while the store changes | 1 PUT, 3 listings, bulk deletes; before a removal, it reads the newer files |
 #[derive(Clone)]
 #[must_use = "options do nothing until a backup is taken with them"]
 pub struct BackupOptions {

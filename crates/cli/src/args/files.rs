@@ -141,6 +141,11 @@ object, those of tsv and csv as strings. The output of pandas' to_csv and to_jso
   pentad --store demo import people.csv --key email --row-as-json
 Notes on standard error point out a possible header row, columns that may be swapped, and repeated keys.
 
+Quotes in tsv. Some programs quote fields, and others write quotes as text. Under a header or with chosen columns, quotes
+are removed if they enclose whole fields without tabs. Otherwise they are kept if all lines have the same number of tabs,
+or else removed if that gives all rows the same number of fields. Other input is refused, and so is a long or slow pipe
+that fails the first rule. --exact keeps all quotes, and --format csv --separator tab reads them as csv does.
+
 UTF-16, byte-order marks, line ends of Windows and old Macs, semicolons or tabs in csv, `sep=` lines, empty rows and
 empty columns are recognised. If a file is ambiguous, the error names the line and the option to use: --encoding for a
 code page, --separator for a separator. --exact changes no byte, for exports whose values end in a carriage return.

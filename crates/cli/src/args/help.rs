@@ -46,6 +46,13 @@ pub(super) const STATS: &str = "\
 On a terminal, bars follow. They compare live data, garbage and the retained log with the whole store, and show the
 largest prefixes of the keyspace. A prefix ends with : or / or |, or is a table. The search for them stops after two seconds.
 
+The retained log holds both live data and garbage. A server shows its live data and the rest, a bucket only prefixes, and
+a token for a prefix gets no bars. After a large range delete, the bars and `bound` estimate the live data until a writer
+has cleaned up.
+
+If all keys share a prefix, such as /registry/, the next level is shown. The sizes count keys and values before compression,
+and come from samples beyond about 1,000 keys. Unfinished counts are marked with `about` or `at least`.
+
 With --json, one object: {\"keys\", \"sequence\", \"oldest_batch\" (null if no commit is retained), \"oldest_readable\"
 (the oldest commit that --at can read; null if there is no commit), \"tail\", \"disk_bytes\", \"reserve_bytes\",
 \"live_bytes\", \"held_bytes\" (of these, entries that are visible only at older commits), \"dead_bytes\", \"segments\",
@@ -183,7 +190,7 @@ space.
 With --json, one object: {\"namespaces\": [NAME, …]}, and with --drop {\"dropped\": NAME, \"sequence\"}.";
 
 pub(super) const TABLES: &str = "\
-Lists the tables of one namespace that have rows. A table of an earlier version appears after a program has written it again.
+Lists the tables of one namespace that have rows. A table from before 0.1.1 appears after a program has written it again.
   pentad --store shop scan --table orders --prefix ada
   pentad --store shop get --table orders ada,42
   pentad --store shop put --table orders ada,43 '{\"item\":\"tea\"}'
@@ -191,6 +198,12 @@ Lists the tables of one namespace that have rows. A table of an earlier version 
 
 Commas separate the parts of a key, and \\x2c is a comma within a part. Byte arrays are hexadecimal. These keys keep their escapes with
 --raw and --json. --prefix and --from may omit the last parts. export and import take --table too.
+
+Write -- before a key that begins with a minus. A new table needs --key-type. Values are raw bytes if the table's first row
+is raw, and must be JSON otherwise; --codec raw and --codec json override that. The command does not know your value type,
+so it cannot check the fields. Values in postcard pass unchanged through JSON and JSON Lines.
+  pentad --store shop export orders.csv --table orders
+  pentad --store copy import orders.csv --table orders --key-type str,u64
 
 With --json, one object for each table: {\"table\", \"key_type\", \"rows\"}.";
 

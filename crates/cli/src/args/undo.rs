@@ -28,6 +28,12 @@ Writes the deleted entries again, with their deadlines, in all namespaces. Keys
 that were written since stay as they are, so you can interrupt and repeat it.
 It does not take back puts. If the commit has deleted no key, the exit code is 1.
 
+The entries return as new commits, with the types of their tables. Keys that
+have expired, had a lease of etcd, or no longer fit their table are left out.
+An entry without a key returns only with its dropped namespace. Later writes in
+a namespace that was dropped since are not seen. A limited token needs
+--namespace or --prefix. In a store that evicts, an undo can evict too.
+
 This rule holds after a range delete, and after the drop of a namespace:
 {UNDO_RULE}
 

@@ -12,6 +12,34 @@ use crate::raft::{LogSettings, Timing};
 use crate::state::Limits;
 
 /// The options of a node, with working defaults.
+///
+/// # Disk space
+///
+/// A snapshot shares its files with the store, and keeps those that the store deletes later. The node replaces
+/// it when such files exceed both a quarter of `--snapshot-bytes` and an eighth of the store.
+///
+/// A follower that is behind the Raft log receives a snapshot. `pentad cluster status` counts these as
+/// `snapshots_installed`. Keeping more entries avoids such transfers, and takes more space.
+///
+/// An interrupted transfer resumes, unless the sender has a newer snapshot. If a node refuses a snapshot, the
+/// leader logs the reason and retries with growing pauses of up to a minute.
+///
+/// While values of 8 KiB or more make up most of the writes, a node writes them only once. Its store and its
+/// Raft log then share files through hard links. Copy such a node with `cp -a` or `rsync -H`, or these files
+/// take their space twice.
+///
+/// A node refuses puts below 256 MiB of free space. The same happens if a put does not fit while less than 272
+/// MiB are free. With more space, the leader refuses only that put, and its status does not change. Puts resume
+/// at 320 MiB, or at 256 MiB after a restart. On a small disk, these levels are a sixteenth and a quarter above
+/// its limit.
+///
+/// # A disk that hangs
+///
+/// A node whose disk hangs logs that it is stalled, `/readyz` fails, and `pentad_raft_stalled_seconds` counts
+/// up. It does not lead while it is stalled, and `cluster transfer` refuses it as a target. It still passes
+/// plain writes on to the leader, and answers eventual reads from its old data. After ten seconds it refuses
+/// other reads and ends its watches, which Pentad's clients continue on another node. A client of etcd gets "no
+/// leader", and must watch again.
 #[derive(Clone, Debug)]
 #[must_use = "a node runs when it is started"]
 pub struct NodeBuilder {

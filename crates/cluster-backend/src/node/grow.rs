@@ -32,6 +32,17 @@ impl Node {
     ///
     /// If `dir` has no store or has other files too, if a writer or reader has the store open, or if the file
     /// system has no hard links. An error or a crash leaves the whole store or the whole node; repeat the call.
+    ///
+    /// `pentad --store DIR cluster init` makes this call.
+    ///
+    /// | case | result |
+    /// | --- | --- |
+    /// | a writer, a reader or a server has the store open | refused; stop that program |
+    /// | `DIR` holds other files | refused; move them away |
+    /// | the file system has no hard links | refused; use `backup` and `restore --cluster` |
+    /// | a kill or a power cut | `DIR` is the whole store or the whole node; run the command again |
+    /// | `DIR` is a node already | nothing changes |
+    /// | a program opens `DIR` as a store afterwards | refused by every version |
     pub fn grow(dir: impl AsRef<Path>) -> Result<bool> {
         super::directory::check_platform()?;
         grow(&DiskPath::new(dir.as_ref()))

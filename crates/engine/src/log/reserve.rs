@@ -10,6 +10,18 @@
 //!
 //! Another program can take blocks between their release and their use. So the reserve releases few blocks at
 //! first, and takes the rest back at once.
+//!
+//! # Size
+//!
+//! | part | size | reason |
+//! | --- | --- | --- |
+//! | for compaction | the longest segment, plus 1/128 of the log | Compaction copies each segment into the space of the previous one. |
+//! | for deletes | 3/32 of the disk, at most 48 MiB | A delete writes its keys to the log before anything is freed. |
+//!
+//! The reserve is smaller while sixteen more segments fit on the disk: at most 768 KiB for deletes, and 1 MiB
+//! in all for a store of fewer than sixteen segments. If another program suddenly fills the disk, you may have
+//! to free one segment's space elsewhere. The same holds under a quota that the file system does not report as
+//! its size.
 
 mod budget;
 

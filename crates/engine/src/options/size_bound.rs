@@ -26,6 +26,70 @@ const SCALED_BYTES_MIN: u64 = 1 << 20;
 /// assert!(!cache.contains_key("first")?);
 /// # Ok::<(), pentad_engine::Error>(())
 /// ```
+///
+/// # At the bound
+///
+/// | write | result |
+/// | --- | --- |
+/// | adds more than it replaces and deletes | fails, and writes nothing |
+/// | deletes, sets a deadline, or replaces a value by one of at most its length | works |
+/// | creates a token | works, and counts towards the size |
+/// | grants a lease of etcd, or records the type of a table | counts like a put; leases are still renewed, and still expire |
+///
+/// The leader of a cluster judges a write by its operations alone. It ignores conditions. It counts a put by
+/// hash as a new entry, and sees no room in a range delete, a delete by hash or a dropped namespace of the same
+/// write. Send those deletes first: a write of deletes alone always works.
+///
+/// A token that is limited to a prefix or a namespace gets the same error without the figures. Redis shows it
+/// only the policy.
+///
+/// A cluster can exceed the bound a little, because a new leader does not know the writes that are still under
+/// way. A stream or an upload is checked at its commit, after it has reached the disk.
+///
+/// # Tokens, leases and table types
+///
+/// The namespaces `pentad-tokens`, `etcd-leases` and `pentad-tables` count towards the size, and are never
+/// evicted. Once they take three quarters of the bound, an evicting store refuses new leases, puts with a
+/// lease, and new tables. The last quarter stays open for other puts. Each key with a lease takes twice its
+/// length there, and about 40 bytes.
+///
+/// A limited token can put only well-formed records of its own tables into `pentad-tables`, and writes leases
+/// only through the port of etcd.
+///
+/// If `pentad stats` shows that one of them is large, revoke the leases or delete the records. For example,
+/// this command deletes the types of the tables whose names begin with `shop:`. Their rows stay, and a later
+/// put records the type again:
+///
+/// ```text
+/// pentad --endpoints $nodes --namespace pentad-tables del --prefix '\xffshop:'
+/// ```
+///
+/// # Namespaces and uploads
+///
+/// The names of namespaces and unfinished uploads do not count towards the size. A limited token meets two
+/// quotas instead, with the same kind of error as at the bound:
+///
+/// | the token cannot | once the whole store has |
+/// | --- | --- |
+/// | create a namespace | one namespace for each 4 KiB of the bound, and at least 1,000 |
+/// | continue an upload | twice the bound in unfinished uploads, and at least 16 MiB |
+///
+/// The first quota concerns only a token with a prefix in all namespaces, which a program can grant and the
+/// command cannot. Such a token must create its namespaces before a write of over 63 MiB, not within it. Each
+/// node checks its own clients, so simultaneous calls on several nodes can exceed a quota.
+///
+/// # What a server reports
+///
+/// The status page warns once a refusing store has less than an eighth of its bound free. The store counts as
+/// full when it has refused a write with less than that eighth, and less than 1 MiB, left. A shorter put may
+/// still fit. After a refusal with more room, the page says "refuses large writes". A full server stays ready,
+/// because clients must reach it to delete.
+///
+/// `INFO` and `CONFIG GET` call the policy `noeviction` or `allkeys-lru`. The latter is the nearest name that
+/// Redis 7 has: here only a write counts as a use. The memory of the process is `used_memory_rss`.
+///
+/// In a cluster, the leader counts and logs the evictions, so add up the metric over all nodes. In a shared
+/// directory, the server sees evictions and refusals only while its process leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeBound {
     bytes: u64,

@@ -28,6 +28,13 @@ use crate::telemetry::Exposition;
 use crate::writes::Writer;
 
 /// The part that a server of a bucket may take.
+///
+/// # Limits of a served bucket
+///
+/// - A count downloads its range, page by page. Only `Keys::count` of `pentad-client` must end within one
+///   deadline.
+/// - Views, scans and uploads end with their server; repeat them. Pages of `one_view` fail after any commit.
+/// - A resumed watch does not notice that its namespace was dropped and created again during the outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BucketRole {
     /// It is the writer, or stands by until the writer stops. It creates a missing store.

@@ -5,6 +5,25 @@
 //!
 //! Invariants: opening the store fences all earlier writers, so no write depends on a clock. A server answers as
 //! the writer only after it has opened the store and then found no newer claim.
+//!
+//! # When the writer stops
+//!
+//! 1. A standby misses four heartbeats. That takes a second, or five if the writer is silent.
+//! 2. It adds a claim (`docs/reference/bucket-format.md`) to the bucket. Only one standby succeeds.
+//! 3. It waits 3.75 seconds. The old writer relies on a check of the claims for 3 seconds, so it has stopped
+//!    reading.
+//! 4. It opens the store, which fences the old writer whatever the clocks say.
+//!
+//! A writer that cannot write closes the store, and leaves the next claim to its standbys for five seconds.
+//!
+//! After SIGTERM, a standby takes over without these waits. Each write stores its outcome for an hour, even if it
+//! changes nothing, so the new writer applies a repeated write once.
+//!
+//! # Reads at the writer
+//!
+//! Another server can find a commit in the bucket before the writer gets the answer to its put. So a
+//! linearizable read at the writer waits for that one put. The `get` of a `Client` skips the wait if the commit
+//! names only other keys. Each server expires keys by its own clock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The calls for Windows. `docs/reference/platforms.md` lists the rules of that system, and their costs.
+//! The calls for Windows. The header of `env` lists the rules of that system, and their costs.
 
 pub(super) mod disk;
 pub(super) mod file;
