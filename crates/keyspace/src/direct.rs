@@ -65,6 +65,8 @@ pub struct Drafts<'t> {
     pub turn: Option<u64>,
     /// Whether the turn is a lock on all these namespaces. An expiry is then no conflict.
     pub is_exclusive: bool,
+    /// Whether a long exclusive transaction fails the commit, instead of holding it back.
+    pub is_impatient: bool,
 }
 
 #[derive(Debug)]

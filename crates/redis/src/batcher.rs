@@ -7,6 +7,7 @@
 //! Invariants: the commands of a connection take effect in their order. A command that the store refuses fails
 //! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome. A job that is
 //! large, runs a slow script or lacks memory for its replies leaves its batch before the commit, so nobody waits for it.
+//! So does a job that meets a long lock.
 
 mod counters;
 mod gets;
@@ -18,23 +19,27 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use pentad_keyspace::effects::{Action, Effect, Effects, Target, Visitor};
 use pentad_keyspace::files::SIZE_REFUSAL;
 use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
+use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_server::Guest;
 use pentad_server::accounts::{Account, Reservation, off_workers};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::commands::{Access, perform};
 use crate::databases::{Attempt, Context, ScriptTime};
 use crate::invocation::Invocation;
-use crate::refusal::{Refusal, text_of};
+use crate::refusal::{Refusal, overloaded, text_of};
 use crate::reply::Reply;
 use crate::scripts::{self, Interpreter};
 use crate::server::Shared;
 
 /// The capacity of the job queue; further connections wait.
 const WAITING_MAX: usize = 1_024;
+/// How long a job waits in the queue, or for a lock. Its client may have left long before.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The limit on the commands of a batch. A larger job runs alone.
 pub(crate) const BATCH_BYTES_MAX: usize = 2 << 20;
 /// The bytes of values that a batch reads and writes before its remaining commands move to the next batch.
@@ -126,6 +131,8 @@ pub(crate) enum Deferral {
     /// The budget has no room for replies of this size.
     Memory(usize),
     SlowScript,
+    /// An exclusive transaction has turned its commit away.
+    Lock,
 }
 
 impl Job {
@@ -178,7 +185,19 @@ impl Job {
     }
 }
 
-type Waiting = (Job, oneshot::Sender<Job>);
+/// Enough for the waiting room, which needs only the namespaces and the size.
+impl Effects for Job {
+    fn visit(&self, visitor: Visitor<'_>) {
+        for Invocation { namespace, arguments, .. } in self.commands() {
+            let effect = Effect::new(Action::Write, namespace, Target::All);
+            visitor(effect);
+            arguments.iter().for_each(|value| visitor(Effect { value, ..effect }));
+        }
+    }
+}
+
+/// A job, the time when it joined the queue, and its way back.
+type Waiting = (Job, Instant, oneshot::Sender<Job>);
 
 /// The queue of a token and a namespace.
 pub(crate) struct Batcher {
@@ -192,7 +211,7 @@ pub(crate) struct Batcher {
 impl Batcher {
     /// Starts a queue. It ends with its last user.
     pub(crate) fn start(shared: &Arc<Shared>, caller: &Guest, namespace: &str) -> Self {
-        let (shared, caller) = (Arc::clone(shared), caller.preparing_writes());
+        let (shared, caller) = (Arc::clone(shared), caller.preparing_writes().waiting_for_locks());
         let selected = caller.keyspace_of(namespace);
         let context = Arc::new(Context {
             shared,
@@ -236,7 +255,7 @@ impl Batcher {
         }
         let count = job.steps.len();
         let (done, answer) = oneshot::channel();
-        if self.waiting.send((job, done)).await.is_ok()
+        if self.waiting.send((job, Instant::now(), done)).await.is_ok()
             && let Ok(job) = answer.await
         {
             return job;
@@ -273,13 +292,18 @@ async fn work(
         if next.is_none() {
             next = jobs.recv().await;
         }
-        let Some((job, done)) = next.take() else { return };
+        let Some((mut job, queued_at, done)) = next.take() else { return };
         let mut is_busy = is_busy.lock().await;
+        if queued_at.elapsed() > WAIT_MAX {
+            job.fail(&overloaded("the command has waited too long for earlier writes; nothing was written"));
+            drop(done.send(job));
+            continue;
+        }
         let (mut bytes, mut batch, mut waiting) = (job.bytes(), vec![job], vec![done]);
-        while let Ok((mut job, done)) = jobs.try_recv() {
+        while let Ok((mut job, queued_at, done)) = jobs.try_recv() {
             bytes += job.bytes();
             if bytes > BATCH_BYTES_MAX {
-                next = Some((job, done));
+                next = Some((job, queued_at, done));
                 break;
             }
             // The commit counts against the rate of the token only once, and this job makes no other call.
@@ -318,6 +342,12 @@ async fn work(
 /// Gives each job its replies, all of them from one transaction if that is possible.
 async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
     let Err(error) = together(context, jobs).await else { return };
+    if is_turned_away(&error.to_string()) && !error.is_outcome_unknown() {
+        return jobs
+            .iter_mut()
+            .filter(|job| job.deferral.is_none())
+            .for_each(|job| job.defer(Deferral::Lock));
+    }
     // Alone, each write would wait for space again. Reads and deletes need none.
     if is_disk_full(&error) && !error.is_outcome_unknown() && refuse_growth(jobs, &error) {
         return Box::pin(execute(context, jobs)).await;

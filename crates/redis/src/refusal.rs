@@ -52,3 +52,7 @@ pub(crate) fn text_of(error: &Error) -> String {
     let unknown = if error.is_outcome_unknown() { "; the write may have happened" } else { "" };
     format!("{word} {}{unknown}", failure.map_or_else(|| error.to_string(), |it| it.message.clone()))
 }
+
+pub(crate) fn overloaded(text: &str) -> Error {
+    Failure::new(FailureKind::Overloaded, text).into()
+}

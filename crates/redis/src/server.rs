@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
+use pentad_server::writes::WaitingRoom;
 use pentad_server::{Connection, Gateway, Guest, Protocol};
 
 use crate::backlog::BacklogFiles;
@@ -43,6 +44,7 @@ pub(crate) struct Shared {
     pub(crate) notifier: Notifier,
     pub(crate) unreachable: Unreachable,
     pub(crate) backlog_files: Arc<Mutex<BacklogFiles>>,
+    pub(crate) waiting_room: WaitingRoom,
     batchers: Mutex<HashMap<BatcherKey, Weak<Batcher>>>,
 }
 
@@ -75,6 +77,7 @@ impl Shared {
             notifier: Notifier::default(),
             unreachable: Unreachable::default(),
             backlog_files: Arc::default(),
+            waiting_room: WaitingRoom::default(),
             batchers: Mutex::default(),
         }
     }

@@ -29,18 +29,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use pentad_keyspace::turns::TURNED_AWAY;
 use pentad_server::accounts::off_workers;
+use pentad_server::writes::TokioTimers;
 use pentad_server::{Connection, Gateway, Guest};
 
 use self::block::Block;
 use crate::backlog::Backlog;
-use crate::batcher::{BATCH_BYTES_MAX, Batcher, Deferral, Job, Step, Watched};
+use crate::batcher::{BATCH_BYTES_MAX, Batcher, Deferral, Job, Step, WAIT_MAX, Watched};
 use crate::commands::Access;
 use crate::invocation::Invocation;
 use crate::link::Link;
 use crate::permission;
 use crate::pubsub::{Mailbox, Message};
-use crate::refusal::{Refusal, wrong};
+use crate::refusal::{Refusal, overloaded, wrong};
 use crate::reply::{Reply, Version};
 use crate::request::{HTTP_REFUSAL, Request, Requests};
 use crate::server::Shared;
@@ -325,6 +327,7 @@ impl Session {
                     Err(failure) => job.fail(&failure.into()),
                 },
                 Some(Deferral::SlowScript) => job.runs_alone = true,
+                Some(Deferral::Lock) => job = Box::pin(self.run_after_lock(job)).await,
                 None => job = self.batcher().answer(job).await,
             }
         }
@@ -332,6 +335,22 @@ impl Session {
         if let Some(memory) = job.memory.take() {
             link.reply_memory = memory;
         }
+        job
+    }
+
+    /// Repeats a job until no lock turns it away. The waiting room bounds the memory of all such jobs.
+    async fn run_after_lock(&mut self, mut job: Job) -> Job {
+        let shared = Arc::clone(&self.shared);
+        let deadline = tokio::time::Instant::now() + WAIT_MAX;
+        let mut seat = None;
+        while shared.waiting_room.wait::<TokioTimers>(&mut seat, &job, deadline).await {
+            job = self.batcher().answer(job).await;
+            let is_locked = job.deferral.take_if(|deferral| matches!(deferral, Deferral::Lock)).is_some();
+            if !is_locked || !job.replies.is_empty() {
+                return job;
+            }
+        }
+        job.fail(&overloaded(TURNED_AWAY));
         job
     }
 

@@ -99,6 +99,7 @@ pub trait LocalWriter: Send + Sync + 'static {
     fn has_locks(&self) -> bool;
 
     /// Commits a batch durably; nobody repeats it. Returns the last commit too, if the batch asks for the tail.
+    /// An impatient batch does not wait for a long lock.
     async fn commit_batch(&self, batch: Batch) -> pentad_keyspace::Result<(Outcome, u64)>;
 }
 

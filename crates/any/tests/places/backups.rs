@@ -6,9 +6,12 @@ mod harm;
 mod service;
 
 use std::fs;
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
 
-use pentad_any::{BackupOptions, ErrorKind, Store};
+use pentad_any::{BackupOptions, Backups, Bytes, ErrorKind, RestorePoint, Store};
+
+use crate::site::{Place, Site};
 
 /// After the first round, only a flush runs one.
 fn on_demand() -> BackupOptions {
@@ -94,4 +97,74 @@ fn f38_the_backup_of_a_program_does_not_follow_a_copy_of_its_store() {
     store.put("key", "1").unwrap();
     backup.stop().unwrap();
     assert_eq!(Store::restore(path("backups"), path("new")).unwrap().get("key").unwrap().unwrap(), "1");
+}
+
+fn value_at(backups: &Path, point: RestorePoint) -> Bytes {
+    let dir = tempfile::tempdir().unwrap();
+    Backups::at(backups).restore(point, dir.path().join("new")).unwrap().get("key").unwrap().unwrap()
+}
+
+#[test]
+fn f38_a_dropped_backup_runs_a_last_round() {
+    let to = tempfile::tempdir().unwrap();
+    let store = Store::in_memory().unwrap();
+    let backup = store.backup_continuously(to.path(), &on_demand()).unwrap();
+    backup.flush().unwrap();
+    store.put("key", "last").unwrap();
+    drop(backup);
+    assert_eq!(value_at(to.path(), RestorePoint::newest()), "last");
+}
+
+#[test]
+fn f38_a_backup_restores_the_times_at_which_its_store_was_quiet() {
+    let to = tempfile::tempdir().unwrap();
+    let store = Store::in_memory().unwrap();
+    store.put("key", "quiet").unwrap();
+    let backup = store.backup_continuously(to.path(), &on_demand()).unwrap();
+    backup.flush().unwrap();
+    let watched = SystemTime::now();
+    backup.stop().unwrap();
+    assert_eq!(value_at(to.path(), RestorePoint::time(watched)), "quiet");
+    let unwatched = RestorePoint::time(SystemTime::now() + Duration::from_secs(60));
+    let new = tempfile::tempdir().unwrap();
+    assert!(Backups::at(to.path()).restore(unwatched, new.path().join("store")).is_err());
+}
+
+#[test]
+fn f38_the_loss_of_the_file_repository_costs_no_backup() {
+    for place in [Place::Directory, Place::Client] {
+        let site = Site::start(place);
+        let store = site.database();
+        let to = tempfile::tempdir().unwrap();
+        let header = to.path().join("repository");
+        store.put("key", "1").unwrap();
+        store.backup(to.path()).unwrap();
+        fs::remove_file(&header).unwrap();
+        assert_eq!(value_at(to.path(), RestorePoint::newest()), "1");
+
+        fs::write(&header, "").unwrap();
+        assert!(Store::in_memory().unwrap().backup(to.path()).is_err(), "the backups keep their owner");
+        store.backup(to.path()).unwrap();
+        assert_eq!(Backups::at(to.path()).list().unwrap().len(), 2);
+    }
+}
+
+/// The commits after the last round of the former leader were in no backup. Without such commits, a restore took the
+/// equal sequences for a rollback.
+#[test]
+fn f38_a_change_of_the_leader_leaves_no_gap() {
+    let site = Site::start(Place::ClientOfThree);
+    let to = tempfile::tempdir().unwrap();
+    let mut written = Vec::new();
+    for (leader, puts) in [(0, 1), (1, 3), (2, 0), (0, 2)] {
+        for _ in 0..puts {
+            written.push(site.database().put("key", written.len().to_string()).unwrap().sequence.unwrap());
+        }
+        site.lead(leader);
+        site.client_of(leader).backup_continuously(to.path(), &on_demand()).unwrap().stop().unwrap();
+    }
+    assert!(Backups::at(to.path()).list().unwrap().len() > 1, "several replicas were copied");
+    for (number, sequence) in written.into_iter().enumerate() {
+        assert_eq!(value_at(to.path(), RestorePoint::sequence(sequence)), number.to_string());
+    }
 }

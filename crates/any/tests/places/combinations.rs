@@ -15,7 +15,7 @@
 //! The nodes run inside the test, so a killed node is only dropped without a shutdown. A tight disk is a
 //! `tmpfs`, and needs `unshare`.
 
-mod command;
+pub(crate) mod command;
 mod copies;
 mod data;
 mod events;

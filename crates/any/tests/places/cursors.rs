@@ -35,18 +35,19 @@ macro_rules! mover {
     }};
 }
 
-fn key(random: &mut Random) -> Vec<u8> {
+fn key(prefix: &str, random: &mut Random) -> Vec<u8> {
     let length = random.index(5);
-    random.picks(length, &[0, b'a', b'b', u8::MAX])
+    [prefix.into(), random.picks(length, &[0, b'a', b'b', u8::MAX])].concat()
 }
 
-fn bounds(random: &mut Random) -> KeyRange {
-    let mut bound = || match random.below(4) {
-        0 => Bound::Included(key(random).into()),
-        1 => Bound::Excluded(key(random).into()),
-        _ => Bound::Unbounded,
+fn bounds(prefix: &str, random: &mut Random) -> KeyRange {
+    let all = if prefix.is_empty() { KeyRange::ALL } else { KeyRange::prefix(prefix) };
+    let mut bound = |widest| match random.below(4) {
+        0 => Bound::Included(key(prefix, random).into()),
+        1 => Bound::Excluded(key(prefix, random).into()),
+        _ => widest,
     };
-    KeyRange { start: bound(), end: bound() }
+    KeyRange { start: bound(all.start), end: bound(all.end) }
 }
 
 fn rows_in(model: &Model, bounds: &KeyRange) -> Vec<Pair> {
@@ -68,7 +69,7 @@ fn check_moves(
         is_forward ^= random.percent(15);
         let near = (after + random.index(8)).saturating_sub(4);
         let step = match random.below(10) {
-            0 => Move::Seek(key(random)),
+            0 => Move::Seek(key("", random)),
             1 if near < rows.len() => Move::Seek(rows[near].0.clone()),
             _ if is_forward => Move::Next,
             _ => Move::Prev,
@@ -105,10 +106,10 @@ fn check_range(mut range: Range, rows: &[Pair], random: &mut Random) {
     check_moves(rows.as_slice(), false, random, mover!(range.cursor(), std::convert::identity));
 }
 
-fn write_some(store: &Store, model: &mut Model, random: &mut Random) {
+fn write_some(store: &Store, prefix: &str, model: &mut Model, random: &mut Random) {
     let mut batch = Batch::new();
     for _ in 0..random.pick(&[5, 150]) {
-        let key = key(random);
+        let key = key(prefix, random);
         if random.percent(30) {
             batch.delete(&key);
             model.remove(&key);
@@ -122,15 +123,15 @@ fn write_some(store: &Store, model: &mut Model, random: &mut Random) {
 }
 
 /// Writes to an empty store, and checks every kind of cursor in each round.
-pub(crate) fn check_history(store: &Store, seed: u64, rounds: usize) {
+pub(crate) fn check_history(store: &Store, prefix: &str, seed: u64, rounds: usize) {
     let random = &mut Random::new(seed);
     let mut model = Model::new();
     for _ in 0..rounds {
-        write_some(store, &mut model, random);
-        let bounds = bounds(random);
+        write_some(store, prefix, &mut model, random);
+        let bounds = bounds(prefix, random);
         let old_rows = rows_in(&model, &bounds);
         let (range, snapshot) = (store.range(bounds.clone()), store.snapshot().unwrap());
-        write_some(store, &mut model, random);
+        write_some(store, prefix, &mut model, random);
         check_range(range, &old_rows, random);
         check_range(snapshot.range(bounds.clone()), &old_rows, random);
 
@@ -142,11 +143,11 @@ pub(crate) fn check_history(store: &Store, seed: u64, rounds: usize) {
         check_moves(&rows, true, random, mover!(stream().rev().cursor(), wait));
 
         let mut transaction = store.transaction().unwrap();
-        let deleted = key(random)..key(random);
+        let deleted = key(prefix, random)..key(prefix, random);
         transaction.delete_range(deleted.clone());
         model.retain(|key, _| !RangeBounds::contains(&deleted, key));
         for _ in 0..random.below(20) {
-            let (put, deleted) = (key(random), key(random));
+            let (put, deleted) = (key(prefix, random), key(prefix, random));
             transaction.put(&put, "own").delete(&deleted);
             model.insert(put, b"own".to_vec());
             model.remove(&deleted);
@@ -160,8 +161,8 @@ pub(crate) fn check_history(store: &Store, seed: u64, rounds: usize) {
 fn cursors_agree_with_a_sorted_list_over_long_histories() {
     for seed in 0..10 {
         let store = Store::in_memory().unwrap();
-        check_history(&store, seed, 20);
-        check_history(&store.namespace("named").unwrap().into_store(), seed, 10);
+        check_history(&store, "", seed, 20);
+        check_history(&store.namespace("named").unwrap().into_store(), "", seed, 10);
     }
 }
 
@@ -173,13 +174,13 @@ fn a_cursor_keeps_its_rows_through_compactions() {
     let mut model = Model::from([(b"aaaaa long".to_vec(), crate::state::long_value())]);
     store.put("aaaaa long", crate::state::long_value()).unwrap();
     for _ in 0..5 {
-        write_some(&store, &mut model, random);
+        write_some(&store, "", &mut model, random);
     }
     let rows = rows_in(&model, &KeyRange::ALL);
     let mut apply = mover!(store.iter().cursor(), std::convert::identity);
     check_moves(&rows, false, &mut Random::new(2), |step| {
         if random.percent(10) {
-            write_some(&store, &mut model, random);
+            write_some(&store, "", &mut model, random);
             store.prune(u64::MAX).unwrap();
             store.compact().unwrap();
         }

@@ -255,3 +255,26 @@ fn f39_an_eviction_is_no_conflict() {
         transaction.commit().unwrap();
     }
 }
+
+/// `commit_all` waited on the connection that the commit of the holder needed.
+#[test]
+#[cfg(unix)]
+fn f39_commit_all_of_a_member_does_not_block_the_holder() {
+    let directory = tempfile::tempdir().unwrap();
+    let [_leader, member] = [(); 2].map(|()| shared(directory.path()));
+    let engine = member.to_async().as_engine().unwrap().clone();
+    let mut transaction = member.begin_write().unwrap();
+    let writing = thread::spawn(move || {
+        let mut batches = vec![pentad_engine::Batch::new(); 2_000];
+        for (number, batch) in batches.iter_mut().enumerate() {
+            batch.put("key", number.to_string());
+        }
+        // As inside `transact`, where the call does not wait before it sends.
+        pentad_any::keyspace::turns::holding(Some(1), || engine.commit_all(batches)).unwrap()
+    });
+    thread::sleep(Duration::from_secs(1));
+    transaction.put("key", "of the holder");
+    assert_eq!(transaction.commit().unwrap().sequence, Some(1));
+    let sequences = writing.join().unwrap().into_iter().map(|outcome| outcome.unwrap().sequence.unwrap().0);
+    assert!(sequences.eq(2..2_002));
+}

@@ -5,6 +5,7 @@
 //! | `site.rs` | the places, and how each is restarted or loses its leader |
 //! | `state.rs` | the entries that every store begins with, and the states |
 //! | `rules/` | the behaviour beyond the five traits |
+//! | `tokens.rs` | the same rules with a token for a prefix |
 //! | `applications.rs` | transactions under contention and injected errors |
 //! | `turns.rs` | transactions beside clients that are dead, idle or very busy |
 //! | `locks.rs` | exclusive transactions beside waiters, evictions and changes of the leader |
@@ -49,6 +50,7 @@ mod rules;
 mod setup;
 mod site;
 mod state;
+mod tokens;
 mod turns;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -11,9 +11,9 @@ mod transactions;
 mod views;
 mod watches;
 
-use pentad_any::{Batch, Bytes, Database, ErrorKind, Outcome, Result};
+use pentad_any::{Batch, Bytes, Database, ErrorKind, KeyRange, Outcome, Result, WatchFilter};
 
-use crate::state::Case;
+use crate::state::{Case, PREFIX};
 
 macro_rules! rules {
     ($($rule:path,)*) => { &[$((stringify!($rule), $rule),)*] };
@@ -62,7 +62,17 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
 impl Case {
     /// A new, empty namespace.
     fn fresh(&self, name: &str) -> Database {
+        self.owner.namespace(name).unwrap();
         self.database.namespace(name).unwrap()
+    }
+
+    /// All keys that the handle may use.
+    fn all(&self) -> KeyRange {
+        if self.prefix.is_empty() { KeyRange::ALL } else { KeyRange::prefix(self.prefix) }
+    }
+
+    fn filter(&self) -> WatchFilter {
+        if self.prefix.is_empty() { WatchFilter::All } else { WatchFilter::prefix(self.prefix) }
     }
 }
 
@@ -76,10 +86,10 @@ fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The rows as `key=value`, with spaces between them.
+/// The rows as `key=value`, with spaces between them and without the prefix.
 fn listed(rows: impl Iterator<Item = Result<(Bytes, Bytes)>>) -> String {
     let rows = rows.map(|row| row.map(|(key, value)| format!("{}={}", text(&key), text(&value))).unwrap());
-    rows.collect::<Vec<_>>().join(" ")
+    rows.collect::<Vec<_>>().join(" ").replace(PREFIX, "")
 }
 
 fn kind<T>(result: Result<T>) -> Option<ErrorKind> {

@@ -152,6 +152,14 @@ impl Site {
         self.database.clone().expect("the store is open")
     }
 
+    /// A new client that begins with one node.
+    pub(crate) fn client_of(&self, number: usize) -> Database {
+        self.setup
+            .options(Place::Client)
+            .open(format!("pentad://{}", self.cluster.addresses()[number]))
+            .unwrap()
+    }
+
     /// The engine of a directory, or of a node that has all commits.
     pub(crate) fn engine(&self) -> Option<pentad_engine::Store> {
         if let Some((_, store)) = &self.served {

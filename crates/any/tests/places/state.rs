@@ -8,12 +8,14 @@ use pentad_testkit::until;
 
 use crate::site::Site;
 
+/// The keys of the rules begin with this, so that a limited token can run them too.
+pub(crate) const PREFIX: &str = "t/";
 /// The live keys of the main keyspace. Each has its name in capitals as its value, except `long`.
-pub(crate) const KEYS: [&str; 7] = ["a", "b/1", "b/2", "b/3", "c", "lease", "long"];
+pub(crate) const KEYS: [&str; 7] = ["t/a", "t/b/1", "t/b/2", "t/b/3", "t/c", "t/lease", "t/long"];
 /// The deadline of `lease`, in the year 2096.
 pub(crate) const DEADLINE: u64 = 4_000_000_000_000_000_000;
 /// Keys that are absent in every state. In one of them, they have expired.
-pub(crate) const ABSENT: [&str; 3] = ["", "b/25", "z"];
+pub(crate) const ABSENT: [&str; 3] = ["", "t/b/25", "t/z"];
 
 /// The value of `long`, which is longer than a piece.
 pub(crate) fn long_value() -> Vec<u8> {
@@ -34,6 +36,10 @@ pub(crate) enum State {
 /// A store in a state.
 pub(crate) struct Case {
     pub(crate) database: Database,
+    /// The prefix to which the token of `database` is limited; empty without one.
+    pub(crate) prefix: &'static str,
+    /// A handle with all rights.
+    pub(crate) owner: Database,
     pub(crate) state: State,
     /// The commit that wrote most of [`KEYS`].
     pub(crate) written: u64,
@@ -57,11 +63,19 @@ impl State {
                 let mut batch = Batch::new();
                 ABSENT.iter().for_each(|key| _ = batch.put_expiring(key, "brief", Duration::from_millis(50)));
                 newest = site.database().commit(batch).unwrap().sequence.unwrap();
-                until("the keys expire", || site.database().get("z").unwrap().is_none());
+                until("the keys expire", || site.database().get("t/z").unwrap().is_none());
             }
             Self::NewLeader => site.lose_leader(),
         }
-        Case { database: site.database(), state: self, written, newest, tail }
+        Case {
+            database: site.database(),
+            prefix: "",
+            owner: site.database(),
+            state: self,
+            written,
+            newest,
+            tail,
+        }
     }
 }
 
@@ -70,10 +84,10 @@ fn fill(store: &Database) -> (u64, u64) {
     let mut stream = store.stream().unwrap();
     stream.write_all(&long_value()).unwrap();
     let mut batch = Batch::new();
-    KEYS[..5].iter().for_each(|key| _ = batch.put(key, key.to_uppercase()));
-    batch.put_expiring("lease", "LEASE", Expiry::At(DEADLINE));
-    batch.put_content("long", stream.finish().unwrap(), Expiry::Never);
-    batch.in_namespace("other").put("a", "of the other");
+    KEYS[..5].iter().for_each(|key| _ = batch.put(key, key[PREFIX.len()..].to_uppercase()));
+    batch.put_expiring("t/lease", "LEASE", Expiry::At(DEADLINE));
+    batch.put_content("t/long", stream.finish().unwrap(), Expiry::Never);
+    batch.in_namespace("other").put("t/a", "of the other");
     let written = store.commit(batch).unwrap().sequence.unwrap();
 
     let mut batch = Batch::new();

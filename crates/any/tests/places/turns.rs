@@ -4,10 +4,12 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::{select, try_join_all};
+use futures_util::stream::FuturesUnordered;
 use pentad_any::keyspace::turns::{Claim, FENCE, KeySet};
-use pentad_any::keyspace::{Expect, KeyRange, Result, Turn, wait};
-use pentad_any::{Batch, Client, Database, ErrorKind, Options};
+use pentad_any::keyspace::{Expect, KeyRange, Result, Turn, wait, wait_for};
+use pentad_any::{Batch, Client, Database, ErrorKind, Options, TableDefinition};
 use pentad_client::CompleteCaller as _;
 use pentad_client::wire::complete::{TurnRequest, call};
 use pentad_testkit::{PATIENCE, until};
@@ -145,4 +147,34 @@ fn f35_a_burst_on_one_key_commits_and_lets_another_client_in() {
         assert_eq!(likes(), BURST);
         passed < BURST / 2
     });
+}
+
+/// The waiting writes took all slots of the stream, so the holder of the turn could not read.
+#[test]
+fn f39_the_holder_of_a_turn_passes_the_writes_that_wait_for_it() {
+    let site = Site::start(Place::ServedDirectory);
+    let store = site.database().to_async();
+    // The turn of a local program can outlast any delay of the test.
+    let turn = lock(&site.beside().unwrap(), "hot", Duration::MAX).unwrap();
+    let mut writes = FuturesUnordered::from_iter((0..6_000).map(|_| store.increment("hot", 1)));
+    assert!(wait_for(writes.next(), Duration::from_secs(1)).is_none());
+    assert_eq!(site.database().snapshot().unwrap().get("hot").unwrap(), None);
+    drop(turn);
+    assert_eq!(wait(writes.map(Result::unwrap).count()), 6_000);
+}
+
+/// Each transaction took a second view for the key type of its table.
+#[test]
+fn f39_five_thousand_transactions_use_a_table_at_once() {
+    const LIKES: TableDefinition<u32, u32> = TableDefinition::new("likes");
+    let site = Site::start(Place::ServedDirectory);
+    site.beside().unwrap().table(LIKES).put(0, 1).unwrap();
+    let store = site.database().to_async();
+    let begin = async |row| {
+        let mut transaction = store.transaction().await?;
+        transaction.table(LIKES).get(row).await?;
+        Result::Ok(transaction)
+    };
+    let transactions: Result<Vec<_>> = wait(try_join_all((0..5_000).map(begin)));
+    assert_eq!(transactions.unwrap().len(), 5_000);
 }

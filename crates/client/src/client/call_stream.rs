@@ -6,13 +6,13 @@
 //! - Every accepted call gets one reply, or the error that the stream was lost.
 //! - The permits that calls bring with them bound the bytes in flight.
 //! - At most [`IN_FLIGHT_MAX`] calls are in flight. The others wait here, where they can fail with a known outcome.
+//! - Writes without a turn leave some of these slots free. They may wait for a turn, whose holder needs a slot.
 
-use std::collections::HashMap;
-use std::mem;
+use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete::keys_client::KeysClient;
@@ -31,6 +31,8 @@ const SEND_BYTES_MAX: usize = 1 << 20;
 
 /// A node runs this many calls of a stream at once. Further ones would age in its buffers.
 const IN_FLIGHT_MAX: usize = 4_096;
+/// The part of them for writes without a turn.
+const WRITES_IN_FLIGHT_MAX: usize = IN_FLIGHT_MAX / 4 * 3;
 
 /// A call waiting to be sent.
 #[derive(Debug)]
@@ -100,7 +102,15 @@ impl CallStream {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Waiting::default());
         let first = Some(Calls { cluster_id, ..Calls::default() });
-        let outgoing = Outgoing { queued, held: None, waiting: Arc::clone(&waiting), number: 0, first };
+        let outgoing = Outgoing {
+            queued,
+            held: None,
+            parked: VecDeque::new(),
+            writes: Arc::default(),
+            waiting: Arc::clone(&waiting),
+            number: 0,
+            first,
+        };
         let mut client = KeysClient::new(route)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -132,7 +142,7 @@ impl CallStream {
         if was_sent {
             // The next attempt needs the permit.
             let mut state = self.waiting.state();
-            state.calls.retain(|_, (answer, _)| !answer.is_closed());
+            state.calls.retain(|_, sent| !sent.answer.is_closed());
             state.wake_sender();
         }
         was_sent
@@ -145,9 +155,16 @@ struct Waiting {
     state: Mutex<WaitingState>,
 }
 
+#[derive(Debug)]
+struct Sent {
+    answer: oneshot::Sender<Answer>,
+    _permit: OwnedSemaphorePermit,
+    _write: Option<Arc<()>>,
+}
+
 #[derive(Debug, Default)]
 struct WaitingState {
-    calls: HashMap<u64, (oneshot::Sender<Answer>, OwnedSemaphorePermit)>,
+    calls: HashMap<u64, Sent>,
     lost: Option<Lost>,
     /// Set while the stream waits because too many calls are in flight.
     sender: Option<Waker>,
@@ -169,7 +186,7 @@ impl Waiting {
     fn answer(&self, replies: Replies) {
         let mut state = self.state();
         for reply in replies.replies {
-            let Some((answer, _permit)) = state.calls.remove(&reply.number) else { continue };
+            let Some(Sent { answer, .. }) = state.calls.remove(&reply.number) else { continue };
             let _not_waited_for = answer.send(Ok(reply.kind));
         }
         state.wake_sender();
@@ -177,15 +194,12 @@ impl Waiting {
 
     /// Fails all waiting calls, because no more replies will come.
     fn lose(&self, lost: Lost) {
-        let calls = {
-            let mut state = self.state();
-            state.lost = Some(lost.clone());
-            state.wake_sender();
-            mem::take(&mut state.calls)
-        };
-        for (answer, _permit) in calls.into_values() {
+        let mut state = self.state();
+        for (_, Sent { answer, .. }) in state.calls.drain() {
             let _not_waited_for = answer.send(Err(lost.clone()));
         }
+        state.lost = Some(lost);
+        state.wake_sender();
     }
 }
 
@@ -194,11 +208,38 @@ struct Outgoing {
     queued: mpsc::UnboundedReceiver<Queued>,
     /// A call that did not fit into the previous message.
     held: Option<Queued>,
+    /// The writes beyond [`WRITES_IN_FLIGHT_MAX`], which later calls pass.
+    parked: VecDeque<Queued>,
+    /// Each write without a turn holds a clone while it is in flight.
+    writes: Arc<()>,
     waiting: Arc<Waiting>,
     /// The number of the last call.
     number: u64,
     /// Sent with the first message: the id of the cluster.
     first: Option<Calls>,
+}
+
+fn may_wait_for_turn(kind: &call::Kind) -> bool {
+    matches!(kind, call::Kind::Write(write) if write.turn.is_none())
+}
+
+impl Outgoing {
+    /// The next call that may leave. Writes keep their order.
+    fn poll_call(&mut self, context: &mut Context<'_>) -> Poll<Option<Queued>> {
+        let takes_writes = Arc::strong_count(&self.writes) <= WRITES_IN_FLIGHT_MAX;
+        if let Some(next) = self.held.take().or_else(|| takes_writes.then(|| self.parked.pop_front())?) {
+            return Poll::Ready(Some(next));
+        }
+        loop {
+            match ready!(self.queued.poll_recv(context)) {
+                Some(next) if !takes_writes && may_wait_for_turn(&next.call.kind) => {
+                    self.parked.push_back(next)
+                }
+                None if !self.parked.is_empty() => return Poll::Pending,
+                next => return Poll::Ready(next),
+            }
+        }
+    }
 }
 
 impl Stream for Outgoing {
@@ -215,11 +256,7 @@ impl Stream for Outgoing {
                 state.sender = Some(context.waker().clone());
                 break;
             }
-            let next = match this.held.take() {
-                Some(held) => Poll::Ready(Some(held)),
-                None => this.queued.poll_recv(context),
-            };
-            match next {
+            match this.poll_call(context) {
                 Poll::Ready(Some(next)) if bytes > 0 && bytes + next.call.bytes > SEND_BYTES_MAX => {
                     this.held = Some(next);
                     break;
@@ -236,13 +273,17 @@ impl Stream for Outgoing {
                         let _not_waited_for = answer.send(Err(lost.clone()));
                         return Poll::Ready(None);
                     }
-                    state.calls.insert(this.number, (answer, call.permit));
+                    let _write = may_wait_for_turn(&call.kind).then(|| Arc::clone(&this.writes));
+                    state.calls.insert(this.number, Sent { answer, _permit: call.permit, _write });
                     bytes += call.bytes;
                     let timeout_ms = u32::try_from((call.due - now).as_millis().max(1)).unwrap_or(u32::MAX);
                     calls.calls.push(Call { number: this.number, timeout_ms, kind: Some(call.kind) });
                 }
                 Poll::Ready(None) if calls.calls.is_empty() => return Poll::Ready(None),
-                Poll::Ready(None) | Poll::Pending => break,
+                Poll::Ready(None) | Poll::Pending => {
+                    state.sender = (!this.parked.is_empty()).then(|| context.waker().clone());
+                    break;
+                }
             }
         }
         if calls.calls.is_empty() {

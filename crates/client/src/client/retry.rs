@@ -22,7 +22,7 @@ use super::call_stream::Outbound;
 use super::failover::until_failover;
 use super::handle::Client;
 use super::hold::{Hold, is_slow, view_request};
-use super::link::{Lane, Link, Unanswered};
+use super::link::{Link, Unanswered};
 use super::session::Open;
 
 /// Longest pause that a node can request.
@@ -31,6 +31,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);
 const RETURN_MAX: Duration = Duration::from_millis(250);
 /// With more time than this, a write can be repeated after an older node has held it for 10 seconds.
 const REPEAT_MIN: Duration = Duration::from_secs(15);
+/// A longer read of a view counts against the bytes in flight.
+const SHORT_READ_BYTES_MAX: usize = 4 << 10;
 
 impl Client {
     /// Executes a call until it has a reply or a final failure.
@@ -177,11 +179,11 @@ impl Client {
         until: Instant,
         earlier: &Attempts,
     ) -> Result<reply::Kind, Unanswered> {
-        let permits = match Lane::of(kind) {
-            Lane::Calls => {
-                u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max)
-            }
-            Lane::Renewals => 0,
+        // Writes that wait for a turn may have all permits, so its holder must not need any.
+        let permits = match kind {
+            call::Kind::Turn(_) | call::Kind::Write(WriteRequest { turn: Some(_), .. }) => 0,
+            call::Kind::View(_) if bytes <= SHORT_READ_BYTES_MAX => 0,
+            _ => u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max),
         };
         let acquired = timeout_at(until, Arc::clone(&self.inner.in_flight).acquire_many_owned(permits)).await;
         let Ok(Ok(permit)) = acquired else {

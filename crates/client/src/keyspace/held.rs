@@ -204,9 +204,12 @@ impl View for Held {
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
         let mut reading = self.reading(Kind::Open(Nothing {}));
         name.clone_into(&mut reading.request.namespace);
-        match Self::take(reading, &self.base.client, name, self.base.consistency).await {
+        // The node holds all namespaces of a view, so this one needs no hold of its own.
+        let base = Retained { name: name.to_owned(), ..self.base.clone() };
+        let view: Arc<dyn View> = Arc::new(Self { base, hold: Arc::clone(&self.hold) });
+        match reading.fetch().await {
             Err(error) if error.kind() == ErrorKind::KeyNotFound => Ok(None),
-            view => or_older(view.map(Some), self.base.namespace(name)).await,
+            opened => or_older(opened.map(|_| Some(view)), self.base.namespace(name)).await,
         }
     }
 }

@@ -245,7 +245,7 @@ impl Handle {
     pub(crate) fn run_all(&self, jobs: Vec<Job>) -> Result<Vec<JobResult>> {
         let (store, _permit) = match self.route(&jobs)? {
             Route::Local(store, permit) => (store, permit),
-            Route::Forwarded(member) => return member.commit_all(jobs),
+            Route::Forwarded(member) => return member.commit_all(&jobs),
         };
         let committer = &store.committer;
         committer.check_writable()?;

@@ -206,7 +206,8 @@ impl Member {
         self.call(&mut None, None, true, |connection, _| request::send_command(connection, command))?
     }
 
-    fn forward(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
+    /// Sends one request. A job has no result if a turn holds it back.
+    pub(super) fn send_jobs(&self, jobs: &[Job]) -> Result<Vec<Option<JobResult>>> {
         let Follower { options, flags, .. } = &*self.follower;
         let Session { slot, connection, request, needs_sync } = &mut *lock(&self.session);
         if slot.is_none() {
@@ -217,6 +218,11 @@ impl Member {
             request::send_jobs(connection, (*request, is_repeated), jobs, options.durability)
         })?;
         *needs_sync = true;
+        Ok(results)
+    }
+
+    fn forward(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
+        let results = self.send_jobs(jobs)?;
         let give_back = |job: &Job| {
             if let Some(returned) = job.batch().and_then(|batch| batch.admission.returned.as_ref()) {
                 *lock(returned) = job.batch().cloned();

@@ -27,7 +27,8 @@ use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
 /// The newest version of the protocol. Version 2 adds turns, version 3 the request ids of batches, version 4
-/// leases, and version 5 batches that merge hashes. A connection uses the lower version of its ends.
+/// leases, and version 5 batches that merge hashes and the return of a `commit_all`.
+/// A connection uses the lower version of its ends.
 const VERSION: u64 = 5;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
@@ -99,7 +100,7 @@ pub(super) enum Request {
 
 impl Request {
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
-        let Connection { input, has_turns, has_ids, has_leases, has_merging, .. } = connection;
+        let Connection { input, has_turns, has_ids, has_leases, is_version_5, .. } = connection;
         Ok(Self::Command(match input.number()? {
             0 => {
                 let (id, is_repeated) = (u128::from_le_bytes(input.array()?), input.flag()?);
@@ -112,7 +113,7 @@ impl Request {
                         };
                         let request = if *has_ids { input.option(Decode::blob)? } else { None };
                         let has_waited = if *has_leases { input.flag()? } else { false };
-                        let merges_hashes = if *has_merging { input.flag()? } else { false };
+                        let merges_hashes = if *is_version_5 { input.flag()? } else { false };
                         Ok(Batch::decode(input, committer)?.map(|mut batch| {
                             batch.merges_hashes = merges_hashes;
                             batch.as_request(request.map(Into::into));
@@ -169,7 +170,7 @@ pub(super) fn send_jobs(
     jobs: &[Job],
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
-    let Connection { input, output, has_turns, has_ids, has_leases, has_merging } = connection;
+    let Connection { input, output, has_turns, has_ids, has_leases, is_version_5 } = connection;
     let is_refused = |job: &Job| !*has_ids && job.batch().and_then(Batch::request).is_some();
     output.number(0)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
@@ -186,7 +187,7 @@ pub(super) fn send_jobs(
             if *has_leases {
                 output.flag(batch.admission.has_waited)?;
             }
-            if *has_merging {
+            if *is_version_5 {
                 output.flag(batch.merges_hashes)?;
             }
             batch.encode(output, durability)
@@ -348,7 +349,7 @@ pub(super) struct Connection {
     /// Whether both ends have version 4.
     pub(super) has_leases: bool,
     /// Whether both ends have version 5.
-    has_merging: bool,
+    pub(super) is_version_5: bool,
 }
 
 impl Connection {
@@ -363,7 +364,7 @@ impl Connection {
             has_turns: false,
             has_ids: false,
             has_leases: false,
-            has_merging: false,
+            is_version_5: false,
         }
     }
 
@@ -380,7 +381,7 @@ impl Connection {
                 has_turns: version > 1,
                 has_ids: version > 2,
                 has_leases: version > 3,
-                has_merging: version > 4,
+                is_version_5: version > 4,
                 ..connection
             }),
             other => {
@@ -398,7 +399,7 @@ impl Connection {
         self.has_turns = version > 1;
         self.has_ids = version > 2;
         self.has_leases = version > 3;
-        self.has_merging = version > 4;
+        self.is_version_5 = version > 4;
         self.input.option(Decode::number)
     }
 
@@ -408,7 +409,7 @@ impl Connection {
     }
 
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        let additions = [self.has_turns, self.has_ids, self.has_leases, self.has_merging];
+        let additions = [self.has_turns, self.has_ids, self.has_leases, self.is_version_5];
         self.output.number(1 + additions.into_iter().map(u64::from).sum::<u64>())?.flush()
     }
 

@@ -184,9 +184,10 @@ impl Shared {
                 Request::Jobs { id, is_repeated, jobs } => {
                     let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
                     self.handover.finish();
-                    let ticket = pass_turns(store, &jobs, older.turn.take(), connection.has_turns);
+                    let ticket = pass_turns(store, &jobs, older.turn.take(), &connection);
+                    let is_locked = ticket.as_ref().is_some_and(Ticket::is_turned_away);
                     let keys = (!connection.has_turns).then(|| keys_of_transactions(store, &jobs)).flatten();
-                    let results = run_once(store, (slot, id), is_repeated, jobs);
+                    let results = run_once(store, (slot, id), is_repeated, is_locked, jobs);
                     drop(ticket);
                     if let Some(keys) = keys {
                         older.count_conflict(turns, keys, &results);
@@ -255,12 +256,13 @@ fn keys_of_transactions(store: &OpenStore, jobs: &[Result<Job>]) -> Option<KeySe
     Some(written_keys(&store.state, batches))
 }
 
-/// Lets the jobs that cannot be returned pass the turns. A member with version 1 has not waited for them yet.
+/// Lets the jobs that cannot be returned one by one pass the turns. A member with version 1 has not waited for them
+/// yet. One with version 5 takes them all back from a long lock, whose holder may need this connection.
 fn pass_turns(
     store: &OpenStore,
     jobs: &[Result<Job>],
     turn: Option<Ticket>,
-    has_waited: bool,
+    connection: &Connection,
 ) -> Option<Ticket> {
     let batches = jobs.iter().flatten().filter_map(Job::batch);
     let mut batches = batches.filter(|batch| batch.admission.returned.is_none()).peekable();
@@ -269,8 +271,11 @@ fn pass_turns(
         .committer
         .turns
         .write(turn.as_ref().map(Ticket::id), false, || written_keys(&store.state, batches));
-    if has_waited {
+    if connection.has_turns {
         ticket.overtake();
+    }
+    if connection.is_version_5 {
+        ticket.make_impatient();
     }
     ticket.wait();
     Some(ticket)
@@ -281,6 +286,7 @@ fn run_once(
     store: &OpenStore,
     (slot, request): (u64, u128),
     is_repeated: bool,
+    is_locked: bool,
     jobs: Vec<Result<Job>>,
 ) -> Vec<Option<JobResult>> {
     let count = jobs.len();
@@ -293,9 +299,11 @@ fn run_once(
         let (None, Ok(mut job)) = (&answers[position], job) else { continue };
         if let Job::Commit(batch) = &mut job {
             batch.receipt.get_or_insert_with(|| Box::new(receipt));
-            if batch.admission.returned.is_some()
-                && !store.committer.ticket(&mut job).is_none_or(Ticket::is_ready)
-            {
+            let is_held_back = match batch.admission.returned {
+                Some(_) => !store.committer.ticket(&mut job).is_none_or(Ticket::is_ready),
+                None => is_locked,
+            };
+            if is_held_back {
                 continue;
             }
         }

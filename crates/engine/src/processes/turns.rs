@@ -21,7 +21,7 @@ use std::time::Duration;
 use pentad_turns::{Claim, KeySet, Ticket, turn_of_thread};
 
 use super::member::{Member, lock};
-use super::request::{self, Connection, Purpose};
+use super::request::{self, Connection, JOBS_MAX, Purpose};
 use crate::env::lock::{Condvar, Mutex};
 use crate::error::{Error, Result};
 use crate::write::batch::Batch;
@@ -34,6 +34,8 @@ use crate::write::turns::{turned_away, written_keys};
 const TURNS_MAX: usize = 128;
 /// The most writes that wait alone. Further writes wait in groups, for their whole namespaces.
 const SINGLE_WRITES_MAX: usize = 64;
+/// The leader keeps a whole request in memory.
+const REQUEST_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Waits {
@@ -119,6 +121,16 @@ fn allow_return(job: &mut Job) -> impl FnOnce() -> Option<Batch> + use<> {
         batch.admission.returned = Some(Arc::clone(&returned));
     }
     move || lock(&returned).take()
+}
+
+/// As many of the first jobs as suit one request.
+fn first_request(jobs: &[Job]) -> &[Job] {
+    let mut bytes = 0;
+    let fitting = jobs.iter().take(JOBS_MAX).take_while(|job| {
+        bytes += job.bytes();
+        bytes <= REQUEST_BYTES_MAX
+    });
+    &jobs[..fitting.count().max(1)]
 }
 
 impl Member {
@@ -227,14 +239,34 @@ impl Member {
         Ok(waiters)
     }
 
-    /// These jobs keep their order, so they wait together before the first is sent.
-    pub(super) fn commit_all(&self, jobs: Vec<Job>) -> Result<Vec<JobResult>> {
+    /// These jobs keep their order, so they wait together, and share no request with others.
+    pub(super) fn commit_all(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
         self.check_writable()?;
-        let _next = match turn_of_thread() {
-            Some(_) => None,
-            None => self.wait_to_write(&self.claim_of(jobs.iter().filter_map(Job::batch)))?,
+        let wait = |jobs: &[Job]| self.wait_to_write(&self.claim_of(jobs.iter().filter_map(Job::batch)));
+        // The caller's own turn would hold the wait back.
+        let mut next = if turn_of_thread().is_some() { None } else { wait(jobs)? };
+        let mut results = Vec::with_capacity(jobs.len());
+        let mut send_rest = || {
+            while let rest @ [_, ..] = &jobs[results.len()..] {
+                self.check_writable()?;
+                let mut answers = self.send_jobs(first_request(rest))?;
+                let sent = answers.len();
+                answers.truncate(answers.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
+                let answered = answers.len();
+                // A job must not run after a later one that has its result.
+                results
+                    .extend(answers.into_iter().map(|answer| answer.unwrap_or_else(|| Err(turned_away()))));
+                if answered < sent {
+                    drop(next.take());
+                    next = wait(&rest[answered..])?;
+                }
+            }
+            Ok(())
         };
-        self.run_all(jobs)
+        if let Err(error) = send_rest() {
+            results.resize(jobs.len(), Err(error));
+        }
+        Ok(results)
     }
 
     fn claim_of<'b>(&self, batches: impl IntoIterator<Item = &'b Batch>) -> Claim {

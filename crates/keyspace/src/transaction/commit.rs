@@ -180,7 +180,17 @@ impl Transaction {
         let namespaces = self.parts.iter_mut().map(Part::take_draft).collect();
         let turn = turn.map(|(turn, _)| turn.id);
         let steps = std::mem::take(&mut self.catalog_steps);
-        Some((keyspace, Drafts { namespaces, steps, durability: self.durability, turn, is_exclusive }))
+        Some((
+            keyspace,
+            Drafts {
+                namespaces,
+                steps,
+                durability: self.durability,
+                turn,
+                is_exclusive,
+                is_impatient: false,
+            },
+        ))
     }
 
     /// Puts the conditions and the writes before the steps of `batch`.

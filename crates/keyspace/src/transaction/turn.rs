@@ -121,7 +121,7 @@ async fn lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<(Turn, Claim)>
     for _ in 0..REQUESTS_MAX {
         // A refusal ends the lease of its claim.
         let claim = Claim::exclusive(others.iter().copied().chain([keyspace.name()]));
-        if let Some((turn, true)) = keyspace.claim(&claim).await? {
+        if let Some((turn, true)) = keyspace.claim(&claim).await.map_err(explain_denial)? {
             return Ok((turn, claim));
         }
         if first_refusal.get_or_insert_with(Instant::now).elapsed() > REFUSED_TIME_MAX {
@@ -132,6 +132,13 @@ async fn lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<(Turn, Claim)>
     keyspace.view(At::NOW).await?;
     let text = format!("{} grants no exclusive transaction: it is too busy or too old", keyspace.place());
     Err(Error::new(ErrorKind::Unavailable, text))
+}
+
+fn explain_denial(error: Error) -> Error {
+    if error.kind() != ErrorKind::PermissionDenied {
+        return error;
+    }
+    error.context("`begin_write` locks whole namespaces, and needs the right to write all their keys; `transact` does not")
 }
 
 /// Waits for a turn. A keyspace outside of Pentad may implement only [`Keyspace::turn`].

@@ -76,6 +76,7 @@ fn snapshot_of(view: &dyn View) -> Option<&Snapshot> {
 fn batch_of(store: &Store, drafts: Drafts<'_>) -> Result<Batch> {
     let mut made = store.batch_of_transaction(batch::durability_of(drafts.durability), drafts.turn);
     made.set_exclusive(drafts.is_exclusive);
+    made.set_impatient(drafts.is_impatient);
     for NamespaceDraft { view, reads, writes } in drafts.namespaces {
         let snapshot = snapshot_of(view).expect("the directory can validate the view");
         let expiry_of = |expiry| batch::expiry_of(store, expiry);

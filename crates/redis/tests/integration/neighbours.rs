@@ -1,10 +1,12 @@
 //! Clients that take much memory or time, and the commands that find them.
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use pentad_testkit::eventually;
 
 use crate::scripts::eval;
-use crate::support::{Client, Served};
+use crate::support::{Client, Served, ServedDirectory};
 
 const MIB: usize = 1 << 20;
 
@@ -118,4 +120,24 @@ async fn f39_the_list_of_clients_shows_a_lock_and_a_write_waits_for_it() {
     assert_eq!(tokio::join!(writer.ask("INCR n"), holder).0, "(42)");
     eventually("the lock is gone", async || total(&mut client, "locks=").await == 0).await;
     served.node.shutdown().await;
+}
+
+/// The jobs kept their memory in the queue. A command that also reads ended with an unknown outcome.
+#[tokio::test]
+async fn f39_commands_behind_the_lock_of_a_local_program_fail_with_a_known_outcome() {
+    let served = ServedDirectory::start().await;
+    let transaction = served.store.to_async().begin_write().await.unwrap();
+    let value = "x".repeat(MIB);
+    let mut replies = FuturesUnordered::from_iter((0..64).map(async |number| {
+        let command = ["SET", "APPEND"][number % 2];
+        served.client().await.ask(&format!("{command} page{number} {value}")).await
+    }));
+    while let Some(reply) = replies.next().await {
+        assert!(reply.ends_with("has locked the namespace; nothing was written"), "{reply}");
+    }
+    drop(transaction);
+    let mut client = served.client().await;
+    assert_eq!(client.ask("APPEND page1 x").await, "(1)");
+    assert_eq!(client.ask("DBSIZE").await, "(1)");
+    served.server.shutdown().await;
 }

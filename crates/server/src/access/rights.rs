@@ -90,6 +90,9 @@ impl Rights {
             Target::Key(start) | Target::Prefix(start) => {
                 self.prefix_for(namespace, start).is_some_and(|prefix| start.starts_with(&prefix))
             }
+            Target::Range(start, end) if is_empty(start, end) => {
+                namespace == CATALOG || self.reaches(namespace)
+            }
             Target::Range(Bound::Included(start) | Bound::Excluded(start), end) => {
                 self.prefix_for(namespace, start).is_some_and(|prefix| is_within(start, end, &prefix))
             }
@@ -146,13 +149,22 @@ impl Rights {
     }
 }
 
+/// Whether no key can lie between these bounds. A cursor at the edge of its range asks for such a one.
+fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+    match (start, end) {
+        (Bound::Included(first), Bound::Included(last)) => first > last,
+        (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => {
+            start >= end
+        }
+        (_, end) => matches!(end, Bound::Excluded([])),
+    }
+}
+
 /// Whether all keys from `start` to `end` begin with `prefix`.
 fn is_within(start: &[u8], end: Bound<&[u8]>, prefix: &[u8]) -> bool {
     let ends_within = match end {
-        Bound::Unbounded => prefix.is_empty(),
+        Bound::Unbounded => prefix.iter().all(|byte| *byte == u8::MAX),
         Bound::Included(last) => last.starts_with(prefix),
-        // No key lies before the empty one.
-        Bound::Excluded([]) => true,
         Bound::Excluded(next) => next.starts_with(prefix) || end == KeyRange::prefix(prefix).as_slices().1,
     };
     start.starts_with(prefix) && ends_within

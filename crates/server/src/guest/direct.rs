@@ -105,8 +105,9 @@ impl GuestKeyspace {
 
 impl DirectKeyspace for GuestKeyspace {
     fn can_validate(&self, name: &str, view: &dyn View) -> bool {
-        // Only a batch can wait in the waiting room, where a refusal has a known outcome.
-        if self.guest.service.backend.local_writer().is_some_and(|writer| writer.has_locks()) {
+        // Only a batch can wait in the waiting room, and only a batch passes the server's own queue of turns.
+        let writer = self.guest.service.backend.local_writer();
+        if !self.guest.waits_for_locks || writer.is_some_and(|writer| writer.has_locks()) {
             return false;
         }
         let (Some(view), Some(keyspace)) = (GuestView::of(view), self.local_keyspace()) else { return false };
@@ -128,6 +129,7 @@ impl DirectKeyspace for GuestKeyspace {
         self.guest.access.check(&|visitor: Visitor<'_>| drafts.visit(&names, visitor))?;
         self.guest.admit_write()?;
         drafts.durability = Durability::Durable;
+        drafts.is_impatient = true;
         let keyspace = self.local_keyspace();
         let store = keyspace.as_ref().and_then(|keyspace| keyspace.direct());
         let commit = store.ok_or_else(|| no_namespace(&self.name))?.submit_drafts(drafts);

@@ -24,6 +24,8 @@ pub struct Guest {
     pub(crate) access: Access,
     /// The connection of the client; `None` inside the process.
     pub(crate) account: Option<Arc<Account>>,
+    /// Whether the caller itself repeats the writes that a lock turns away.
+    pub(crate) waits_for_locks: bool,
 }
 
 impl std::fmt::Debug for Guest {
@@ -36,13 +38,23 @@ impl Guest {
     /// A client that may do everything.
     #[doc(hidden)]
     pub fn owner(host: Arc<Host>, backend: Arc<dyn Backend>) -> Self {
-        Self { service: Service::new(host, backend), access: Access::Full, account: None }
+        Self {
+            service: Service::new(host, backend),
+            access: Access::Full,
+            account: None,
+            waits_for_locks: false,
+        }
     }
 
     /// The client of a connection, which counts as authenticated from now on.
     pub(crate) fn admitted(service: &Arc<Service>, access: Access, account: &Arc<Account>) -> Self {
         account.authenticate(access.id());
-        Self { service: Arc::clone(service), access, account: Some(Arc::clone(account)) }
+        Self {
+            service: Arc::clone(service),
+            access,
+            account: Some(Arc::clone(account)),
+            waits_for_locks: false,
+        }
     }
 
     /// The account that pays for the memory of this client.
@@ -59,7 +71,15 @@ impl Guest {
     }
 
     pub(super) fn with_access(&self, access: Access) -> Self {
-        Self { service: Arc::clone(&self.service), access, account: self.account.clone() }
+        Self { service: Arc::clone(&self.service), access, account: self.account.clone(), ..*self }
+    }
+
+    /// The same client, for a protocol that has a [waiting room](crate::writes::WaitingRoom) of its own. A long lock
+    /// then fails its writes at once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_for_locks(self) -> Self {
+        Self { waits_for_locks: true, ..self }
     }
 
     /// The id of the client's token or certificate; empty for full access. Equal ids have equal rights.

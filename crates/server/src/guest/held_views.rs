@@ -34,8 +34,10 @@ use crate::error::failure_of;
 use crate::reads::consistency_of;
 use crate::telemetry::CallKind;
 
-/// The most views of one stream. Reads that are in progress count too.
+/// The most views of one stream.
 const STREAM_VIEWS_MAX: usize = 8_192;
+/// Each read in progress has a slot too.
+const SLOTS_MAX: usize = 2 * STREAM_VIEWS_MAX;
 /// The most views of all streams.
 const NODE_VIEWS_MAX: usize = 16_384;
 
@@ -56,6 +58,7 @@ impl ViewLimits {
 #[derive(Clone)]
 pub(crate) struct HeldViews {
     slots: Arc<Mutex<HashMap<u64, Arc<Slot>>>>,
+    own_views: Arc<Semaphore>,
     limits: ViewLimits,
 }
 
@@ -64,12 +67,12 @@ type Slot = Mutex<Option<Holding>>;
 struct Holding {
     view: GuestView,
     cursor: Option<Cursor>,
-    _permit: OwnedSemaphorePermit,
+    _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
 
 impl HeldViews {
     pub(crate) fn new(limits: ViewLimits) -> Self {
-        Self { slots: Arc::default(), limits }
+        Self { slots: Arc::default(), own_views: Arc::new(Semaphore::new(STREAM_VIEWS_MAX)), limits }
     }
 
     pub(crate) fn answer(
@@ -102,7 +105,7 @@ impl HeldViews {
 
     fn slot(&self, id: u64) -> Option<Arc<Slot>> {
         let mut slots = locked(&self.slots);
-        let has_capacity = id != 0 && (slots.len() < STREAM_VIEWS_MAX || slots.contains_key(&id));
+        let has_capacity = id != 0 && (slots.len() < SLOTS_MAX || slots.contains_key(&id));
         has_capacity.then(|| Arc::clone(slots.entry(id).or_default()))
     }
 
@@ -149,8 +152,9 @@ impl HeldViews {
         match &mut *slot {
             Some(holding) => holding.cursor = cursor,
             None => {
-                let permit = Arc::clone(&self.limits.views).try_acquire_owned().ok();
-                *slot = permit.map(|_permit| Holding { view: view.clone(), cursor, _permit });
+                let take = |views: &Arc<Semaphore>| Arc::clone(views).try_acquire_owned().ok();
+                let permits = take(&self.own_views).zip(take(&self.limits.views));
+                *slot = permits.map(|_permits| Holding { view: view.clone(), cursor, _permits });
             }
         }
         slot.is_some()

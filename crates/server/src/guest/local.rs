@@ -31,6 +31,7 @@ impl Guest {
         self.admit_write()?;
         // The server's threads do not know the transaction of this one.
         batch.turn = batch.turn.or_else(turn_of_thread);
+        batch.is_impatient = self.waits_for_locks;
         let is_ensured = std::mem::take(&mut batch.is_ensured);
         let writer = Arc::clone(writer);
         let (mut outcome, last_sequence) =

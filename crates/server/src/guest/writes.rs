@@ -62,6 +62,9 @@ impl Guest {
             }
             _ => None,
         };
+        if let call::Kind::Write(request) = &mut *kind {
+            request.waits_for_locks |= self.waits_for_locks;
+        }
         let timer = Timer::start(CallKind::of(&kind));
         let mut answer = self.service.backend.write(*kind, limit).await;
         self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());

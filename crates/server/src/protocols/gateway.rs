@@ -153,7 +153,12 @@ impl Gateway {
 
     /// A client that may do everything, for the work of the protocol itself.
     pub fn trusted(&self) -> Guest {
-        Guest { service: Arc::clone(&self.service), access: Access::Full, account: None }
+        Guest {
+            service: Arc::clone(&self.service),
+            access: Access::Full,
+            account: None,
+            waits_for_locks: false,
+        }
     }
 
     #[doc(hidden)]

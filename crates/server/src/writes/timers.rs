@@ -13,7 +13,7 @@ pub trait Timers: 'static {
 }
 
 #[derive(Debug)]
-pub(super) struct TokioTimers;
+pub struct TokioTimers;
 
 impl Timers for TokioTimers {
     fn now() -> Instant {

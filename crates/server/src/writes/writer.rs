@@ -239,6 +239,9 @@ impl LocalWriter for Writer {
 
     async fn commit_batch(&self, batch: Batch) -> Result<(Outcome, u64)> {
         let deadline = Instant::now() + CALL_MAX;
+        if batch.is_impatient {
+            return self.write_batch(batch, deadline).await;
+        }
         self.after_locks(&batch, deadline, || self.write_batch(batch.clone(), deadline)).await
     }
 }

@@ -3,9 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::run::Run;
+use pentad_any::{Client, Database, Options};
+use pentad_client::Security;
+use pentad_testkit::PATIENCE;
 
-pub(super) fn path() -> PathBuf {
+use super::run::Run;
+use crate::site::Site;
+
+pub(crate) fn path() -> PathBuf {
     std::env::current_exe().unwrap().parent().unwrap().with_file_name("pentad")
 }
 
@@ -37,13 +42,25 @@ pub(super) fn done(arguments: &[&str]) -> Printed {
 }
 
 /// Returns the directory with the certificate of the nodes. `client` beside it has only that of the CA.
-pub(super) fn make_certs(parent: &Path) -> PathBuf {
+pub(crate) fn make_certs(parent: &Path) -> PathBuf {
     let [ca, node, client] = ["ca", "node", "client"].map(|name| parent.join(name));
     done(&["certs", "ca", ca.to_str().unwrap()]);
     done(&["certs", "node", "--ca", ca.to_str().unwrap(), "--out", node.to_str().unwrap(), "127.0.0.1"]);
     std::fs::create_dir(&client).unwrap();
     std::fs::copy(ca.join("ca.crt"), client.join("ca.crt")).unwrap();
     node
+}
+
+/// Opens `site` with a new token for `prefix`. Its certificates must come from [`make_certs`].
+pub(crate) fn open_limited(site: &Site, prefix: &str) -> Database {
+    let certs = site.setup.certs.as_ref().unwrap();
+    let address = site.address();
+    let access = ["--store", &address, "--certs", certs.to_str().unwrap()];
+    let token =
+        done(&[&["token", "create", "--scope", "read,write", "--prefix", prefix], &access[..]].concat())
+            .output;
+    let security = Security::new().certs(certs.with_file_name("client")).token(token.trim());
+    Options::new().cluster(Client::builder().deadline(PATIENCE).security(security)).open(&address).unwrap()
 }
 
 impl Run {

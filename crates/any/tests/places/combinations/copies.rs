@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use pentad_any::{BackupOptions, KeyRange, Store};
+use pentad_any::{BackupOptions, Backups, KeyRange, RestorePoint, Store};
 use pentad_cluster_backend::Node;
 use pentad_testkit::{PATIENCE, copy_tree, files_below};
 
-use super::command::{attempt, done, pentad};
+use super::command::{attempt, done, open_limited, pentad};
 use super::data::{KEYSPACES, PREFIX, TABLE, rows};
 use super::promises::{NAMESPACES, engine_of, open_reader};
 use super::run::Run;
@@ -99,6 +99,31 @@ impl Run {
         self.store().sync().unwrap();
         backup.stop().unwrap();
         drop(backup);
+        self.restore(&backups);
+    }
+
+    /// Each leader continues the backup, as under `serve --backup-to`. The writer has a limited token if it can.
+    pub(super) fn back_up_across_leaders(&mut self) {
+        let backups = self.new_path();
+        let writer =
+            if self.plan.setup.has("security") { open_limited(&self.site, PREFIX) } else { self.store() };
+        let key = format!("{PREFIX}between leaders");
+        let mut written = Vec::new();
+        for _ in 0..3 {
+            written.push(writer.put(&key, written.len().to_string()).unwrap().sequence.unwrap());
+            let leader = self.random.index(3);
+            self.site.lead(leader);
+            writer.transact(|transaction| transaction.pop_first(&key)).unwrap().unwrap();
+            let backup = self.site.client_of(leader).backup_continuously(&backups, &BackupOptions::new());
+            backup.unwrap().stop().unwrap();
+        }
+        if !self.plan.setup.has("retention") && !self.plan.limits_history() {
+            for (number, sequence) in written.into_iter().enumerate().skip(1) {
+                let restored =
+                    Backups::at(&backups).restore(RestorePoint::sequence(sequence), self.new_path());
+                assert_eq!(restored.unwrap().get(&key).unwrap().unwrap(), number.to_string());
+            }
+        }
         self.restore(&backups);
     }
 

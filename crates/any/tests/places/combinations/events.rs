@@ -54,6 +54,11 @@ pub(super) static EVENTS: &[Event] = &[
     Event { name: "cluster init", suits: Plan::has_directory, happen: Run::grow },
     Event { name: "backup", suits: |_| true, happen: Run::backup },
     Event { name: "continuous backup", suits: Plan::has_engine, happen: Run::continuous_backup },
+    Event {
+        name: "backup across leaders",
+        suits: |plan| plan.place == Place::ClientOfThree,
+        happen: Run::back_up_across_leaders,
+    },
     Event { name: "copy", suits: |_| true, happen: Run::copy },
     Event { name: "export", suits: |_| true, happen: Run::export },
     Event { name: "limited token", suits: |plan| plan.setup.has("security"), happen: Run::copy_with_token },

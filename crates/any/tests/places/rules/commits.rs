@@ -7,25 +7,30 @@ use pentad_any::{Batch, Bytes, ErrorKind, Expect, Expiry, KeyRange};
 use pentad_traits::{BatchOp, ErrorCode};
 
 use super::{commit, kind, listed};
-use crate::state::{Case, DEADLINE};
+use crate::state::{Case, DEADLINE, PREFIX};
 
 pub(super) fn the_end_of_the_log_only_grows(case: &Case) {
     let store = case.fresh("tails");
-    let tail = |fill: fn(&mut Batch) -> &mut Batch| {
+    let tail = |fill: &dyn Fn(&mut Batch) -> &mut Batch| {
         let mut batch = Batch::new();
         fill(&mut batch).tail = true;
         store.commit(batch).unwrap().tail
     };
-    let (put, deleted) = (tail(|batch| batch.put("", "")), tail(|batch| batch.delete("")));
-    assert!(case.tail < put && put < deleted, "{} {put} {deleted}", case.tail);
+    let (put, deleted) =
+        (tail(&|batch| batch.put(case.prefix, "")), tail(&|batch| batch.delete(case.prefix)));
+    // A limited token gets other offsets, which do not show how much others write.
+    assert!((case.tail < put || !case.prefix.is_empty()) && put < deleted, "{} {put} {deleted}", case.tail);
 }
 
 pub(super) fn conditions_guard_the_whole_batch(case: &Case) {
     let store = case.fresh("conditions");
-    let version = store.put("key", "1").unwrap().sequence.unwrap();
+    let version = store.put("t/key", "1").unwrap().sequence.unwrap();
     let holds = |key, expect: &Expect| {
-        let outcome = commit(&store, |batch| batch.put("mark", "").when(key, expect.clone())).unwrap();
-        assert_eq!([outcome.sequence.is_some(), store.take("mark").unwrap().is_some()], [outcome.applied; 2]);
+        let outcome = commit(&store, |batch| batch.put("t/mark", "").when(key, expect.clone())).unwrap();
+        assert_eq!(
+            [outcome.sequence.is_some(), store.take("t/mark").unwrap().is_some()],
+            [outcome.applied; 2]
+        );
         outcome.applied
     };
     let (same, other) = (Expect::Value("1".into()), Expect::Value("2".into()));
@@ -37,61 +42,72 @@ pub(super) fn conditions_guard_the_whole_batch(case: &Case) {
         Expect::Unmodified(version),
         Expect::Unmodified(version - 1),
     ];
-    assert_eq!(all.each_ref().map(|expect| holds("key", expect)), [false, true, true, false, true, false]);
-    assert_eq!(all.each_ref().map(|expect| holds("none", expect)), [true, false, false, false, false, false]);
-    let ensured = commit(&store, |batch| batch.ensure("key", Expect::Absent).delete("key"));
-    assert_eq!((kind(ensured), listed(store.iter())), (Some(ErrorKind::ConditionFailed), "key=1".to_owned()));
+    assert_eq!(all.each_ref().map(|expect| holds("t/key", expect)), [false, true, true, false, true, false]);
+    assert_eq!(
+        all.each_ref().map(|expect| holds("t/none", expect)),
+        [true, false, false, false, false, false]
+    );
+    let ensured = commit(&store, |batch| batch.ensure("t/key", Expect::Absent).delete("t/key"));
+    assert_eq!(
+        (kind(ensured), listed(store.range(case.all()))),
+        (Some(ErrorKind::ConditionFailed), "key=1".to_owned())
+    );
 }
 
 pub(super) fn a_condition_on_a_range_sees_every_change(case: &Case) {
     type Change = fn(&mut Batch) -> &mut Batch;
     let store = case.fresh("ranges");
     let changes: [(Change, bool); 6] = [
-        (|batch| batch.put("r0", "outside"), true),
-        (|batch| batch.put("r/3", "expired").set_expiry("r/3", Expiry::At(1)), true),
-        (|batch| batch.put("r/3", "added"), false),
-        (|batch| batch.put("r/1", "1"), false),
-        (|batch| batch.delete("r/2"), false),
-        (|batch| batch.rename("r/2", "r/3"), false),
+        (|batch| batch.put("t/r0", "outside"), true),
+        (|batch| batch.put("t/r/3", "expired").set_expiry("t/r/3", Expiry::At(1)), true),
+        (|batch| batch.put("t/r/3", "added"), false),
+        (|batch| batch.put("t/r/1", "1"), false),
+        (|batch| batch.delete("t/r/2"), false),
+        (|batch| batch.rename("t/r/2", "t/r/3"), false),
     ];
     for (number, (change, holds)) in changes.into_iter().enumerate() {
-        let reset = commit(&store, |batch| batch.delete_prefix("r").put("r/1", "1").put("r/2", "2"));
+        let reset = commit(&store, |batch| batch.delete_prefix("t/r").put("t/r/1", "1").put("t/r/2", "2"));
         let since = reset.unwrap().sequence.unwrap();
         commit(&store, change).unwrap();
         let outcome =
-            commit(&store, |batch| batch.when_range(KeyRange::prefix("r/"), 2, since).put("done", ""));
+            commit(&store, |batch| batch.when_range(KeyRange::prefix("t/r/"), 2, since).put("t/done", ""));
         assert_eq!(outcome.unwrap().applied, holds, "change {number}");
     }
 }
 
 pub(super) fn operations_report_what_they_did(case: &Case) {
     let store = case.fresh("operations");
-    assert_eq!((store.replace("a", "1").unwrap(), store.increment("a", 4).unwrap()), (None, 5));
+    assert_eq!((store.replace("t/a", "1").unwrap(), store.increment("t/a", 4).unwrap()), (None, 5));
     assert!(
-        store.set_expiry("a", Expiry::At(DEADLINE)).unwrap()
-            && !store.set_expiry("b", Expiry::Never).unwrap()
+        store.set_expiry("t/a", Expiry::At(DEADLINE)).unwrap()
+            && !store.set_expiry("t/b", Expiry::Never).unwrap()
     );
-    commit(&store, |batch| batch.rename("a", "b")).unwrap();
-    assert_eq!(store.entry_info("b").unwrap().unwrap().deadline, Some(DEADLINE));
-    let outcome =
-        commit(&store, |batch| batch.put("b", "6").put("c", "").delete("b").delete("x").with_previous());
+    commit(&store, |batch| batch.rename("t/a", "t/b")).unwrap();
+    assert_eq!(store.entry_info("t/b").unwrap().unwrap().deadline, Some(DEADLINE));
+    let outcome = commit(&store, |batch| {
+        batch.put("t/b", "6").put("t/c", "").delete("t/b").delete("t/x").with_previous()
+    });
     let previous = [Some("5"), None, Some("6"), None].map(|value| value.map(Bytes::from));
     assert_eq!(outcome.map(|outcome| (outcome.previous, outcome.deleted)).unwrap(), (previous.into(), 1));
-    assert_eq!(store.delete("x").unwrap().sequence, None);
-    assert_eq!((store.delete_prefix("").unwrap(), store.is_empty().unwrap()), (1, true));
+    assert_eq!(store.delete("t/x").unwrap().sequence, None);
+    assert_eq!((store.delete_prefix(case.prefix).unwrap(), store.is_empty().unwrap()), (1, true));
 }
 
 pub(super) fn a_refused_batch_writes_nothing(case: &Case) {
     let store = case.fresh("refusals");
-    let sequence = store.put("text", "no number").unwrap().sequence.unwrap();
-    let refused =
-        |fill: &dyn Fn(&mut Batch) -> &mut Batch| kind(commit(&store, |batch| fill(batch.put("first", ""))));
-    assert_eq!(refused(&|batch| batch.increment("text", 1)), Some(ErrorKind::WrongType));
-    assert_eq!(refused(&|batch| batch.rename("none", "other")), Some(ErrorKind::KeyNotFound));
-    assert_eq!(refused(&|batch| batch.rename("text", "text")), Some(ErrorKind::InvalidInput));
-    assert_eq!(refused(&|batch| batch.put([0; 65_536], "")), Some(ErrorKind::InvalidInput));
-    assert_eq!(refused(&|batch| batch.in_namespace("none").put("a", "")), Some(ErrorKind::KeyNotFound));
-    assert_eq!((listed(store.iter()), store.sequence().unwrap()), ("text=no number".to_owned(), sequence));
+    let sequence = store.put("t/text", "no number").unwrap().sequence.unwrap();
+    let refused = |fill: &dyn Fn(&mut Batch) -> &mut Batch| {
+        kind(commit(&store, |batch| fill(batch.put("t/first", ""))))
+    };
+    assert_eq!(refused(&|batch| batch.increment("t/text", 1)), Some(ErrorKind::WrongType));
+    assert_eq!(refused(&|batch| batch.rename("t/none", "t/other")), Some(ErrorKind::KeyNotFound));
+    assert_eq!(refused(&|batch| batch.rename("t/text", "t/text")), Some(ErrorKind::InvalidInput));
+    assert_eq!(refused(&|batch| batch.put(PREFIX.repeat(32_768), "")), Some(ErrorKind::InvalidInput));
+    assert_eq!(refused(&|batch| batch.in_namespace("none").put("t/a", "")), Some(ErrorKind::KeyNotFound));
+    assert_eq!(
+        (listed(store.range(case.all())), store.sequence().unwrap()),
+        ("text=no number".to_owned(), sequence)
+    );
 }
 
 pub(super) fn a_batch_of_client_api_is_one_commit(case: &Case) {
@@ -99,27 +115,30 @@ pub(super) fn a_batch_of_client_api_is_one_commit(case: &Case) {
     let insert = |key: Bytes| BatchOp::Insert { key, value: "v".into() };
     let apply = |ops| wait(pentad_any::ClientApi::batch(&store, ops)).map_err(|error| error.code());
     assert_eq!(
-        apply(vec![insert("a".into()), insert("b".into()), BatchOp::Delete { key: "a".into() }]),
+        apply(vec![insert("t/a".into()), insert("t/b".into()), BatchOp::Delete { key: "t/a".into() }]),
         Ok(())
     );
     assert_eq!(
-        apply(vec![insert("c".into()), insert(vec![0; 65_536].into())]),
+        apply(vec![insert("t/c".into()), insert(PREFIX.repeat(32_768).into())]),
         Err(ErrorCode::InvalidRequest)
     );
-    assert_eq!((listed(store.iter()), store.sequence().unwrap()), ("b=v".to_owned(), sequence + 1));
+    assert_eq!(
+        (listed(store.range(case.all())), store.sequence().unwrap()),
+        ("b=v".to_owned(), sequence + 1)
+    );
 }
 
 pub(super) fn one_batch_spans_namespaces(case: &Case) {
-    let (root, sequence) = (&case.database, case.database.sequence().unwrap());
+    let (root, sequence) = (&case.owner, case.database.sequence().unwrap());
     let (left, right) = (case.fresh("left"), case.fresh("right"));
     let mut batch = Batch::new();
-    batch.put("k", "l").in_namespace("right").when("k", Expect::Absent).put("k", "r");
-    batch.in_namespace("").when("a", Expect::Present);
+    batch.put("t/k", "l").in_namespace("right").when("t/k", Expect::Absent).put("t/k", "t/r");
+    batch.in_namespace("").when("t/a", Expect::Present);
     let apply = || left.commit(batch.clone()).unwrap().sequence;
     assert_eq!([apply(), apply()], [Some(sequence + 1), None]);
-    assert_eq!([listed(left.iter()), listed(right.iter())], ["k=l", "k=r"]);
+    assert_eq!([listed(left.range(case.all())), listed(right.range(case.all()))], ["k=l", "k=r"]);
     assert_eq!([root.drop_namespace("left").unwrap(), root.drop_namespace("left").unwrap()], [true, false]);
-    assert_eq!(kind(left.put("k", "")), Some(ErrorKind::KeyNotFound));
+    assert_eq!(kind(left.put("t/k", "")), Some(ErrorKind::KeyNotFound));
     let names = root.namespaces().unwrap();
     assert!(names.is_sorted() && names.contains(&"right".to_owned()) && !names.contains(&"left".to_owned()));
     assert!(root.find_namespace("left").unwrap().is_none() && case.fresh("left").is_empty().unwrap());
@@ -132,9 +151,12 @@ pub(super) fn an_aborted_stream_leaves_nothing(case: &Case) {
     let (store, sequence) = (case.fresh("streams"), case.database.sequence().unwrap());
     let mut stream = store.stream().unwrap();
     stream.write_all(&vec![7; 3 << 19]).unwrap();
-    assert_eq!(store.put("beside", "").unwrap().sequence, Some(sequence + 1));
+    assert_eq!(store.put("t/beside", "").unwrap().sequence, Some(sequence + 1));
     drop(stream);
     let empty = store.stream().unwrap().finish().unwrap();
-    let outcome = commit(&store, |batch| batch.put_content("empty", empty, Expiry::Never)).unwrap();
-    assert_eq!((outcome.sequence, listed(store.iter())), (Some(sequence + 2), "beside= empty=".to_owned()));
+    let outcome = commit(&store, |batch| batch.put_content("t/empty", empty, Expiry::Never)).unwrap();
+    assert_eq!(
+        (outcome.sequence, listed(store.range(case.all()))),
+        (Some(sequence + 2), "beside= empty=".to_owned())
+    );
 }

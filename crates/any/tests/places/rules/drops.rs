@@ -1,26 +1,27 @@
 //! Snapshots, watches and handles of a namespace that is dropped and created again.
 
-use pentad_any::{Database, ErrorKind, Event, WatchFilter};
+use pentad_any::{Database, ErrorKind, Event};
 use pentad_testkit::PATIENCE;
 
 use super::{kind, listed};
 use crate::state::Case;
 
 fn recreate(case: &Case, name: &str) -> Database {
-    assert!(case.database.drop_namespace(name).unwrap());
+    assert!(case.owner.drop_namespace(name).unwrap());
     let new = case.fresh(name);
-    new.put("k", "new").unwrap();
+    new.put("t/k", "new").unwrap();
     new
 }
 
 /// A snapshot of the store showed the namespace as empty.
 pub(super) fn f31_snapshots_outlive_their_namespace(case: &Case) {
     let old = case.fresh("viewed");
-    old.put("k", "old").unwrap();
-    let (whole, own, rows) = (case.database.snapshot().unwrap(), old.snapshot().unwrap(), old.iter());
+    old.put("t/k", "old").unwrap();
+    let (whole, own, rows) =
+        (case.database.snapshot().unwrap(), old.snapshot().unwrap(), old.range(case.all()));
     let new = recreate(case, "viewed");
     let entered = whole.namespace("viewed").unwrap().unwrap();
-    assert_eq!([entered.iter(), own.iter(), rows].map(listed), ["k=old"; 3]);
+    assert_eq!([entered.range(case.all()), own.range(case.all()), rows].map(listed), ["k=old"; 3]);
     let refusal = if new.capabilities().history { ErrorKind::KeyNotFound } else { ErrorKind::Unsupported };
     assert_eq!(kind(new.at(own.sequence())), Some(refusal));
 }
@@ -28,8 +29,8 @@ pub(super) fn f31_snapshots_outlive_their_namespace(case: &Case) {
 /// The watch stayed silent forever.
 pub(super) fn f31_a_watch_fails_with_its_namespace(case: &Case) {
     let old = case.fresh("watched");
-    let mut watch = old.watch(WatchFilter::All, None).unwrap();
-    let sequence = old.put("k", "old").unwrap().sequence.unwrap();
+    let mut watch = old.watch(case.filter(), None).unwrap();
+    let sequence = old.put("t/k", "old").unwrap().sequence.unwrap();
     recreate(case, "watched");
     let event = watch.next_timeout(PATIENCE).unwrap();
     assert!(matches!(event, Some(Event::Commit(commit)) if commit.sequence == sequence));
@@ -44,11 +45,11 @@ pub(super) fn f31_an_old_handle_follows_the_name_or_fails(case: &Case) {
     let old = case.fresh("handled");
     let new = recreate(case, "handled");
     let answers = [
-        old.get("k").map(|value| value.is_some()),
+        old.get("t/k").map(|value| value.is_some()),
         old.len().map(|keys| keys == 1),
-        old.iter().next().transpose().map(|row| row.is_some()),
-        old.at(new.sequence().unwrap()).map(|view| listed(view.iter()) == "k=new"),
-        old.put("l", "").map(|_| new.contains_key("l").unwrap()),
+        old.range(case.all()).next().transpose().map(|row| row.is_some()),
+        old.at(new.sequence().unwrap()).map(|view| listed(view.range(case.all())) == "k=new"),
+        old.put("t/l", "").map(|_| new.contains_key("t/l").unwrap()),
     ]
     .map(|answer| answer.map_err(|error| error.kind()));
     assert!(answers == [Ok(true); 5] || answers == [Err(ErrorKind::KeyNotFound); 5], "{answers:?}");

@@ -6,8 +6,8 @@ use uuid::Uuid;
 use super::kind;
 use crate::state::Case;
 
-const UNSIGNED: TableDefinition<u64, u8> = TableDefinition::new("t");
-const SIGNED: TableDefinition<i64, u8> = TableDefinition::new("t");
+const UNSIGNED: TableDefinition<u64, u8> = TableDefinition::new("t/t");
+const SIGNED: TableDefinition<i64, u8> = TableDefinition::new("t/t");
 
 fn listing(store: &Database) -> Vec<String> {
     store.tables().unwrap().iter().map(|table| format!("{} {}", table.name, table.key_type)).collect()
@@ -19,7 +19,7 @@ pub(super) fn another_key_type_is_refused(case: &Case) {
     let before = store.sequence().unwrap();
     assert_eq!(store.table(UNSIGNED).put(1, 1).unwrap().sequence, Some(before + 1));
     let mut batch = Batch::new();
-    batch.put("beside", "").table(SIGNED).delete(1);
+    batch.put("t/beside", "").table(SIGNED).delete(1);
     let refusals = [
         kind(store.table(SIGNED).get(1)),
         kind(store.table(SIGNED).iter().next().unwrap()),
@@ -35,32 +35,32 @@ pub(super) fn another_key_type_is_refused(case: &Case) {
     assert_eq!(refusals, [Some(ErrorKind::WrongType); 10]);
     assert_eq!([store.len().unwrap(), store.sequence().unwrap()], [1, before + 1]);
     assert!(!store.namespaces().unwrap().iter().any(|name| name.starts_with("pentad")));
-    let bytes = store.table(TableDefinition::<[u8; 8], u8>::new("t"));
+    let bytes = store.table(TableDefinition::<[u8; 8], u8>::new("t/t"));
     assert_eq!(bytes.get(1_u64.to_be_bytes()).unwrap(), Some(1));
 }
 
 pub(super) fn tables_are_listed_dropped_and_given_another_type(case: &Case) {
     let store = case.fresh("listed");
-    store.put(b"t\0\0\0\0\0\0\0\0\x01", "1").unwrap();
+    store.put(b"t/t\0\0\0\0\0\0\0\0\x01", "1").unwrap();
     assert_eq!(store.table(UNSIGNED).get(1).unwrap(), Some(1), "a table without a record");
     store.table(UNSIGNED).put(2, 2).unwrap();
-    store.table(SIGNED).named("other").unwrap().put(-1, 1).unwrap();
-    assert_eq!(listing(&store), ["other i64", "t u64"]);
-    assert_eq!(store.drop_table("other").unwrap(), 1);
-    assert_eq!(listing(&store), ["t u64"]);
+    store.table(SIGNED).named("t/other").unwrap().put(-1, 1).unwrap();
+    assert_eq!(listing(&store), ["t/other i64", "t/t u64"]);
+    assert_eq!(store.drop_table("t/other").unwrap(), 1);
+    assert_eq!(listing(&store), ["t/t u64"]);
     let before = store.snapshot().unwrap();
     let migration = store.transact(|it| {
         it.table(UNSIGNED).delete_range(..);
         it.table(SIGNED).put(-5, 5)?.put(6, 6)?.pop_last()
     });
     assert_eq!(migration.unwrap(), Some((6, 6)));
-    assert_eq!(listing(&store), ["t i64"]);
+    assert_eq!(listing(&store), ["t/t i64"]);
     assert_eq!(before.table(UNSIGNED).count(..).unwrap(), 2);
     assert_eq!(kind(store.table(UNSIGNED).get(1)), Some(ErrorKind::WrongType));
 }
 
 pub(super) fn a_loop_over_a_prefix_of_two_parts_writes_raw_values(case: &Case) {
-    const FILES: TableDefinition<(Uuid, &str, u8), Bytes> = TableDefinition::new("files").raw();
+    const FILES: TableDefinition<(Uuid, &str, u8), Bytes> = TableDefinition::new("t/files").raw();
     let store = case.fresh("raw");
     let owner = Uuid::from_u128(7);
     let mut transaction = store.transaction().unwrap();
@@ -74,5 +74,5 @@ pub(super) fn a_loop_over_a_prefix_of_two_parts_writes_raw_values(case: &Case) {
     transaction.commit().unwrap();
     let rows = store.table(FILES).within(owner).within("a").iter();
     assert_eq!(Vec::from_iter(rows.map(Result::unwrap)), [1, 2].map(|key| (key, vec![200; 1024].into())));
-    assert_eq!(store.iter().next().unwrap().unwrap().1.len(), 1025);
+    assert_eq!(store.range(case.all()).next().unwrap().unwrap().1.len(), 1025);
 }

@@ -28,46 +28,53 @@ pub(super) fn a_watch_has_old_commits_and_then_new_ones(case: &Case) {
         deadline: None,
         previous: before.filter(|_| previous).map(Bytes::from),
     };
-    let old = commit(&store, |batch| batch.put("w/2", "1").put("x", "").put("w/1", "1")).unwrap().sequence;
-    let request = WatchRequest { filter: WatchFilter::prefix("w/"), from: old, previous, skip_lost: false };
+    let old =
+        commit(&store, |batch| batch.put("t/w/2", "1").put("t/x", "").put("t/w/1", "1")).unwrap().sequence;
+    let request = WatchRequest { filter: WatchFilter::prefix("t/w/"), from: old, previous, skip_lost: false };
     let (mut all, mut one) =
-        (store.watch_with(request).unwrap(), store.watch(WatchFilter::key("w/2"), None).unwrap());
-    case.database.put("w/2", "in another keyspace").unwrap();
-    let new = commit(&store, |batch| batch.put_expiring("w/1", "2", Expiry::At(DEADLINE)).delete("w/2"));
+        (store.watch_with(request).unwrap(), store.watch(WatchFilter::key("t/w/2"), None).unwrap());
+    case.database.put("t/w/2", "in another keyspace").unwrap();
+    let new = commit(&store, |batch| batch.put_expiring("t/w/1", "2", Expiry::At(DEADLINE)).delete("t/w/2"));
     let new = new.unwrap().sequence;
     assert_eq!(
         next_commit(&mut all),
-        (old, vec![change("w/2", Some("1"), None), change("w/1", Some("1"), None)])
+        (old, vec![change("t/w/2", Some("1"), None), change("t/w/1", Some("1"), None)])
     );
-    let leased = Change { deadline: Some(DEADLINE), ..change("w/1", Some("2"), Some("1")) };
-    assert_eq!(next_commit(&mut all), (new, vec![leased, change("w/2", None, Some("1"))]));
-    assert_eq!(next_commit(&mut one), (new, vec![change("w/2", None, None)]));
+    let leased = Change { deadline: Some(DEADLINE), ..change("t/w/1", Some("2"), Some("1")) };
+    assert_eq!(next_commit(&mut all), (new, vec![leased, change("t/w/2", None, Some("1"))]));
+    assert_eq!(next_commit(&mut one), (new, vec![change("t/w/2", None, None)]));
     assert_eq!(all.resume_at(), new.unwrap() + 1);
     let early =
-        store.watch(WatchFilter::All, new.unwrap() + 2).and_then(|mut watch| watch.next_timeout(PATIENCE));
+        store.watch(case.filter(), new.unwrap() + 2).and_then(|mut watch| watch.next_timeout(PATIENCE));
     assert_eq!(kind(early), Some(ErrorKind::InvalidInput));
 }
 
 pub(super) fn an_expiry_is_reported(case: &Case) {
     let store = case.fresh("expiries");
-    let mut watch = store.watch(WatchFilter::All, None).unwrap();
-    store.put_expiring("brief", "", Duration::from_millis(50)).unwrap();
+    let mut watch = store.watch(case.filter(), None).unwrap();
+    store.put_expiring("t/brief", "", Duration::from_millis(50)).unwrap();
     let (sequence, changes) = next_commit(&mut watch);
-    let (key, deadline) = ("brief".into(), changes[0].deadline.unwrap());
+    let (key, deadline) = ("t/brief".into(), changes[0].deadline.unwrap());
     assert_eq!(next(&mut watch), Event::Expired { key, deadline, sequence: sequence.unwrap() });
-    assert_eq!(store.get("brief").unwrap(), None);
+    assert_eq!(store.get("t/brief").unwrap(), None);
 }
 
 pub(super) fn lost_commits_are_reported(case: &Case) {
     let store = case.fresh("losses");
-    let [lost, kept] = ["1", "2"].map(|value| store.put("key", value).unwrap().sequence);
-    store.prune(kept.unwrap()).unwrap();
+    let [lost, kept] = ["1", "2"].map(|value| store.put("t/key", value).unwrap().sequence);
+    case.owner.prune(kept.unwrap()).unwrap();
     // A follower that has not applied the prune yet still has the commit.
     pentad_testkit::until("the watch is refused", || {
-        let first = store.watch(WatchFilter::All, lost).and_then(|mut watch| watch.next_timeout(PATIENCE));
+        let first = store.watch(case.filter(), lost).and_then(|mut watch| watch.next_timeout(PATIENCE));
         kind(first) == Some(ErrorKind::NotRetained)
     });
-    let mut watch =
-        store.watch_with(WatchRequest { from: lost, skip_lost: true, ..WatchRequest::default() }).unwrap();
+    let mut watch = store
+        .watch_with(WatchRequest {
+            filter: case.filter(),
+            from: lost,
+            skip_lost: true,
+            ..WatchRequest::default()
+        })
+        .unwrap();
     assert_eq!((next(&mut watch), next_commit(&mut watch).0), (Event::Lost(kept.unwrap()), kept));
 }

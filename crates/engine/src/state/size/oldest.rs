@@ -159,6 +159,9 @@ impl StoreState {
         if !is_same || !self.namespaces.is_visible(keyspace, view) || self.is_protected(keyspace) {
             return None;
         }
+        if matches!(head.subject, Subject::Key(key) if self.has_lease(key, candidate.sequence, view)) {
+            return None;
+        }
         Some(OldEntry {
             keyspace,
             namespace: self.namespaces.name_of(keyspace).unwrap_or_default(),

@@ -1,6 +1,8 @@
-//! The protected namespaces, whose entries are never evicted, and their part of the size.
+//! The protected namespaces, whose entries are never evicted, and their part of the size. Keys with a lease stay too.
 
 use crate::format::keyspace::Keyspace;
+use crate::index::View;
+use crate::numbers::Sequence;
 use crate::state::store_state::StoreState;
 
 const TOKENS: &str = "pentad-tokens";
@@ -25,6 +27,15 @@ pub fn is_exempt_entry(namespace: &str, key: &[u8], bytes: u64) -> bool {
 impl StoreState {
     pub(crate) fn is_protected(&self, keyspace: Keyspace) -> bool {
         self.namespaces.has_name(keyspace, is_protected_namespace)
+    }
+
+    /// Whether the commit `written` gave a key of the main keyspace a lease. That commit then also wrote the record
+    /// that names the lease, as `pentad-etcd` describes.
+    pub(super) fn has_lease(&self, key: &[u8], written: Sequence, view: View) -> bool {
+        let Ok(Some(leases)) = self.namespaces.find(LEASES) else { return false };
+        let record = [b"k", key].concat();
+        let version = self.index.find(leases.keys(), &leases.full(&record), leases.hash(&record), view);
+        version.is_some_and(|version| self.sequence_of(&version) == written)
     }
 
     /// The size of the protected entries.

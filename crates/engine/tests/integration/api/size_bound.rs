@@ -304,6 +304,22 @@ fn only_tokens_and_the_lessor_pass_the_size_bound() {
     }
 }
 
+/// A held lock of etcd vanished.
+#[test]
+fn f39_a_key_with_a_lease_is_not_evicted() {
+    let store = bounded(SizeBound::evicting(100_000));
+    let leases = store.namespace("etcd-leases").unwrap();
+    let mut batch = Batch::new();
+    batch.put("lock", "").put("detached", "").in_namespace(&leases).put("klock", "1").put("kdetached", "1");
+    store.commit(batch).unwrap();
+    store.put("detached", "").unwrap();
+    for _ in 0..2 {
+        (0..30).for_each(|number| drop(store.commit(putting(&key(number), 10_000)).unwrap()));
+        assert_eq!(["lock", "detached"].map(|key| store.get(key).unwrap().is_some()), [true, false]);
+        store.compact().unwrap();
+    }
+}
+
 /// Entries that are never evicted could fill a cache, which then took no put.
 #[test]
 fn protected_entries_leave_a_quarter_of_the_size_bound() {

@@ -107,7 +107,7 @@ async fn f24_the_direct_path_of_a_transaction_is_checked_against_the_token() {
     let (_dir, owner) = start().await;
     let (guest, tokens) = guest_with(&owner, grant(&[Scope::Read, Scope::Write], None, "shop/"));
     let begin = async |guest: &Guest| {
-        let transaction = Transaction::begin(guest.keyspace()).await.unwrap();
+        let transaction = Transaction::begin(guest.clone().waiting_for_locks().keyspace()).await.unwrap();
         let direct = transaction.keyspace().direct().unwrap();
         assert!(direct.can_validate("", &**transaction.view()));
         transaction
