@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::turns::{self, Claim, Ticket};
-use pentad_keyspace::{self as keyspace, Lookup, Step, Turn};
+use pentad_keyspace::{self as keyspace, Lookup, Turn};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::batch::{self, Batch, Outcome};

@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 
+use object_store::ObjectStoreExt as _;
 use pentad_keyspace::{At, wait};
 use pentad_object_backend::object_store::ObjectStoreExt as _;
 use pentad_object_backend::{Error, ErrorKind};
@@ -33,6 +34,21 @@ fn f30_a_gap_in_the_log_is_damage_for_readers_and_writers() {
     service.lose(&log[3]);
     let error = wait(follower.keyspace().view(At::NOW)).unwrap_err();
     assert_eq!(error.kind(), pentad_keyspace::ErrorKind::Damaged, "{error}");
+}
+
+/// The object passed for the fence of a writer.
+#[test]
+fn f30_an_emptied_object_in_the_log_is_damage() {
+    let service = Service::new();
+    let writer = service.writer().unwrap();
+    (0..6).for_each(|key| put(&writer, key, 1).unwrap());
+    for emptied in &service.paths("s/wal")[1..6] {
+        let damaged = service.fork();
+        wait(damaged.objects.put(emptied, "".into())).unwrap();
+        for opened in [damaged.reader(), damaged.writer()] {
+            assert_names(&opened.unwrap_err(), ErrorKind::Damaged, emptied.as_ref());
+        }
+    }
 }
 
 #[test]

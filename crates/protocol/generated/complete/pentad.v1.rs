@@ -3413,6 +3413,9 @@ pub struct AppendResponse {
     /// The highest level of commands that the follower knows; see `command.proto`. Older versions send none.
     #[prost(uint32, tag = "8")]
     pub level: u32,
+    /// About how long the last sync of the follower's log took. Older versions and fast disks send none.
+    #[prost(uint32, tag = "9")]
+    pub sync_ms: u32,
     /// Exactly one is set.
     #[prost(oneof = "append_response::Result", tags = "1, 2, 3, 4")]
     pub result: ::core::option::Option<append_response::Result>,

@@ -149,7 +149,7 @@ async fn f01_batches_and_drafts_are_durable_whatever_their_options_say() {
     };
     let disk = SimDisk::new(1);
     let store = open(&disk);
-    let keyspace = owner_of(&store).keyspace();
+    let keyspace = owner_of(&store).waiting_for_locks().keyspace();
     let survives = |key| open(&disk.crash_exact(512, &mut |_| false)).get(key).unwrap().is_some();
 
     let mut batch = Batch::new();

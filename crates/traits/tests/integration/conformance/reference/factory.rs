@@ -1,6 +1,6 @@
 //! The factory of reference stores. It advances the clock instead of waiting.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -31,10 +31,9 @@ impl ReferenceFactory {
     }
 
     fn open(&self, state: State, options: OptionLimits, unanswered: bool) -> Store {
-        let (clock, limits, reported_early) =
-            (Arc::clone(&self.clock), self.small_limits(), AtomicBool::new(false));
+        let (clock, limits, scanned_rows) = (Arc::clone(&self.clock), self.small_limits(), AtomicU64::new(0));
         let state = Mutex::new(State { defect: self.defect, ..state });
-        Store { inner: Arc::new(Inner { state, clock, limits, options, unanswered, reported_early }) }
+        Store { inner: Arc::new(Inner { state, clock, limits, options, unanswered, scanned_rows }) }
     }
 
     /// Low enough to be exceeded quickly, high enough for everything that the suites write.
