@@ -131,3 +131,14 @@ fn f41_an_undo_succeeds_although_it_pushes_its_commit_out_of_the_log() {
     paste(&sandbox, &sandbox.done(&["del", "--prefix=a"]).errors);
     assert_eq!(sandbox.done(&["get", "a"]).text(), "1");
 }
+
+/// The second run saw the namespace that the first had created, and reported that nothing was deleted.
+#[test]
+fn f41_the_drop_of_an_empty_namespace_can_be_undone_twice() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "a", "1", "--namespace=n"]);
+    sandbox.done(&["del", "a", "--namespace=n"]);
+    let dropped = sandbox.done(&["namespaces", "--drop=n"]).errors;
+    paste(&sandbox, &dropped);
+    paste(&sandbox, &dropped);
+}

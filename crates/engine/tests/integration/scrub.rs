@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pentad_engine::env::sim::{HookedDisk, Op};
 use pentad_engine::env::{Environment, RealDisk};

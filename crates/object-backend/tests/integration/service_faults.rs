@@ -3,7 +3,6 @@
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 
-use object_store::ObjectStoreExt as _;
 use pentad_keyspace::{At, wait};
 use pentad_object_backend::object_store::ObjectStoreExt as _;
 use pentad_object_backend::{Error, ErrorKind};

@@ -134,7 +134,12 @@ impl Undo<'_> {
         for name in &names {
             let Some(before) = wait(before.namespace(name))? else { continue };
             if self.view_in_same_namespace(name)?.is_none() {
-                dropped.push((name, before, wait(after.namespace(name))?));
+                // A view shows a namespace that was created later as empty, as after the first run of this undo.
+                let after = match wait(after.namespace(name))? {
+                    Some(after) if self.has_entries(&*after)? => Some(after),
+                    _ => None,
+                };
+                dropped.push((name, before, after));
             } else if names.len() == 1 || self.has_deletes_in(name)? {
                 logged.push((name, before));
             }
@@ -146,6 +151,14 @@ impl Undo<'_> {
             self.restore_missing(name, before, after, counts)?;
         }
         Ok(())
+    }
+
+    fn has_entries(&self, view: &dyn View) -> Result<bool> {
+        if Blocking(view.scan(Scan { limit: 1, ..Scan::keys(self.range()) })).next().transpose()?.is_some() {
+            return Ok(true);
+        }
+        Ok(self.range() == KeyRange::ALL
+            && Blocking(view.newest_first(Values::None, 1)).next().transpose()?.is_some())
     }
 
     fn has_deletes_in(&self, name: &str) -> Result<bool> {

@@ -101,11 +101,15 @@ fn merged_hashes_give_the_same_entries_in_one_commit_and_in_several() {
                 (0..steps).for_each(|_| add(batch.merge_hashes(), &mut random));
                 store.commit(batch).unwrap();
             }
-            assert_eq!(store.len(), store.snapshot().unwrap().newest_first().count() as u64, "seed {seed}");
+            assert_eq!(
+                store.len(),
+                store.snapshot().unwrap().newest_first().unwrap().count() as u64,
+                "seed {seed}"
+            );
             let values = [store.get_many(&keys).unwrap(), store.get_many_with_hashed(&keys).unwrap()];
             (store.len(), values, store.get("moved").unwrap())
         });
         assert_eq!(contents[0], contents[1], "seed {seed}");
     }
-    assert_eq!(whole.verify().unwrap().damage, []);
+    assert_eq!(whole.verify(&mut |_| {}).unwrap().damage, []);
 }
