@@ -40,6 +40,7 @@ pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) 
         let mut last: Option<Outcome> = None;
         // A directory and its server have different ids. But there each copy is the next version of the source.
         let mut is_own_target = true;
+        let mut copied = None;
         for _ in 0..COPIES_MAX {
             let Some((outcome, info)) = put(source, key, target, Durability::Durable).await? else {
                 // If the entry is gone after a copy, another caller has deleted it. The transfer has succeeded then.
@@ -50,6 +51,10 @@ pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) 
             delete.when(key, Expect::Unmodified(info.sequence)).delete(key);
             if source.commit(delete).await?.applied {
                 return Ok(outcome.tail);
+            }
+            if copied.replace(info.sequence) == Some(info.sequence) {
+                let text = "the entry is stored under its hash alone, and the source needs version 0.1.2 to give it up; both stores have it";
+                return Err(Error::new(ErrorKind::Unsupported, text));
             }
             is_own_target &= last.is_none_or(|last| last.sequence == Some(info.sequence));
             last = Some(outcome);

@@ -27,7 +27,10 @@ fn call(store: &impl StoreEngine, random: &mut Random) -> String {
         4 => format!("get_many: {:?}", store.get_many(&slices)),
         5 | 6 => {
             let limit = random.pick(&[0, 1, 3, usize::MAX]);
-            format!("range_scan: {:?}", store.range_scan(&key(random), &key(random), limit, random.percent(50)))
+            format!(
+                "range_scan: {:?}",
+                store.range_scan(&key(random), &key(random), limit, random.percent(50))
+            )
         }
         7 => format!("get_batch: {:?}", store.get_batch(sequence)),
         8 if random.percent(20) => format!("prune_batch_log: {:?}", store.prune_batch_log(sequence)),

@@ -134,7 +134,10 @@ async fn random_programs_get_the_same_answers() {
         let stores = ["one", "other"].map(|name| {
             let path = directory.path().join(name);
             let options = LocalBackend::options().engine(Options::new().durability(Durability::Os));
-            Pair { original: DataStore::open(&path.with_extension("bin")).unwrap(), pentad: options.open(path).unwrap() }
+            Pair {
+                original: DataStore::open(&path.with_extension("bin")).unwrap(),
+                pentad: options.open(path).unwrap(),
+            }
         });
         for _ in 0..200 {
             let store = &stores[random.index(2)];

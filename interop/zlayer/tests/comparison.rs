@@ -10,7 +10,8 @@ use pentad_testkit::Random;
 use zlayer_agent::{KvError, KvStore};
 
 const KEYS: [&str; 7] = ["", "not valid", "a", "a/1", "a/2", "b", "ä"];
-const VALUES: [&[u8]; 10] = [b"", b"0", b"-7", b"+7", b"007", b" 7", b"9223372036854775807", b"1.5", b"text", b"\xff"];
+const VALUES: [&[u8]; 10] =
+    [b"", b"0", b"-7", b"+7", b"007", b" 7", b"9223372036854775807", b"1.5", b"text", b"\xff"];
 const HOUR_NS: u64 = 3_600_000_000_000;
 
 /// Keeps the cause of a storage error, such as "invalid number", and drops its details.

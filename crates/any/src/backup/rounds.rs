@@ -260,7 +260,9 @@ impl Rounds {
         let mut progress = |_, _| {
             if is_wanted(&shared, &options) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
+        let asked = std::time::SystemTime::now();
         let Loan { record, owner, former_owners, sender } = self.source.lend(target, &mut progress)?;
+        let record = engine::Backups::backdate(&record, asked, begun.elapsed()).map_err(keyspace_error)?;
         let position = BackupPosition::of_record(&record).map_err(keyspace_error)?;
         if !self.is_preparing_base
             && let Some(saved) = self.saved

@@ -161,7 +161,7 @@ fn f38_a_change_of_the_leader_leaves_no_gap() {
             written.push(site.database().put("key", written.len().to_string()).unwrap().sequence.unwrap());
         }
         site.lead(leader);
-        site.client_of(leader).backup_continuously(to.path(), &on_demand()).unwrap().stop().unwrap();
+        site.back_up_node(leader, to.path());
     }
     assert!(Backups::at(to.path()).list().unwrap().len() > 1, "several replicas were copied");
     for (number, sequence) in written.into_iter().enumerate() {

@@ -1,6 +1,6 @@
 //! A running store in each backend.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pentad_any::Database;
@@ -152,12 +152,10 @@ impl Site {
         self.database.clone().expect("the store is open")
     }
 
-    /// A new client that begins with one node.
-    pub(crate) fn client_of(&self, number: usize) -> Database {
-        self.setup
-            .options(Place::Client)
-            .open(format!("pentad://{}", self.cluster.addresses()[number]))
-            .unwrap()
+    /// Runs one round of a continuous backup in a node, as `serve --backup` does in the leader.
+    pub(crate) fn back_up_node(&self, number: usize, to: &Path) {
+        let node = pentad_any::BackupSubject::Keyspace(self.cluster.node(number).keyspace());
+        node.follow(to.as_ref(), &pentad_any::BackupOptions::new()).unwrap().stop().unwrap();
     }
 
     /// The engine of a directory, or of a node that has all commits.

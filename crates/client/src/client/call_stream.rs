@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete::keys_client::KeysClient;
-use pentad_protocol::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, reply};
+use pentad_protocol::wire::complete::{Call, Calls, Failure, FailureKind, Replies, call, operation, reply};
 use pentad_protocol::{MESSAGE_BYTES_MAX, failure_of_request};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
@@ -219,8 +219,11 @@ struct Outgoing {
     first: Option<Calls>,
 }
 
-fn may_wait_for_turn(kind: &call::Kind) -> bool {
-    matches!(kind, call::Kind::Write(write) if write.turn.is_none())
+/// The step of an upload changes no key, and the holder of a turn may need it.
+pub(super) fn may_wait_for_turn(kind: &call::Kind) -> bool {
+    let call::Kind::Write(request) = kind else { return false };
+    let first = request.write.as_ref().and_then(|write| write.operations.first()?.kind.as_ref());
+    request.turn.is_none() && !matches!(first, Some(operation::Kind::Stage(_)))
 }
 
 impl Outgoing {

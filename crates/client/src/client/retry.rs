@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::attempts::{Attempts, is_retryable};
 use super::backoff::Backoff;
-use super::call_stream::Outbound;
+use super::call_stream::{Outbound, may_wait_for_turn};
 use super::failover::until_failover;
 use super::handle::Client;
 use super::hold::{Hold, is_slow, view_request};
@@ -181,7 +181,7 @@ impl Client {
     ) -> Result<reply::Kind, Unanswered> {
         // Writes that wait for a turn may have all permits, so its holder must not need any.
         let permits = match kind {
-            call::Kind::Turn(_) | call::Kind::Write(WriteRequest { turn: Some(_), .. }) => 0,
+            call::Kind::Turn(_) | call::Kind::Write(_) if !may_wait_for_turn(kind) => 0,
             call::Kind::View(_) if bytes <= SHORT_READ_BYTES_MAX => 0,
             _ => u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.inner.settings.in_flight_bytes_max),
         };

@@ -170,7 +170,10 @@ impl SizeAdmission {
                 return Err(refusal());
             }
             let written = bytes_of(last_changes(changes(write).filter(|change| !change.is_protected())));
-            if !self.fits_beside_protected(group, written, bound.bytes()) {
+            let excess = (size + added).saturating_sub(bound.bytes());
+            if !self.fits_beside_protected(group, written, bound.bytes())
+                || !read(group, move |store| store.leases_leave(excess)).await?
+            {
                 return Err(refusal());
             }
             let wanted = (size + unapplied + added).saturating_sub(bound.bytes()) + bound.step_bytes();

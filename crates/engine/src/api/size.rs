@@ -74,4 +74,13 @@ impl Store {
         let entries = store.state.oldest_entries(bytes, |_| false);
         store.state.lifecycle.check_open().map(|()| entries)
     }
+
+    /// For `pentad-cluster-backend`: whether the keys with a lease leave `bytes` to evict.
+    #[doc(hidden)]
+    pub fn leases_leave(&self, bytes: u64) -> Result<bool> {
+        let store = self.handle.current();
+        let _no_commit = store.committer.writer();
+        let has_enough = store.state.leases_leave(bytes, |_| false);
+        store.state.lifecycle.check_open().map(|()| has_enough)
+    }
 }

@@ -301,7 +301,10 @@ impl ArrivingBackup {
         }
         if let Some(end) = self.round.bridged {
             let base = &mut self.round.records[0];
-            base.start = Some(bridge::start_at(&self.backups, base, end)?);
+            match bridge::start_at(&self.backups, base, end)? {
+                None => self.backups.record_rollback(base.number)?,
+                start => base.start = start,
+            }
             self.report.backup = info(base);
         }
         if !planted(Bug::BackupRecordFirst) {

@@ -20,32 +20,38 @@ pub(super) fn reaches_back_to(catalog: &Catalog, sequence: Sequence) -> bool {
     sequence == catalog.last_sequence || (sequence < catalog.last_sequence && is_retained)
 }
 
-/// Finds the state `end` of another replica in the log of `base`, which the repository must have.
-pub(super) fn start_at(backups: &Backups, base: &BackupRecord, end: Start) -> Result<Start> {
+/// Finds the state `end` of another replica in the log of `base`, which the repository must have. Returns `None` if
+/// that commit is newer in this log: the cluster has then lost it, and has used its sequence again.
+pub(super) fn start_at(backups: &Backups, base: &BackupRecord, end: Start) -> Result<Option<Start>> {
     let catalog = &base.catalog;
     let start = Start { sequence: end.sequence, time: end.time.min(catalog.time), ..Start::of(catalog) };
     let identity = Identity::decode(&catalog.identity)
         .map_err(|_| Error::newer_format("the replica has an unknown format".to_owned()))?;
-    let mut logs = catalog.of_kind(SegmentKind::Log);
-    let Some(segment) = logs.find(|log| log.sealed.unwrap_or_default().last_sequence > end.sequence) else {
-        return Ok(start);
-    };
-    let path = backups.segment(segment);
-    let io = |e| Error::io("read", &path, &e);
-    let file = backups.disk().open(&path, Access::Read).map_err(io)?;
-    let mut frames = FrameReader {
-        source: FileSource::new(&*file, None),
-        kind: SegmentKind::Log,
-        nonce: segment.nonce,
-        alignment: identity.alignment.bytes(),
-        end: length_of(segment),
-    };
-    let mut offset = segment_header::LENGTH;
-    while let Some((header, _)) = frames.header(offset).map_err(io)? {
-        if header.sequence > end.sequence {
-            return Ok(Start { frame: FrameNumber(header.number.0 - 1), ..start });
+    let logs = catalog.of_kind(SegmentKind::Log);
+    for segment in logs.filter(|log| log.sealed.unwrap_or_default().last_sequence >= end.sequence) {
+        let path = backups.segment(segment);
+        let io = |e| Error::io("read", &path, &e);
+        let file = backups.disk().open(&path, Access::Read).map_err(io)?;
+        let mut frames = FrameReader {
+            source: FileSource::new(&*file, None),
+            kind: SegmentKind::Log,
+            nonce: segment.nonce,
+            alignment: identity.alignment.bytes(),
+            end: length_of(segment),
+        };
+        let mut offset = segment_header::LENGTH;
+        while let Some((header, _)) = frames.header(offset).map_err(io)? {
+            if header.sequence > end.sequence {
+                return Ok(Some(Start { frame: FrameNumber(header.number.0 - 1), ..start }));
+            }
+            if header.sequence > Sequence(0) && header.time > end.time {
+                return Ok(None);
+            }
+            offset += header.frame_length();
         }
-        offset += header.frame_length();
+        if segment.sealed.unwrap_or_default().last_sequence > end.sequence {
+            return Err(Error::damaged(&path, offset, "a frame in the backup is not what was written"));
+        }
     }
-    Err(Error::damaged(&path, offset, "a frame in the backup is not what was written"))
+    Ok(Some(start))
 }

@@ -24,14 +24,13 @@ pub(super) fn reused_sequences(
         // The store was set back to a copy of an unknown age.
         return Some(Sequence(1)..=earlier.catalog.last_sequence);
     }
-    if timelines.join(earlier.number, later.number) {
-        return None;
-    }
+    // Within a timeline, backups overlap after a change of the leader. Only the files of one replica show a loss there.
+    let may_overlap = timelines.join(earlier.number, later.number);
     if incarnation_of(earlier) != incarnation_of(later) {
         // Two replicas share no file, so nothing tells where their histories part.
         let end = earlier.catalog.last_sequence;
         let has_gone_back = earlier.taken_ns <= later.taken_ns && info(later).first_sequence <= end;
-        return has_gone_back.then_some(Sequence(1)..=end);
+        return (has_gone_back && !may_overlap).then_some(Sequence(1)..=end);
     }
     // A continuous backup can go on after a single one with a higher number.
     let end_of = |record: &BackupRecord| (record.catalog.epoch, record.catalog.last_frame);
@@ -40,12 +39,15 @@ pub(super) fn reused_sequences(
     let may_have_lost = match new.catalog.record(last.id) {
         // A recovery seals the segment after its last durable frame. It has moved or lost the later ones.
         Some(same) => last_commit(same) < last_commit(last),
-        None => info(new).first_sequence < old.catalog.last_sequence,
+        None => !may_overlap && info(new).first_sequence < old.catalog.last_sequence,
     };
     if !may_have_lost {
         // A store that was set back to a copy goes on in the same segment, which can outgrow the abandoned one.
         let end = earlier.catalog.last_sequence;
-        return later.start.is_some_and(|start| start.sequence < end).then_some(Sequence(1)..=end);
+        return later
+            .start
+            .is_some_and(|start| !may_overlap && start.sequence < end)
+            .then_some(Sequence(1)..=end);
     }
     let shared = new.catalog.of_kind(SegmentKind::Log).filter(|segment| segment.id <= last.id);
     let last_shared = shared.map(last_commit).max().unwrap_or(Sequence(0));

@@ -3,7 +3,7 @@
 //! Invariant: file names are computed from the numbers in the record, never taken from the sender.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::arriving::ArrivingBackup;
 use super::continuous::Round;
@@ -107,6 +107,21 @@ impl Backups {
         Ok(Some(info(&stored)))
     }
 
+    /// The lent `record` with the time `asked`, at which its receiver asked for it. The sender reads its clock only
+    /// after the capture, and commits in between are missing. If the clocks differ, the time goes back by at most `waited`.
+    ///
+    /// # Errors
+    ///
+    /// The record is invalid, or of a newer version.
+    #[doc(hidden)]
+    pub fn backdate(record: &[u8], asked: SystemTime, waited: Duration) -> Result<Vec<u8>> {
+        let mut record = decode_sent(record)?;
+        let taken = UNIX_EPOCH + Duration::from_nanos(record.taken_ns);
+        let lag = taken.duration_since(asked).unwrap_or_default().min(waited);
+        record.taken_ns = record.taken_ns.saturating_sub(u64::try_from(lag.as_nanos()).unwrap_or(u64::MAX));
+        Ok(record.encode())
+    }
+
     fn begin(
         dir: &Path,
         cluster_id: [u8; 16],
@@ -124,6 +139,9 @@ impl Backups {
         // The server of a plain store names itself by the incarnation. Its backups continue the local ones.
         let plain = Identity::decode(&record.catalog.identity).ok().filter(|it| it.incarnation == cluster_id);
         let owner = plain.map_or(Owner::Cluster(owner), |identity| Owner::Store(identity.store_id));
+        if let (Owner::Cluster(_), Ok(backups)) = (owner, Self::open_with(dir, options)) {
+            backups.adopt_if_unowned(owner, &record)?;
+        }
         let backups = Self::open_or_create(dir, owner, options)?;
         let lock = backups.lock(LockMode::Exclusive)?;
         record.number = backups.next_number()?;

@@ -113,6 +113,21 @@ impl Backups {
         Ok(Self { dir: resolved, owner, options })
     }
 
+    /// Only the file `repository` names the cluster of backups by 0.1.1. If it is lost, a replica with a backup here
+    /// writes it again.
+    pub(super) fn adopt_if_unowned(&self, cluster: Owner, arriving: &BackupRecord) -> Result<()> {
+        let is_of_replica = |number| {
+            self.record(number).is_ok_and(|record| incarnation_of(&record) == incarnation_of(arriving))
+        };
+        if matches!(self.owner, Owner::Store(_))
+            && read_header(self.disk(), &self.dir).is_err_and(|error| is_loss(&error))
+            && self.numbers()?.into_iter().any(is_of_replica)
+        {
+            create(self.disk(), &self.dir, cluster)?;
+        }
+        Ok(())
+    }
+
     /// The backups, oldest first.
     ///
     /// # Errors

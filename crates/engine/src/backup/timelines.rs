@@ -16,6 +16,8 @@ use crate::format::backup::{BackupRecord, Owner};
 use crate::log::catalog_file::write_file;
 
 const SUFFIX: &str = ".timeline";
+/// The backup of a follower can have a state that is this much older than its time.
+const LAG_NS_MAX: u64 = 60_000_000_000;
 
 /// The id of the cluster in each timeline, by the number of its first backup.
 #[derive(Debug)]
@@ -74,11 +76,20 @@ impl Backups {
         Ok(())
     }
 
-    /// Whether `next` lacks commits that the backup before it has.
+    /// Records that the cluster has lost commits before the backup `first`.
+    pub(super) fn record_rollback(&self, first: u64) -> Result<()> {
+        let Some((_, &id)) = self.timelines()?.of(first) else { return Ok(()) };
+        write_file(self.disk(), &self.timeline_file(first, id), &[], true)?;
+        self.sync(&self.dir)
+    }
+
+    /// Whether `next` lacks commits that the backup before it has, although it is no older.
     fn is_behind(&self, next: &BackupRecord) -> Result<bool> {
         match self.record(next.number - 1) {
             Ok(last) => {
-                Ok(last.taken_ns <= next.taken_ns && next.catalog.last_sequence < last.catalog.last_sequence)
+                let is_later = last.catalog.time < next.catalog.time
+                    || last.taken_ns.saturating_add(LAG_NS_MAX) < next.taken_ns;
+                Ok(is_later && next.catalog.last_sequence < last.catalog.last_sequence)
             }
             Err(error) if matches!(error.kind(), ErrorKind::StoreNotFound | ErrorKind::Damaged) => Ok(false),
             Err(error) => Err(error),

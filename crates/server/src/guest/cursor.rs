@@ -208,7 +208,7 @@ fn lookups<'r>(view: &GuestView, wanted: &'r ViewLookups) -> Result<BoxStream<'r
 
 async fn look_up(
     view: &GuestView,
-    mut lookup: Lookup<'_>,
+    lookup: Lookup<'_>,
     info: Option<Info>,
     wanted: &ViewLookups,
 ) -> Result<Found> {

@@ -102,7 +102,7 @@ impl Run {
         self.restore(&backups);
     }
 
-    /// Each leader continues the backup, as under `serve --backup-to`. The writer has a limited token if it can.
+    /// Each leader continues the backup, as under `serve --backup`. The writer has a limited token if it can.
     pub(super) fn back_up_across_leaders(&mut self) {
         let backups = self.new_path();
         let writer =
@@ -114,8 +114,7 @@ impl Run {
             let leader = self.random.index(3);
             self.site.lead(leader);
             writer.transact(|transaction| transaction.pop_first(&key)).unwrap().unwrap();
-            let backup = self.site.client_of(leader).backup_continuously(&backups, &BackupOptions::new());
-            backup.unwrap().stop().unwrap();
+            self.site.back_up_node(leader, backups.as_ref());
         }
         if !self.plan.setup.has("retention") && !self.plan.limits_history() {
             for (number, sequence) in written.into_iter().enumerate().skip(1) {

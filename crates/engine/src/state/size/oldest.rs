@@ -85,6 +85,30 @@ impl StoreState {
     /// The oldest entries outside the protected namespaces, up to `wanted_bytes` or as many as suit one commit. Skips
     /// the hashes of the index that `is_spared` accepts. No commit may run meanwhile.
     pub(crate) fn oldest_entries(&self, wanted_bytes: u64, is_spared: impl Fn(u64) -> bool) -> Vec<OldEntry> {
+        let mut found = Found::default();
+        if wanted_bytes > 0 {
+            self.visit_oldest(is_spared, |entry| {
+                found.push(entry);
+                found.is_enough(wanted_bytes)
+            });
+        }
+        found.entries
+    }
+
+    /// Whether the keys with a lease leave `bytes` to evict. No commit may run meanwhile.
+    pub(crate) fn leases_leave(&self, mut bytes: u64, is_spared: impl Fn(u64) -> bool) -> bool {
+        if bytes == 0 || self.leases().is_none() {
+            return true;
+        }
+        self.visit_oldest(is_spared, |entry| {
+            bytes = bytes.saturating_sub(entry.bytes);
+            bytes == 0
+        });
+        bytes == 0
+    }
+
+    /// Passes the evictable entries to `take`, until it says that it has enough.
+    fn visit_oldest(&self, is_spared: impl Fn(u64) -> bool, mut take: impl FnMut(OldEntry) -> bool) {
         let mut ages = self.size.ages.lock().unwrap_or_else(PoisonError::into_inner);
         let mut segments = self.log.segments.all();
         segments.retain(|segment| segment.kind.has_frames());
@@ -94,26 +118,23 @@ impl StoreState {
             _ => (segment.last_sequence(), segment.id),
         });
         let view = self.view();
-        let mut found = Found::default();
+        let mut has_enough = false;
         for segment in segments {
             let listing = ages.0.entry(segment.id).or_default();
             let mut live = Vec::new();
-            while !found.is_enough(wanted_bytes)
-                && let Some(candidate) = self.next_candidate(&segment, listing)
-            {
+            while !has_enough && let Some(candidate) = self.next_candidate(&segment, listing) {
                 if let Some(entry) = self.evictable(&segment, candidate, view) {
                     live.push(candidate);
                     if !is_spared(entry.keyspace.mixed(entry.key_hash)) {
-                        found.push(entry);
+                        has_enough = take(entry);
                     }
                 }
             }
             live.into_iter().rev().for_each(|candidate| listing.candidates.push_front(candidate));
-            if found.is_enough(wanted_bytes) {
+            if has_enough {
                 break;
             }
         }
-        found.entries
     }
 
     fn next_candidate(&self, segment: &Segment, listing: &mut Listing) -> Option<Candidate> {

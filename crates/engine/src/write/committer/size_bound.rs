@@ -193,7 +193,8 @@ impl StoreState {
             spared.insert(item.name().hash, item.size().saturating_sub(counted));
         }
         // A commit that can never fit must not empty the store.
-        let can_fit = self.protected_bytes() + spared.values().sum::<u64>() <= bound.bytes();
+        let can_fit = self.protected_bytes() + spared.values().sum::<u64>() <= bound.bytes()
+            && self.leases_leave(size - bound.bytes(), |hash| spared.contains_key(&hash));
         can_fit.then(|| Shortfall { bytes: size - bound.bytes() + bound.step_bytes(), spared })
     }
 

@@ -310,7 +310,12 @@ fn f39_a_key_with_a_lease_is_not_evicted() {
     let store = bounded(SizeBound::evicting(100_000));
     let leases = store.namespace("etcd-leases").unwrap();
     let mut batch = Batch::new();
-    batch.put("lock", "").put("detached", "").in_namespace(&leases).put("klock", "1").put("kdetached", "1");
+    batch
+        .put("lock", vec![0; 50_000])
+        .put("detached", "")
+        .in_namespace(&leases)
+        .put("klock", "1")
+        .put("kdetached", "1");
     store.commit(batch).unwrap();
     store.put("detached", "").unwrap();
     for _ in 0..2 {
@@ -318,6 +323,9 @@ fn f39_a_key_with_a_lease_is_not_evicted() {
         assert_eq!(["lock", "detached"].map(|key| store.get(key).unwrap().is_some()), [true, false]);
         store.compact().unwrap();
     }
+    let keys = store.len();
+    assert_eq!(store.commit(putting("too long", 60_000)).unwrap_err().kind(), ErrorKind::DiskFull);
+    assert_eq!(store.len(), keys);
 }
 
 /// Entries that are never evicted could fill a cache, which then took no put.
