@@ -23,11 +23,23 @@ const SLOW: &[(&str, &str)] = &[
         "engine",
         "crash:: over_time:: planted:: replay:: busy_recovery:: index_files:: page_cache:: processes:: index:: \
          sort::tests:: segment_table:: api::by_hash:: api::concurrency:: api::key_revisions:: api::listing:: \
-         api::ranges::f12 an_ordered_map with_a_model more_keys_than three_hundred_idle",
+         api::ranges::f12 an_ordered_map with_a_model more_keys_than three_hundred_idle \
+         api::dictionaries:: api::undo:: twenty_times backup_faults:: continuous_backup:: linked_segments:: \
+         rewrite::tests:: api::system_entries:: f35_a_served_watch golden::backups:: the_first_commit_raises",
     ),
     ("local-backend", "conforms_ collisions:: more_operations"),
-    ("cli", "cluster::recovery:: cluster::secure:: cluster::views:: f22_ process:: spreadsheets:: a_million"),
+    (
+        "cli",
+        "cluster:: endpoints_namespaces:: follow:: a_released_node f22_ process:: spreadsheets:: a_million",
+    ),
 ];
+/// Test programs that [`Scope::Quick`] leaves out.
+const SLOW_PROGRAMS: [&str; 2] = ["allocations", "fuzz"];
+/// The quick tests of `pentad-any`: those on a directory, and the combinations.
+const QUICK_PLACES: [&str; 6] =
+    ["a_directory_behaves", "on_a_directory_without", "of_one_directory", "codecs::", "ports::", "f41_"];
+/// [`Scope::Quick`] runs one seed of this test of the engine.
+const POWER_CUTS: &str = "f01_random_programs_with_power_cuts_keep_a_prefix";
 
 /// The selection of tests.
 #[derive(Debug, Args)]
@@ -50,16 +62,17 @@ pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Argument
     let scope = if *all { Scope::All } else { Scope::Quick };
     let mut built = scope.programs(workspace)?;
     built.retain(|program| program.kind == Kind::Test && !APART.contains(&&*program.name));
+    let is_quick = !all && names.is_empty();
+    built.retain(|program| !is_quick || !SLOW_PROGRAMS.contains(&&*program.name));
     // The longest ones first.
     built.sort_by_key(|it| (!matches!(&*it.name, "integration" | "places"), it.directory.clone()));
     let task = |program: &Program| {
         let mut arguments = Vec::from_iter(names.iter().map(String::as_str));
-        if !all && names.is_empty() {
+        if is_quick {
             let slow = SLOW.iter().filter(|(directory, _)| program.directory.ends_with(directory));
             arguments.extend(slow.flat_map(|(_, names)| names.split(' ')).flat_map(|name| ["--skip", name]));
             if program.name == "places" {
-                // The test of combinations.
-                arguments.push("f41_");
+                arguments.extend(QUICK_PLACES);
             }
         }
         program
@@ -71,7 +84,11 @@ pub(crate) fn perform(workspace: &Workspace, Arguments { all, names }: &Argument
     };
     let doc =
         (*all && names.is_empty()).then(|| scope.cargo(workspace, &["test", "--doc", "--no-fail-fast"]));
-    run(doc.into_iter().chain(built.iter().map(task)).collect())
+    let power_cuts = built
+        .iter()
+        .find(|program| is_quick && program.name == "integration" && program.directory.ends_with("engine"))
+        .map(|engine| engine.test(&[POWER_CUTS]).variable("PENTAD_SIM_SEED", "1"));
+    run(doc.into_iter().chain(built.iter().map(task)).chain(power_cuts).collect())
 }
 
 /// Runs all test programs, even after a failure, so that one run shows all failures.

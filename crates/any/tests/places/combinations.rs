@@ -34,8 +34,8 @@ use pentad_testkit::{PATIENCE, Process, skip, this_program, until_within};
 
 use self::run::{Plan, Run};
 
-/// Between them, these seeds draw every place.
-const SEEDS: std::ops::Range<u64> = 0..8;
+/// Between them, these seeds draw every place. The quick tests, which have no buckets, run half of them.
+const SEEDS: std::ops::Range<u64> = if cfg!(feature = "object") { 0..8 } else { 0..4 };
 /// The runs mostly wait.
 const RUNS_AT_ONCE: usize = 3;
 /// Mounts a small disk at `$TMPDIR`, and runs the arguments.

@@ -97,7 +97,7 @@ impl StoreState {
 
     /// Whether the keys with a lease leave `bytes` to evict. No commit may run meanwhile.
     pub(crate) fn leases_leave(&self, mut bytes: u64, is_spared: impl Fn(u64) -> bool) -> bool {
-        if bytes == 0 || self.leases().is_none() {
+        if bytes == 0 || self.namespace_of_leases().is_none() {
             return true;
         }
         self.visit_oldest(is_spared, |entry| {

@@ -29,14 +29,14 @@ impl StoreState {
         self.namespaces.has_name(keyspace, is_protected_namespace)
     }
 
-    pub(super) fn leases(&self) -> Option<Keyspace> {
+    pub(super) fn namespace_of_leases(&self) -> Option<Keyspace> {
         self.namespaces.find(LEASES).ok()?
     }
 
     /// Whether the commit `written` gave a key of the main keyspace a lease. That commit then also wrote the record
     /// that names the lease, as `pentad-etcd` describes.
     pub(super) fn has_lease(&self, key: &[u8], written: Sequence, view: View) -> bool {
-        let Some(leases) = self.leases() else { return false };
+        let Some(leases) = self.namespace_of_leases() else { return false };
         let record = [b"k", key].concat();
         let version = self.index.find(leases.keys(), &leases.full(&record), leases.hash(&record), view);
         version.is_some_and(|version| self.sequence_of(&version) == written)
