@@ -32,7 +32,7 @@ const SEND_BYTES_MAX: usize = 1 << 20;
 /// A node runs this many calls of a stream at once. Further ones would age in its buffers.
 const IN_FLIGHT_MAX: usize = 4_096;
 /// The part of them for writes without a turn.
-const WRITES_IN_FLIGHT_MAX: usize = IN_FLIGHT_MAX / 4 * 3;
+const WRITES_IN_FLIGHT_MAX: usize = IN_FLIGHT_MAX / 2;
 
 /// A call waiting to be sent.
 #[derive(Debug)]

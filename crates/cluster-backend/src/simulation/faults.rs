@@ -193,3 +193,8 @@ async fn slow_down(latency_ns: &Cell<u64>, lasts_ns: u64) {
     pass(lasts_ns).await;
     latency_ns.set(cluster().plan.disk_latency_ns);
 }
+
+/// Cuts exactly these links.
+pub(super) fn cut_only(links: &[(usize, usize)]) {
+    cluster().links.borrow_mut().cut = links.iter().copied().collect();
+}

@@ -27,7 +27,7 @@
 //! | `tasks`, `timers`, `raft_runtime` | the environment for the node and for openraft |
 //! | `cluster` | the machines, and a supervisor that restarts their nodes |
 //! | `plan` | the sizes, limits and kinds of faults of a seed |
-//! | `faults` | injects the faults |
+//! | `faults`, `slow` | inject the faults, and check the progress on slow disks and links |
 //! | `client`, `workloads` | the clients, and the checks of their answers |
 //! | `invariants` | the checks of logs, disks and stores |
 //! | `scenario` | one run: faults, then calm, then a comparison |
@@ -39,24 +39,18 @@ mod cluster;
 mod executor;
 mod faults;
 mod invariants;
-mod lagging_tests;
 mod network;
 mod plan;
 mod planted_tests;
 mod process;
 mod raft_runtime;
-mod removal_tests;
 mod scenario;
 mod scripted_tests;
 mod slow;
-mod slow_tests;
-mod stall_tests;
 mod storage;
 mod tasks;
 mod tests;
 mod timers;
-mod turn_tests;
-mod upload_tests;
 mod workloads;
 
 pub(crate) use executor::{is_running, process};

@@ -5,7 +5,7 @@
 //!
 //! `crates/cluster-backend/src/planted.rs` lists more than 40 bugs, for example a vote that is not synced, a
 //! clock read while applying, and a retry that is applied twice. Only the unit tests of the crate compile
-//! them in. This file covers 23 of them. The scripts in the other `*_tests.rs` expose the rest with fixed
+//! them in. This file covers 23 of them. The scripts in `scripted_tests` expose the rest with fixed
 //! faults.
 
 use super::executor::MS;

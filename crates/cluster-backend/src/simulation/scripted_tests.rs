@@ -2,6 +2,13 @@
 //!
 //! A script has to fail with its defect planted, and to pass without it. Defects of openraft cannot be planted.
 
+mod lagging;
+mod removal;
+mod slow;
+mod stall;
+mod turn;
+mod upload;
+
 use std::rc::Rc;
 
 use futures_util::future::join_all;

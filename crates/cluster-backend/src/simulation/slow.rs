@@ -8,7 +8,7 @@ use pentad_server::backend::Backend as _;
 use super::client::put;
 use super::cluster::{cluster, machine_at, on_node};
 use super::executor::{MS, below, chance, count, fail, pick, time_ns};
-use super::lagging_tests::cut_only;
+use super::faults::cut_only;
 use super::timers::{pass, timeout};
 
 /// The speed of all disks and links.

@@ -7,8 +7,7 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use super::bridge;
-use super::continuous::Round;
+use super::continuous::{Round, bridge};
 use super::file_check::{FileCheck, OnPiece, read_into};
 use super::markers::{Marker, Markers};
 use super::plan::{Delivery, Part, Plan};

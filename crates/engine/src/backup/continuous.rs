@@ -7,9 +7,10 @@
 //! Invariants: the log of a record has no hole. A new base begins exactly where its predecessor ends, unless the
 //! store has dropped log that no round has copied. No round extends a backup that lacks a file for good.
 
+pub(super) mod bridge;
+
 use std::time::Duration;
 
-use super::bridge;
 use super::markers::Markers;
 use super::report::BackupInfo;
 use super::repository::{Backups, incarnation_of, info};

@@ -3,11 +3,13 @@
 //! A power cut loses unsynced commits, and the recovery of a cluster those that only its lost nodes had. A backup may
 //! have these commits, and the store gives their sequences to others.
 
+pub(super) mod timelines;
+
 use std::ops::RangeInclusive;
 
+use self::timelines::Timelines;
 use super::markers::Markers;
 use super::repository::{incarnation_of, info};
-use super::timelines::Timelines;
 use crate::format::backup::BackupRecord;
 use crate::format::catalog::SegmentRecord;
 use crate::format::segment_header::SegmentKind;

@@ -25,8 +25,8 @@
 //! | `receive` | receives a backup of a cluster's replica over a network |
 //! | `source` | lends backups of a directory that another process writes |
 //! | `continuous` | plans a round of a backup that follows the log |
-//! | `timelines`, `fork` | record and find the places where a store has lost commits |
-//! | `bridge` | lets the backup of a new leader begin where that of the former one ends |
+//! | `fork` | records and finds the places where a store has lost commits |
+//! | `continuous/bridge` | lets the backup of a new leader begin where that of the former one ends |
 //! | `cut` | ends the log of such a backup at the point of a restore |
 //! | `report` | the public reports |
 //!
@@ -50,7 +50,6 @@
 //! replace an earlier backup's file.
 
 mod arriving;
-mod bridge;
 mod continuous;
 mod cut;
 mod destination;
@@ -69,7 +68,6 @@ mod scrub;
 mod segment_check;
 mod source;
 mod take;
-mod timelines;
 mod transfer;
 mod verify;
 

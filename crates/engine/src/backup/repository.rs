@@ -10,9 +10,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::fork::reused_sequences;
+use super::fork::timelines::Timelines;
 use super::report::{BackupInfo, RestorePoint};
 use super::segment_check::CheckError;
-use super::timelines::Timelines;
 use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::backup::{

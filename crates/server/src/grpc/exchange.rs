@@ -72,8 +72,10 @@ struct Work {
     waiting: Vec<Call>,
     held: Option<Arc<Reservation>>,
     reads: Running,
-    /// Writes, and requests for turns.
     writes: Running,
+    /// Requests for turns, and the commits that end them. They run first, because the queue skips a turn that is
+    /// polled late.
+    turns: Running,
     /// The replies for the next messages.
     finished: VecDeque<Reply>,
     is_first: bool,
@@ -91,6 +93,7 @@ pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming) -> Exchang
         held: None,
         reads: Running::new(),
         writes: Running::new(),
+        turns: Running::new(),
         finished: VecDeque::new(),
         is_first: true,
         end: None,
@@ -133,6 +136,7 @@ impl Work {
         loop {
             tokio::select! {
                 biased;
+                Some(reply) = self.turns.next() => self.finished.push_back(reply),
                 Some(reply) = self.writes.next() => self.finished.push_back(reply),
                 () = &mut overdue => return,
             }
@@ -164,8 +168,12 @@ impl Work {
 
     fn run(&mut self, call: Call) {
         let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
-        let is_turn = matches!(call.kind, Some(call::Kind::Turn(_)));
-        let running = if is_write || is_turn { &self.writes } else { &self.reads };
+        let running = match &call.kind {
+            Some(call::Kind::Turn(_)) => &self.turns,
+            Some(call::Kind::Write(write)) if write.turn.is_some() => &self.turns,
+            _ if is_write => &self.writes,
+            _ => &self.reads,
+        };
         let answer = within_task_budget(self.handler.call(call));
         let held = self.held.clone();
         running.push(Box::pin(async move {
@@ -222,12 +230,16 @@ impl Work {
             Poll::Ready(reply) => reply,
             Poll::Pending => None,
         };
-        self.finished.pop_front().or_else(|| next_of(&mut self.writes)).or_else(|| next_of(&mut self.reads))
+        self.finished
+            .pop_front()
+            .or_else(|| next_of(&mut self.turns))
+            .or_else(|| next_of(&mut self.writes))
+            .or_else(|| next_of(&mut self.reads))
     }
 
     /// The number of started calls whose reply has not left.
     fn calls(&self) -> usize {
-        self.reads.len() + self.writes.len() + self.finished.len()
+        self.reads.len() + self.writes.len() + self.turns.len() + self.finished.len()
     }
 
     /// The next message; `None` after the last one.

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use futures_util::future::{join, join_all};
 use pentad_protocol::wire::complete::{self as wire, call, reply};
 
-use super::client::{ask, fence, put, renew, take_exclusive_turn, take_turn, turn_request};
-use super::cluster::cluster;
-use super::executor::{MS, fail, time_ns};
-use super::process::Process;
-use super::scenario::write_at;
-use super::scripted_tests::{check, run};
-use super::timers::pass;
+use super::{check, run};
 use crate::planted::Bug;
+use crate::simulation::client::{ask, fence, put, renew, take_exclusive_turn, take_turn, turn_request};
+use crate::simulation::cluster::cluster;
+use crate::simulation::executor::{MS, fail, time_ns};
+use crate::simulation::process::Process;
+use crate::simulation::scenario::write_at;
+use crate::simulation::timers::pass;
 
 /// Whether the leader applies a put of `probe` that only the lock guards.
 async fn commits(process: &Rc<Process>, lock: wire::TurnResponse) -> bool {

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::repository::Backups;
-use super::transfer::remove_if_present;
+use crate::backup::repository::Backups;
+use crate::backup::transfer::remove_if_present;
 use crate::error::{ErrorKind, Result};
 use crate::format::backup::{BackupRecord, Owner};
 use crate::log::catalog_file::write_file;
@@ -21,20 +21,20 @@ const LAG_NS_MAX: u64 = 60_000_000_000;
 
 /// The id of the cluster in each timeline, by the number of its first backup.
 #[derive(Debug)]
-pub(super) struct Timelines(BTreeMap<u64, [u8; 16]>);
+pub(in crate::backup) struct Timelines(BTreeMap<u64, [u8; 16]>);
 
 impl Timelines {
     /// The timelines among the files of a repository.
-    pub(super) fn among<'n>(names: impl IntoIterator<Item = &'n String>) -> Self {
+    pub(in crate::backup) fn among<'n>(names: impl IntoIterator<Item = &'n String>) -> Self {
         Self(names.into_iter().filter_map(|name| parse(name)).collect())
     }
 
-    pub(super) fn first_cluster(&self) -> Option<[u8; 16]> {
+    pub(in crate::backup) fn first_cluster(&self) -> Option<[u8; 16]> {
         self.0.values().next().copied()
     }
 
     /// Whether two backups are known to lie in the same timeline.
-    pub(super) fn join(&self, one: u64, other: u64) -> bool {
+    pub(in crate::backup) fn join(&self, one: u64, other: u64) -> bool {
         self.of(one).is_some() && self.of(one) == self.of(other)
     }
 
@@ -49,13 +49,13 @@ fn parse(name: &str) -> Option<(u64, [u8; 16])> {
 }
 
 impl Backups {
-    pub(super) fn timelines(&self) -> Result<Timelines> {
+    pub(in crate::backup) fn timelines(&self) -> Result<Timelines> {
         Ok(Timelines::among(&self.names_in(&self.dir)?))
     }
 
     /// Begins a timeline with the backup `next` of this cluster, unless it continues the last one. The caller must
     /// hold the lock.
-    pub(super) fn record_timeline(&self, cluster_id: [u8; 16], next: &BackupRecord) -> Result<()> {
+    pub(in crate::backup) fn record_timeline(&self, cluster_id: [u8; 16], next: &BackupRecord) -> Result<()> {
         let mut timelines = self.timelines()?;
         // These have no backup yet, or not any more. The next backup takes their place.
         let unused = timelines.0.split_off(&next.number);
@@ -77,7 +77,7 @@ impl Backups {
     }
 
     /// Records that the cluster has lost commits before the backup `first`.
-    pub(super) fn record_rollback(&self, first: u64) -> Result<()> {
+    pub(in crate::backup) fn record_rollback(&self, first: u64) -> Result<()> {
         let Some((_, &id)) = self.timelines()?.of(first) else { return Ok(()) };
         write_file(self.disk(), &self.timeline_file(first, id), &[], true)?;
         self.sync(&self.dir)

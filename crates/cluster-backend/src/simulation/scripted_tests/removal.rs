@@ -2,16 +2,16 @@
 
 use std::rc::Rc;
 
-use super::cluster::{cluster, on_node};
-use super::executor::MS;
-use super::lagging_tests::cut_only;
-use super::process::Process;
-use super::scenario::write_at;
-use super::scripted_tests::{check, until};
-use super::tasks::spawn_here;
-use super::timers::pass;
+use super::{check, until};
 use crate::identity::removed;
 use crate::planted::Bug;
+use crate::simulation::cluster::{cluster, on_node};
+use crate::simulation::executor::MS;
+use crate::simulation::faults::cut_only;
+use crate::simulation::process::Process;
+use crate::simulation::scenario::write_at;
+use crate::simulation::tasks::spawn_here;
+use crate::simulation::timers::pass;
 
 /// Returns when the log of the leader has the removal of node `id`.
 async fn begin_removal(leader: &Rc<Process>, id: u32) {

@@ -4,14 +4,14 @@ use std::rc::Rc;
 
 use pentad_protocol::wire::complete::{self as wire, operation::Kind, reply, stage::Step};
 
-use super::client::ask;
-use super::cluster::cluster;
-use super::executor::MS;
-use super::plan::Plan;
-use super::process::Process;
-use super::scenario::{recover, run_script};
-use super::timers::pass;
 use crate::raft::idle_uploads;
+use crate::simulation::client::ask;
+use crate::simulation::cluster::cluster;
+use crate::simulation::executor::MS;
+use crate::simulation::plan::Plan;
+use crate::simulation::process::Process;
+use crate::simulation::scenario::{recover, run_script};
+use crate::simulation::timers::pass;
 
 #[test]
 fn an_abandoned_upload_expires_and_a_renewed_one_stays() {

@@ -3,7 +3,7 @@
 //! The new leader has other files, so it begins a new backup. But these files include its batch log, and all versions
 //! that its history needs. A prefix of that log therefore restores the commits that the former leader never copied.
 
-use super::repository::Backups;
+use crate::backup::repository::Backups;
 use crate::env::Access;
 use crate::error::{Error, Result};
 use crate::format::backup::{BackupRecord, Start, length_of};
@@ -14,7 +14,7 @@ use crate::log::frame_reader::{FileSource, FrameReader};
 use crate::numbers::{FrameNumber, Sequence};
 
 /// Whether the files of `catalog` have every state from the commit `sequence` on.
-pub(super) fn reaches_back_to(catalog: &Catalog, sequence: Sequence) -> bool {
+pub(in crate::backup) fn reaches_back_to(catalog: &Catalog, sequence: Sequence) -> bool {
     let is_retained =
         catalog.history.0 > 0 && catalog.history.max(catalog.retention_watermark) <= sequence.next();
     sequence == catalog.last_sequence || (sequence < catalog.last_sequence && is_retained)
@@ -22,7 +22,11 @@ pub(super) fn reaches_back_to(catalog: &Catalog, sequence: Sequence) -> bool {
 
 /// Finds the state `end` of another replica in the log of `base`, which the repository must have. Returns `None` if
 /// that commit is newer in this log: the cluster has then lost it, and has used its sequence again.
-pub(super) fn start_at(backups: &Backups, base: &BackupRecord, end: Start) -> Result<Option<Start>> {
+pub(in crate::backup) fn start_at(
+    backups: &Backups,
+    base: &BackupRecord,
+    end: Start,
+) -> Result<Option<Start>> {
     let catalog = &base.catalog;
     let start = Start { sequence: end.sequence, time: end.time.min(catalog.time), ..Start::of(catalog) };
     let identity = Identity::decode(&catalog.identity)

@@ -5,16 +5,17 @@ use std::rc::Rc;
 
 use pentad_protocol::wire::complete as wire;
 
-use super::cluster::{cluster, on_node};
-use super::executor::MS;
-use super::process::Process;
-use super::scenario::write_at;
-use super::scripted_tests::{applied, check, until};
-use super::storage::TOTAL_BYTES;
-use super::timers::pass;
+use super::{applied, check, until};
 use crate::maintenance::snapshots::snapshot;
 use crate::planted::Bug;
 use crate::raft::Replication;
+use crate::simulation::cluster::{cluster, on_node};
+use crate::simulation::executor::MS;
+use crate::simulation::faults::cut_only;
+use crate::simulation::process::Process;
+use crate::simulation::scenario::write_at;
+use crate::simulation::storage::TOTAL_BYTES;
+use crate::simulation::timers::pass;
 
 async fn write(leader: &Rc<Process>, count: usize) {
     for _ in 0..count {
@@ -33,11 +34,6 @@ async fn restart(machine: usize) {
     old.halt();
     until(|| !Rc::ptr_eq(&old, &cluster().process(machine)) && cluster().process(machine).group().is_some())
         .await;
-}
-
-/// Cuts exactly these links.
-pub(super) fn cut_only(links: &[(usize, usize)]) {
-    cluster().links.borrow_mut().cut = links.iter().copied().collect();
 }
 
 /// The view that a machine has of a member.

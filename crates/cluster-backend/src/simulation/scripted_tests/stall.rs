@@ -7,18 +7,19 @@ use pentad_engine::SizeBound;
 use pentad_protocol::wire::complete as wire;
 use pentad_server::backend::Backend as _;
 
-use super::client::put;
-use super::cluster::{cluster, on_node};
-use super::executor::{MS, time_ns};
-use super::lagging_tests::{cut_only, writability_at};
-use super::process::Process;
-use super::scenario::write_at;
-use super::scripted_tests::{check, run, until};
-use super::storage::{HANGS, Part};
-use super::timers::pass;
+use super::lagging::writability_at;
+use super::{check, run, until};
 use crate::env;
 use crate::planted::Bug;
 use crate::requests::SizeAdmission;
+use crate::simulation::client::put;
+use crate::simulation::cluster::{cluster, on_node};
+use crate::simulation::executor::{MS, time_ns};
+use crate::simulation::faults::cut_only;
+use crate::simulation::process::Process;
+use crate::simulation::scenario::write_at;
+use crate::simulation::storage::{HANGS, Part};
+use crate::simulation::timers::pass;
 
 /// Demands that a node acknowledges one put within this time, as a client without retries would.
 async fn write_within(machine: usize, seconds: u64) {

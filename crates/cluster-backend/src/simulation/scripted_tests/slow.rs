@@ -1,14 +1,14 @@
 //! Scripts that bound the pause of the writes, on fast and on slow disks.
 
-use super::cluster::cluster;
-use super::executor::MS;
-use super::scenario::write_at;
-use super::scripted_tests::{check, run};
-use super::slow::Speed;
-use super::storage::Part;
-use super::tasks::spawn_here;
-use super::timers::pass;
+use super::{check, run};
 use crate::planted::Bug;
+use crate::simulation::cluster::cluster;
+use crate::simulation::executor::MS;
+use crate::simulation::scenario::write_at;
+use crate::simulation::slow::Speed;
+use crate::simulation::storage::Part;
+use crate::simulation::tasks::spawn_here;
+use crate::simulation::timers::pass;
 
 fn steady(sync_ms: u64) -> Speed {
     Speed { sync_ms: [sync_ms; 2], link_ms: 0 }
