@@ -66,13 +66,17 @@ impl View for DirectoryView {
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
         // A batched lookup of keys is much faster than single ones.
-        let keys: Vec<&[u8]> = lookups.iter().filter_map(key_of).collect();
-        let mut found = self.0.get_many(&keys).map_err(keyspace_error)?.into_iter();
+        let has_hashed = lookups.iter().any(|lookup| matches!(lookup, Lookup::KeyOrHash(_)));
+        let batched =
+            |lookup| key_of(lookup).filter(|_| has_hashed == matches!(lookup, Lookup::KeyOrHash(_)));
+        let keys: Vec<&[u8]> = lookups.iter().filter_map(batched).collect();
+        let found = if has_hashed { self.0.get_many_with_hashed(&keys) } else { self.0.get_many(&keys) };
+        let mut found = found.map_err(keyspace_error)?.into_iter();
         let mut values = Vec::with_capacity(lookups.len());
         for lookup in lookups {
-            values.push(match (lookup, key_of(lookup).and_then(|_| found.next()?)) {
-                (Lookup::Key(_), value) | (_, value @ Some(_)) => value.map(Bytes::from),
-                (_, None) => self.get(*lookup).await?,
+            values.push(match batched(lookup) {
+                Some(_) => found.next().flatten().map(Bytes::from),
+                None => self.get(*lookup).await?,
             });
         }
         Ok(values)

@@ -119,7 +119,8 @@ fn on(disk: &SimDisk, durability: Durability) -> LocalBackend {
     let environment = Environment {
         disk: Arc::new(disk.clone()),
         clock: Arc::new(SimClock::new(1_780_000_000_000_000_000)),
-        random: Arc::new(SimRandom::new(7)),
+        // Two stores with equal random numbers and equal paths would be one store.
+        random: Arc::new(SimRandom::new(u64::from(durability == Durability::Disk))),
         background: false,
     };
     let engine = Options::new().environment(environment).durability(durability).segment_bytes(64 << 10);

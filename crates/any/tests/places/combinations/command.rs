@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use pentad_any::keyspace::wait;
 use pentad_any::{Client, Database, Options};
 use pentad_client::Security;
+use pentad_client::security::{Grant, Scope};
 use pentad_testkit::PATIENCE;
 
 use super::run::Run;
@@ -51,15 +53,23 @@ pub(crate) fn make_certs(parent: &Path) -> PathBuf {
     node
 }
 
-/// Opens `site` with a new token for `prefix`. Its certificates must come from [`make_certs`].
+/// Opens `site` with a new token for `prefix` in all namespaces. Its certificates must come from [`make_certs`].
 pub(crate) fn open_limited(site: &Site, prefix: &str) -> Database {
     let certs = site.setup.certs.as_ref().unwrap();
     let address = site.address();
-    let access = ["--store", &address, "--certs", certs.to_str().unwrap()];
-    let token =
-        done(&[&["token", "create", "--scope", "read,write", "--prefix", prefix], &access[..]].concat())
-            .output;
-    let security = Security::new().certs(certs.with_file_name("client")).token(token.trim());
+    let nodes = address.trim_start_matches("pentad://").split(',');
+    let owner = Client::builder()
+        .deadline(PATIENCE)
+        .security(Security::new().certs(certs))
+        .connect_blocking(nodes)
+        .unwrap();
+    let grant = Grant {
+        scopes: vec![Scope::Read, Scope::Write],
+        prefix: prefix.to_owned().into(),
+        ..Grant::default()
+    };
+    let token = wait(owner.tokens().create(grant)).unwrap();
+    let security = Security::new().certs(certs.with_file_name("client")).token(token.reveal());
     Options::new().cluster(Client::builder().deadline(PATIENCE).security(security)).open(&address).unwrap()
 }
 

@@ -69,8 +69,12 @@ pub(super) fn ranges_run_from_both_ends(case: &Case) {
         listed(store.range::<&str>((Bound::Excluded("t/b/2"), Bound::Included("t/c")))),
         "b/3=B/3 c=C"
     );
-    for empty in [store.range("t/c".."t/a"), store.range(..""), store.range("t/a".."t/a"), store.range(..="")]
-    {
+    for empty in [
+        store.range("t/c".."t/a"),
+        store.range(..""),
+        store.range("t/a".."t/a"),
+        store.range(case.prefix..=case.prefix),
+    ] {
         assert_eq!(listed(empty), "");
     }
     let mut rows = store.prefix("t/b/");

@@ -86,7 +86,7 @@ fn merged_hashes_give_the_same_entries_in_one_commit_and_in_several() {
             0 | 1 => batch.put(key, value),
             2 | 3 => batch.put_hashed(hash, value),
             4 => batch.delete(key),
-            _ => batch.put_hashed(hash, value).rename(key, "moved"),
+            _ => batch.put_hashed(key_hash(b"other"), value).rename("other", "moved"),
         };
     };
     let [whole, split] = [(); 2].map(|()| Store::in_memory().unwrap());

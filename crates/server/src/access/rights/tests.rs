@@ -143,7 +143,8 @@ fn a_prefix_of_the_highest_bytes_has_no_key_behind_it() {
     assert!(is_within(&prefix, Bound::Excluded(b"b"), &prefix));
     assert!(!is_within(&prefix, Bound::Excluded(b"c"), &prefix));
     let highest = [u8::MAX];
-    assert!(!is_within(&highest, Bound::Unbounded, &highest), "refused rather than worked out");
+    assert!(is_within(&highest, Bound::Unbounded, &highest));
+    assert!(!is_within(&prefix, Bound::Unbounded, &prefix));
     let token = TokenRecord { prefix: highest.to_vec().into(), ..token(&[Scope::Read], None, "") };
     allows(&token, &Effect::new(Action::Read, "", (&KeyRange::prefix(highest)).into())).unwrap();
 }

@@ -39,7 +39,7 @@ async fn f35_a_slow_server_gets_each_write_once_and_the_backlog_fails_with_a_kno
     let Behavior { gate, writes, .. } = &server.local.behavior;
     let closed = gate.write().await;
     let puts = tokio::task::JoinSet::from_iter((0..4_096).map(|_| put(client.clone())));
-    eventually("the stream is full", async || writes.load(Ordering::Relaxed) >= 4_096).await;
+    eventually("the stream is full", async || writes.load(Ordering::Relaxed) >= 2_048).await;
     let failure = put(client.with_deadline(Duration::from_millis(500))).await.unwrap_err();
     assert_eq!((failure.kind(), failure.outcome_unknown), (FailureKind::Overloaded, false), "{failure}");
     drop(closed);

@@ -302,8 +302,10 @@ fn f22_a_snapshot_is_the_state_and_one_that_is_altered_is_refused() {
     older.last_log_id.as_mut().unwrap().index -= 1;
     assert!(SnapshotData::prepare(&receiver, &arrive("older"), "older", older).is_err());
 
-    // Flip a bit of each file, or cut it.
-    for (number, file) in taken.files().unwrap().iter().filter(|file| file.bytes > 0).enumerate() {
+    // Flip a bit of each file, or cut it. A restore does not need the file `repository`.
+    for (number, file) in
+        taken.files().unwrap().iter().filter(|file| file.bytes > 0 && file.name != "repository").enumerate()
+    {
         for harm in ["flip", "cut"] {
             let arrived = arrive(&format!("{harm}-{number}"));
             let path = arrived.join("files").join(&file.name);
