@@ -4,36 +4,49 @@
 
 use pentad_client::{ErrorCode, Failure, FailureKind};
 use pentad_keyspace::ErrorKind;
-use pyo3::{PyErr, import_exception};
+use pyo3::{PyErr, Python, import_exception};
 
 use crate::process::interrupt::{check_signals, is_interrupted};
 
-import_exception!(pentad._errors, AccessError);
-import_exception!(pentad._errors, CancelledError);
-import_exception!(pentad._errors, ClosedError);
-import_exception!(pentad._errors, ConditionError);
-import_exception!(pentad._errors, ConflictError);
-import_exception!(pentad._errors, DamagedError);
-import_exception!(pentad._errors, DiskFullError);
-import_exception!(pentad._errors, Error);
-import_exception!(pentad._errors, ForkedError);
-import_exception!(pentad._errors, InputError);
-import_exception!(pentad._errors, LimitError);
-import_exception!(pentad._errors, LockedError);
-import_exception!(pentad._errors, MismatchError);
-import_exception!(pentad._errors, MissingKeyError);
-import_exception!(pentad._errors, NotAStoreError);
-import_exception!(pentad._errors, NotRetainedError);
-import_exception!(pentad._errors, NotSharedError);
-import_exception!(pentad._errors, OutcomeUnknownError);
-import_exception!(pentad._errors, PoisonedError);
-import_exception!(pentad._errors, ReadOnlyError);
-import_exception!(pentad._errors, StorageError);
-import_exception!(pentad._errors, StoreNotFoundError);
-import_exception!(pentad._errors, TimedOutError);
-import_exception!(pentad._errors, UnavailableError);
-import_exception!(pentad._errors, UnsupportedError);
-import_exception!(pentad._errors, WrongTypeError);
+macro_rules! exceptions {
+    ($($name:ident,)*) => {
+        $(import_exception!(pentad._errors, $name);)*
+
+        /// Imports every class now, instead of at its first use.
+        pub(crate) fn import_classes(py: Python<'_>) {
+            $(py.get_type::<$name>();)*
+        }
+    };
+}
+
+exceptions! {
+    AccessError,
+    CancelledError,
+    ClosedError,
+    ConditionError,
+    ConflictError,
+    DamagedError,
+    DiskFullError,
+    Error,
+    ForkedError,
+    InputError,
+    LimitError,
+    LockedError,
+    MismatchError,
+    MissingKeyError,
+    NotAStoreError,
+    NotRetainedError,
+    NotSharedError,
+    OutcomeUnknownError,
+    PoisonedError,
+    ReadOnlyError,
+    StorageError,
+    StoreNotFoundError,
+    TimedOutError,
+    UnavailableError,
+    UnsupportedError,
+    WrongTypeError,
+}
 
 /// The exception for a keyspace error.
 pub(crate) fn of_keyspace(error: pentad_keyspace::Error) -> PyErr {

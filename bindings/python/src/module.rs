@@ -38,6 +38,7 @@ mod _pentad {
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         // Registers the handlers for forks.
         crate::process::fork::register_handlers()?;
+        crate::process::exit::prepare(module.py())?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

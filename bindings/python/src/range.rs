@@ -1,11 +1,14 @@
 //! `Range`: the rows between two keys.
 
+use std::ops::RangeBounds as _;
 use std::sync::Arc;
 
 use pentad_keyspace::{KeyRange, Scan, Values};
+use pyo3::exceptions::{PyKeyError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple};
 
+use crate::arguments::Key;
 use crate::array;
 use crate::process::interrupt::wait;
 use crate::rows::{Part, RowIterator};
@@ -14,7 +17,7 @@ use crate::source::Source;
 /// The rows between two keys, in key order.
 ///
 /// A range is lazy: each iteration reads the current rows from one snapshot.
-#[pyclass(frozen, generic, module = "pentad", name = "Range")]
+#[pyclass(frozen, generic, mapping, module = "pentad", name = "Range")]
 pub(crate) struct Range {
     source: Arc<Source>,
     range: KeyRange,
@@ -49,6 +52,21 @@ impl Range {
 
     fn __reversed__(&self, py: Python<'_>) -> PyResult<RowIterator> {
         self.rows(py, true)
+    }
+
+    /// `dict` takes every object with `keys` for a mapping, and looks each key up.
+    fn __getitem__<'py>(&self, key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+        if self.part != Part::Items {
+            return Err(PyTypeError::new_err("a range of only keys or only values has no lookup"));
+        }
+        let py = key.py();
+        let wanted: Key = key.extract()?;
+        if self.range.contains::<[u8]>(wanted.as_ref())
+            && let Some(value) = py.detach(|| self.source.get(wanted.as_ref()))?
+        {
+            return Ok(PyBytes::new(py, &value));
+        }
+        Err(PyKeyError::new_err(key.clone().unbind()))
     }
 
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {

@@ -7,10 +7,7 @@ import multiprocessing
 import pickle
 import random
 import shutil
-import subprocess
-import sys
 from collections import OrderedDict
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from fractions import Fraction
@@ -125,7 +122,7 @@ def test_a_cache_in_use_follows_a_removal(tmp_path: Path) -> None:
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_call_that_fails_after_a_removal_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pentad._cache._CHECK_SECONDS", math.inf)
+    monkeypatch.setattr("pentad._caching.connection._CHECK_SECONDS", math.inf)
     with pentad.Cache(tmp_path / "cache", durability="disk") as cache:
         cache["n"] = 10
         (tmp_path / "cache").rename(tmp_path / "removed")
@@ -135,40 +132,6 @@ def test_a_call_that_fails_after_a_removal_is_repeated(tmp_path: Path, monkeypat
         child.join(120)
         assert child.exitcode == 0
         until("a write reaches the new store", lambda: cache.incr("n") == 2)
-
-
-def test_a_damaged_cache_names_the_remedy(tmp_path: Path) -> None:
-    with pentad.Cache(tmp_path) as cache:
-        cache["k"] = 1
-    next(tmp_path.rglob("*.log")).unlink()
-    with pytest.raises(pentad.DamagedError, match="empty cache, remove"):
-        cache.get("k")
-    shutil.rmtree(tmp_path / "cache.pentad")
-    assert cache.add("k", 2)
-
-
-def test_closures_and_bound_methods_share_no_results(tmp_path: Path) -> None:
-    cache = pentad.Cache(tmp_path)
-
-    def times(factor: int) -> Callable[[int], int]:
-        def multiply(number: int) -> int:
-            return factor * number
-
-        return multiply
-
-    for first, second in (times(2), times(3)), ({5: 10}.get, {5: 15}.get):
-        assert cache.memoize()(first)(5) == cache.memoize()(first)(5) == 10
-        with pytest.raises(TypeError, match="its own name"):
-            cache.memoize()(second)
-    assert cache.memoize()(times(2))(5) == 10
-    assert cache.memoize("triple")(times(3))(5) == 15
-
-
-def test_two_scripts_share_no_results(tmp_path: Path) -> None:
-    for name in "a.py", "b.py":
-        source = f"import pentad\n@pentad.Cache('.').memoize()\ndef load(): return {name!r}\nprint(load())"
-        (tmp_path / name).write_text(source)
-        assert subprocess.check_output([sys.executable, name], cwd=tmp_path, text=True, timeout=120).strip() == name
 
 
 def test_a_codec_merges_no_keys_of_different_types(tmp_path: Path) -> None:
@@ -182,7 +145,7 @@ def test_only_a_durable_cache_waits_for_the_disk(tmp_path: Path) -> None:
     def syncs(cache: pentad.Cache) -> int:
         for number in range(50):
             cache[number] = number
-        return cache._open().store.stats()["syncs"]
+        return cache._connection.open().store.stats()["syncs"]
 
     assert syncs(pentad.Cache(tmp_path / "a")) < 50 <= syncs(pentad.Cache(tmp_path / "b", durability="disk"))
 
@@ -197,12 +160,26 @@ def test_the_files_keep_to_the_limit(tmp_path: Path, is_unpickled: bool) -> None
     for number in range(400):
         cache[number] = bytes(100_000)
         if number == 70:
-            assert cache._open().store.stats()["segments"] >= 4
+            assert cache._connection.open().store.stats()["segments"] >= 4
     assert 399 in cache
     assert 0 not in cache
-    until("the files shrink", lambda: disk_bytes(tmp_path) < limit * 1.25)
+    until("the files shrink", lambda: disk_bytes(tmp_path) <= limit)
+    assert len(cache) * 100_000 >= limit * 0.75
     assert cache.clear() > 60
-    assert cache.volume() < limit / 4
+    assert cache._connection.open().store.stats()["disk_bytes"] < limit / 4
+
+
+def test_a_job_within_the_limit_finds_all_its_entries_again(tmp_path: Path) -> None:
+    """The entries got only half of the limit, so the second run evicted each one before it was read."""
+    with pentad.Cache(tmp_path, size_limit=4_000_000) as cache:
+        for number in range(30):
+            cache[number] = bytes(100_000)
+    assert [file.name for file in tmp_path.iterdir()] == ["cache.pentad"]
+    with pentad.Cache(tmp_path) as cache:
+        assert (len(cache), cache.size_limit) == (30, 4_000_000)
+        before = cache.volume()
+        del cache[0]
+        assert cache.volume() <= before - 100_000
 
 
 def compete(cache: pentad.Cache) -> int:

@@ -41,6 +41,8 @@ def test_a_released_cache_opens_whole(release: str, tmp_path: Path) -> None:
         assert cache.size_limit == 8 << 20
         assert cache.memoize(name="square")(lambda _: 0)(12) == 144
         assert cache.incr(None) == 42
+    pentad.Cache(tmp_path, size_limit=16 << 20).close()
+    assert pentad.Cache(tmp_path).size_limit == 16 << 20
 
 
 if __name__ == "__main__":

@@ -161,3 +161,12 @@ def test_a_store_is_there_again_when_it_is_opened_again(tmp_path: Path) -> None:
         assert store["a"] == b"1"
         with pytest.raises(pentad.ReadOnlyError):
             store["a"] = b"2"
+
+
+def test_a_range_converts_to_a_dict(db: pentad.Store) -> None:
+    """`dict` took a range for a mapping because of its `keys`, and raised TypeError."""
+    db.update({"other": b"0", "user:1": b"Ada"})
+    assert dict(db.prefix("user:")) == dict(db["u":]) == {b"user:1": b"Ada"}
+    for key in "other", "user:2":
+        with pytest.raises(KeyError):
+            db.prefix("user:")[key]

@@ -16,6 +16,7 @@ import atexit
 from collections.abc import Mapping, MutableMapping
 
 from pentad._cache import Cache
+from pentad._caching.connection import release_removed_stores as _release_removed_stores
 from pentad._errors import (
     AccessError,
     CancelledError,
@@ -123,3 +124,5 @@ MutableMapping.register(Store)
 
 # A store that is still open when the interpreter ends is closed, so that its next open is quick.
 atexit.register(_close_all)
+# The last handler runs first.
+atexit.register(_release_removed_stores)

@@ -3,14 +3,15 @@
 # ruff: noqa: ANN401 - a wrapper passes on any arguments
 
 import inspect
-import sys
+import logging
+import operator
+import os
+import warnings
 from collections.abc import Awaitable, Callable, Container
-from contextlib import suppress
 from functools import wraps
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from pentad._pentad import _encode_key
+from pentad._caching.fingerprint import Fingerprint
 
 if TYPE_CHECKING:
     from pentad._cache import Cache
@@ -33,45 +34,40 @@ class Memoized(Protocol[_P, _T_co]):
 
 
 class Definition:
-    """The code of a function, and the objects that it has captured: ``self``, defaults and outer variables."""
+    """A function that was memoized without a name, and the name of its results."""
 
-    def __init__(self, function: Callable[..., object]) -> None:
-        self.code: object = None
-        self.captured: list[object] = [getattr(function, "__self__", None)]
-        inner = inspect.unwrap(function)
-        if inspect.isfunction(inner):
-            self.code = inner.__code__
-            self.captured += inner.__defaults__ or ()
-            self.captured += (inner.__kwdefaults__ or {}).values()
-            for cell in inner.__closure__ or ():
-                # The cell of a recursive function is still empty.
-                with suppress(ValueError):
-                    self.captured.append(cell.cell_contents)
+    def __init__(self, function: Callable[..., object], cache: object = None) -> None:
+        self.fingerprint = Fingerprint(function, ignored=cache)
+        self.name = self.fingerprint.name
+        if self.fingerprint.objects:
+            self.name += f"-{os.urandom(16).hex()}"
 
     def conflicts_with(self, other: Self) -> bool:
-        """New code is no conflict, because a reload or a notebook defines a function again."""
-        return self.code is other.code and not all(map(_is_same, self.captured, other.captured))
+        """Whether the two may give different results."""
+        ours = self.fingerprint
+        theirs = other.fingerprint
+        return ours.name != theirs.name or any(map(operator.is_not, ours.objects, theirs.objects))
 
 
-def _is_same(first: object, second: object) -> bool:
-    if first is second:
-        return True
-    try:
-        # Two equal lists may differ later; they have no hash.
-        return hash(first) == hash(second) and _encode_key([first], None) == _encode_key([second], None)
-    except (TypeError, ValueError):
-        return False
-
-
-def _name_of(named: Callable[..., object]) -> str:
-    name = getattr(named, "__qualname__", None)
-    if name is None or name.endswith("<lambda>"):
-        raise TypeError(f"{named!r} has no name of its own; pass one to memoize")
-    module = named.__module__
-    # All scripts have these names, the second one in a spawned worker.
-    if module in ("__main__", "__mp_main__"):
-        module = Path(getattr(sys.modules[module], "__file__", None) or "__main__").name
-    return f"{module}.{name}"
+def _name_of(function: Callable[..., object], cache: "Cache") -> str:
+    label = getattr(function, "__qualname__", None)
+    if label is None or label.endswith("<lambda>"):
+        raise TypeError(f"{function!r} has no name of its own; pass one to memoize")
+    definition = Definition(function, cache)
+    if not definition.fingerprint.objects:
+        return definition.name
+    previous = cache._definitions.get(label)
+    if previous is None:
+        # Such code is correct, so it must also run where warnings are errors.
+        logging.getLogger("pentad").warning(
+            "%s captures an object of the type %s, so later runs cannot reuse its results; pass name= to memoize",
+            label,
+            type(definition.fingerprint.objects[0]).__qualname__,
+        )
+    elif not definition.conflicts_with(previous):
+        return previous.name
+    cache._definitions[label] = definition
+    return definition.name
 
 
 def memoized(
@@ -83,14 +79,7 @@ def memoized(
 ) -> Memoized[_P, _T_co]:
     """See ``Cache.memoize``."""
     if name is None:
-        name = _name_of(function)
-        definition = Definition(function)
-        if definition.conflicts_with(cache._definitions.get(name, definition)):
-            raise TypeError(
-                f"{name} is already memoized for another object or other outer variables, and both would share "
-                "their results; give each its own name, as in memoize(name=...)"
-            )
-        cache._definitions[name] = definition
+        name = _name_of(function, cache)
 
     def key_of(*args: object, **kwargs: object) -> tuple[object, ...]:
         if ignore:
@@ -100,25 +89,35 @@ def memoized(
         # The keywords are one item, so no positional arguments give the same key.
         return (name, *args, tuple(kwargs.items()) if kwargs else None)
 
+    def look_up(encoded_key: bytes) -> object:
+        try:
+            return cache._get(encoded_key, _ABSENT)
+        except Exception as error:
+            warnings.warn(f"cannot read a cached result of {name}: {error}", RuntimeWarning, stacklevel=3)
+            return _ABSENT
+
     def keep(encoded_key: bytes, result: object) -> object:
         """The key is encoded before the call, because the function may change its arguments."""
         if expire is None or expire > 0:
-            cache._put(encoded_key, result, expire)
+            try:
+                cache._put(encoded_key, result, expire)
+            except Exception as error:
+                warnings.warn(f"cannot cache a result of {name}: {error}", RuntimeWarning, stacklevel=3)
         return result
 
     def call(*args: Any, **kwargs: Any) -> object:
-        key = wrapper.__cache_key__(*args, **kwargs)
-        result = cache.get(key, _ABSENT)
+        encoded_key = cache._encode_key(wrapper.__cache_key__(*args, **kwargs))
+        result = look_up(encoded_key)
         if result is not _ABSENT:
             return result
-        return keep(_encode_key(key, cache._key_dumps), function(*args, **kwargs))
+        return keep(encoded_key, function(*args, **kwargs))
 
     async def call_async(*args: Any, **kwargs: Any) -> object:
-        key = wrapper.__cache_key__(*args, **kwargs)
-        result = cache.get(key, _ABSENT)
+        encoded_key = cache._encode_key(wrapper.__cache_key__(*args, **kwargs))
+        result = look_up(encoded_key)
         if result is not _ABSENT:
             return result
-        return keep(_encode_key(key, cache._key_dumps), await cast("Awaitable[object]", function(*args, **kwargs)))
+        return keep(encoded_key, await cast("Awaitable[object]", function(*args, **kwargs)))
 
     chosen = call_async if inspect.iscoroutinefunction(function) else call
     wrapper = cast("Memoized[_P, _T_co]", wraps(function)(chosen))

@@ -19,7 +19,8 @@ pub(crate) const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the signal handlers that are due, for a thread that is not attached.
 pub(crate) fn check_signals() -> PyResult<()> {
-    Python::attach(|py| py.check_signals())
+    // An exiting interpreter runs no handlers.
+    Python::try_attach(|py| py.check_signals()).unwrap_or(Ok(()))
 }
 
 /// Whether Ctrl-C waits for this thread. This runs no handler, because a handler could use the waiting store.

@@ -1,0 +1,152 @@
+"""``Connection``: keeps the store of a cache open, and opens it again after a removal or a close.
+
+Invariant: this module takes no lock, so a fork may come at any time.
+"""
+
+import os
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic
+from typing import Literal, NamedTuple, TypeVar
+from weakref import WeakSet, WeakValueDictionary
+
+from pentad import _pentad
+from pentad._caching.limit import LIMIT_DEFAULT, bound_of, limit_of
+from pentad._caching.recovery import open_or_replace
+from pentad._errors import DamagedError, Error, NotAStoreError, StorageError, StoreNotFoundError
+from pentad._pentad import Store
+
+_T = TypeVar("_T")
+_Identity = tuple[int, int, bytes] | None
+
+# Open files outlive their removal, so a cache in use looks at its directory this often.
+_CHECK_SECONDS = 1.0
+# The random id in the file `identity`; see docs/format.md.
+_STORE_ID = slice(48, 64)
+
+
+class _OpenStore(NamedTuple):
+    store: Store
+    identity: _Identity
+
+
+class Connection:
+    """The store at ``path``. Without a ``limit``, the store keeps the one that it has recorded."""
+
+    def __init__(self, path: Path, limit: int | None, timeout: float, durability: Literal["disk", "os"]) -> None:
+        self.path = path
+        self._timeout = timeout
+        self._durability = durability
+        self.limit = self._recorded_limit() if limit is None else limit
+        self.current: _OpenStore | None = None
+        self.next_check = 0.0
+        self.open()
+
+    def __getstate__(self) -> dict[str, object]:
+        # Through the handle of the store, a worker opens the files once for all its tasks.
+        return {**vars(self), "current": self.open(), "next_check": 0.0}
+
+    def run(self, call: Callable[[Store], _T]) -> _T:
+        """Makes a call on the store. If that was removed or closed, repeats the call on a new one."""
+        current = self.current
+        if current is None or monotonic() >= self.next_check:
+            current = self.open()
+        try:
+            return call(current.store)
+        except Error:
+            if not self.is_removed(current) and _is_open(current.store):
+                raise
+        self.current = None
+        return call(self.open().store)
+
+    def open(self) -> _OpenStore:
+        """The store that is in the directory now."""
+        current = self.current
+        if current is None or current.store.closed or self.is_removed(current):
+            current = self.current = self._find_store()
+        _CONNECTIONS.add(self)
+        self.next_check = monotonic() + _CHECK_SECONDS
+        return current
+
+    def is_removed(self, current: _OpenStore) -> bool:
+        """Whether the directory has another store now, or none."""
+        return current.identity is None or current.identity != _identity(self.path)
+
+    def _store_key(self, identity: _Identity) -> tuple[object, ...]:
+        return identity, os.getpid(), self.limit, self._durability
+
+    def _find_store(self) -> _OpenStore:
+        identity = _identity(self.path)
+        store = _STORES.get(self._store_key(identity))
+        if identity is None or store is None or store.closed:
+            store = open_or_replace(self.path, self._open_store, self._timeout)
+            identity = _identity(self.path)
+            _STORES[self._store_key(identity)] = store
+            _LATEST[identity, os.getpid()] = store
+        return _OpenStore(store, identity)
+
+    def _open_store(self) -> Store:
+        self.path.parent.mkdir(parents=True, exist_ok=True)
+        # The users of a store whose files were all removed still lock its directory. This fails for any other store.
+        with suppress(OSError):
+            self.path.rmdir()
+        return _pentad.open(
+            self.path,
+            shared=sys.platform != "win32",
+            durability=self._durability,
+            lock_timeout=self._timeout,
+            keep_commits=0,
+            size_max=bound_of(self.limit),
+            evict=True,
+        )
+
+    def _recorded_limit(self) -> int:
+        """A writer must state the bound at its open, because the engine sizes the files by it."""
+        identity = _identity(self.path)
+        if identity is None:
+            return LIMIT_DEFAULT
+        store = _LATEST.get((identity, os.getpid()))
+        try:
+            if store is None or store.closed:
+                store = _pentad.open(self.path, read_only=True, lock_timeout=self._timeout)
+            bound = store.stats().get("size_max")
+        except (DamagedError, NotAStoreError, StorageError, StoreNotFoundError):
+            # The open for writing reports the error, or replaces the store.
+            return LIMIT_DEFAULT
+        return LIMIT_DEFAULT if bound is None else limit_of(bound, self.path)
+
+
+# The caches of one directory share a store, because a second store would send its writes through a socket.
+_STORES: WeakValueDictionary[tuple[object, ...], Store] = WeakValueDictionary()
+# For each identity and process, an open store that knows the bound.
+_LATEST: WeakValueDictionary[tuple[_Identity, int], Store] = WeakValueDictionary()
+_CONNECTIONS: WeakSet[Connection] = WeakSet()
+
+
+def release_removed_stores() -> None:
+    """Runs at the exit, where the close of a removed store would print an error."""
+    for connection in list(_CONNECTIONS):
+        current = connection.current
+        if current is not None and connection.is_removed(current):
+            connection.current = None
+
+
+def _is_open(store: Store) -> bool:
+    """An inherited or unpickled handle opens its store at the first use, which can fail."""
+    try:
+        store.capabilities()
+    except Error:
+        return False
+    return not store.closed
+
+
+def _identity(path: Path) -> _Identity:
+    """The inode tells a store from its copy, and the id from a later store in the same directory."""
+    try:
+        status = path.stat()
+        with (path / "identity").open("rb") as file:
+            return status.st_dev, status.st_ino, file.read(_STORE_ID.stop)[_STORE_ID]
+    except (FileNotFoundError, NotADirectoryError):
+        return None

@@ -1,0 +1,132 @@
+"""After a removal of some of its files, every open of a cache used to fail."""
+
+import pickle
+import subprocess
+import sys
+import zlib
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+import pentad
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Path:
+    with pentad.Cache(tmp_path) as cache:
+        cache["old"] = 1
+    return tmp_path / "cache.pentad"
+
+
+@pytest.mark.parametrize("pattern", ["identity", "*.log", "catalog.*", "[!l]*"])
+@pytest.mark.parametrize("is_truncated", [False, True])
+def test_an_unusable_store_is_replaced(store: Path, pattern: str, is_truncated: bool) -> None:
+    for file in list(store.glob(pattern)):
+        file.unlink()
+        if is_truncated:
+            file.touch()
+    others = [store.parent / "notes", store / ".DS_Store"]
+    for other in others:
+        other.write_text("mine")
+    with pytest.raises((pentad.DamagedError, pentad.NotAStoreError)):
+        pentad.open(store)
+    with pytest.warns(RuntimeWarning, match="starts empty"):
+        assert pentad.Cache(store.parent).add("old", 2)
+    assert [other.read_text() for other in others] == ["mine", "mine"]
+    assert {file.name for file in store.parent.iterdir()} == {"cache.pentad", "notes"}
+
+
+def test_several_users_replace_a_store_once(store: Path) -> None:
+    (store / "identity").unlink()
+    with pytest.warns(RuntimeWarning) as warnings, ThreadPoolExecutor(4) as pool:
+        counts = sorted(pool.map(lambda _: pentad.Cache(store.parent).incr("n"), range(4)))
+    assert (counts, len(warnings)) == ([1, 2, 3, 4], 1)
+
+
+def test_a_worker_replaces_a_store(store: Path) -> None:
+    pickled = pickle.dumps(pentad.Cache(store.parent))
+    for file in store.glob("*.log"):
+        file.unlink()
+    with pytest.warns(RuntimeWarning, match="starts empty"):
+        assert pickle.loads(pickled).get("old") is None
+
+
+@pytest.mark.filterwarnings("ignore:the cache starts empty")
+def test_a_user_of_removed_files_blocks_nobody(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pentad._caching.connection._CHECK_SECONDS", 0)
+    with pentad.Cache(store.parent) as running:
+        for file in store.iterdir():
+            file.unlink(missing_ok=True)
+        pentad.Cache(store.parent)["new"] = 2
+        assert list(running) == ["new"]
+
+
+def assert_refused(store: Path) -> None:
+    before = {file: file.read_bytes() for file in store.iterdir() if file.is_file() and file.name != "head"}
+    with pytest.raises(pentad.NotAStoreError, match="empty cache, remove"):
+        pentad.Cache(store.parent)
+    assert {file: file.read_bytes() for file in before} == before
+
+
+@pytest.mark.parametrize("offset", [16, 39, 47], ids=["version", "feature for writers", "feature"])
+def test_a_newer_store_stays(store: Path, offset: int) -> None:
+    identity = bytearray((store / "identity").read_bytes())
+    assert identity[124:] == zlib.crc32(identity[:124]).to_bytes(4, "little")
+    identity[offset] = 0x80
+    identity[124:] = zlib.crc32(identity[:124]).to_bytes(4, "little")
+    (store / "identity").write_bytes(identity)
+    assert_refused(store)
+    (store / "identity").unlink()
+    for catalog in store.glob("catalog.?"):
+        with catalog.open("r+b") as file:
+            file.seek(40)
+            file.write(identity)
+    assert_refused(store)
+
+
+@pytest.mark.parametrize("name", ["identity", "notes.log"])
+def test_a_foreign_directory_stays(tmp_path: Path, name: str) -> None:
+    store = tmp_path / "cache.pentad"
+    store.mkdir()
+    (store / name).write_text("mine" * 50)
+    assert_refused(store)
+
+
+def test_the_target_of_a_link_stays(store: Path) -> None:
+    (store / "identity").unlink()
+    store.symlink_to(store.rename(store.with_name("elsewhere")))
+    assert_refused(store)
+
+
+AT_THE_EXIT = """
+import atexit, tempfile
+atexit.register(lambda: print(user.cache.incr("n")))
+import pentad
+
+class User:
+    def __del__(self):
+        try:
+            self.store["k"] = b"v"
+        except pentad.ClosedError:
+            print("closed")
+        self.cache.close()
+        self.cache.touch("n", 3600)
+        self.cache.set("huge", bytes(2 << 20))
+        print(self.cache.incr("n"), list(self.cache), self.cache.get("n", expire_time=True)[1] > 0)
+
+user = User()
+user.cache = pentad.Cache("cache", size_limit=1 << 20)
+user.store = pentad.open("store")
+with tempfile.TemporaryDirectory() as directory:
+    removed = pentad.Cache(directory)
+    removed["k"] = 1
+"""
+
+
+def test_destructors_and_exit_handlers_can_use_a_cache(tmp_path: Path) -> None:
+    """The first exception after the end of imports aborted the interpreter."""
+    line = [sys.executable, "-c", AT_THE_EXIT]
+    ended = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=120)
+    assert (ended.stderr, ended.stdout, ended.returncode) == ("", "1\nclosed\n2 ['n'] True\n", 0)
+    assert pentad.Cache(tmp_path / "cache")["n"] == 2
