@@ -12,8 +12,9 @@
 //! | `s`, `b` | `str`, `bytes` | a string; text is UTF-8 that may have surrogates |
 //! | `[`, `(`, `{` | `list`, `tuple`, `dict` | the items, or keys and values in turn, and then `.` |
 //! | `c` | any | the `str` or `bytes` of the caller's codec, as an object |
+//! | `x` | one of `pentad/_caching/types.py` | a tuple: the name of the type, and the state of the object |
 //!
-//! Invariants: decoding builds only these types, and runs no code but the caller's codec. Caches keep these bytes on
+//! Invariants: decoding builds only these types, and calls only `loads` and `rebuild`. Caches keep these bytes on
 //! the disk, so a tag never changes its meaning.
 
 use pyo3::exceptions::{PyTypeError, PyValueError};
@@ -30,12 +31,13 @@ type Object<'py> = Bound<'py, PyAny>;
 
 /// Encodes a key. `dumps` gets only the objects of other types, so a codec changes no other key.
 #[pyfunction]
-#[pyo3(signature = (key, dumps, /))]
+#[pyo3(signature = (key, dumps, reduce=None, /))]
 pub(crate) fn _encode_key<'py>(
     key: &Object<'py>,
     dumps: Option<&Object<'py>>,
+    reduce: Option<&Object<'py>>,
 ) -> PyResult<Bound<'py, PyBytes>> {
-    let mut encoder = Encoder::new("key", dumps);
+    let mut encoder = Encoder::new("key", dumps, reduce);
     // As in diskcache, 1.0 is the key 1, but (1.0,) is not the key (1,).
     match key.cast_exact::<PyFloat>().ok().and_then(|float| whole_number(float.value())) {
         Some(integer) => encoder.integer(integer),
@@ -46,14 +48,15 @@ pub(crate) fn _encode_key<'py>(
 
 /// Encodes a value. `dumps` gets the whole value, whatever its type.
 #[pyfunction]
-#[pyo3(signature = (value, dumps, /))]
+#[pyo3(signature = (value, dumps, reduce=None, /))]
 pub(crate) fn _encode_value<'py>(
     value: &Object<'py>,
     dumps: Option<&Object<'py>>,
+    reduce: Option<&Object<'py>>,
 ) -> PyResult<Bound<'py, PyBytes>> {
-    let mut encoder = Encoder::new("value", dumps);
+    let mut encoder = Encoder::new("value", dumps, reduce);
     match dumps {
-        Some(_) => encoder.with_codec(value, 0)?,
+        Some(dumps) => encoder.with_codec(dumps, value, 0)?,
         None => encoder.object(value, 0)?,
     }
     Ok(PyBytes::new(value.py(), &encoder.bytes))
@@ -61,13 +64,14 @@ pub(crate) fn _encode_value<'py>(
 
 /// Decodes the first object in `bytes`, and ignores the rest.
 #[pyfunction]
-#[pyo3(signature = (bytes, loads, /))]
+#[pyo3(signature = (bytes, loads, rebuild=None, /))]
 pub(crate) fn _decode<'py>(
     py: Python<'py>,
     bytes: &[u8],
     loads: Option<&Object<'py>>,
+    rebuild: Option<&Object<'py>>,
 ) -> PyResult<Object<'py>> {
-    Decoder { py, rest: bytes, loads }.object(0)
+    Decoder { py, rest: bytes, loads, rebuild }.object(0)
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates beyond the range of the result")]
@@ -80,11 +84,13 @@ struct Encoder<'a, 'py> {
     /// "key" or "value", for messages.
     role: &'static str,
     dumps: Option<&'a Object<'py>>,
+    /// Returns the contents for the tag `x`, or `None` for an unknown type.
+    reduce: Option<&'a Object<'py>>,
 }
 
 impl<'a, 'py> Encoder<'a, 'py> {
-    fn new(role: &'static str, dumps: Option<&'a Object<'py>>) -> Self {
-        Self { bytes: Vec::with_capacity(256), role, dumps }
+    fn new(role: &'static str, dumps: Option<&'a Object<'py>>, reduce: Option<&'a Object<'py>>) -> Self {
+        Self { bytes: Vec::with_capacity(256), role, dumps, reduce }
     }
 
     fn number(&mut self, tag: u8, mut number: u64) {
@@ -151,21 +157,29 @@ impl<'a, 'py> Encoder<'a, 'py> {
         } else if let Ok(dict) = object.cast_exact::<PyDict>() {
             // A codec lets other threads run, and the iterator panics if its dictionary changes.
             self.items(b'{', dict.copy()?.iter().flat_map(|(key, value)| [key, value]), depth)?;
+        } else if let Some(dumps) = self.dumps {
+            self.with_codec(dumps, object, depth)?;
         } else {
-            self.with_codec(object, depth)?;
+            self.reduced(object, depth)?;
         }
         Ok(())
     }
 
-    fn with_codec(&mut self, object: &Object<'py>, depth: usize) -> PyResult<()> {
-        let Some(dumps) = self.dumps else {
+    fn reduced(&mut self, object: &Object<'py>, depth: usize) -> PyResult<()> {
+        let contents = self.reduce.map(|reduce| reduce.call1((object,))).transpose()?;
+        let Some(contents) = contents.filter(|contents| !contents.is_none()) else {
             return Err(PyTypeError::new_err(format!(
-                "a {} of a cache cannot contain the type {}; use None, bool, int, float, str, bytes, list, tuple \
-                 and dict, or give the cache a codec",
+                "a {} of a cache cannot contain the type {}; list a dataclass, named tuple, enum or \
+                 pydantic model in `types=`, or give the cache a codec",
                 self.role,
                 object.get_type().fully_qualified_name()?
             )));
         };
+        self.bytes.push(b'x');
+        self.object(&contents, depth + 1)
+    }
+
+    fn with_codec(&mut self, dumps: &Object<'py>, object: &Object<'py>, depth: usize) -> PyResult<()> {
         let dumped = dumps.call1((object,))?;
         if !dumped.is_exact_instance_of::<PyBytes>() && !dumped.is_exact_instance_of::<PyString>() {
             let kind = dumped.get_type().name()?;
@@ -180,6 +194,8 @@ struct Decoder<'a, 'py> {
     py: Python<'py>,
     rest: &'a [u8],
     loads: Option<&'a Object<'py>>,
+    /// Makes an object from the contents of the tag `x`.
+    rebuild: Option<&'a Object<'py>>,
 }
 
 fn malformed() -> PyErr {
@@ -262,6 +278,7 @@ impl<'a, 'py> Decoder<'a, 'py> {
                 let loads = self.loads.ok_or_else(|| WrongTypeError::new_err(text))?;
                 loads.call1((self.object(depth + 1)?,))?
             }
+            b'x' => self.rebuild.ok_or_else(malformed)?.call1((self.object(depth + 1)?,))?,
             _ => return Err(malformed()),
         })
     }

@@ -88,18 +88,19 @@ impl Reader {
     }
 
     /// For `Cache`: like `get`, but decodes the value straight from the file, which saves a copy.
-    #[pyo3(signature = (key, default, loads, /))]
+    #[pyo3(signature = (key, default, loads, rebuild=None, /))]
     fn _get_decoded<'py>(
         &self,
         py: Python<'py>,
         key: &[u8],
         default: Bound<'py, PyAny>,
         loads: Option<&Bound<'py, PyAny>>,
+        rebuild: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let Some(value) = py.detach(|| self.source.get(key))? else { return Ok(default) };
         // A codec may fork, and a child has no map of the value.
         let value = OfProcess::new(value);
-        _decode(py, value.get()?, loads)
+        _decode(py, value.get()?, loads, rebuild)
     }
 
     /// The value of a key as a read-only memoryview, or None if the key is absent.

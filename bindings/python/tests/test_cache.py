@@ -48,7 +48,7 @@ def test_malformed_bytes_raise_one_error() -> None:
 
 def test_other_types_are_refused_by_name(tmp_path: Path) -> None:
     with pentad.Cache(tmp_path) as cache:
-        for other in [{1}, Fraction(1), OrderedDict(a=1), HTTPStatus.OK, bytearray()]:
+        for other in [Fraction(1), OrderedDict(a=1), HTTPStatus.OK, bytearray()]:
             with pytest.raises(TypeError, match=f"a value .*{type(other).__name__};"):
                 cache["k"] = {"deep": [other]}
             with pytest.raises(TypeError, match=f"a key .*{type(other).__name__};"):
@@ -187,6 +187,9 @@ def compete(cache: pentad.Cache) -> int:
     wins = 0
     for number in range(50):
         cache.incr("count")
+        if number % 10 == 0:
+            with cache.transact():
+                cache["blocks"] = cache.get("blocks", 0) + 1
         wins += cache.add(("lock", number), True) + cache.pop(("job", number), 0)
     assert cache.set("huge", "x" * cache.size_limit)
     cache.close()
@@ -201,7 +204,7 @@ def test_each_race_has_one_winner(tmp_path: Path, method: str) -> None:
             cache["job", number] = 1
         with ThreadPoolExecutor(3) if method == "threads" else multiprocessing.get_context(method).Pool(3) as pool:
             assert sum(pool.map(compete, [cache] * 6)) == 100
-        assert cache["count"] == 300
+        assert (cache["count"], cache["blocks"]) == (300, 30)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -214,4 +217,4 @@ def test_children_go_on_after_their_parent_has_closed(tmp_path: Path) -> None:
         child.join(120)
         assert child.exitcode == 0
     assert cache["count"] == 150
-    assert pickle.loads(pickle.dumps(cache)).clear() == 51
+    assert pickle.loads(pickle.dumps(cache)).clear() == 52

@@ -4,8 +4,10 @@ import math
 import random
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from operator import methodcaller
 from pathlib import Path
+from typing import Any
 
 import diskcache
 import pytest
@@ -82,6 +84,56 @@ def test_random_calls(both: Both, seed: int) -> None:
         assert answer(call, ours) == answer(call, theirs), (step, call)
         # Until then, diskcache counts and lists the expired keys.
         theirs.expire()
+
+
+def test_random_calls_in_transactions(both: Both) -> None:
+    ours, theirs = both
+    dice = random.Random(2)
+    for step in range(150):
+        # The new keys of one block have no order, so each block writes one key.
+        key = dice.choice(["a", 1, ("b",), "k" * 600])
+        with suppress(InterruptedError), ours.transact(), theirs.transact(), ours.transact():
+            for _ in range(8):
+                call = random_call(dice, key)
+                # The close of diskcache would end its transaction.
+                if "close" not in repr(call):
+                    assert answer(call, ours) == answer(call, theirs), (step, call)
+                theirs.expire()
+            if dice.random() < 0.3:
+                raise InterruptedError
+        assert repr(ours.pop(key)) == repr(theirs.pop(key))
+
+
+def test_iterkeys_sorts(both: Both) -> None:
+    for cache in both:
+        for key in "b", 10, b"a", "aa", -1.5, (1, 2), 2, "é":
+            cache[key] = 0
+        assert (cache.expire(), cache.cull()) == (0, 0)
+    for reverse in False, True:
+        assert list(both[0].iterkeys(reverse)) == list(both[1].iterkeys(reverse))
+
+
+@pytest.mark.parametrize("opener", [pentad.Cache, diskcache.Cache, pentad.FanoutCache, diskcache.FanoutCache])
+def test_a_cache_without_eviction_keeps_everything(tmp_path: Path, opener: type[pentad.Cache]) -> None:
+    opener(tmp_path, size_limit=1e5, eviction_policy="none", cull_limit=0, sqlite_synchronous=0).close()
+    with opener(tmp_path) as cache:
+        for number in range(10):
+            cache.set(number, bytes(100_000), retry=True)
+        assert len(cache) == 10
+
+
+def test_keywords_that_change_answers_are_refused_by_name(tmp_path: Path) -> None:
+    pentad.Cache(tmp_path, **diskcache.DEFAULT_SETTINGS).close()
+    refused: dict[str, Any] = {
+        "eviction_policy": "least-recently-used",
+        "cull_limit": 0,
+        "statistics": True,
+        "disk": diskcache.JSONDisk,
+        "sqlite_query_only": 1,
+    }
+    for name, value in refused.items():
+        with pytest.raises((TypeError, ValueError), match=name):
+            pentad.Cache(tmp_path, **{name: value})
 
 
 @pytest.mark.parametrize("options", [{}, {"typed": True}, {"ignore": {0, "x"}}, {"expire": 0}, {"name": "same"}])

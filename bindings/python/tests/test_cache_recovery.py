@@ -111,7 +111,8 @@ class User:
         except pentad.ClosedError:
             print("closed")
         self.cache.close()
-        self.cache.touch("n", 3600)
+        with self.cache.transact():
+            self.cache.touch("n", 3600)
         self.cache.set("huge", bytes(2 << 20))
         print(self.cache.incr("n"), list(self.cache), self.cache.get("n", expire_time=True)[1] > 0)
 

@@ -45,6 +45,7 @@ from pentad._errors import (
     UnsupportedError,
     WrongTypeError,
 )
+from pentad._fanout_cache import FanoutCache
 from pentad._pentad import (
     BackupInfo,
     Batch,
@@ -84,6 +85,7 @@ __all__ = [
     "DiskFullError",
     "EntryInfo",
     "Error",
+    "FanoutCache",
     "ForkedError",
     "InputError",
     "LimitError",

@@ -8,16 +8,21 @@ together with its length.
 # ruff: noqa: ARG002 - `retry` and `typed` exist for the callers of diskcache
 
 import hashlib
+import math
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar
 
-from pentad._caching.connection import Connection
+from pentad._caching.connection import BLOCKS, Connection
+from pentad._caching.keywords import check_settings, demands_sync
+from pentad._caching.limit import LIMIT_MAX
+from pentad._caching.types import Types
 from pentad._errors import DiskFullError, Error
 from pentad._memoize import Definition, Memoized, memoized
 from pentad._pentad import Store, Transaction, _decode, _encode_key, _encode_value
@@ -41,7 +46,8 @@ class _Codec(Protocol):
 class Cache:
     """A cache on the disk that threads and processes share. It has the usual calls of ``diskcache.Cache``.
 
-    Keys and values consist of None, bool, int, float, str, bytes, list, tuple and dict. Nothing is pickled.
+    Keys and values consist of None, bool, int, float, str, bytes, list, tuple, dict, sets, dates and times,
+    Decimal, UUID, paths, plain arrays of NumPy, and the classes in ``types``. Nothing is pickled.
     ``expire`` is a number of seconds. ``retry`` has no effect, because every call waits for other writers.
 
     Args:
@@ -52,6 +58,10 @@ class Cache:
         codec: An object with ``dumps`` and ``loads``, such as the module ``json``. It converts every value, and the
             parts of a key that have other types. Those must come back from ``loads`` with their type.
         durability: With "disk", every write waits for the disk, and so survives a power cut.
+        types: The dataclasses, named tuples, enums and pydantic models that keys and values may contain.
+        eviction_policy: With "none", the cache has no limit and evicts nothing.
+        **settings: The keywords of diskcache that only tune SQLite. ``sqlite_synchronous=2`` means
+            ``durability="disk"``, and the others have no effect.
     """
 
     def __init__(
@@ -62,7 +72,18 @@ class Cache:
         size_limit: float | None = None,
         codec: _Codec | None = None,
         durability: Literal["disk", "os"] = "os",
+        types: Iterable[type] = (),
+        eviction_policy: Literal["least-recently-stored", "none"] | None = None,
+        **settings: object,
     ) -> None:
+        check_settings(eviction_policy, settings)
+        if demands_sync(settings):
+            durability = "disk"
+        if codec is not None and types:
+            raise TypeError("a codec converts every value, so pass either `codec=` or `types=`")
+        known_types = Types(types)
+        self._reduce = known_types.reduce
+        self._rebuild = known_types.rebuild
         if size_limit is not None and not size_limit >= 0:
             raise ValueError(f"size_limit must be 0 bytes or more, not {size_limit}")
         # A module cannot travel to a worker process, but its functions can.
@@ -73,6 +94,8 @@ class Cache:
             directory = tempfile.mkdtemp(prefix="pentad-")
         self._directory = Path(os.path.expandvars(directory)).expanduser().absolute()
         limit = None if size_limit is None else int(min(size_limit, sys.maxsize))
+        if eviction_policy == "none":
+            limit = LIMIT_MAX
         self._connection = Connection(self._directory / "cache.pentad", limit, timeout, durability)
         self._definitions: dict[str, Definition] = {}
 
@@ -90,11 +113,11 @@ class Cache:
         """The value of a key, or ``default``. ``expire_time`` pairs it with its deadline as a timestamp, or None."""
         if expire_time:
             return self._with_deadline(key, default, delete=False)
-        return self._get(_encode_key(key, self._key_dumps), default)
+        return self._get(_encode_key(key, self._key_dumps, self._reduce), default)
 
     def set(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
         """Stores a value, and returns True. A value that exceeds the cache counts as evicted at once."""
-        self._put(_encode_key(key, self._key_dumps), value, expire)
+        self._put(_encode_key(key, self._key_dumps, self._reduce), value, expire)
         return True
 
     def add(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
@@ -118,7 +141,7 @@ class Cache:
             data = transaction.get(name)
             if data is None and default is None:
                 raise KeyError(key)
-            number: Any = default if data is None else _decode(data, self._loads)
+            number: Any = default if data is None else _decode(data, self._loads, self._rebuild)
             if isinstance(number, bool):
                 raise TypeError("cannot increment a bool")
             total = number + delta
@@ -146,14 +169,38 @@ class Cache:
 
     def clear(self, retry: bool = False) -> int:
         """Deletes all entries, frees their space, and returns their number."""
-        count = self._connection.run(lambda store: store.delete_prefix(b""))
-        self._connection.run(Store.prune)
-        self._connection.run(Store.compact)
+        if (block := self._connection.block()) is not None:
+            count = len(block)
+            block.transaction.delete_prefix(b"")
+            return count
+        count = self._connection.run_on_store(lambda store: store.delete_prefix(b""))
+        self._connection.run_on_store(Store.prune)
+        self._connection.run_on_store(Store.compact)
         return count
+
+    def transact(self, retry: bool = False) -> AbstractContextManager[None]:
+        """A ``with`` block whose writes take effect together at its end, or not at all if it raises.
+
+        The block covers the calls of this thread, and blocks may nest. Other writers wait for its end.
+        """
+        return self._connection.transact()
+
+    def iterkeys(self, reverse: bool = False) -> Iterator[Any]:
+        """The keys in sorted order: numbers, then str, then bytes. Other keys follow in the order of their creation."""
+        keys = sorted(self._keys(), key=_sort_key)
+        return reversed(keys) if reverse else iter(keys)
+
+    def expire(self, *, retry: bool = False) -> int:
+        """Returns 0, because expired entries are gone at once."""
+        return 0
+
+    def cull(self, retry: bool = False) -> int:
+        """Returns 0, because every write evicts what it needs."""
+        return 0
 
     def volume(self) -> int:
         """The bytes of the entries. The files also hold deleted entries, until a compaction frees their space."""
-        stats = self._connection.run(Store.stats)
+        stats = self._connection.run_on_store(Store.stats)
         return stats.get("size_bytes", stats["live_bytes"])
 
     def memoize(
@@ -218,19 +265,19 @@ class Cache:
         return {**vars(self), "_definitions": {}}
 
     def _encode_key(self, key: object) -> bytes:
-        return _encode_key(key, self._key_dumps)
+        return _encode_key(key, self._key_dumps, self._reduce)
 
     def _get(self, encoded_key: bytes, default: object) -> object:
         name = _hashed(encoded_key) if len(encoded_key) > _KEY_BYTES_MAX else encoded_key
         # The fast path of `Connection.run`, repeated here to save two calls.
         connection = self._connection
         current = connection.current
-        if current is not None and monotonic() < connection.next_check:
+        if current is not None and not BLOCKS and monotonic() < connection.next_check:
             try:
-                return current.store._get_decoded(name, default, self._loads)
+                return current.store._get_decoded(name, default, self._loads, self._rebuild)
             except Error:
                 connection.next_check = 0.0
-        return self._connection.run(lambda store: store._get_decoded(name, default, self._loads))
+        return self._connection.run(lambda store: store._get_decoded(name, default, self._loads, self._rebuild))
 
     def _name(self, key: object) -> bytes:
         """The key in the store."""
@@ -239,7 +286,7 @@ class Cache:
 
     def _entry(self, encoded_key: bytes, value: object) -> tuple[bytes, bytes]:
         """The key and the value in the store."""
-        data = _encode_value(value, self._dumps)
+        data = _encode_value(value, self._dumps, self._reduce)
         if len(encoded_key) > _KEY_BYTES_MAX:
             return _hashed(encoded_key), data + encoded_key + len(encoded_key).to_bytes(_LENGTH_BYTES)
         return encoded_key, data
@@ -263,19 +310,33 @@ class Cache:
             deadline = transaction._deadline(name)
             if delete:
                 transaction.delete(name)
-            return _decode(data, self._loads), None if deadline is None else deadline.timestamp()
+            return _decode(data, self._loads, self._rebuild), None if deadline is None else deadline.timestamp()
 
         return self._connection.run(lambda store: store.transact(read))
 
     def _keys(self) -> list[object]:
         """All keys, in the order of their creation."""
         keys = []
-        with self._connection.run(Store.snapshot) as snapshot:
-            for name in snapshot:
+        block = self._connection.block()
+        with self._connection.run_on_store(Store.snapshot) as snapshot:
+            reader = snapshot if block is None else block.transaction
+            names = snapshot if block is None else [name for name, _ in block.transaction.range()]
+            for name in names:
                 info = snapshot.info(name)
-                assert info is not None, "a snapshot does not change"
-                keys.append((info.created, _long_key(snapshot[name]) if name.startswith(_HASHED) else name))
-        return [_decode(key, self._loads) for _, key in sorted(keys)]
+                # Only the new keys of a block are not in the snapshot.
+                created = math.inf if info is None else info.created
+                keys.append((created, _long_key(reader[name]) if name.startswith(_HASHED) else name))
+        return [_decode(key, self._loads, self._rebuild) for _, key in sorted(keys)]
+
+
+def _sort_key(key: object) -> tuple[int, Any]:
+    if type(key) is int or (type(key) is float and not math.isnan(key)):
+        return 0, key
+    if type(key) is str:
+        return 1, key
+    if type(key) is bytes:
+        return 2, key
+    return 3, 0
 
 
 def _dump_key(dumps: Callable[[Any], bytes | str], loads: Callable[[Any], object], part: object) -> bytes | str:

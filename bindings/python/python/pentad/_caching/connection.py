@@ -5,14 +5,16 @@ Invariant: this module takes no lock, so a fork may come at any time.
 
 import os
 import sys
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import get_ident
 from time import monotonic
 from typing import Literal, NamedTuple, TypeVar
 from weakref import WeakSet, WeakValueDictionary
 
 from pentad import _pentad
+from pentad._caching.block import Block
 from pentad._caching.limit import LIMIT_DEFAULT, bound_of, limit_of
 from pentad._caching.recovery import open_or_replace
 from pentad._errors import DamagedError, Error, NotAStoreError, StorageError, StoreNotFoundError
@@ -26,6 +28,9 @@ _CHECK_SECONDS = 1.0
 # The random id in the file `identity`; see docs/format.md.
 _STORE_ID = slice(48, 64)
 
+# By directory, process and thread. All caches of one directory join the block of their thread.
+BLOCKS: dict[tuple[Path, int, int], Block] = {}
+
 
 class _OpenStore(NamedTuple):
     store: Store
@@ -37,6 +42,7 @@ class Connection:
 
     def __init__(self, path: Path, limit: int | None, timeout: float, durability: Literal["disk", "os"]) -> None:
         self.path = path
+        self._real_path = path.resolve()
         self._timeout = timeout
         self._durability = durability
         self.limit = self._recorded_limit() if limit is None else limit
@@ -48,7 +54,34 @@ class Connection:
         # Through the handle of the store, a worker opens the files once for all its tasks.
         return {**vars(self), "current": self.open(), "next_check": 0.0}
 
-    def run(self, call: Callable[[Store], _T]) -> _T:
+    def block(self) -> Block | None:
+        """The running transaction of this thread."""
+        return BLOCKS.get(self._block_key())
+
+    def _block_key(self) -> tuple[Path, int, int]:
+        return self._real_path, os.getpid(), get_ident()
+
+    @contextmanager
+    def transact(self) -> Iterator[None]:
+        """See ``Cache.transact``."""
+        key = self._block_key()
+        if key in BLOCKS:
+            yield
+            return
+        with self.run_on_store(Store.begin_write) as transaction:
+            try:
+                BLOCKS[key] = Block(transaction)
+                yield
+            finally:
+                BLOCKS.pop(key, None)
+
+    def run(self, call: Callable[[Store | Block], _T]) -> _T:
+        """Makes a call on the transaction of this thread, or else on the store."""
+        if BLOCKS and (block := self.block()) is not None:
+            return call(block)
+        return self.run_on_store(call)
+
+    def run_on_store(self, call: Callable[[Store], _T]) -> _T:
         """Makes a call on the store. If that was removed or closed, repeats the call on a new one."""
         current = self.current
         if current is None or monotonic() >= self.next_check:

@@ -1,0 +1,21 @@
+"""``FanoutCache``: a ``Cache`` with the constructor of diskcache's class."""
+
+import os
+from typing import Any
+
+from pentad._cache import Cache
+
+_TIMEOUT_SECONDS_MIN = 60
+
+
+class FanoutCache(Cache):
+    """One ``Cache``, with the same keywords. ``shards`` has no effect, and no write is dropped after ``timeout``."""
+
+    def __init__(
+        self,
+        directory: str | os.PathLike[str] | None = None,
+        shards: int = 8,  # noqa: ARG002 - for the callers of diskcache
+        timeout: float = 0.01,
+        **settings: Any,  # noqa: ANN401 - `Cache` checks them
+    ) -> None:
+        super().__init__(directory, max(timeout, _TIMEOUT_SECONDS_MIN), **settings)

@@ -1,0 +1,112 @@
+"""The types that a cache keeps without a codec."""
+
+import pickle
+import sys
+from dataclasses import dataclass, make_dataclass
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from enum import IntFlag
+from http import HTTPStatus
+from pathlib import Path, PureWindowsPath
+from typing import NamedTuple
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import diskcache
+import numpy
+import pydantic
+import pytest
+
+import pentad
+from pentad._pentad import _encode_value
+
+
+class Point(NamedTuple):
+    """A named tuple."""
+
+    x: int
+    y: object
+
+
+@dataclass
+class Doubled:
+    """A second call of the constructor would change it."""
+
+    number: int
+
+    def __post_init__(self) -> None:
+        self.number *= 2
+
+
+@dataclass(frozen=True, slots=True)
+class Frozen:
+    """It has no `__dict__`."""
+
+    point: Point
+
+
+class Reply(pydantic.BaseModel, extra="allow"):
+    """A model."""
+
+    sent: datetime = pydantic.Field(alias="at")
+    status: HTTPStatus = HTTPStatus.OK
+
+
+Mode = IntFlag("Mode", ["READ", "WRITE"])
+TYPES = [Point, Doubled, Frozen, Reply, Mode, HTTPStatus]
+VALUES = [
+    {1, 2},
+    frozenset([date.max]),
+    datetime(2024, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")),
+    [datetime.min, time(1, 2, 3, 4, UTC), time(tzinfo=timezone(timedelta(hours=-3), "west")), timedelta.max],
+    {Decimal("4.20"): Decimal("NaN"), UUID(int=7): [Path("a/b"), PureWindowsPath("c:/d")]},
+    [numpy.arange(6, dtype="f4").reshape(2, 3).T, numpy.zeros((0, 2)), numpy.array(True), numpy.array(["é", ""])],
+    [numpy.float64(1), numpy.str_(""), numpy.datetime64("2024-01-01")],
+    [Frozen(Point(1, Doubled(2))), Mode.READ | Mode.WRITE, HTTPStatus.OK],
+]
+
+
+def test_objects_come_back_as_from_diskcache(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path, types=TYPES) as ours, diskcache.Cache(tmp_path, sqlite_synchronous=0) as theirs:
+        worker = pickle.loads(pickle.dumps(ours))
+        for value in VALUES:
+            ours[value] = theirs["k"] = value
+            assert repr(worker[value]) == repr(theirs["k"])
+        assert repr(list(ours)) == repr(VALUES)
+        ours["reply"] = reply = Reply.model_validate({"at": "2024-01-01T00:00+02:00", "more": 1})
+        assert ours.pop("reply") == reply
+        ours["array"] = numpy.zeros(2)
+        assert ours["array"].flags.writeable
+
+
+def test_equal_sets_have_the_same_bytes(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        cache[{0, 8}] = cache[{8, 0}] = date(2024, 1, 2)
+    with pentad.open(tmp_path / "cache.pentad") as db:
+        assert db == {b"x(s\x03set[i\0i\x10..": b"x(s\x04dates\n2024-01-02."}
+
+
+def test_a_class_must_be_listed_with_the_same_fields(tmp_path: Path) -> None:
+    old = make_dataclass("Row", ["a"])
+    new = make_dataclass("Row", ["a", "b"])
+    with pentad.Cache(tmp_path, types=[old]) as cache:
+        cache["k"] = old(1)
+        with pytest.raises(pentad.WrongTypeError, match="Row; list it"):
+            pentad.Cache(tmp_path).get("k")
+        with pytest.raises(pentad.WrongTypeError, match="had the fields"):
+            pentad.Cache(tmp_path, types=[new]).get("k")
+        with pytest.raises(ValueError, match="two classes"):
+            pentad.Cache(tmp_path, types=[old, new])
+        with pytest.raises(TypeError, match="types takes"):
+            pentad.Cache(tmp_path, types=[make_dataclass("Row", [], bases=(dict,))])
+        with pytest.raises(TypeError, match="dtype object"):
+            cache["k"] = numpy.array([None])
+
+
+def test_an_entry_cannot_name_code(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        for contents in ("this.s", ()), ("print", "x"), ("ZoneInfo", "this/s"), ("ndarray", ("|O", (), bytes(8))), 1:
+            cache._connection.open().store[b"N"] = b"x" + _encode_value(contents, None)
+            with pytest.raises(pentad.WrongTypeError):
+                cache.get(None)
+    assert "this" not in sys.modules
