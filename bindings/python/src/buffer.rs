@@ -4,6 +4,7 @@
 
 use std::ffi::c_int;
 
+#[cfg(unix)]
 use pentad_engine::env::InheritedBytes;
 use pyo3::exceptions::PyBufferError;
 use pyo3::ffi;
@@ -11,10 +12,20 @@ use pyo3::prelude::*;
 
 use crate::errors::InputError;
 
+/// Without forks, no process inherits a value.
+#[cfg(not(unix))]
+type InheritedBytes = pentad_keyspace::Bytes;
+
 /// Lends the bytes of a value.
 #[pyclass(frozen, module = "pentad._pentad", name = "_Buffer")]
 #[derive(Debug)]
 pub(crate) struct Buffer(pub(crate) InheritedBytes);
+
+impl Buffer {
+    pub(crate) fn new(bytes: impl Into<InheritedBytes>) -> Self {
+        Self(bytes.into())
+    }
+}
 
 #[pymethods]
 impl Buffer {

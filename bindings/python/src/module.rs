@@ -1,7 +1,8 @@
 //! The names that the module exports to Python.
 
 /// The compiled part of the package `pentad`.
-#[pyo3::pymodule]
+// `process::fork` and `process::exit` rely on the GIL to keep a fork out of their critical sections.
+#[pyo3::pymodule(gil_used = true)]
 mod _pentad {
     use pyo3::prelude::*;
 

@@ -110,7 +110,7 @@ impl Reader {
     #[pyo3(signature = (key, /))]
     fn view<'py>(&self, py: Python<'py>, key: Key) -> PyResult<Option<Bound<'py, PyMemoryView>>> {
         let Some(value) = py.detach(|| self.source.get(key.as_ref()))? else { return Ok(None) };
-        PyMemoryView::from(Bound::new(py, Buffer(value.into()))?.as_any()).map(Some)
+        PyMemoryView::from(Bound::new(py, Buffer::new(value))?.as_any()).map(Some)
     }
 
     /// Writes the value of a key to a binary file, in bounded memory. Returns whether the key exists.

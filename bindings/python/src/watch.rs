@@ -218,7 +218,7 @@ impl ChangedValue {
         if value.len() <= Self::COPIED_BYTES_MAX {
             return Ok(Self::Copied(PyBytes::new(py, &value).unbind()));
         }
-        Py::new(py, Buffer(value.into())).map(Self::InPlace)
+        Py::new(py, Buffer::new(value)).map(Self::InPlace)
     }
 
     fn bytes(&self, py: Python<'_>) -> Py<PyBytes> {

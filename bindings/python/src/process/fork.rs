@@ -7,18 +7,22 @@
 
 use std::sync::OnceLock;
 
-use pentad_engine::env::{Process, release_files_at_fork};
+use pentad_engine::env::Process;
 use pyo3::prelude::*;
 
 use crate::errors::ForkedError;
 
 /// Lets the engine notice forks, and take the files of this process from its children.
-#[expect(unsafe_code, reason = "a child loses the maps of its parent")]
 pub(crate) fn register_handlers() -> std::io::Result<()> {
     Process::current()?;
+    #[cfg(unix)]
+    #[expect(unsafe_code, reason = "a child loses the maps of its parent")]
     // SAFETY: a child must read no store or value of its parent. Python objects hold a store only in an `OfProcess`,
     // and a value only in a `Buffer`, which has `InheritedBytes`.
-    unsafe { release_files_at_fork() }
+    unsafe {
+        pentad_engine::env::release_files_at_fork()?;
+    }
+    Ok(())
 }
 
 /// A value that only the process that made it may use.
