@@ -88,18 +88,19 @@ impl Reader {
     }
 
     /// For `Cache`: like `get`, but decodes the value straight from the file, which saves a copy.
-    #[pyo3(signature = (key, default, loads, /))]
+    #[pyo3(signature = (key, default, loads, rebuild=None, /))]
     fn _get_decoded<'py>(
         &self,
         py: Python<'py>,
         key: &[u8],
         default: Bound<'py, PyAny>,
         loads: Option<&Bound<'py, PyAny>>,
+        rebuild: Option<&Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         let Some(value) = py.detach(|| self.source.get(key))? else { return Ok(default) };
         // A codec may fork, and a child has no map of the value.
         let value = OfProcess::new(value);
-        _decode(py, value.get()?, loads)
+        _decode(py, value.get()?, loads, rebuild)
     }
 
     /// The value of a key as a read-only memoryview, or None if the key is absent.
@@ -109,7 +110,7 @@ impl Reader {
     #[pyo3(signature = (key, /))]
     fn view<'py>(&self, py: Python<'py>, key: Key) -> PyResult<Option<Bound<'py, PyMemoryView>>> {
         let Some(value) = py.detach(|| self.source.get(key.as_ref()))? else { return Ok(None) };
-        PyMemoryView::from(Bound::new(py, Buffer(value.into()))?.as_any()).map(Some)
+        PyMemoryView::from(Bound::new(py, Buffer::new(value))?.as_any()).map(Some)
     }
 
     /// Writes the value of a key to a binary file, in bounded memory. Returns whether the key exists.

@@ -2,46 +2,40 @@
 
 ``src/encoding.rs`` defines the bytes of keys and values. A long key is stored under its hash, and follows its value
 together with its length.
-
-Invariant: this module takes no lock, so a fork may come at any time.
 """
 
 # ruff: noqa: ANN401 - the caller knows the types of the values
 # ruff: noqa: ARG002 - `retry` and `typed` exist for the callers of diskcache
 
 import hashlib
+import math
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Container, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from time import monotonic
-from typing import Any, Concatenate, Literal, NamedTuple, ParamSpec, Protocol, Self, TypeVar
-from weakref import WeakValueDictionary
+from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar
 
-from pentad import _pentad
-from pentad._errors import DamagedError, DiskFullError, Error, MismatchError, StoreNotFoundError
+from pentad._caching.connection import BLOCKS, Connection
+from pentad._caching.keywords import check_settings, demands_sync
+from pentad._caching.limit import LIMIT_MAX
+from pentad._caching.types import Types
+from pentad._errors import DiskFullError, Error
 from pentad._memoize import Definition, Memoized, memoized
 from pentad._pentad import Store, Transaction, _decode, _encode_key, _encode_value
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
-_SIZE_LIMIT_DEFAULT = 1 << 30
-_SIZE_BOUND_MIN = 64 << 10
 _KEY_BYTES_MAX = 512
 _HASHED = b"#"
 _LENGTH_BYTES = 8
 # A longer time to live, about 300 years, means no deadline.
 _SECONDS_MAX = 1e10
 _ABSENT = object()
-# Open files outlive their removal, so a cache in use looks at its directory this often.
-_CHECK_SECONDS = 1.0
-
-# The caches of one directory share a store, because a second store would send its writes through a socket.
-_STORES: WeakValueDictionary[tuple[object, ...], Store] = WeakValueDictionary()
 
 
 class _Codec(Protocol):
@@ -49,25 +43,25 @@ class _Codec(Protocol):
     def loads(self, data: Any, /) -> Any: ...
 
 
-class _OpenStore(NamedTuple):
-    store: Store
-    identity: tuple[int, int] | None
-
-
 class Cache:
     """A cache on the disk that threads and processes share. It has the usual calls of ``diskcache.Cache``.
 
-    Keys and values consist of None, bool, int, float, str, bytes, list, tuple and dict. Nothing is pickled.
+    Keys and values consist of None, bool, int, float, str, bytes, list, tuple, dict, sets, dates and times,
+    Decimal, UUID, paths, plain arrays of NumPy, and the classes in ``types``. Nothing is pickled.
     ``expire`` is a number of seconds. ``retry`` has no effect, because every call waits for other writers.
 
     Args:
         directory: Created if it is missing, and may hold other files. By default, a new temporary directory.
         timeout: How many seconds an open waits for a program that has locked the cache.
-        size_limit: The approximate bytes on the disk. The entries take up to half of them, and then the oldest writes
-            are evicted. By default, the last limit of this directory, or 1 GiB.
+        size_limit: The approximate bytes on the disk. The entries take three quarters of them, and then the oldest
+            writes are evicted. By default, the last limit of this directory, or 1 GiB.
         codec: An object with ``dumps`` and ``loads``, such as the module ``json``. It converts every value, and the
             parts of a key that have other types. Those must come back from ``loads`` with their type.
         durability: With "disk", every write waits for the disk, and so survives a power cut.
+        types: The dataclasses, named tuples, enums and pydantic models that keys and values may contain.
+        eviction_policy: With "none", the cache has no limit and evicts nothing.
+        **settings: The keywords of diskcache that only tune SQLite. ``sqlite_synchronous=2`` means
+            ``durability="disk"``, and the others have no effect.
     """
 
     def __init__(
@@ -78,7 +72,18 @@ class Cache:
         size_limit: float | None = None,
         codec: _Codec | None = None,
         durability: Literal["disk", "os"] = "os",
+        types: Iterable[type] = (),
+        eviction_policy: Literal["least-recently-stored", "none"] | None = None,
+        **settings: object,
     ) -> None:
+        check_settings(eviction_policy, settings)
+        if demands_sync(settings):
+            durability = "disk"
+        if codec is not None and types:
+            raise TypeError("a codec converts every value, so pass either `codec=` or `types=`")
+        known_types = Types(types)
+        self._reduce = known_types.reduce
+        self._rebuild = known_types.rebuild
         if size_limit is not None and not size_limit >= 0:
             raise ValueError(f"size_limit must be 0 bytes or more, not {size_limit}")
         # A module cannot travel to a worker process, but its functions can.
@@ -88,16 +93,11 @@ class Cache:
         if directory is None:
             directory = tempfile.mkdtemp(prefix="pentad-")
         self._directory = Path(os.path.expandvars(directory)).expanduser().absolute()
-        self._directory.mkdir(parents=True, exist_ok=True)
-        self._path = self._directory / "cache.pentad"
-        self._limit_file = self._directory / "cache.pentad.limit"
-        self._size_limit = _remember_limit(self._limit_file, size_limit)
-        self._timeout = timeout
-        self._durability = durability
-        self._current: _OpenStore | None = None
-        self._next_check = 0.0
+        limit = None if size_limit is None else int(min(size_limit, sys.maxsize))
+        if eviction_policy == "none":
+            limit = LIMIT_MAX
+        self._connection = Connection(self._directory / "cache.pentad", limit, timeout, durability)
         self._definitions: dict[str, Definition] = {}
-        self._open()
 
     @property
     def directory(self) -> str:
@@ -107,32 +107,24 @@ class Cache:
     @property
     def size_limit(self) -> int:
         """The approximate bytes that the cache may take on the disk."""
-        return self._size_limit
+        return self._connection.limit
 
     def get(self, key: object, default: Any = None, *, expire_time: bool = False, retry: bool = False) -> Any:
         """The value of a key, or ``default``. ``expire_time`` pairs it with its deadline as a timestamp, or None."""
         if expire_time:
             return self._with_deadline(key, default, delete=False)
-        name = self._name(key)
-        # The fast path of `_run`, repeated here to save a call.
-        current = self._current
-        if current is not None and monotonic() < self._next_check:
-            try:
-                return current.store._get_decoded(name, default, self._loads)
-            except Error:
-                self._next_check = 0.0
-        return self._run(Store._get_decoded, name, default, self._loads)
+        return self._get(_encode_key(key, self._key_dumps, self._reduce), default)
 
     def set(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
         """Stores a value, and returns True. A value that exceeds the cache counts as evicted at once."""
-        self._put(_encode_key(key, self._key_dumps), value, expire)
+        self._put(_encode_key(key, self._key_dumps, self._reduce), value, expire)
         return True
 
     def add(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
         """Stores a value if the key is absent, atomically. Returns whether the key was absent."""
-        name, data = self._entry(_encode_key(key, self._key_dumps), value)
+        name, data = self._entry(self._encode_key(key), value)
         try:
-            return self._run(Store.compare_and_set, name, None, data, ttl=_ttl(expire))
+            return self._connection.run(lambda store: store.compare_and_set(name, None, data, ttl=_ttl(expire)))
         except DiskFullError as error:
             if not _exceeds_cache(error):
                 raise
@@ -149,14 +141,14 @@ class Cache:
             data = transaction.get(name)
             if data is None and default is None:
                 raise KeyError(key)
-            number: Any = default if data is None else _decode(data, self._loads)
+            number: Any = default if data is None else _decode(data, self._loads, self._rebuild)
             if isinstance(number, bool):
                 raise TypeError("cannot increment a bool")
             total = number + delta
-            transaction.put(*self._entry(_encode_key(key, self._key_dumps), total), ttl=transaction._deadline(name))
+            transaction.put(*self._entry(self._encode_key(key), total), ttl=transaction._deadline(name))
             return total
 
-        return self._run(Store.transact, increment)
+        return self._connection.run(lambda store: store.transact(increment))
 
     def decr(self, key: object, delta: float = 1, default: float | None = 0, retry: bool = False) -> Any:
         """Like ``incr``, and subtracts."""
@@ -164,7 +156,7 @@ class Cache:
 
     def touch(self, key: object, expire: float | None = None, retry: bool = False) -> bool:
         """Gives a key a new time to live, or none. Returns whether the key exists."""
-        return self._run(Store.expire, self._name(key), _ttl(expire))
+        return self._connection.run(lambda store: store.expire(self._name(key), _ttl(expire)))
 
     def pop(self, key: object, default: Any = None, expire_time: bool = False, *, retry: bool = False) -> Any:
         """Like ``get``, and deletes the key atomically."""
@@ -173,18 +165,43 @@ class Cache:
 
     def delete(self, key: object, retry: bool = False) -> bool:
         """Deletes a key, and returns whether it existed."""
-        return self._run(Store.delete, self._name(key))
+        return self._connection.run(lambda store: store.delete(self._name(key)))
 
     def clear(self, retry: bool = False) -> int:
         """Deletes all entries, frees their space, and returns their number."""
-        count = self._run(Store.delete_prefix, b"")
-        self._run(Store.prune)
-        self._run(Store.compact)
+        if (block := self._connection.block()) is not None:
+            count = len(block)
+            block.transaction.delete_prefix(b"")
+            return count
+        count = self._connection.run_on_store(lambda store: store.delete_prefix(b""))
+        self._connection.run_on_store(Store.prune)
+        self._connection.run_on_store(Store.compact)
         return count
 
+    def transact(self, retry: bool = False) -> AbstractContextManager[None]:
+        """A ``with`` block whose writes take effect together at its end, or not at all if it raises.
+
+        The block covers the calls of this thread, and blocks may nest. Other writers wait for its end.
+        """
+        return self._connection.transact()
+
+    def iterkeys(self, reverse: bool = False) -> Iterator[Any]:
+        """The keys in sorted order: numbers, then str, then bytes. Other keys follow in the order of their creation."""
+        keys = sorted(self._keys(), key=_sort_key)
+        return reversed(keys) if reverse else iter(keys)
+
+    def expire(self, *, retry: bool = False) -> int:
+        """Returns 0, because expired entries are gone at once."""
+        return 0
+
+    def cull(self, retry: bool = False) -> int:
+        """Returns 0, because every write evicts what it needs."""
+        return 0
+
     def volume(self) -> int:
-        """The approximate bytes that the cache takes on the disk."""
-        return self._run(Store.stats)["disk_bytes"]
+        """The bytes of the entries. The files also hold deleted entries, until a compaction frees their space."""
+        stats = self._connection.run_on_store(Store.stats)
+        return stats.get("size_bytes", stats["live_bytes"])
 
     def memoize(
         self,
@@ -197,7 +214,7 @@ class Cache:
         """A decorator that caches the results of a function or a coroutine function.
 
         Args:
-            name: Functions with the same name share their results. By default, the module and the qualified name.
+            name: Functions with the same name share their results. By default, no two functions do.
             typed: Has no effect, because arguments of different types always differ.
             expire: The time to live of a result.
             ignore: The positions and the keywords of the arguments that are no part of the key.
@@ -208,7 +225,7 @@ class Cache:
 
     def close(self) -> None:
         """Releases the files, once the calls of other threads have ended. The next call opens them again."""
-        self._current = None
+        self._connection.current = None
 
     def __getitem__(self, key: object) -> Any:
         value = self.get(key, _ABSENT)
@@ -224,10 +241,10 @@ class Cache:
             raise KeyError(key)
 
     def __contains__(self, key: object) -> bool:
-        return self._run(Store.__contains__, self._name(key))
+        return self._connection.run(lambda store: self._name(key) in store)
 
     def __len__(self) -> int:
-        return self._run(len)
+        return self._connection.run(len)
 
     def __iter__(self) -> Iterator[Any]:
         return iter(self._keys())
@@ -245,70 +262,31 @@ class Cache:
         return f"<Cache {self.directory!r}>"
 
     def __getstate__(self) -> dict[str, object]:
-        # Through the handle of the store, a worker opens the files once for all its tasks.
-        return {**vars(self), "_current": self._open(), "_next_check": 0.0, "_definitions": {}}
+        return {**vars(self), "_definitions": {}}
 
-    def _run(self, call: Callable[Concatenate[Store, _P], _T], *args: _P.args, **keywords: _P.kwargs) -> _T:
-        """Makes a call on the store. If that was removed, repeats the call on a new one."""
-        current = self._current
-        if current is None or monotonic() >= self._next_check:
-            current = self._open()
-        try:
-            return call(current.store, *args, **keywords)
-        except (StoreNotFoundError, MismatchError):
-            _STORES.pop(self._store_key(current.identity), None)
-            self._current = None
-        except Error:
-            if not self._is_removed(current):
-                raise
-        return call(self._open().store, *args, **keywords)
+    def _encode_key(self, key: object) -> bytes:
+        return _encode_key(key, self._key_dumps, self._reduce)
 
-    def _open(self) -> _OpenStore:
-        current = self._current
-        if current is None or self._is_removed(current):
-            current = self._current = self._find_store()
-        self._next_check = monotonic() + _CHECK_SECONDS
-        return current
-
-    def _is_removed(self, current: _OpenStore) -> bool:
-        return current.identity is None or current.identity != _identity(self._path)
-
-    def _store_key(self, identity: object) -> tuple[object, ...]:
-        return identity, os.getpid(), self._size_limit, self._durability
-
-    def _find_store(self) -> _OpenStore:
-        identity = _identity(self._path)
-        if identity is not None and (store := _STORES.get(self._store_key(identity))) is not None:
-            return _OpenStore(store, identity)
-        self._directory.mkdir(parents=True, exist_ok=True)
-        if not self._limit_file.exists():
-            _remember_limit(self._limit_file, self._size_limit)
-        try:
-            store = _pentad.open(
-                self._path,
-                shared=sys.platform != "win32",
-                durability=self._durability,
-                lock_timeout=self._timeout,
-                keep_commits=0,
-                # The other half is for the garbage that waits for a compaction.
-                size_max=max(self._size_limit // 2, _SIZE_BOUND_MIN),
-                evict=True,
-            )
-        except DamagedError as error:
-            error.add_note(f"To start with an empty cache, remove {self._path}")
-            raise
-        identity = _identity(self._path)
-        _STORES[self._store_key(identity)] = store
-        return _OpenStore(store, identity)
+    def _get(self, encoded_key: bytes, default: object) -> object:
+        name = _hashed(encoded_key) if len(encoded_key) > _KEY_BYTES_MAX else encoded_key
+        # The fast path of `Connection.run`, repeated here to save two calls.
+        connection = self._connection
+        current = connection.current
+        if current is not None and not BLOCKS and monotonic() < connection.next_check:
+            try:
+                return current.store._get_decoded(name, default, self._loads, self._rebuild)
+            except Error:
+                connection.next_check = 0.0
+        return self._connection.run(lambda store: store._get_decoded(name, default, self._loads, self._rebuild))
 
     def _name(self, key: object) -> bytes:
         """The key in the store."""
-        name = _encode_key(key, self._key_dumps)
+        name = self._encode_key(key)
         return _hashed(name) if len(name) > _KEY_BYTES_MAX else name
 
     def _entry(self, encoded_key: bytes, value: object) -> tuple[bytes, bytes]:
         """The key and the value in the store."""
-        data = _encode_value(value, self._dumps)
+        data = _encode_value(value, self._dumps, self._reduce)
         if len(encoded_key) > _KEY_BYTES_MAX:
             return _hashed(encoded_key), data + encoded_key + len(encoded_key).to_bytes(_LENGTH_BYTES)
         return encoded_key, data
@@ -316,11 +294,11 @@ class Cache:
     def _put(self, encoded_key: bytes, value: object, expire: float | None) -> None:
         name, data = self._entry(encoded_key, value)
         try:
-            self._run(lambda store: store.put(name, data, ttl=_ttl(expire)))
+            self._connection.run(lambda store: store.put(name, data, ttl=_ttl(expire)))
         except DiskFullError as error:
             if not _exceeds_cache(error):
                 raise
-            self._run(Store.delete, name)
+            self._connection.run(lambda store: store.delete(name))
 
     def _with_deadline(self, key: object, default: object, *, delete: bool) -> tuple[object, float | None]:
         name = self._name(key)
@@ -332,28 +310,33 @@ class Cache:
             deadline = transaction._deadline(name)
             if delete:
                 transaction.delete(name)
-            return _decode(data, self._loads), None if deadline is None else deadline.timestamp()
+            return _decode(data, self._loads, self._rebuild), None if deadline is None else deadline.timestamp()
 
-        return self._run(Store.transact, read)
+        return self._connection.run(lambda store: store.transact(read))
 
     def _keys(self) -> list[object]:
         """All keys, in the order of their creation."""
         keys = []
-        with self._run(Store.snapshot) as snapshot:
-            for name in snapshot:
+        block = self._connection.block()
+        with self._connection.run_on_store(Store.snapshot) as snapshot:
+            reader = snapshot if block is None else block.transaction
+            names = snapshot if block is None else [name for name, _ in block.transaction.range()]
+            for name in names:
                 info = snapshot.info(name)
-                assert info is not None, "a snapshot does not change"
-                keys.append((info.created, _long_key(snapshot[name]) if name.startswith(_HASHED) else name))
-        return [_decode(key, self._loads) for _, key in sorted(keys)]
+                # Only the new keys of a block are not in the snapshot.
+                created = math.inf if info is None else info.created
+                keys.append((created, _long_key(reader[name]) if name.startswith(_HASHED) else name))
+        return [_decode(key, self._loads, self._rebuild) for _, key in sorted(keys)]
 
 
-def _identity(path: Path) -> tuple[int, int] | None:
-    """The inode of the store. Its open files keep a later directory from getting the same one."""
-    try:
-        status = path.stat()
-    except FileNotFoundError:
-        return None
-    return status.st_dev, status.st_ino
+def _sort_key(key: object) -> tuple[int, Any]:
+    if type(key) is int or (type(key) is float and not math.isnan(key)):
+        return 0, key
+    if type(key) is str:
+        return 1, key
+    if type(key) is bytes:
+        return 2, key
+    return 3, 0
 
 
 def _dump_key(dumps: Callable[[Any], bytes | str], loads: Callable[[Any], object], part: object) -> bytes | str:
@@ -384,17 +367,3 @@ def _ttl(expire: float | None) -> float | None:
 def _exceeds_cache(error: DiskFullError) -> bool:
     """Only the message tells the bound from a full disk. The bound may be that of another process."""
     return "Eviction cannot make that much room" in str(error)
-
-
-def _remember_limit(file: Path, limit: float | None) -> int:
-    """Records a limit, or reads the last one. The store must know it before the open, to size its files."""
-    recorded = _SIZE_LIMIT_DEFAULT
-    # A power cut can leave the file empty.
-    with suppress(FileNotFoundError, ValueError):
-        recorded = int(file.read_bytes())
-    wanted = recorded if limit is None else int(min(limit, sys.maxsize))
-    if wanted != recorded:
-        draft = file.with_suffix(f".{os.urandom(8).hex()}")
-        draft.write_text(f"{wanted}\n")
-        draft.replace(file)
-    return wanted
