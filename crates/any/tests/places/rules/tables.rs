@@ -41,20 +41,22 @@ pub(super) fn another_key_type_is_refused(case: &Case) {
 
 pub(super) fn tables_are_listed_dropped_and_given_another_type(case: &Case) {
     let store = case.fresh("listed");
+    // The list covers the whole namespace.
+    let whole = case.owner.namespace("listed").unwrap();
     store.put(b"t/t\0\0\0\0\0\0\0\0\x01", "1").unwrap();
     assert_eq!(store.table(UNSIGNED).get(1).unwrap(), Some(1), "a table without a record");
     store.table(UNSIGNED).put(2, 2).unwrap();
     store.table(SIGNED).named("t/other").unwrap().put(-1, 1).unwrap();
-    assert_eq!(listing(&store), ["t/other i64", "t/t u64"]);
+    assert_eq!(listing(&whole), ["t/other i64", "t/t u64"]);
     assert_eq!(store.drop_table("t/other").unwrap(), 1);
-    assert_eq!(listing(&store), ["t/t u64"]);
+    assert_eq!(listing(&whole), ["t/t u64"]);
     let before = store.snapshot().unwrap();
     let migration = store.transact(|it| {
         it.table(UNSIGNED).delete_range(..);
         it.table(SIGNED).put(-5, 5)?.put(6, 6)?.pop_last()
     });
     assert_eq!(migration.unwrap(), Some((6, 6)));
-    assert_eq!(listing(&store), ["t/t i64"]);
+    assert_eq!(listing(&whole), ["t/t i64"]);
     assert_eq!(before.table(UNSIGNED).count(..).unwrap(), 2);
     assert_eq!(kind(store.table(UNSIGNED).get(1)), Some(ErrorKind::WrongType));
 }
