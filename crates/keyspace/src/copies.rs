@@ -10,7 +10,7 @@ use crate::handoff::on_thread;
 use crate::keyspace::{At, Keyspace};
 use crate::view::{Info, Lookup, SHORT_BYTES_MAX, View};
 
-/// The most copies that a transfer makes of an entry that keeps changing.
+/// A transfer that reads its own copy this often in a row has its source as its target.
 const COPIES_MAX: usize = 100;
 
 /// Copies the entry of `key` with its deadline, and returns the end of the target's log. As in
@@ -33,18 +33,16 @@ pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> R
 ///
 /// # Errors
 ///
-/// As [`copy`]. [`ErrorKind::Conflict`] if the entry was overwritten after each of 100 copies. Both stores then
-/// have the key.
+/// As [`copy`].
 pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
     let transfer = async {
-        let mut last: Option<Outcome> = None;
+        let mut last: Option<(Outcome, Info)> = None;
         // A directory and its server have different ids. But there each copy is the next version of the source.
-        let mut is_own_target = true;
-        let mut copied = None;
-        for _ in 0..COPIES_MAX {
+        let mut own_copies = 0;
+        while own_copies < COPIES_MAX {
             let Some((outcome, info)) = put(source, key, target, Durability::Durable).await? else {
                 // If the entry is gone after a copy, another caller has deleted it. The transfer has succeeded then.
-                return last.map(|last| last.tail).ok_or_else(|| missing(source));
+                return last.map(|(copy, _)| copy.tail).ok_or_else(|| missing(source));
             };
             let mut delete = Batch::new();
             delete.merges_hashes = true;
@@ -52,19 +50,18 @@ pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) 
             if source.commit(delete).await?.applied {
                 return Ok(outcome.tail);
             }
-            if copied.replace(info.sequence) == Some(info.sequence) {
-                let text = "the entry is stored under its hash alone, and the source needs version 0.1.2 to give it up; both stores have it";
-                return Err(Error::new(ErrorKind::Unsupported, text));
+            if let Some((copy, copied)) = &last {
+                if copied.sequence == info.sequence {
+                    let text = "the entry is stored under its hash alone, and the source needs version 0.1.2 to give \
+                                it up; both stores have it";
+                    return Err(Error::new(ErrorKind::Unsupported, text));
+                }
+                let is_own_copy = copy.sequence == Some(info.sequence) && copied.checksum == info.checksum;
+                own_copies = if is_own_copy { own_copies + 1 } else { 0 };
             }
-            is_own_target &= last.is_none_or(|last| last.sequence == Some(info.sequence));
-            last = Some(outcome);
+            last = Some((outcome, info));
         }
-        if is_own_target {
-            return Err(Error::new(ErrorKind::InvalidInput, "the source and the target are the same store"));
-        }
-        let text =
-            format!("the entry was overwritten after each of {COPIES_MAX} copies, so the source keeps it");
-        Err(Error::new(ErrorKind::Conflict, text))
+        Err(Error::new(ErrorKind::InvalidInput, "the source and the target are the same store"))
     };
     transfer.await.map_err(attempted("transfer", key, target))
 }
