@@ -221,7 +221,7 @@ pub trait AsyncDataStoreWriter {
     ///
     /// # Errors
     ///
-    /// The errors of [`copy`](Self::copy). It also fails if the entry keeps changing; Pentad gives up after 100 copies.
+    /// The errors of [`copy`](Self::copy).
     async fn transfer(&self, key: &[u8], target: &Self::DataStoreType) -> Result<u64>;
 
     /// Deletes the entry of `key` and the entry without a key under its hash, if they exist.
