@@ -1,6 +1,6 @@
 //! `AsyncDataStoreWriter`: writes, moves and deletes entries, by key or by key hash.
 //!
-//! Invariant: each call is one commit, visible as a whole or not at all. A failing reader or one invalid
+//! Invariant: each call but `transfer` is one commit, visible as a whole or not at all. A failing reader or one invalid
 //! entry in a batch leaves nothing behind. Reads are in
 //! [`AsyncDataStoreReader`](crate::AsyncDataStoreReader).
 
@@ -154,7 +154,7 @@ pub trait AsyncDataStoreWriter {
     /// If exactly one live key has this hash, this is a [`write`](Self::write) of that key. Otherwise it stores an
     /// [entry without a key](crate::AsyncDataStoreReader#entries-without-a-key). Such an entry
     /// takes a sequence and counts in [`len`](crate::AsyncDataStoreReader::len), but does not appear in
-    /// ranges, lists or the batch log.
+    /// ranges or lists. The batch log has its commit without a pair.
     ///
     /// # Errors
     ///

@@ -82,7 +82,8 @@ impl Machine {
         }
         batches[0].at(Timestamp(time_ns));
 
-        let (store, before) = (self.store.clone(), (self.offsets, self.used_level));
+        let store = self.store.clone();
+        let before = (self.offsets, self.used_level);
         let mut last = store.sequence().0;
         let committed = store.commit_recorded(&batches, &mut |outcome, entries| {
             let Some(request) = new.get_mut(results.len()) else {

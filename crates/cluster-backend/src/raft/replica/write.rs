@@ -57,7 +57,8 @@ impl Machine {
         let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
         let used: BTreeSet<Bytes> = used.map(|staged| staged.upload.clone()).collect();
         used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
-        let (last, is_extended) = (self.store.sequence().0, level_of(command) > 0);
+        let last = self.store.sequence().0;
+        let is_extended = level_of(command) > 0;
         let offsets = match self.used_level > 0 || is_extended {
             true => self.offsets.record(last, write, |name, value| _ = batch.put_system(name, value)),
             false => self.offsets,
