@@ -2,6 +2,7 @@
 
 #[cfg(feature = "s3")]
 mod harm;
+mod replicas;
 #[cfg(feature = "s3")]
 mod service;
 

@@ -129,6 +129,9 @@ impl Run {
     fn restore(&mut self, backups: &str) {
         let restored = self.new_path();
         if self.plan.has_engine() {
+            if self.plan.setup.seed.is_multiple_of(2) {
+                fs::remove_file(Path::new(backups).join("repository")).unwrap();
+            }
             done(&["--store", &restored, "restore", backups]);
             self.go_on_with(&restored);
         } else {
