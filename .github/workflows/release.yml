@@ -16,11 +16,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        system: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest]
+        system: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest, windows-latest]
         part: [archive, wheel]
-        # No check has built the package for Python on Windows.
-        include:
-          - { system: windows-latest, part: archive }
     runs-on: ${{ matrix.system }}
     timeout-minutes: 90
     steps:

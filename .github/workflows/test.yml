@@ -38,3 +38,7 @@ jobs:
       - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal --no-self-update
       - run: cargo test --locked --tests --package pentad-engine --package pentad-local-backend
       - run: cargo xtask dist archive --profile dev
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: cargo xtask dist wheel --profile dev

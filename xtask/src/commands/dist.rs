@@ -1,17 +1,25 @@
 //! Builds the files of a release for this machine, in `target/dist`: an archive of the command, and the wheel.
+//!
+//! On Linux, Zig links both against an old glibc, so that they run on other distributions.
 
 use std::env::consts::EXE_SUFFIX;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 
-use crate::commands::python;
+use crate::commands::python::{self, Environment};
 use crate::error::Result;
 use crate::files;
 use crate::run::Task;
 use crate::workspace::Workspace;
 
 const DOCUMENTS: [&str; 4] = ["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT"];
+
+/// That of manylinux2014, and the oldest that Rust supports.
+const GLIBC: &str = "2.17";
+const USES_ZIG: bool = cfg!(all(target_os = "linux", target_env = "gnu"));
+/// Names the Python that has Zig.
+const ZIG_PYTHON: &str = "CARGO_ZIGBUILD_PYTHON_PATH";
 
 /// The options of `dist`.
 #[derive(Debug, Args)]
@@ -42,13 +50,55 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
     options.extend(arguments.features.iter().flat_map(|features| ["--features", features]));
     match arguments.part {
         Part::Archive => {
-            workspace.cargo(&[&["build", "--bin=pentad"], &options[..]].concat()).run()?;
+            let target = build_command(workspace, &options)?;
             let folder = if arguments.profile == "dev" { "debug" } else { "release" };
-            archive(workspace, &workspace.target().join(folder), &output)?;
+            archive(workspace, &target.join(folder), &output)?;
         }
-        Part::Wheel => python::release_wheel(workspace, &options, &output)?,
+        Part::Wheel => wheel(workspace, &options, &output)?,
     }
     Ok(format!("written to {}", output.display()))
+}
+
+fn install_tools(workspace: &Workspace) -> Result<Environment> {
+    let tools = Environment::at(&workspace.target().join("python/release"), python::PYTHON)?;
+    tools.install(&workspace.root().join(python::HOME), &["--group", "release"])?;
+    Ok(tools)
+}
+
+/// Returns the directory that has a folder for each profile.
+fn build_command(workspace: &Workspace, options: &[&str]) -> Result<PathBuf> {
+    if !USES_ZIG {
+        workspace.cargo(&[&["build", "--bin=pentad"], options].concat()).run()?;
+        return Ok(workspace.target().to_owned());
+    }
+    let tools = install_tools(workspace)?;
+    let host = workspace.host()?;
+    let target = format!("--target={host}.{GLIBC}");
+    let line = [&["zigbuild", "--bin=pentad", &target], options].concat();
+    let build =
+        Task::program(tools.python.with_file_name("cargo-zigbuild"), &line).directory(workspace.root());
+    build.for_cargo().variable(ZIG_PYTHON, &python::text(&tools.python)?).run()?;
+    Ok(workspace.target().join(host))
+}
+
+fn wheel(workspace: &Workspace, options: &[&str], output: &Path) -> Result<()> {
+    const TRIAL: &str =
+        "import pentad; cache = pentad.Cache('cache'); cache['k'] = {1}; assert cache['k'] == {1}";
+    let tools = install_tools(workspace)?;
+    let output = python::text(output)?;
+    let target = python::text(workspace.target())?;
+    let compatibility = format!("--compatibility=manylinux_{}", GLIBC.replace('.', "_"));
+    let mut line = [&["-m", "maturin", "build", "--out", &output, "--target-dir", &target], options].concat();
+    if USES_ZIG {
+        line.extend(["--zig", &compatibility]);
+    }
+    let build = tools.run(&workspace.root().join(python::HOME), &line);
+    build.for_cargo().variable(ZIG_PYTHON, &python::text(&tools.python)?).run()?;
+
+    let directory = files::temporary()?;
+    let fresh = Environment::at(&directory.path().join("environment"), python::PYTHON)?;
+    fresh.install(directory.path(), &["--no-index", "--find-links", &output, "pentad"])?;
+    fresh.run(directory.path(), &["-c", TRIAL]).run()
 }
 
 fn archive(workspace: &Workspace, built: &Path, output: &Path) -> Result<()> {

@@ -100,9 +100,10 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
 }
 
 fn compile(workspace: &Workspace, toolchain: &Toolchain<'_>) -> Result<String> {
-    let checks: [(&str, &[&str]); 6] = [
+    let checks: [(&str, &[&str]); 7] = [
         (WINDOWS_MSVC, &["--package=pentad"]),
         (WINDOWS_MSVC, &[TESTED[0], TESTED[1], "--tests"]),
+        (WINDOWS_MSVC, &["--manifest-path=bindings/python/Cargo.toml"]),
         (ARM, &TESTED),
         (MACOS, &["--workspace", "--features=pentad-any/object", "--all-targets"]),
         (MACOS, &["--workspace", "--features=pentad-any/object", "--test=*"]),

@@ -16,7 +16,7 @@ use crate::workspace::Workspace;
 use crate::workspaces;
 
 /// Where the package lives.
-const HOME: &str = "bindings/python";
+pub(super) const HOME: &str = "bindings/python";
 /// The oldest version of Python that has buffers in its stable ABI.
 const OLDEST: &str = "3.11";
 
@@ -26,7 +26,7 @@ const COMMAND: &str = "PENTAD_COMMAND";
 /// With this variable, an engine with debug assertions uses only POSIX calls.
 pub(super) const POSIX: &str = "PENTAD_TEST_POSIX";
 
-const PYTHON: &str = "python3";
+pub(super) const PYTHON: &str = if cfg!(windows) { "python" } else { "python3" };
 
 /// Which Python, and what to do.
 #[derive(Debug, Args)]
@@ -139,29 +139,14 @@ fn build(workspace: &Workspace, environment: &Environment, arguments: &Arguments
     environment.run(&home, &[&install[..], &["--find-links", &to, "pentad"]].concat()).run()
 }
 
-/// Builds a wheel with a portable platform tag into `output`, and tries it in a new environment.
-pub(super) fn release_wheel(workspace: &Workspace, options: &[&str], output: &Path) -> Result<()> {
-    const TRIAL: &str = "import pentad; db = pentad.open('store'); db['k'] = b'v'; assert db['k'] == b'v'";
-    let home = workspace.root().join(HOME);
-    let directory = crate::files::temporary()?;
-    let environment = Environment::at(&directory.path().join("environment"), PYTHON)?;
-    environment.install(&home, &["--group", "release"])?;
-    let output = text(output)?;
-    let target = text(workspace.target())?;
-    let build = ["-m", "maturin", "build", "--out", &output, "--target-dir", &target];
-    environment.run(&home, &[&build, options].concat()).for_cargo().run()?;
-    environment.install(directory.path(), &["--no-index", "--find-links", &output, "pentad"])?;
-    environment.run(directory.path(), &["-c", TRIAL]).run()
-}
-
 /// A virtual environment.
-struct Environment {
-    python: PathBuf,
+pub(super) struct Environment {
+    pub(super) python: PathBuf,
 }
 
 impl Environment {
     /// The environment in `directory`, which is made by `python` if it is missing.
-    fn at(directory: &Path, python: &str) -> Result<Self> {
+    pub(super) fn at(directory: &Path, python: &str) -> Result<Self> {
         let is_new_enough = "import sys; print(sys.version_info >= (3, 11))";
         let answer = Task::program(python, &["-c", is_new_enough]).answer();
         if !answer.as_deref().is_ok_and(|answer| answer.trim() == "True") {
@@ -180,12 +165,12 @@ impl Environment {
     }
 
     /// A command of the environment's interpreter.
-    fn run(&self, home: &Path, arguments: &[&str]) -> Task {
+    pub(super) fn run(&self, home: &Path, arguments: &[&str]) -> Task {
         Task::program(&self.python, arguments).directory(home)
     }
 
     /// Installs packages that `pyproject.toml` names.
-    fn install(&self, home: &Path, packages: &[&str]) -> Result<()> {
+    pub(super) fn install(&self, home: &Path, packages: &[&str]) -> Result<()> {
         // Groups came with pip 25.1.
         self.run(home, &["-m", "pip", "install", "--quiet", "--upgrade", "pip>=25.1"]).run()?;
         self.run(home, &[&["-m", "pip", "install", "--quiet"], packages].concat()).run()
@@ -193,7 +178,7 @@ impl Environment {
 }
 
 /// A path as an argument.
-fn text(path: &Path) -> Result<String> {
+pub(super) fn text(path: &Path) -> Result<String> {
     let path = env::current_dir()
         .map(|directory| directory.join(path))
         .map_err(|source| Error::File { path: path.to_owned(), source })?;
