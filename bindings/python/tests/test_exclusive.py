@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -76,6 +77,23 @@ def test_a_signal_ends_the_wait_for_a_lock(local: pentad.Store) -> None:
         signal.signal(signal.SIGALRM, previous)
     local["later"] = b""
     assert list(local) == [b"later"]
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_ctrl_c_ends_the_wait_for_the_lock_of_another_writer(tmp_path: Path, is_leader: bool) -> None:
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    with pentad.open(tmp_path, shared=True) as leader, pentad.open(tmp_path, shared=True) as member:
+        waiter, holder = (leader, member) if is_leader else (member, leader)
+        with ThreadPoolExecutor(1) as other_thread:
+            transaction = other_thread.submit(holder.begin_write).result()
+            with transaction:
+                for write in WRITES:
+                    with pytest.raises(KeyboardInterrupt):
+                        threading.Timer(0.1, signal.raise_signal, [signal.SIGINT]).start()
+                        write(waiter)
+                    transaction.put("held", b"")
+        assert list(waiter) == [b"held"]
+    signal.signal(signal.SIGINT, previous)
 
 
 def test_waiting_tasks_do_not_starve_the_holder(db: pentad.Store) -> None:

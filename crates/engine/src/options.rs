@@ -4,6 +4,8 @@
 
 mod size_bound;
 
+use std::io::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use self::size_bound::SizeBound;
@@ -115,6 +117,7 @@ pub struct Options {
     /// In an open store: whether it is shared only for this reason.
     pub(crate) admit_shared: bool,
     pub(crate) is_interrupted: fn() -> bool,
+    pub(crate) warn: fn(&str),
     pub(crate) follow: bool,
     pub(crate) auto_compact: bool,
     pub(crate) auto_sort: bool,
@@ -127,6 +130,14 @@ pub struct Options {
     pub(crate) lock_timeout: Duration,
     pub(crate) range_tombstone_keys: usize,
     pub(crate) environment: Environment,
+}
+
+fn print_first_warning(text: &str) {
+    static IS_PRINTED: AtomicBool = AtomicBool::new(false);
+    if !IS_PRINTED.swap(true, Ordering::AcqRel) {
+        // A closed standard error must not fail an open.
+        drop(writeln!(std::io::stderr(), "pentad: warning: {text}"));
+    }
 }
 
 impl Default for Options {
@@ -157,6 +168,7 @@ impl Options {
             join_shared: false,
             admit_shared: false,
             is_interrupted: || false,
+            warn: print_first_warning,
             follow: false,
             auto_compact: true,
             auto_sort: true,
@@ -291,7 +303,14 @@ impl Options {
         self
     }
 
-    /// A thread that waits for a paused leader calls this function, and gives up if it returns `true`.
+    /// Gets the warning of an open for writing in a shared folder. By default, the first warning of a process goes
+    /// to its standard error.
+    pub fn on_warning(mut self, warn: fn(&str)) -> Self {
+        self.warn = warn;
+        self
+    }
+
+    /// A thread that waits for a lock or a paused leader calls this function, and gives up if it returns `true`.
     #[doc(hidden)]
     pub fn interrupted_by(mut self, is_interrupted: fn() -> bool) -> Self {
         self.is_interrupted = is_interrupted;

@@ -293,6 +293,24 @@ impl Ticket {
         }
     }
 
+    /// The same, but returns `false` once `is_interrupted` says so. It asks twice a second.
+    #[doc(hidden)]
+    #[inline]
+    pub fn wait_unless(&self, is_interrupted: fn() -> bool) -> bool {
+        if !self.is_ready() {
+            let waker = Waker::from(Arc::new(Unpark(thread::current())));
+            let mut has_parked = false;
+            while self.poll(&Context::from_waker(&waker)).is_pending() {
+                if has_parked && is_interrupted() {
+                    return false;
+                }
+                thread::park_timeout(Duration::from_millis(500));
+                has_parked = true;
+            }
+        }
+        true
+    }
+
     /// Lets this write go ahead of all turns. It still waits for an exclusive transaction, and for a commit whose
     /// fence was lifted.
     pub fn overtake(&self) {

@@ -19,5 +19,6 @@ mod kill;
 mod load;
 mod other_user;
 mod settings;
+mod shared_folders;
 mod syscalls;
 mod three_machines;

@@ -15,6 +15,8 @@ pub(crate) const IDENTITY_NEW: &str = "identity.new";
 pub(crate) const LOCK: &str = "lock";
 /// The words that a writer shares with its readers.
 pub(crate) const HEAD: &str = "head";
+/// The token of the last writer, if its file system is not known to be local.
+pub(crate) const WRITER: &str = "writer";
 /// The socket of the leader of a shared store.
 pub(crate) const SOCKET: &str = "socket";
 /// The name that a spooled stream has for a moment, before a random suffix.
@@ -132,7 +134,7 @@ pub(crate) fn is_backed_up(name: &str) -> bool {
 
 /// Whether a store may have created a file with this name.
 pub(crate) fn is_known(name: &str) -> bool {
-    [IDENTITY, IDENTITY_NEW, LOCK, HEAD, SOCKET, CREATING, RESERVE].contains(&name)
+    [IDENTITY, IDENTITY_NEW, LOCK, HEAD, WRITER, SOCKET, CREATING, RESERVE].contains(&name)
         || CATALOGS.contains(&name)
         || CATALOGS_NEW.contains(&name)
         || name == CHECKPOINT_NEW

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use super::catalog_file;
 use super::create::{Plan, find_or_create, make_lock};
-use super::directory::{hold, take_lock};
+use super::directory::{hold, ownership, take_lock};
 use super::head::Flag;
 use super::publisher::WriterLock;
-use crate::env::{Access, Disk, Environment, LockMode, uninterrupted};
+use crate::env::{Access, Disk, Environment, Fence, LockMode, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::Catalog;
 use crate::format::identity::LogKind;
@@ -59,6 +59,7 @@ impl ClosedStore {
                 return Err(open("for reading "));
             }
         }
+        ownership::take(&environment, &dir, &Fence::new(&dir))?;
         // The last holder of the lock may have moved the store.
         find_or_create(&environment, &dir, plan, false)?;
         Ok(Self { dir, environment, _lock: lock })
@@ -71,8 +72,9 @@ impl ClosedStore {
     /// If the file system has no hard links, or cannot write.
     pub fn link_into(&self, to: &Path) -> Result<()> {
         let disk = &*self.environment.disk;
-        let has_data =
-            |name: &str| names::is_known(name) && ![names::LOCK, names::HEAD, names::SOCKET].contains(&name);
+        let has_data = |name: &str| {
+            names::is_known(name) && ![names::LOCK, names::HEAD, names::WRITER, names::SOCKET].contains(&name)
+        };
         for name in disk.list(&self.dir).map_err(|e| Error::io("list", &self.dir, &e))? {
             if name.to_str().is_some_and(has_data) {
                 let from = self.dir.join(&name);

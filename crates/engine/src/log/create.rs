@@ -143,7 +143,7 @@ fn create_in_place(environment: &Environment, path: &Path, plan: Plan) -> Result
 
 /// Syncs the directory around a store or a repository, whose creator may not have done that.
 pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
-    use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+    use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
 
     let Some(parent) = path.parent() else { return Ok(()) };
     let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
@@ -154,7 +154,7 @@ pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
         // The user cannot open the directory, so the user did not create the store there.
         Err(e) if e.kind() == PermissionDenied => Ok(()),
         // `path` is a mount point in a read-only file system such as squashfs, which has nothing to sync.
-        Err(e) if matches!(e.kind(), InvalidInput | ReadOnlyFilesystem) => Ok(()),
+        Err(e) if matches!(e.kind(), InvalidInput | Unsupported | ReadOnlyFilesystem) => Ok(()),
         synced => synced.map_err(|e| Error::io("sync the directory", parent, &e)),
     }
 }

@@ -4,6 +4,8 @@
 //! Invariant: a path is identified before anything there changes. A directory that is neither empty nor a
 //! known store is refused untouched.
 
+pub(crate) mod ownership;
+
 use std::io;
 use std::path::{Path, PathBuf};
 

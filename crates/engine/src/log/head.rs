@@ -40,6 +40,8 @@ pub(crate) enum Word {
     Options = 7,
     /// 1 from before the write of a group until it is visible. It has a cache line of its own.
     Writing = 8,
+    /// A writer on another mount changes it; see [`ownership`](super::directory::ownership).
+    Takeover = 9,
 }
 
 /// The options of the writer that matter to other members, and that the log does not record.
@@ -130,6 +132,8 @@ pub(crate) enum Flag {
     Lock(u64),
     /// It serves the store to clients.
     Server,
+    /// It wanted to share the store, but the directory takes no socket.
+    NoSocket,
     /// It may open this segment by its name.
     Pin(SegmentId),
     /// It is a backup that has yet to copy the log from this segment on.
@@ -151,6 +155,7 @@ impl From<Flag> for u64 {
             Flag::Polling => 7,
             Flag::Recovering => 8,
             Flag::Server => 9,
+            Flag::NoSocket => 10,
             Flag::Epoch(epoch) => (3 << 60) + epoch % (1 << 32),
             Flag::Lock(epoch) => (3 << 60) + (1 << 32) + epoch % (1 << 32),
             Flag::Pin(segment) => 64 + segment.0 % (1 << 61),

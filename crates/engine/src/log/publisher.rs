@@ -15,7 +15,7 @@ use super::leadership::Leadership;
 use super::reserve::Reserve;
 use super::writer::{LogWriter, WriteFailure};
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::env::{Access, Disk, Lock, LockMode, SharedWords};
+use crate::env::{Access, Disk, Lock, LockMode, SHARED_FOLDER_ADVICE, SharedWords};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::numbers::SegmentId;
@@ -52,7 +52,7 @@ impl WriterLock {
         let mut attempts = 0;
         let lock = loop {
             if flags.is_raised(Flag::Exclusive)? || (!is_shared && flags.is_raised(Flag::Member)?) {
-                return Err(refusal(dir));
+                return Err(refusal(dir, flags.is_raised(Flag::NoSocket)?));
             }
             match take() {
                 Err(error) if error.kind() == ErrorKind::Locked => {
@@ -75,12 +75,30 @@ impl WriterLock {
             _lock: None,
         })
     }
+
+    /// Takes the lock as the only writer, in a directory that cannot be shared. Other members fail in the same way at
+    /// about the same time, so their flags do not count.
+    pub(crate) fn take_without_socket(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Self> {
+        let lock = Self::take(disk, dir, true)?;
+        if let Some(publisher) = &lock.publisher {
+            publisher.flags.raise(Flag::NoSocket)?;
+            publisher.flags.raise(Flag::Exclusive)?;
+            publisher.flags.lower(Flag::Leader)?;
+        }
+        Ok(lock)
+    }
 }
 
-fn refusal(dir: &Path) -> Error {
+fn refusal(dir: &Path, lacks_socket: bool) -> Error {
+    let advice = if lacks_socket {
+        format!(
+            "{SHARED_FOLDER_ADVICE}: a second writer joins through a socket, which this file system does not support"
+        )
+    } else {
+        "let every writer open it with the option `shared`".to_owned()
+    };
     let text = format!(
-        "{} is open in another process or by another handle; close it there, or let every writer open it with the \
-         option `shared`",
+        "{} is open in another process or by another handle; close it there, or {advice}",
         dir.display()
     );
     Error::new(ErrorKind::Locked, text)

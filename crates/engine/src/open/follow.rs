@@ -130,7 +130,15 @@ impl OpenStore {
             reserve: Arc::clone(&state.log.reserve),
         };
         let (publisher, errors) = (lock.publisher.clone(), &state.background_errors);
-        let writer = resume_and_publish(&context, recovered, &mut Ignore, publisher, &state.options, errors)?;
+        let writer = resume_and_publish(
+            &context,
+            recovered,
+            &mut Ignore,
+            publisher,
+            &state.lifecycle.fence,
+            &state.options,
+            errors,
+        )?;
         let ranges = read_range_tombstones(&state.index).0;
         let committer = Committer {
             buffers: Default::default(),

@@ -14,7 +14,7 @@ use super::open_store::OpenStore;
 use super::ranges::RangeLoader;
 use crate::check::locked_store::LockedStore;
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Lock, LockMode, PoisoningDisk, Process, Scratch};
+use crate::env::{Fence, Lock, LockMode, PoisoningDisk, Process, Scratch};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::{align_up, names};
@@ -24,7 +24,7 @@ use crate::log::checkpoint::reader::CheckpointFile;
 use crate::log::closed_store::trim_sealed;
 use crate::log::commit_search::CommitSearch;
 use crate::log::create::{Plan, find_or_create, sync_name};
-use crate::log::directory;
+use crate::log::directory::{self, ownership};
 use crate::log::feature_flags::FeatureFlags;
 use crate::log::publisher::{Publisher, WriterLock};
 use crate::log::recovery::counter_limits::check_numbers;
@@ -145,8 +145,14 @@ pub(super) fn load(
     let background_errors = BackgroundErrors::default();
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
-    let poisoned = Arc::new(OnceLock::new());
-    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&poisoned)));
+    let fence = Fence::new(&dir);
+    if !read_only {
+        ownership::take(&environment, &dir, &fence)?;
+        if fence.is_armed() {
+            (options.warn)(&ownership::warning(&dir));
+        }
+    }
+    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&fence)));
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
         RecoveryPolicy::Refuse => {
@@ -199,12 +205,19 @@ pub(super) fn load(
             next_segment: Arc::new(AtomicU64::new(0)),
             reserve: Arc::clone(&reserve),
         };
-        let writer =
-            resume_and_publish(&context, recovered, &mut builder, publisher, options, &background_errors)?;
+        let writer = resume_and_publish(
+            &context,
+            recovered,
+            &mut builder,
+            publisher,
+            &fence,
+            options,
+            &background_errors,
+        )?;
         log_state = writer.state;
         let tail = writer.tail();
         // The open may have survived a failed sync. It is better to report that now than at the first commit.
-        if let Some(error) = poisoned.get() {
+        if let Some(error) = fence.poisoned.get() {
             return Err(error.clone());
         }
         (Some(context), Some(writer), tail)
@@ -257,7 +270,7 @@ pub(super) fn load(
     let checkpoints = Checkpoints::new(file, read_error, &segments);
     let feature_flags = FeatureFlags::load(&identity, &catalog);
     let mut state = StoreState {
-        lifecycle: Lifecycle::new(dir.clone(), read_only, poisoned, lock, process),
+        lifecycle: Lifecycle::new(dir.clone(), read_only, fence, lock, process),
         log: LogFiles { identity, feature_flags, catalog, segments, reserve, skipped: policy.into_skipped() },
         environment,
         dir,
@@ -324,10 +337,13 @@ pub(super) fn resume_and_publish(
     recovered: Recovered,
     replay: &mut dyn Replay,
     publisher: Option<Arc<Publisher>>,
+    fence: &Fence,
     options: &Options,
     errors: &BackgroundErrors,
 ) -> Result<LogWriter> {
     let publisher = publisher.map(|publisher| context.catalog.publisher.get_or_init(|| publisher));
+    let disk = &*context.environment.disk;
+    ownership::confirm(disk, &context.dir, fence, None)?;
     let mut writer = resume(context.clone(), recovered, replay)?;
     if let Some(publisher) = publisher {
         match publisher.start(&mut writer, align_up(options.segment_bytes, PAGE_BYTES), options) {
@@ -336,6 +352,7 @@ pub(super) fn resume_and_publish(
             started => errors.record("admitting readers", started),
         }
     }
+    ownership::confirm(disk, &context.dir, fence, writer.head.as_ref())?;
     Ok(writer)
 }
 

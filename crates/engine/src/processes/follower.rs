@@ -20,6 +20,7 @@ use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::error::Result;
 use crate::format::names;
 use crate::log::catalog_file;
+use crate::log::directory::ownership;
 use crate::log::head::{Flag, Flags, Head, Word};
 use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
@@ -356,7 +357,9 @@ impl Follower {
         let earlier = guard.as_mut().ok_or_else(|| old.store.state.lifecycle.closed_error())?;
         let mut replayer = old.replayer();
         self.catch_up(&old, &mut replayer);
-        match replayer.as_mut().map(Replayer::finish) {
+        // In a shared folder, only a new open takes the store from a writer on the other side.
+        let may_go_on = ownership::is_local(&*self.options.environment.disk, &self.dir)?;
+        match replayer.as_mut().filter(|_| may_go_on).map(Replayer::finish) {
             Some(Ok(Some(recovered))) => {
                 old.stop(&mut replayer);
                 self.current.store(Arc::new(Generation::of_writer(old.store.promote(recovered, lock)?)));

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the drop of a handle closes the store, except in a forked child.
 
+use std::io;
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -31,7 +32,7 @@ use crate::write::executor::Executor;
 use crate::write::future::CommitFuture;
 use crate::write::job::{Job, JobResult, check_limits};
 use crate::write::stream::StreamWriter;
-use crate::write::turns::{turned_away, written_keys};
+use crate::write::turns::{turned_away, wait_for_turns, written_keys};
 
 #[derive(Debug)]
 pub(crate) enum Handle {
@@ -81,6 +82,7 @@ pub(crate) enum Route<'a> {
 impl Handle {
     pub(crate) fn open(path: &Path, options: &Options) -> Result<Self> {
         let (dir, mut options) = find_and_hold(path, options, options.create)?;
+        let is_about = |error: &Error, name| error.to_string().contains(&*dir.join(name).to_string_lossy());
         if options.join_shared
             && let Some(flags) = Flags::open(&*options.environment.disk, &dir, true)?
         {
@@ -89,8 +91,6 @@ impl Handle {
             let was_shared = matches!(flags.map_head(false), Ok(Some(head)) if head.load(Word::Shared) == 1);
             options.admit_shared &= !was_shared;
             if !options.shared && (was_shared || options.admit_shared) {
-                let is_about =
-                    |error: &Error, name| error.to_string().contains(&*dir.join(name).to_string_lossy());
                 match Self::open_shared(flags, options.clone().shared(true)) {
                     // A tool must also work on a disk that has no space or no support for these two files.
                     Err(error) if is_about(&error, names::SOCKET) || is_about(&error, names::HEAD) => {}
@@ -99,7 +99,16 @@ impl Handle {
             }
         }
         if options.shared {
-            return Self::open_shared(required_flags(&dir, &options)?, options);
+            return match Self::open_shared(required_flags(&dir, &options)?, options.clone()) {
+                Err(error)
+                    if error.io_kind() == Some(io::ErrorKind::Unsupported)
+                        && is_about(&error, names::SOCKET) =>
+                {
+                    let lock = WriterLock::take_without_socket(&options.environment.disk, &dir)?;
+                    OpenStore::open_writer(&dir, &options.shared(false), lock).map(Self::Locked)
+                }
+                opened => opened,
+            };
         }
         let lock = WriterLock::take(&options.environment.disk, &dir, false)?;
         OpenStore::open_writer(&dir, &options, lock).map(Self::Locked)
@@ -233,7 +242,7 @@ impl Handle {
         committer.check_writable()?;
         committer.prefetch(&job);
         if let Some(ticket) = committer.ticket(&mut job) {
-            ticket.wait();
+            wait_for_turns(ticket, &store.state.options)?;
             if ticket.is_turned_away() {
                 return Err(turned_away());
             }
@@ -251,7 +260,7 @@ impl Handle {
         committer.check_writable()?;
         let keys = || written_keys(&committer.state, jobs.iter().filter_map(Job::batch));
         let ticket = committer.turns.write(turn_of_thread(), false, keys);
-        ticket.wait();
+        wait_for_turns(&ticket, &store.state.options)?;
         committer.run_all(jobs)
     }
 

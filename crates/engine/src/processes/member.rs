@@ -301,6 +301,9 @@ impl Member {
             *pauses += 1;
             std::thread::sleep(PAUSE);
         }
+        if flags.is_raised(Flag::NoSocket)? {
+            cause = "the file system does not support sockets, so only one process can write";
+        }
         let text = format!("no process answers on {}: {cause}", path.display());
         Err(Error::new(ErrorKind::Locked, text))
     }
@@ -343,8 +346,13 @@ impl Member {
         let closed = self.follower.close();
         drop(server);
         let Follower { flags, options, .. } = &*self.follower;
-        let removed =
-            if was_closed { Ok(()) } else { Server::remove_socket(flags, &options.environment.disk) };
+        // The cause of a failure may be a writer on the other side of a shared folder, which now owns the socket.
+        let has_failed = || self.follower.generation().store.state.lifecycle.poisoned.get().is_some();
+        let removed = if was_closed || has_failed() {
+            Ok(())
+        } else {
+            Server::remove_socket(flags, &options.environment.disk)
+        };
         closed.and(synced.transpose().map(drop)).and(removed)
     }
 }

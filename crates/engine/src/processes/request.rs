@@ -238,7 +238,10 @@ pub(super) fn send_claim(
         };
     }
     output.flush()?;
-    input.option(Decode::number)
+    input.get_mut().awaits_turn = true;
+    let answer = input.option(Decode::number);
+    input.get_mut().awaits_turn = false;
+    answer
 }
 
 /// Returns whether the lock of this connection still holds.
@@ -301,6 +304,8 @@ struct Socket {
     stream: Arc<Uninherited<Stream>>,
     /// `None` at the leader's end, which waits without a limit. A member also has the inode of the socket.
     follower: Option<(Arc<Follower>, Option<u64>)>,
+    /// Whether the request writes nothing, so that a signal may end the wait for its answer.
+    awaits_turn: bool,
 }
 
 impl Socket {
@@ -313,7 +318,10 @@ impl Socket {
                 Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
                 done => return done,
             }
-            if let Err(e) = watchdog.get_or_insert_with(|| Watchdog::new(follower, *inode)).check(stream) {
+            if let Err(e) = watchdog
+                .get_or_insert_with(|| Watchdog::new(follower, *inode))
+                .check(stream, self.awaits_turn)
+            {
                 // Otherwise the drop of the buffered writer would wait again.
                 return stream.shutdown(Shutdown::Both).and(Err(e));
             }
@@ -357,7 +365,7 @@ impl Connection {
         stream: Arc<Uninherited<Stream>>,
         follower: Option<(Arc<Follower>, Option<u64>)>,
     ) -> Self {
-        let socket = Socket { stream, follower };
+        let socket = Socket { stream, follower, awaits_turn: false };
         Self {
             input: BufReader::new(socket.clone()),
             output: BufWriter::new(socket),

@@ -58,7 +58,7 @@ impl<'a> Watchdog<'a> {
 
     /// Fails with [`io::ErrorKind::TimedOut`] if the wait on `stream` should end, and with another error if the
     /// member should repeat its request.
-    pub(super) fn check(&mut self, stream: &Stream) -> io::Result<()> {
+    pub(super) fn check(&mut self, stream: &Stream, awaits_turn: bool) -> io::Result<()> {
         let Follower { clock, dir, flags, options, .. } = self.follower;
         let leader = Peer::of(stream);
         let is_paused = leader.is_stopped() || self.silent_checks >= IDLE_SILENT_CHECKS_MAX;
@@ -67,7 +67,9 @@ impl<'a> Watchdog<'a> {
         {
             return Err(io::Error::other(format!("{leader} was deposed")));
         }
-        if (is_paused || self.unanswered_checks >= IDLE_SILENT_CHECKS_MAX) && (options.is_interrupted)() {
+        if (awaits_turn || is_paused || self.unanswered_checks >= IDLE_SILENT_CHECKS_MAX)
+            && (options.is_interrupted)()
+        {
             let text = format!(
                 "a signal ended the wait for {leader}, which leads the shared store {}",
                 dir.display()

@@ -14,15 +14,15 @@ use super::replay::ReplayState;
 use super::share::Sharing;
 use super::state::RecordLogState;
 use super::writer::RecordWriter;
-use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Environment, LockMode, PoisoningDisk};
+use crate::env::lock::Mutex;
+use crate::env::{Environment, Fence, LockMode, PoisoningDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::limits::Alignment;
 use crate::format::{align_up, names};
 use crate::log::catalog_file::CatalogFile;
 use crate::log::create::{Plan, find_or_create, sync_name};
-use crate::log::directory::{hold, take_lock};
+use crate::log::directory::{hold, ownership, take_lock};
 use crate::log::feature_flags::FeatureFlags;
 use crate::log::recovery::counter_limits::check_numbers;
 use crate::log::recovery::policy::RecoveryPolicy;
@@ -151,8 +151,10 @@ impl RecordLog {
 
 fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<RecordLogState> {
     let mut environment = options.environment.clone();
-    let poisoned = Arc::new(OnceLock::new());
-    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&poisoned)));
+    let fence = Fence::new(&dir);
+    ownership::take(&environment, &dir, &fence)?;
+    let poisoned = Arc::clone(&fence.poisoned);
+    environment.disk = Arc::new(PoisoningDisk::new(environment.disk, fence));
     let segments = Arc::new(SegmentTable::default());
     let mut replayed = ReplayState::new(Arc::clone(&segments));
     let none = Checkpointed::default();

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Lock, Process};
+use crate::env::{Fence, Lock, Process};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Whether a store accepts reads and writes.
@@ -24,6 +24,7 @@ pub(crate) struct Lifecycle {
     pub(crate) is_served: Arc<AtomicBool>,
     /// Why the store accepts no more writes. The disk shares it, and sets it when the sync of a directory fails.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
+    pub(crate) fence: Arc<Fence>,
     /// Set when a close begins, to stop long work.
     pub(crate) closing: AtomicBool,
     /// Whether reads fail, after a close or during a suspension.
@@ -43,7 +44,7 @@ impl Lifecycle {
     pub(crate) fn new(
         dir: PathBuf,
         read_only: bool,
-        poisoned: Arc<OnceLock<Error>>,
+        fence: Arc<Fence>,
         lock: Box<dyn Lock>,
         process: Process,
     ) -> Self {
@@ -54,7 +55,8 @@ impl Lifecycle {
             is_replaced: AtomicBool::new(false),
             is_served: Arc::default(),
             suspension: Mutex::new(None),
-            poisoned,
+            poisoned: Arc::clone(&fence.poisoned),
+            fence,
             closing,
             closed,
             release_is_due,

@@ -11,8 +11,9 @@ use super::batch::{Batch, Condition, Expect, Operation};
 use super::committer::Committer;
 use super::job::Job;
 use crate::env::lock::Mutex;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, Result};
 use crate::numbers::Sequence;
+use crate::options::Options;
 use crate::state::store_state::StoreState;
 
 /// The state of a batch in the queue of turns. A clone has only the turn and the impatience.
@@ -85,6 +86,15 @@ impl Committer {
         }
         batch.admission.ticket.as_ref()
     }
+}
+
+/// Blocks until a write may pass, or a signal ends the wait.
+#[inline]
+pub(crate) fn wait_for_turns(ticket: &Ticket, options: &Options) -> Result<()> {
+    if ticket.wait_unless(options.is_interrupted) {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Locked, "a signal ended the wait for a transaction; nothing was written"))
 }
 
 pub(crate) fn turned_away() -> Error {

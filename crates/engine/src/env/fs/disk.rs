@@ -67,7 +67,7 @@ pub fn is_incidental(name: &OsStr) -> bool {
     const OF_VERSION_CONTROL: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
     let Some(name) = name.to_str() else { return false };
     [&OF_VOLUMES[..], &OF_DESKTOPS, &OF_VERSION_CONTROL].iter().any(|names| names.contains(&name))
-        || ["._", ".Trash-", REMOVED].iter().any(|prefix| name.starts_with(prefix))
+        || ["._", ".Trash-", ".fuse_hidden", ".nfs", REMOVED].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// A held lock. It is released when it is dropped or the process ends. A forked child does not inherit it.
@@ -189,6 +189,10 @@ pub trait File: Debug + Send + Sync {
     /// Whether the last name of the file was removed. The default says no.
     fn is_unlinked(&self) -> io::Result<bool> {
         Ok(false)
+    }
+    /// Makes the next read ask the server of a shared folder. The default does nothing.
+    fn drop_cached_pages(&self) -> io::Result<()> {
+        Ok(())
     }
     /// Maps the first `length` bytes for reading. Writes with [`File::write_at`] are visible in the map.
     fn map(&self, length: u64) -> io::Result<Map>;

@@ -11,6 +11,50 @@ const XFS_CREATION_BYTES: u64 = 256 << 10;
 #[cfg(all(unix, not(target_vendor = "apple")))]
 pub(super) const EXTENT_BYTES_MAX: u64 = 256 << 10;
 
+/// The remedy for a file system that lacks an ability.
+pub(crate) const SHARED_FOLDER_ADVICE: &str =
+    "keep the store on a local disk, or on a named volume in a container";
+
+/// Explains `error` if it is one of the `refusals` of a file system without that `ability`.
+#[cfg(unix)]
+pub(in crate::env) fn name_missing_ability(
+    error: std::io::Error,
+    ability: &str,
+    refusals: &[i32],
+) -> std::io::Error {
+    let is_refusal =
+        |code| [libc::EOPNOTSUPP, libc::ENOTSUP, libc::ENOSYS].contains(&code) || refusals.contains(&code);
+    if !error.raw_os_error().is_some_and(is_refusal) {
+        return error;
+    }
+    let text = format!("the file system does not support {ability}: {error}; {SHARED_FOLDER_ADVICE}");
+    std::io::Error::new(std::io::ErrorKind::Unsupported, text)
+}
+
+/// Tells the mount of a held directory from all others, on any machine. `None` if it is known to be local.
+#[cfg_attr(
+    not(target_os = "linux"),
+    expect(unused_variables, reason = "only Linux identifies its file systems")
+)]
+pub(crate) fn remote_mount_id(disk: &dyn Disk, dir: &Path) -> std::io::Result<Option<u64>> {
+    #[cfg(target_os = "linux")]
+    if let Some(descriptor) = disk.descriptor(dir)
+        && Mount::of(descriptor)?.file_system == FileSystem::Remote
+    {
+        use crate::env::{OsRandom, Random as _};
+
+        // Without `/proc`, each open counts as another mount.
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
+            .map(String::into_bytes)
+            .or_else(|_| {
+                let mut random = vec![0; 16];
+                OsRandom.fill(&mut random).map(|()| random)
+            })?;
+        return Ok(Some(xxhash_rust::xxh3::xxh3_64_with_seed(&boot, rustix::fs::fstat(descriptor)?.st_dev)));
+    }
+    Ok(None)
+}
+
 /// The kind of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux identifies its file systems"))]
@@ -20,6 +64,8 @@ pub(crate) enum FileSystem {
     /// Also below overlayfs.
     Btrfs,
     ZfsOrBcachefs,
+    /// Not known to be local: FUSE, virtiofs, 9p, NFS and so on.
+    Remote,
     /// Any other one, or a simulated disk.
     Other,
 }
@@ -102,6 +148,15 @@ impl Mount {
         const ZFS: i128 = 0x2fc1_2fc1;
         const BCACHEFS: i128 = 0xca45_1a4e;
         const OVERLAY: i128 = 0x794c_7630;
+        const TMPFS: i128 = 0x0102_1994;
+        const RAMFS: i128 = 0x8584_58f6;
+        const F2FS: i128 = 0xf2f5_2010;
+        const FAT: i128 = 0x4d44;
+        const EXFAT: i128 = 0x2011_bab0;
+        const NTFS3: i128 = 0x7366_746e;
+        const JFS: i128 = 0x3153_464a;
+        const UBIFS: i128 = 0x2405_1905;
+        const ECRYPTFS: i128 = 0xf15f;
 
         let found = match crate::env::uninterrupted(|| Ok(rustix::fs::fstatfs(&file)?)) {
             Err(e) if e.kind() == std::io::ErrorKind::Unsupported => {
@@ -117,7 +172,10 @@ impl Mount {
             // overlayfs reports the counts of its upper layer, and Btrfs counts no inodes.
             OVERLAY if found.f_files == 0 => FileSystem::Btrfs,
             ZFS | BCACHEFS => FileSystem::ZfsOrBcachefs,
-            _ => FileSystem::Other,
+            OVERLAY | TMPFS | RAMFS | F2FS | FAT | EXFAT | NTFS3 | JFS | UBIFS | ECRYPTFS => {
+                FileSystem::Other
+            }
+            _ => FileSystem::Remote,
         };
         Ok(Self { file_system, is_overlay: magic == OVERLAY })
     }

@@ -3,6 +3,7 @@
 //! `env/windows`.
 
 pub(super) mod disk;
+pub(super) mod fence;
 #[cfg(unix)]
 pub(super) mod file_lock;
 pub(super) mod file_system;

@@ -1,4 +1,4 @@
-//! A disk that poisons the store when the sync of a directory fails.
+//! A disk that poisons the store when the sync of a directory fails, or when its [`Fence`] stops a change.
 //!
 //! Invariant: after a failed sync of a directory, every later sync of it fails too while the store is open,
 //! and the store is poisoned. The operating system may have dropped the names that the failed sync should
@@ -11,7 +11,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 
-use crate::env::lock::{Mutex, OnceLock};
+use super::fence::{Fence, FencedFile};
+use crate::env::lock::Mutex;
 use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap};
 use crate::error::Error;
 
@@ -21,14 +22,12 @@ pub(crate) struct PoisoningDisk {
     disk: Arc<dyn Disk>,
     /// The kind and the message of each failure.
     failed: Mutex<BTreeMap<PathBuf, (io::ErrorKind, String)>>,
-    /// Why the store accepts no more writes.
-    poisoned: Arc<OnceLock<Error>>,
+    fence: Arc<Fence>,
 }
 
 impl PoisoningDisk {
-    /// The first failure sets `poisoned`, unless it is set already.
-    pub(crate) fn new(disk: Arc<dyn Disk>, poisoned: Arc<OnceLock<Error>>) -> Self {
-        Self { disk, failed: Mutex::default(), poisoned }
+    pub(crate) fn new(disk: Arc<dyn Disk>, fence: Arc<Fence>) -> Self {
+        Self { disk, failed: Mutex::default(), fence }
     }
 }
 
@@ -55,7 +54,7 @@ impl Disk for PoisoningDisk {
             && has_begun(error)
         {
             failed.insert(dir.to_path_buf(), (error.kind(), error.to_string()));
-            self.poisoned.get_or_init(|| Error::io("sync the directory", dir, error));
+            self.fence.poisoned.get_or_init(|| Error::io("sync the directory", dir, error));
         }
         result
     }
@@ -82,18 +81,25 @@ impl Disk for PoisoningDisk {
     }
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        self.disk.open(path, access)
+        if access == Access::Read {
+            return self.disk.open(path, access);
+        }
+        self.fence.check()?;
+        Ok(Box::new(FencedFile { file: self.disk.open(path, access)?, fence: Arc::clone(&self.fence) }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.fence.check()?;
         self.disk.rename(from, to)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.fence.check()?;
         self.disk.link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.fence.check()?;
         self.disk.remove_file(path)
     }
 
@@ -125,17 +131,17 @@ mod tests {
     use std::sync::Arc;
 
     use super::PoisoningDisk;
-    use crate::env::Disk;
-    use crate::env::lock::OnceLock;
     use crate::env::sim::{Fault, Op, SimDisk};
+    use crate::env::{Disk, Fence};
 
     #[test]
     fn f07_a_failed_sync_of_a_directory_stays_failed() {
         let sim = SimDisk::new(1);
         sim.create_dir(Path::new("/store")).unwrap();
         sim.create_dir(Path::new("/other")).unwrap();
-        let poisoned = Arc::new(OnceLock::new());
-        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::clone(&poisoned));
+        let fence = Fence::new("/store");
+        let poisoned = &fence.poisoned;
+        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::clone(&fence));
         disk.sync_dir(Path::new("/store")).unwrap();
         assert!(poisoned.get().is_none());
         sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::Other));
@@ -153,7 +159,7 @@ mod tests {
     fn f07_a_later_refusal_says_what_the_first_failure_was() {
         let sim = SimDisk::new(1);
         sim.create_dir(Path::new("/store")).unwrap();
-        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::new(OnceLock::new()));
+        let disk = PoisoningDisk::new(Arc::new(sim.clone()), Fence::new("/store"));
         sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::StorageFull));
         let first = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();
         let again = disk.sync_dir(Path::new("/store")).unwrap_err().to_string();

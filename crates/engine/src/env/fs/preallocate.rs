@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use crate::env::FileSystem;
 
 /// The errors of a file system that cannot reserve blocks. The first two are one number on Linux, but not on
-/// macOS.
-const UNSUPPORTED: [Errno; 3] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS];
+/// macOS. Shared folders and some versions of APFS refuse valid requests with the last two.
+const UNSUPPORTED: [Errno; 5] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INVAL, Errno::PERM];
 
 /// Extends `file` to `length` bytes and reserves its blocks.
 pub(in crate::env) fn preallocate(file: &fs::File, file_system: FileSystem, length: u64) -> io::Result<()> {
@@ -109,9 +109,7 @@ fn reserve(file: &fs::File, _: FileSystem, length: u64) -> Result<(), Errno> {
         // SAFETY: `F_PREALLOCATE` requires a pointer to an `fstore_t` that is valid for reads and writes.
         // `file` keeps the descriptor open.
         if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) } == -1 {
-            let error = Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO);
-            // Some versions of APFS refuse valid requests with `EINVAL`.
-            return Err(if error == Errno::INVAL { Errno::NOTSUP } else { error });
+            return Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO));
         }
     }
     if length > size { rustix::fs::ftruncate(file, length) } else { Ok(()) }

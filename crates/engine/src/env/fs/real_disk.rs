@@ -17,7 +17,9 @@ use rustix::io::Errno;
 use super::file_lock::FileLock;
 use super::owner::Owner;
 use super::real_file::RealFile;
-use crate::env::{Access, Disk, File, Lock, LockMode, PathKind, ScratchMap, uninterrupted};
+use crate::env::{
+    Access, Disk, File, Lock, LockMode, PathKind, ScratchMap, name_missing_ability, uninterrupted,
+};
 
 /// Uses `pread`, `pwrite`, `fallocate`, `fdatasync` and `mmap` for files, and `flock` for locks. On macOS,
 /// `F_PREALLOCATE` and `F_FULLFSYNC` replace `fallocate` and `fdatasync`.
@@ -240,7 +242,8 @@ impl Disk for HeldDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::File::from(self.at(dir).open_directory()?).sync_all()
+        let synced = fs::File::from(self.at(dir).open_directory()?).sync_all();
+        synced.map_err(|e| name_missing_ability(e, "the sync of a directory", &[libc::EINVAL]))
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {

@@ -88,6 +88,11 @@ impl File for RealFile {
         self.writeback.begin_sync(&self.file);
     }
 
+    #[cfg(target_os = "linux")]
+    fn drop_cached_pages(&self) -> io::Result<()> {
+        Ok(rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed)?)
+    }
+
     fn map(&self, length: u64) -> io::Result<Map> {
         store_file::map(&self.file, length)
     }

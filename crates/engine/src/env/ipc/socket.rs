@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, Shutdown, SocketAddrUnix, SocketType};
 
 use super::directory::{SharedDirectory, uses_linux};
-use crate::env::{OsRandom, Random, Uninherited, uninterrupted};
+use crate::env::{OsRandom, Random, Uninherited, name_missing_ability, uninterrupted};
 
 /// POSIX reports addresses with space for 92 to 108 bytes.
 const ADDRESS_BYTES: usize = 92;
@@ -51,7 +51,13 @@ impl SharedDirectory {
     }
 
     /// Replaces the socket `name`. It gets the owner and the permissions of the file `model`.
+    /// Fails with [`io::ErrorKind::Unsupported`] if the file system takes no sockets.
     pub(crate) fn listen(&self, name: &str, model: &str) -> io::Result<Listener> {
+        self.try_listen(name, model)
+            .map_err(|e| name_missing_ability(e, "sockets", &[libc::EINVAL, libc::EPERM]))
+    }
+
+    fn try_listen(&self, name: &str, model: &str) -> io::Result<Listener> {
         let dir = self.dir.get()?;
         match rustix::fs::unlinkat(dir, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => {}

@@ -14,7 +14,8 @@ use memmap2::{MmapOptions, MmapRaw};
 use rustix::fs::OFlags;
 
 use super::directory::SharedDirectory;
-use crate::env::Mount;
+use crate::env::memory::mapping::explain_refusal;
+use crate::env::{FileSystem, Mount};
 
 /// The map of the words. They are little-endian in the file.
 #[derive(Debug)]
@@ -51,10 +52,14 @@ impl SharedWords {
         let mut options = MmapOptions::new();
         options.len(Self::BYTES);
         let mount = Mount::of(&file)?;
-        if is_writable && !mount.file_system.copies_on_write() {
-            return Ok(Some(Self { map: options.map_raw(&file)?, mode: Mode::WriteMap }));
+        // A shared folder writes a changed page back late, perhaps over the words of the next writer.
+        if is_writable && !mount.file_system.copies_on_write() && mount.file_system != FileSystem::Remote {
+            return Ok(Some(Self {
+                map: options.map_raw(&file).map_err(explain_refusal)?,
+                mode: Mode::WriteMap,
+            }));
         }
-        let map = options.map_raw_read_only(&file)?;
+        let map = options.map_raw_read_only(&file).map_err(explain_refusal)?;
         let mode = if is_writable {
             Mode::WriteFile(file)
         } else if mount.is_overlay {

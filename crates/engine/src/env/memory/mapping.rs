@@ -197,7 +197,15 @@ impl Map {
 
 fn raw_map(file: &fs::File, length: u64) -> io::Result<MmapRaw> {
     let length = usize::try_from(length).map_err(io::Error::other)?;
-    MmapOptions::new().len(length).map_raw_read_only(file)
+    MmapOptions::new().len(length).map_raw_read_only(file).map_err(explain_refusal)
+}
+
+/// FUSE refuses shared maps with `ENODEV` if it has no page cache, and 9p with `EINVAL`.
+pub(in crate::env) fn explain_refusal(error: io::Error) -> io::Error {
+    cfg_select! {
+        windows => error,
+        _ => crate::env::name_missing_ability(error, "shared memory maps", &[libc::ENODEV, libc::EINVAL]),
+    }
 }
 
 /// A map of a file of the store that holds it. Reads are lent in place.

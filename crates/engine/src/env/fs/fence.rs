@@ -1,0 +1,121 @@
+//! Stops the writes of a process once another one has taken its store over.
+//!
+//! Invariant: a write or a sync succeeds only if the process owns the store both before and after it. So the next
+//! owner finds every acknowledged commit.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use crate::env::lock::OnceLock;
+use crate::env::{File, Map, PrivateMap};
+use crate::error::Error;
+
+type Check = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
+
+/// The test of ownership that comes before each change of a file.
+pub(crate) struct Fence {
+    dir: PathBuf,
+    check: OnceLock<Check>,
+    /// Why the store accepts no more writes.
+    pub(crate) poisoned: Arc<OnceLock<Error>>,
+}
+
+impl fmt::Debug for Fence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fence").finish_non_exhaustive()
+    }
+}
+
+impl Fence {
+    /// It lets everything pass until it is armed.
+    pub(crate) fn new(dir: impl Into<PathBuf>) -> Arc<Self> {
+        Arc::new(Self { dir: dir.into(), check: OnceLock::new(), poisoned: Arc::default() })
+    }
+
+    /// Only the first call has an effect.
+    pub(crate) fn arm(&self, check: impl Fn() -> io::Result<()> + Send + Sync + 'static) {
+        self.check.get_or_init(|| Box::new(check));
+    }
+
+    pub(crate) fn is_armed(&self) -> bool {
+        self.check.get().is_some()
+    }
+
+    /// A failure poisons the store.
+    #[inline]
+    pub(crate) fn check(&self) -> io::Result<()> {
+        self.check.get().map_or(Ok(()), |check| check()).inspect_err(|error| {
+            self.poisoned.get_or_init(|| Error::io("write to", &self.dir, error));
+        })
+    }
+}
+
+/// A writable file behind a fence.
+#[derive(Debug)]
+pub(super) struct FencedFile {
+    pub(super) file: Box<dyn File>,
+    pub(super) fence: Arc<Fence>,
+}
+
+impl File for FencedFile {
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        self.fence.check()?;
+        let count = self.file.write_at(buffer, offset)?;
+        self.fence.check()?;
+        Ok(count)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()?;
+        self.fence.check()
+    }
+
+    fn allocate(&self, length: u64) -> io::Result<()> {
+        self.fence.check()?;
+        self.file.allocate(length)
+    }
+
+    fn fill_with_zeros(&self, bytes: Range<u64>) -> io::Result<()> {
+        self.fence.check()?;
+        self.file.fill_with_zeros(bytes)
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.fence.check()?;
+        self.file.set_length(length)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_at(buffer, offset)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.file.length()
+    }
+
+    fn begin_sync(&self) {
+        self.file.begin_sync();
+    }
+
+    fn is_unlinked(&self) -> io::Result<bool> {
+        self.file.is_unlinked()
+    }
+
+    fn drop_cached_pages(&self) -> io::Result<()> {
+        self.file.drop_cached_pages()
+    }
+
+    fn map(&self, length: u64) -> io::Result<Map> {
+        self.file.map(length)
+    }
+
+    fn map_ahead(&self, length: u64) -> io::Result<Map> {
+        self.file.map_ahead(length)
+    }
+
+    fn map_private(&self, length: u64) -> io::Result<PrivateMap> {
+        self.file.map_private(length)
+    }
+}
