@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use futures_util::FutureExt as _;
 use pentad_protocol::Failure;
 use pentad_server::Connection;
 use pentad_server::accounts::{Account, Reservation};
@@ -99,6 +100,18 @@ impl Link {
         };
         self.memory.set_awaits_client(false);
         Ok(is_open)
+    }
+
+    /// Whether the client has closed its side. This reads a little ahead, and does not wait.
+    pub(crate) fn has_input_ended(&mut self) -> bool {
+        while self.backlog.tail.len() < KEPT_BYTES_MAX {
+            match read(&mut self.input, &mut self.backlog.tail).now_or_never() {
+                Some(Ok(true)) => {}
+                Some(Ok(false) | Err(_)) => return true,
+                None => break,
+            }
+        }
+        false
     }
 
     /// Makes room for `wanted_bytes` in all, and `free_bytes` more. Replaces a buffer that is far too large.

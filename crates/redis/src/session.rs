@@ -327,7 +327,7 @@ impl Session {
                     Err(failure) => job.fail(&failure.into()),
                 },
                 Some(Deferral::SlowScript) => job.runs_alone = true,
-                Some(Deferral::Lock) => job = Box::pin(self.run_after_lock(job)).await,
+                Some(Deferral::Lock) => job = Box::pin(self.run_after_lock(job, link)).await,
                 None => job = self.batcher().answer(job).await,
             }
         }
@@ -339,11 +339,16 @@ impl Session {
     }
 
     /// Repeats a job until no lock turns it away. The waiting room bounds the memory of all such jobs.
-    async fn run_after_lock(&mut self, mut job: Job) -> Job {
+    async fn run_after_lock(&mut self, mut job: Job, link: &mut Link) -> Job {
         let shared = Arc::clone(&self.shared);
         let deadline = tokio::time::Instant::now() + WAIT_MAX;
         let mut seat = None;
         while shared.waiting_room.wait::<TokioTimers>(&mut seat, &job, deadline).await {
+            // Its client has given up, and may write newer values on another connection.
+            if link.has_input_ended() {
+                job.fail(&overloaded("the connection was closed behind a lock; nothing was written"));
+                return job;
+            }
             job = self.batcher().answer(job).await;
             let is_locked = job.deferral.take_if(|deferral| matches!(deferral, Deferral::Lock)).is_some();
             if !is_locked || !job.replies.is_empty() {

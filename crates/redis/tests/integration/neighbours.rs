@@ -141,3 +141,18 @@ async fn f39_commands_behind_the_lock_of_a_local_program_fail_with_a_known_outco
     assert_eq!(client.ask("DBSIZE").await, "(1)");
     served.server.shutdown().await;
 }
+
+/// A client timed out, reconnected and went on. Its first write then overwrote the later ones.
+#[tokio::test]
+async fn f39_a_write_behind_a_lock_ends_with_its_connection() {
+    let served = ServedDirectory::start().await;
+    let transaction = served.store.to_async().begin_write().await.unwrap();
+    let mut client = served.client().await;
+    client.send("SET key stale").await;
+    client.end_requests().await;
+    let reply = client.reply().await;
+    assert!(reply.ends_with("the connection was closed behind a lock; nothing was written"), "{reply}");
+    drop(transaction);
+    assert_eq!(served.client().await.ask("DBSIZE").await, "(0)");
+    served.server.shutdown().await;
+}

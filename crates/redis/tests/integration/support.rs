@@ -112,6 +112,10 @@ impl Client {
         tokio::time::timeout(PATIENCE, self.stream.read_to_end(&mut Vec::new())).await.unwrap().unwrap()
     }
 
+    pub(crate) async fn end_requests(&mut self) {
+        self.stream.shutdown().await.unwrap();
+    }
+
     pub(crate) async fn send(&mut self, command: &str) {
         let words: Vec<_> = command.split(' ').map(|word| word.replace('_', " ")).collect();
         self.send_words(&words).await;
