@@ -120,12 +120,16 @@ impl Backups {
             self.record(number).is_ok_and(|record| incarnation_of(&record) == incarnation_of(arriving))
         };
         if matches!(self.owner, Owner::Store(_))
-            && read_header(self.disk(), &self.dir).is_err_and(|error| is_loss(&error))
+            && self.has_lost_header()
             && self.numbers()?.into_iter().any(is_of_replica)
         {
             create(self.disk(), &self.dir, cluster)?;
         }
         Ok(())
+    }
+
+    pub(super) fn has_lost_header(&self) -> bool {
+        read_header(self.disk(), &self.dir).is_err_and(|error| is_loss(&error))
     }
 
     /// The backups, oldest first.
@@ -185,7 +189,20 @@ impl Backups {
         for number in self.numbers()? {
             match self.record(number) {
                 Ok(record) if info(&record).covers(point) => {
-                    found.insert(self.history_id(&record), number);
+                    let history = self.history_id(&record);
+                    // After a rollback, the later backup takes the time of the lost commits for a quiet one.
+                    if let (RestorePoint::Time(_), Some(&earlier)) = (point, found.get(&history))
+                        && reused_sequences(
+                            &self.record(earlier)?,
+                            &record,
+                            &self.markers()?,
+                            &self.timelines()?,
+                        )
+                        .is_some()
+                    {
+                        continue;
+                    }
+                    found.insert(history, number);
                 }
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::Damaged => unreadable = Some(error),

@@ -250,6 +250,8 @@ impl<'a> Restore<'a> {
         }
         if let Owner::Store(store_id) = self.backups.owner
             && identity.store_id != store_id
+            // Without the header, the owner is a guess. The replicas of a cluster have different ids.
+            && !self.backups.has_lost_header()
         {
             return Err(Error::damaged(&path, 0, "it is the record of a backup of another store"));
         }

@@ -10,6 +10,7 @@ use pentad_testkit::files_below;
 
 use super::value_at;
 
+const FIRST_ID: [u8; 16] = [7; 16];
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn replica_with(values: &[&str]) -> Store {
@@ -22,10 +23,15 @@ fn replica_with(values: &[&str]) -> Store {
 
 /// Runs a round that was asked for at that time.
 fn back_up(replica: &Store, to: &Path, asked: SystemTime) {
+    back_up_recovered(replica, to, asked, FIRST_ID);
+}
+
+fn back_up_recovered(replica: &Store, to: &Path, asked: SystemTime, cluster_id: [u8; 16]) {
     let sent = replica.lend_backup(|lent| {
         let record = engine::Backups::backdate(lent.record(), asked, HOUR).unwrap();
         let mut arriving =
-            engine::Backups::receive_round(to, [7; 16], &[], &record, &Options::new(), HOUR, HOUR).unwrap();
+            engine::Backups::receive_round(to, cluster_id, &[FIRST_ID], &record, &Options::new(), HOUR, HOUR)
+                .unwrap();
         for (number, part) in Vec::from_iter(arriving.missing().cloned()).iter().enumerate() {
             let mut bytes = vec![0; usize::try_from(part.end - part.start).unwrap()];
             lent.read(&part.name, part.start, &mut bytes).unwrap();
@@ -58,6 +64,20 @@ fn f38_a_rollback_between_two_leaders_is_recorded() {
         assert!(is_refused(to.path(), RestorePoint::sequence(2)), "{values:?}");
         assert_eq!(value_at(to.path(), RestorePoint::newest()), "new");
     }
+}
+
+#[test]
+fn f38_a_time_restores_the_commits_that_a_rollback_has_lost() {
+    let to = tempfile::tempdir().unwrap();
+    let survivor = replica_with(&["1"]);
+    let leader = replica_with(&["1"]);
+    back_up(&leader, to.path(), SystemTime::now());
+    leader.put("key", "lost").unwrap();
+    let before_the_loss = SystemTime::now();
+    back_up(&leader, to.path(), before_the_loss);
+    back_up_recovered(&survivor, to.path(), SystemTime::now(), [8; 16]);
+    assert_eq!(value_at(to.path(), RestorePoint::time(before_the_loss)), "lost");
+    assert_eq!(value_at(to.path(), RestorePoint::newest()), "1");
 }
 
 /// The sender reads its clock after the capture, so commits of that time may be missing.
