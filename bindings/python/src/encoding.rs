@@ -169,7 +169,7 @@ impl<'a, 'py> Encoder<'a, 'py> {
         let contents = self.reduce.map(|reduce| reduce.call1((object,))).transpose()?;
         let Some(contents) = contents.filter(|contents| !contents.is_none()) else {
             return Err(PyTypeError::new_err(format!(
-                "a {} of a cache cannot contain the type {}; list a dataclass, named tuple, enum or \
+                "a {} of a cache cannot contain the type {}; list a plain class, dataclass, named tuple, enum or \
                  pydantic model in `types=`, or give the cache a codec",
                 self.role,
                 object.get_type().fully_qualified_name()?

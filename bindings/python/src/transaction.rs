@@ -222,6 +222,13 @@ impl Transaction {
         Ok(self.running()?.view().sequence())
     }
 
+    /// Adds to the decimal number at a key and returns the sum. An absent key counts as 0.
+    #[pyo3(signature = (key, by=1, /))]
+    fn increment(&mut self, py: Python<'_>, key: Key, by: i64) -> PyResult<i64> {
+        let running = self.running()?;
+        py.detach(|| wait(running.increment(key, by)))
+    }
+
     /// Deletes a key if it exists. The commit does not depend on whether it does.
     #[pyo3(signature = (key, /))]
     fn delete(&mut self, key: Key) -> PyResult<()> {

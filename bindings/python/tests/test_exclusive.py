@@ -101,7 +101,7 @@ def test_waiting_tasks_do_not_starve_the_holder(db: pentad.Store) -> None:
 
     async def count() -> None:
         async with store.begin_write() as transaction:
-            await transaction.put("n", b"%d" % (int(await transaction.get("n", b"0")) + 1))
+            await transaction.increment("n")
 
     async def main() -> None:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))

@@ -91,7 +91,7 @@ pub use pentad_client::{self as client, Client, ClientBuilder, Security};
 #[cfg(feature = "directory")]
 pub use pentad_engine::{self as engine, Retention, SizeBound};
 #[cfg(feature = "tables")]
-pub use pentad_engine::{Codec, KeyType, TableDefinition, TableKey};
+pub use pentad_engine::{Codec, KeyType, TableDefinition, TableKey, table_key};
 pub use pentad_keyspace::{
     self as keyspace, Address, Backup, Batch, Bytes, Capabilities, Change, Commit, Content, Durability,
     Error, ErrorKind, Estimate, Event, Expect, Expiry, Info, KeyRange, Outcome, Page, Result, Row, Scan,

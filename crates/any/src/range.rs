@@ -99,6 +99,24 @@ impl AsyncRange {
         Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, &value))))
     }
 
+    /// The same with an owned value.
+    #[cfg(feature = "tables")]
+    #[inline]
+    pub(crate) fn poll_with_value<T>(
+        &mut self,
+        is_back: bool,
+        context: &mut Context<'_>,
+        convert: impl FnOnce(&[u8], Bytes) -> Result<T>,
+    ) -> Poll<Option<Result<T>>> {
+        #[cfg(feature = "directory")]
+        if let Source::Engine(rows) = &mut self.source {
+            let row = rows.next_with_value(is_back, |key, value| convert(key, value.into()));
+            return Poll::Ready(row.map(|row| row.map_err(pentad_local_backend::keyspace_error)?));
+        }
+        let row = ready!(self.poll_owned(is_back, context));
+        Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, value))))
+    }
+
     /// A cursor over the remaining rows; see [`Range::cursor`]. After [`AsyncRange::rev`] it has the opposite order.
     #[inline]
     pub fn cursor(self) -> AsyncCursor {

@@ -6,7 +6,7 @@
 //! | `listing` | the list of tables, and their drop |
 //! | `layout`, `value` | the bytes of the rows of an open table, and the types of its values |
 //! | `catalog`, `key_types` | the recorded key types, and which other types can read them |
-//! | `checks` | how stores, snapshots, transactions and batches consult the catalog |
+//! | `checks`, `records` | how stores, snapshots, transactions and batches consult and change the catalog |
 
 mod catalog;
 mod checks;
@@ -15,6 +15,7 @@ mod layout;
 mod listing;
 mod page;
 mod reads;
+mod records;
 mod value;
 mod watch;
 mod writes;
@@ -92,7 +93,8 @@ use crate::{
 ///   new type late.
 /// - A table from before 0.1.1 or from `pentad-engine` is unlisted and unchecked until its next put through
 ///   `pentad-any`.
-/// - Two simultaneous first writers with different types both pass.
+/// - Of two simultaneous first writers with different types, the second fails, unless its batch has a `request` id.
+///   A transaction with over 1 MiB of values conflicts with any other first writer.
 /// - A client skips the check if its token does not cover the whole table, or if a server before 0.1.1 refuses
 ///   it the records. `tables` needs a token for the whole namespace, and `--table` one for the whole table.
 /// - `pentad copy` takes the records along, and refuses a table of another type. An export has them only with

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use pentad_keyspace::turns::{Watchdog, holding};
 use pentad_keyspace::{
-    Bytes, Durability, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, wait,
+    At, Bytes, Durability, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, View, wait,
     yield_periodically,
 };
 
@@ -158,7 +158,21 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn transaction(&self) -> Result<Transaction> {
-        Ok(Transaction { inner: wait(self.0.transaction())? })
+        Ok(self.begin_on(self.current_view()?))
+    }
+
+    fn current_view(&self) -> Result<Arc<dyn View>> {
+        #[cfg(feature = "directory")]
+        if let Some(snapshot) = crate::snapshot::of_directory(&**self.keyspace()) {
+            return Ok(Arc::new(pentad_local_backend::DirectoryView(snapshot)));
+        }
+        wait(self.keyspace().view(At::NOW))
+    }
+
+    #[inline]
+    fn begin_on(&self, view: Arc<dyn View>) -> Transaction {
+        let core = pentad_keyspace::Transaction::on_view(Arc::clone(self.keyspace()), view);
+        Transaction { inner: AsyncTransaction::new(core, &self.0) }
     }
 
     /// Runs `run` in a transaction and commits it. If another commit interferes, runs it again. An error of `run`
@@ -206,7 +220,8 @@ impl Store {
         &self,
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut transaction = Transaction { inner: wait(self.0.first_run())? };
+        let mut transaction = self.begin_on(self.current_view()?);
+        transaction.inner.core.depend_on_rows_read();
         loop {
             let result = holding(transaction.inner.core.turn_id(), || run(&mut transaction))?;
             if is_committed(transaction.commit_blocking())? {
@@ -260,10 +275,17 @@ with_blocking!(
         pub async fn pop_last(&mut self, prefix: impl AsRef<[u8]>) -> Result<Option<(Bytes, Bytes)>> {
             Ok(self.core.pop_of_prefix(prefix.as_ref(), true).await?.map(Row::into_pair))
         }
+
+        /// Adds `delta` to the decimal number at `key`, and returns the sum, like [`Store::increment`]. It reads and
+        /// puts the key, so no two committed transactions get the same number.
+        pub async fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
+            self.core.increment(key, delta).await
+        }
     }
 );
 
 impl AsyncTransaction {
+    #[inline]
     fn new(core: pentad_keyspace::Transaction, store: &AsyncStore) -> Self {
         Self {
             core,
@@ -318,8 +340,8 @@ impl AsyncTransaction {
     async fn commit_run(&mut self) -> Result<Outcome> {
         self.wait_for_own_lock(false).await?;
         #[cfg(feature = "tables")]
-        if let Some(records) = self.record_tables().await? {
-            return self.core.commit().await.inspect(|outcome| records.committed(outcome));
+        if self.has_unchecked_tables() {
+            return futures_util::FutureExt::boxed(self.commit_to_tables(false)).await;
         }
         self.core.commit().await
     }
@@ -402,10 +424,12 @@ impl Transaction {
 
     fn commit_blocking(&mut self) -> Result<Outcome> {
         let inner = &mut self.inner;
-        wait(inner.wait_for_own_lock(true))?;
+        if inner.holding.is_none() && !inner.shared.holders.is_empty() {
+            wait(inner.wait_for_own_lock(true))?;
+        }
         #[cfg(feature = "tables")]
-        if let Some(records) = wait(inner.record_tables())? {
-            return inner.core.commit_blocking().inspect(|outcome| records.committed(outcome));
+        if inner.has_unchecked_tables() {
+            return wait(inner.commit_to_tables(true));
         }
         inner.core.commit_blocking()
     }

@@ -173,7 +173,11 @@ impl<V: HeldValue, E: Copy> Log<V, E> {
 #[inline]
 fn reserve<T>(vector: &mut Vec<T>, additional: usize, advise: fn(Range<usize>)) {
     if vector.capacity() - vector.len() < additional {
-        vector.reserve(additional);
+        if vector.capacity() == 0 {
+            *vector = Vec::with_capacity(additional.max(4));
+        } else {
+            vector.reserve(additional);
+        }
         let start = vector.as_ptr().addr();
         advise(start..start + vector.capacity() * size_of::<T>());
     }

@@ -14,6 +14,9 @@ use crate::spans::End;
 /// From this many ranges on, the record merges the closed ones.
 const UNMERGED_RANGES_MAX: usize = 64;
 
+/// Fewer keys are compared one by one.
+const HASHED_KEYS_MIN: usize = 8;
+
 /// The keys of a range on which the commit depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dependency {
@@ -40,9 +43,24 @@ fn key_at<'k>(bytes: &'k [u8], ends: &[usize], at: usize) -> &'k [u8] {
 impl Keys {
     fn insert(&mut self, key: &[u8]) {
         let Self { bytes, ends, index } = self;
-        if index.find_or_insert(key, ends.len(), |at| key_at(bytes, ends, at)).is_none() {
-            bytes.extend_from_slice(key);
-            ends.push(bytes.len());
+        let is_new = if ends.len() < HASHED_KEYS_MIN {
+            (0..ends.len()).all(|at| key_at(bytes, ends, at) != key)
+        } else {
+            index.find_or_insert(key, ends.len(), |at| key_at(bytes, ends, at)).is_none()
+        };
+        if !is_new {
+            return;
+        }
+        if ends.is_empty() {
+            *bytes = Vec::with_capacity(key.len().max(128));
+            *ends = Vec::with_capacity(HASHED_KEYS_MIN);
+        }
+        bytes.extend_from_slice(key);
+        ends.push(bytes.len());
+        if ends.len() == HASHED_KEYS_MIN {
+            for at in 0..HASHED_KEYS_MIN {
+                index.find_or_insert(key_at(bytes, ends, at), at, |at| key_at(bytes, ends, at));
+            }
         }
     }
 

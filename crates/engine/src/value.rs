@@ -19,7 +19,7 @@ pub struct Value {
 
 impl Value {
     /// The bytes `[start, start + length)` of `map`, which must be published.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn new(map: &StoreMap, start: u64, length: u64) -> Self {
         Self { bytes: map.share(start, length) }
     }

@@ -9,20 +9,21 @@ mod rows;
 mod scans;
 mod stored_rows;
 mod turn;
+mod writes;
 
 use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, End, Value, Write, prefix_span};
-use pentad_turns::{Cut, KeySet, Retries, Span};
+use pentad_draft::{Dependency, End, Write, prefix_span};
+use pentad_turns::{KeySet, Retries, Span};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;
 use self::turn::Holder;
 use crate::batch::{Durability, Expiry, Step};
 use crate::error::{Error, ErrorKind, Result, escape_key};
-use crate::keyspace::{At, Capabilities, Consistency, Keyspace, Turn};
+use crate::keyspace::{At, Consistency, Keyspace, Turn};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 
@@ -113,6 +114,7 @@ impl Transaction {
 
     /// Begins a transaction on a view of `keyspace`. Transactions in several namespaces can share one
     /// [view](View::namespace), and [one commit](Transaction::join).
+    #[inline]
     pub fn on_view(keyspace: Arc<dyn Keyspace>, view: Arc<dyn View>) -> Self {
         Self {
             parts: vec![Part::new(keyspace.name(), view)],
@@ -136,6 +138,13 @@ impl Transaction {
     #[must_use]
     pub fn with_partial_ranges(self) -> Self {
         Self { dependency: Dependency::PartRead, ..self }
+    }
+
+    /// For `pentad-any`: the same in place.
+    #[doc(hidden)]
+    #[inline]
+    pub fn depend_on_rows_read(&mut self) {
+        self.dependency = Dependency::PartRead;
     }
 
     /// The keyspace on which the transaction began.
@@ -482,60 +491,5 @@ impl Transaction {
         let _call = self.begin_call().await?;
         let row = poll_fn(|context| self.part_mut().poll_pop(prefix, End::of(reverse), context)).await;
         self.checked(row.transpose())
-    }
-
-    /// For the front ends: [`Transaction::put`] with a copy of `value`. A short value needs no allocation.
-    #[doc(hidden)]
-    pub fn put_copy(&mut self, key: &[u8], value: &[u8], expiry: Expiry) -> &mut Self {
-        self.write(key, Write::Put(Value::Borrowed(value), expiry))
-    }
-
-    /// Stores `value` under `key` at the commit. A time to live begins then.
-    pub fn put(&mut self, key: impl AsRef<[u8]>, value: Bytes, expiry: Expiry) -> &mut Self {
-        self.write(key.as_ref(), Write::Put(Value::of(&value), expiry))
-    }
-
-    /// Changes the deadline of `key` at the commit, if the key exists.
-    pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        let write = match own_value(self.part_mut().draft(), key.as_ref()) {
-            Some(Some(value)) => return self.put(key, value, expiry),
-            Some(None) => Write::Delete,
-            None => Write::SetExpiry(expiry),
-        };
-        self.has_renewals = true;
-        self.write(key.as_ref(), write)
-    }
-
-    /// Deletes `key` at the commit, if it exists.
-    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
-        self.write(key.as_ref(), Write::Delete)
-    }
-
-    /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this call.
-    /// The commit does not depend on them.
-    pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
-        self.touch();
-        self.part_mut().draft().delete_range(Cut::span(&range));
-        self
-    }
-
-    /// [`Transaction::delete_range`] for all keys.
-    pub fn clear(&mut self) -> &mut Self {
-        self.delete_range(KeyRange::ALL)
-    }
-
-    /// Sets the durability of the commit.
-    pub fn durability(&mut self, durability: Durability) -> &mut Self {
-        self.durability = durability;
-        self
-    }
-
-    fn write(&mut self, key: &[u8], write: Write<'_, Bytes, Expiry>) -> &mut Self {
-        if key.len() > Capabilities::default().key_bytes_max {
-            self.long_key = Some(escape_key(key));
-        }
-        self.touch();
-        self.part_mut().draft().write(key, write);
-        self
     }
 }

@@ -70,6 +70,13 @@ impl KeySet {
         self.namespaces.iter().map(|(name, spans)| (&name[..], &spans[..]))
     }
 
+    /// Whether all keys are in this namespace.
+    pub(crate) fn has_only(&self, namespace: &str) -> bool {
+        // The name is usually empty, and `memcmp` is slow on its dangling pointer.
+        let is_same = |(name, _): (&String, _)| name.bytes().eq(namespace.bytes());
+        self.namespaces.len() == 1 && self.namespaces.first_key_value().is_some_and(is_same)
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.namespaces.values().flatten().map(bytes_of).sum()
     }

@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crate::queue::lock;
@@ -29,7 +30,9 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(600);
 /// The marks of one lock.
 #[derive(Debug, Default)]
 pub struct Lease {
-    holder: String,
+    holder: OnceLock<String>,
+    /// Gives the holder its name when somebody asks.
+    first_thread: Option<Thread>,
     /// Changes with each call. Observers compare it, so a call reads no clock.
     calls: AtomicU64,
     running_calls: AtomicUsize,
@@ -56,12 +59,19 @@ struct Confirmation {
 impl Lease {
     /// A lease without a lock yet.
     pub fn new(holder: String) -> Arc<Self> {
-        Arc::new(Self { holder, ..Self::default() })
+        Arc::new(Self { holder: holder.into(), ..Self::default() })
+    }
+
+    pub(crate) fn of_this_thread() -> Arc<Self> {
+        Arc::new(Self { first_thread: Some(std::thread::current()), ..Self::default() })
     }
 
     /// Names the holder in the log.
     pub fn holder(&self) -> &str {
-        &self.holder
+        let name = |thread: &Thread| {
+            format!("thread {} of process {}", thread.name().unwrap_or("<unnamed>"), std::process::id())
+        };
+        self.holder.get_or_init(|| self.first_thread.as_ref().map(name).unwrap_or_default())
     }
 
     /// Marks a call of the holder.

@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use self::index::Keys;
 use self::rules::Rules;
+use self::rules::thin::ThinLock;
 use crate::key_set::KeySet;
 use crate::retries::Claim;
 
@@ -60,6 +61,7 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     rules: Rules,
+    thin: Option<ThinLock>,
     /// One write with unknown keys stands for all unlisted writes.
     unlisted_entry: Option<u64>,
     idle_ticks: u32,
@@ -71,9 +73,23 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+impl State {
+    /// The rules, with any thin lock in their tables.
+    fn inflated(&mut self) -> &mut Rules {
+        if let Some(thin) = self.thin.take() {
+            self.rules.inflate(thin);
+        }
+        &mut self.rules
+    }
+}
+
 impl Shared {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = lock(&self.state);
+        self.change_locked(lock(&self.state), change)
+    }
+
+    fn change_locked<T>(&self, mut state: MutexGuard<'_, State>, change: impl FnOnce(&mut State) -> T) -> T {
+        state.inflated();
         let result = change(&mut state);
         self.update_unlisted_entry(&mut state);
         let wakers = state.rules.settle();
@@ -146,7 +162,13 @@ impl Queue {
     /// A `seed` decides the ids of the turns.
     #[doc(hidden)]
     pub fn with_clock(now: fn() -> Instant, start_timer: fn(Timer) -> bool, seed: Option<u64>) -> Self {
-        let state = State { rules: Rules::new(now), unlisted_entry: None, idle_ticks: 0, is_closed: false };
+        let state = State {
+            rules: Rules::new(now),
+            thin: None,
+            unlisted_entry: None,
+            idle_ticks: 0,
+            is_closed: false,
+        };
         Self(Arc::new(Shared {
             state: Mutex::new(state),
             is_active: AtomicBool::new(false),
@@ -166,7 +188,18 @@ impl Queue {
     /// The same for a turn that keeps its id from an earlier queue.
     #[doc(hidden)]
     pub fn turn_with_id(&self, claim: &Claim, id: u64) -> Option<Ticket> {
-        let keys = Keys::new(claim.keys.clone());
+        if claim.is_exclusive() {
+            let state = &mut *lock(&self.0.state);
+            if self.0.is_active.load(SeqCst)
+                && !state.is_closed
+                && state.thin.is_none()
+                && let Some(thin) = state.rules.thin_lock(id, claim)
+            {
+                state.idle_ticks = 0;
+                return Some(self.ticket(Position::Turn { number: state.thin.insert(thin).number, id }));
+            }
+        }
+        let keys = Keys::new(claim.keys().clone());
         let number = self.0.change(|state| {
             if state.is_closed {
                 return None;
@@ -193,6 +226,14 @@ impl Queue {
         self.list_write(turn, has_fence, keys())
     }
 
+    /// [`Queue::write`] for a commit within the keys of its exclusive `turn`. `None` unless that is alone in the queue.
+    #[doc(hidden)]
+    pub fn commit_alone(&self, turn: u64, has_fence: bool) -> Option<Ticket> {
+        let mut state = lock(&self.0.state);
+        let thin = state.thin.as_mut().filter(|thin| thin.id == turn && thin.is_intact())?;
+        Some(self.ticket(Position::Write { number: thin.begin_commit(has_fence), lifts_fence: has_fence }))
+    }
+
     fn list_write(&self, turn: Option<u64>, has_fence: bool, keys: KeySet) -> Ticket {
         let keys = Keys::new(keys);
         let (number, lifts_fence) = self.0.change(|state| state.rules.add_write(keys, turn, has_fence));
@@ -207,13 +248,13 @@ impl Queue {
     /// Whether an exclusive transaction has its lock.
     #[doc(hidden)]
     pub fn has_exclusive_turns(&self) -> bool {
-        lock(&self.0.state).rules.leases().next().is_some()
+        lock(&self.0.state).inflated().leases().next().is_some()
     }
 
     /// Tells the exclusive transactions that they have lost their locks.
     #[doc(hidden)]
     pub fn revoke_leases(&self) {
-        lock(&self.0.state).rules.leases().for_each(crate::Lease::lose);
+        lock(&self.0.state).inflated().leases().for_each(crate::Lease::lose);
     }
 
     /// Ends all turns, and grants no more.
@@ -268,7 +309,14 @@ impl Ticket {
         };
         // The waker is cloned and the previous one dropped without the lock, because both run foreign code.
         let mut waker = Some(context.waker().clone());
-        self.shared.change(|state| state.rules.poll(number, &mut waker))
+        let mut state = lock(&self.shared.state);
+        if let State { thin: Some(thin), rules, .. } = &mut *state
+            && (thin.number == number || thin.has_commit(number))
+        {
+            thin.start(rules);
+            return Poll::Ready(());
+        }
+        self.shared.change_locked(state, |state| state.rules.poll(number, &mut waker))
     }
 
     /// Whether [`Ticket::poll`] is ready.
@@ -340,12 +388,14 @@ impl Ticket {
 
     /// Whether this turn lasts, and no other write has changed its keys since it began.
     pub fn is_intact(&self) -> bool {
-        lock(&self.shared.state).rules.is_intact(self.id())
+        let mut state = lock(&self.shared.state);
+        state.thin.as_ref().is_some_and(|thin| thin.id == self.id() && thin.is_intact())
+            || state.inflated().is_intact(self.id())
     }
 
     /// Whether this turn has ended.
     pub fn is_over(&self) -> bool {
-        !lock(&self.shared.state).rules.is_open(self.id())
+        !lock(&self.shared.state).inflated().is_open(self.id())
     }
 
     /// Ends this turn like a drop, and wakes its waiter.
@@ -364,10 +414,15 @@ impl Drop for Ticket {
                 state.rules.turned_away.remove(&number);
                 state.rules.release(id);
             }),
-            Position::Write { number, .. } => shared.change(|state| {
-                state.rules.turned_away.remove(&number);
-                state.rules.remove(number);
-            }),
+            Position::Write { number, .. } => {
+                let mut state = lock(&shared.state);
+                if state.thin.take_if(|thin| thin.has_commit(number)).is_none() {
+                    shared.change_locked(state, |state| {
+                        state.rules.turned_away.remove(&number);
+                        state.rules.remove(number);
+                    });
+                }
+            }
             Position::Unlisted => {
                 let is_last = shared.unlisted.fetch_sub(1, SeqCst) == 1;
                 if is_last && shared.is_active.load(SeqCst) {

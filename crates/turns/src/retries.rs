@@ -8,6 +8,7 @@
 //! | 5, 7, … | no lock, because a stalled write keeps every lock on its keys from being intact |
 //! | 6 | also the keys between those keys, because each run seems to use others |
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,7 +30,7 @@ const OVERRUNS_MAX: u32 = 4;
 /// A request for a turn.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    pub(crate) keys: KeySet,
+    keys: Arc<KeySet>,
     length: Duration,
     is_lock: bool,
     /// Only an exclusive transaction has one.
@@ -44,18 +45,41 @@ impl Claim {
     /// A claim on `keys`. Its length is at least a second, and at most a minute.
     pub fn new(mut keys: KeySet, length: Duration, is_lock: bool) -> Self {
         keys.sort();
-        Self { keys, length: length.clamp(LENGTH_MIN, LENGTH_MAX), is_lock, lease: None, is_impatient: false }
+        Self {
+            keys: Arc::new(keys),
+            length: length.clamp(LENGTH_MIN, LENGTH_MAX),
+            is_lock,
+            lease: None,
+            is_impatient: false,
+        }
     }
 
     /// The claim of an exclusive transaction: a lock on whole namespaces, for as long as its holder is active.
     #[doc(hidden)]
     pub fn exclusive<'n>(namespaces: impl IntoIterator<Item = &'n str>) -> Self {
-        let mut keys = KeySet::default();
-        namespaces.into_iter().for_each(|name| keys.add_namespace(name));
-        let thread = std::thread::current();
-        let holder =
-            format!("thread {} of process {}", thread.name().unwrap_or("<unnamed>"), std::process::id());
-        Self::new(keys, LENGTH_MAX, true).with_lease(Some(Lease::new(holder)))
+        thread_local! {
+            /// A thread usually locks the same namespace again.
+            static LAST_KEYS: Cell<Option<Arc<KeySet>>> = const { Cell::new(None) };
+        }
+        let mut namespaces = namespaces.into_iter().peekable();
+        let first = namespaces.next();
+        let is_same =
+            |keys: &Arc<KeySet>| namespaces.peek().is_none() && first.is_some_and(|name| keys.has_only(name));
+        let keys = LAST_KEYS.try_with(Cell::take).ok().flatten().filter(is_same).unwrap_or_else(|| {
+            let mut keys = KeySet::default();
+            first.into_iter().chain(namespaces).for_each(|name| keys.add_namespace(name));
+            keys.sort();
+            Arc::new(keys)
+        });
+        // A thread that is ending keeps nothing.
+        LAST_KEYS.try_with(|last| last.set(Some(Arc::clone(&keys)))).ok();
+        Self {
+            keys,
+            length: LENGTH_MAX,
+            is_lock: true,
+            lease: Some(Lease::of_this_thread()),
+            is_impatient: false,
+        }
     }
 
     /// With a lease the claim is exclusive, and its length is the time for which its holder may be idle.
@@ -151,6 +175,12 @@ impl Retries {
         Self { claim: Some(claim), ..Self::default() }
     }
 
+    /// The same in place.
+    #[doc(hidden)]
+    pub fn set_claim(&mut self, claim: Claim) {
+        self.claim = Some(claim);
+    }
+
     /// Records a conflict. `add_keys` adds the keys of the lost run, and gets `true` if it should add whole ranges.
     ///
     /// # Errors
@@ -167,14 +197,14 @@ impl Retries {
         // The turn began a little before the run.
         let is_overrun = |claim: &Claim| time >= claim.length.min(Claim::SERVED_LENGTH_MAX) * 9 / 10;
         self.overruns += u32::from(self.claim.as_ref().is_some_and(is_overrun));
-        let mut keys = self.claim.take().map(|claim| claim.keys).unwrap_or_default();
+        let mut keys = self.claim.take().map(|claim| Arc::unwrap_or_clone(claim.keys)).unwrap_or_default();
         if self.overruns < OVERRUNS_MAX {
             let is_lock =
                 self.run == FIRST_LOCKED_RUN || (self.run > FIRST_LOCKED_RUN && self.run.is_multiple_of(2));
             add_keys(&mut keys, self.run >= FIRST_LOCKED_RUN);
             let claim = self.claim.insert(Claim::new(keys, time * LENGTH_FACTOR, is_lock));
             if self.run >= FIRST_JOINED_RUN {
-                claim.keys.join_neighbours(0);
+                Arc::make_mut(&mut claim.keys).join_neighbours(0);
             }
         }
         Ok(())

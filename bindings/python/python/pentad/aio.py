@@ -263,6 +263,7 @@ class Transaction(_Lookups[pentad.Transaction]):
     """Reads and writes that take effect together; see ``Store.transaction``."""
 
     put = _awaitable(pentad.Transaction.put)
+    increment = _awaitable(pentad.Transaction.increment)
     delete = _awaitable(pentad.Transaction.delete)
     expire = _awaitable(pentad.Transaction.expire)
     count = _awaitable(pentad.Transaction.count)

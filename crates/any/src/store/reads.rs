@@ -18,25 +18,6 @@ use crate::{
 with_blocking!(
     #[blocking(Store, dropped = "no effect")]
     impl AsyncStore {
-        /// The value of `key`.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
-        /// store.put("tea", "green")?;
-        /// assert_eq!(store.get("tea")?.unwrap(), "green");
-        /// assert!(store.get("coffee")?.is_none());
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
-        #[inline]
-        pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-            #[cfg(feature = "directory")]
-            if let Some(directory) = super::directory(&**self.keyspace()) {
-                return directory.value(key.as_ref());
-            }
-            self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable).await
-        }
-
         /// The values of `keys`, in their order and from one view.
         ///
         /// ```
@@ -140,6 +121,18 @@ with_blocking!(
 
 /// Dropping a future of these methods has no effect.
 impl AsyncStore {
+    /// As [`Store::get`].
+    ///
+    /// Dropping the future has no effect.
+    #[inline]
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        #[cfg(feature = "directory")]
+        if let Some(directory) = super::directory(&**self.keyspace()) {
+            return directory.value(key.as_ref());
+        }
+        self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable).await
+    }
+
     /// A reader of the value of `key`, in bounded memory.
     pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
         crate::snapshot::reader(&*self.keyspace().view(At::NOW).await?, key.as_ref()).await
@@ -219,6 +212,25 @@ impl AsyncStore {
 }
 
 impl Store {
+    /// The value of `key`.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// store.put("tea", "green")?;
+    /// assert_eq!(store.get("tea")?.unwrap(), "green");
+    /// assert!(store.get("coffee")?.is_none());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[inline]
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        #[cfg(feature = "directory")]
+        if let Some(directory) = super::directory(&**self.keyspace()) {
+            return directory.value(key.as_ref());
+        }
+        wait(self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable))
+    }
+
     /// A reader of the value of `key`, in bounded memory.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
         Ok(wait(self.0.reader(key))?.map(|reader| reader.0))

@@ -3,22 +3,23 @@
 //! Invariants: a record is written in the commit of a row, so it takes no sequence. It binds only while its table has
 //! rows, so no delete needs to know of it. A refusal always comes from the store, and never from memory.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{PoisonError, RwLock};
-use std::time::{Duration, Instant};
+use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 
+use pentad_engine::env::coarse_uptime_ns;
 use pentad_keyspace::tables::{CATALOG, TableId, catalog_key};
-use pentad_keyspace::{Bytes, Error, ErrorKind, Lookup, Result, View};
+use pentad_keyspace::{Bytes, Error, ErrorKind, Expect, Lookup, Result, View};
 
 use super::key_types::{agree, fits};
 
 /// Another handle may give an emptied table a new type. This handle notices that after this time.
-const TRUSTED_TIME: Duration = Duration::from_secs(60);
+const TRUSTED_NS: u64 = 60_000_000_000;
 /// The same for a table without a record.
-const UNRECORDED_TIME: Duration = Duration::from_secs(1);
+const UNRECORDED_NS: u64 = 1_000_000_000;
 /// At this number of tables, the catalog forgets all answers.
 const TABLES_MAX: usize = 16_384;
 
@@ -28,19 +29,49 @@ pub(crate) struct Catalog {
     tables: RwLock<BTreeMap<Vec<u8>, Vec<Accepted>>>,
     /// No earlier than the last record that this handle has written. An older view does not stand for the present.
     changed_at: AtomicU64,
+    /// Changes with `tables`. No other catalog has had the same number, except for 0 before its first answer.
+    generation: AtomicU64,
 }
 
-#[derive(Debug)]
+/// A thread's copy of an answer, which it finds without a lock.
+struct Recent {
+    generation: u64,
+    namespace: String,
+    table: TableId,
+    accepted: Accepted,
+}
+
+const RECENT_MAX: usize = 16;
+
+thread_local! {
+    static RECENT: RefCell<Vec<Recent>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The names of tables and types are usually the same constants, and that of the namespace is usually empty.
+#[inline]
+fn is_same(one: &str, other: &str) -> bool {
+    one.len() == other.len() && (one.is_empty() || std::ptr::eq(one, other) || one == other)
+}
+
+#[derive(Clone, Debug)]
 struct Accepted {
     key_type: &'static str,
     /// Whether a put needs no new record.
     covers_puts: bool,
     /// The commits that have this record, as far as the catalog knows.
     commits: RangeInclusive<u64>,
-    until: Instant,
+    until_ns: u64,
 }
 
 impl Accepted {
+    #[inline]
+    fn covers(&self, access: Access<'_>, sequence: u64) -> bool {
+        is_same(self.key_type, access.table.key_type)
+            && (self.covers_puts || !access.is_put)
+            && self.commits.contains(&sequence)
+            && coarse_uptime_ns() < self.until_ns
+    }
+
     fn is_current(&self) -> bool {
         *self.commits.end() == u64::MAX
     }
@@ -78,18 +109,52 @@ pub(super) async fn read_record(view: &dyn View, key: &[u8]) -> Result<Option<(S
 
 impl Catalog {
     /// Whether a recent check covers `access` in a view of the commit `sequence`.
+    #[inline]
     pub(super) fn has_accepted(&self, access: Access<'_>, sequence: u64) -> bool {
-        let key = access.catalog_key();
-        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
-        tables.get(&key).into_iter().flatten().any(|accepted| {
-            accepted.key_type == access.table.key_type
-                && (accepted.covers_puts || !access.is_put)
-                && accepted.commits.contains(&sequence)
-                && Instant::now() < accepted.until
-        })
+        let generation = self.generation.load(SeqCst);
+        let covers = |recent: &Recent| {
+            recent.generation == generation
+                && is_same(&recent.table.name, &access.table.name)
+                && is_same(&recent.namespace, access.namespace)
+                && recent.accepted.covers(access, sequence)
+        };
+        RECENT.try_with(|recent| recent.borrow().iter().any(covers)) == Ok(true)
+            || self.look_up(access, sequence)
     }
 
-    /// Refuses another key type, and returns whether the commit must record this one. `old_key` finds a stored row that
+    #[cold]
+    fn look_up(&self, access: Access<'_>, sequence: u64) -> bool {
+        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
+        let mut answers = tables.get(&access.catalog_key()).into_iter().flatten();
+        let Some(accepted) = answers.find(|accepted| accepted.covers(access, sequence)).cloned() else {
+            return false;
+        };
+        let generation = self.generation.load(SeqCst);
+        let copy = Recent {
+            generation,
+            namespace: access.namespace.to_owned(),
+            table: access.table.clone(),
+            accepted,
+        };
+        let keep = |recent: &RefCell<Vec<Recent>>| {
+            let mut recent = recent.borrow_mut();
+            recent.truncate(RECENT_MAX - 1);
+            recent.insert(0, copy);
+        };
+        // A thread that is ending keeps no copies.
+        RECENT.try_with(keep).ok();
+        true
+    }
+
+    fn change(&self) -> RwLockWriteGuard<'_, BTreeMap<Vec<u8>, Vec<Accepted>>> {
+        static GENERATIONS: AtomicU64 = AtomicU64::new(1);
+        let tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        self.generation.store(GENERATIONS.fetch_add(1, SeqCst), SeqCst);
+        tables
+    }
+
+    /// Refuses another key type. If the commit must record this one, returns the present record.
+    /// `old_key` finds a stored row that
     /// the caller neither deletes nor overwrites. The answer of a view that `is_current` also serves later commits.
     pub(super) async fn check(
         &self,
@@ -97,44 +162,44 @@ impl Catalog {
         view: &dyn View,
         is_current: bool,
         old_key: impl Future<Output = Result<Option<Bytes>>>,
-    ) -> Result<bool> {
+    ) -> Result<Option<Expect>> {
         let Access { table, is_put, .. } = access;
-        let accept = |covers_puts, since, time| {
-            let until = Instant::now() + time;
+        let accept = |covers_puts, since, time_ns| {
+            let until_ns = coarse_uptime_ns() + time_ns;
             let commits = since..=view.sequence();
-            let accepted = Accepted { key_type: table.key_type, covers_puts, commits, until };
+            let accepted = Accepted { key_type: table.key_type, covers_puts, commits, until_ns };
             self.remember(access, accepted, is_current);
-            Ok(false)
+            Ok(None)
         };
         let verdict = async {
             match read_record(view, &access.catalog_key()).await? {
-                None if !is_put => accept(false, 0, UNRECORDED_TIME),
+                None if !is_put => accept(false, 0, UNRECORDED_NS),
                 None => match old_key.await? {
                     // A record of this type would lock out the program that has written these rows.
                     Some(key) if !fits(table.key_type, &key[table.name.len() + 1..]) => {
-                        accept(true, 0, UNRECORDED_TIME)
+                        accept(true, 0, UNRECORDED_NS)
                     }
-                    _ => Ok(true),
+                    _ => Ok(Some(Expect::Absent)),
                 },
-                Some((recorded, since)) if recorded == table.key_type => accept(true, since, TRUSTED_TIME),
+                Some((recorded, since)) if recorded == table.key_type => accept(true, since, TRUSTED_NS),
                 Some((recorded, since)) => match old_key.await? {
-                    None => Ok(is_put),
-                    Some(_) if agree(&recorded, table.key_type) => accept(true, since, TRUSTED_TIME),
+                    None => Ok(is_put.then(|| Expect::Value(recorded.into()))),
+                    Some(_) if agree(&recorded, table.key_type) => accept(true, since, TRUSTED_NS),
                     Some(_) => Err(wrong_type(table, &recorded)),
                 },
             }
         };
         verdict.await.or_else(|error| match error.kind() {
             // The token cannot read the whole table, or an older server keeps it from the catalog.
-            ErrorKind::PermissionDenied | ErrorKind::Unsupported => accept(true, 0, TRUSTED_TIME),
+            ErrorKind::PermissionDenied | ErrorKind::Unsupported => accept(true, 0, TRUSTED_NS),
             // A damaged record must not block an intact table. `verify` reports it.
-            ErrorKind::Damaged => Ok(false),
+            ErrorKind::Damaged => Ok(None),
             _ => Err(error),
         })
     }
 
     fn remember(&self, access: Access<'_>, mut new: Accepted, is_current: bool) {
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = self.change();
         // Under the lock, so that `forget` either is seen here, or removes this answer.
         if is_current && *new.commits.end() >= self.changed_at.load(SeqCst) {
             new.commits = *new.commits.start()..=u64::MAX;
@@ -151,6 +216,6 @@ impl Catalog {
     /// Forgets the answers for the record `key`, which has changed no later than the commit `sequence`.
     pub(super) fn forget(&self, key: &[u8], sequence: u64) {
         self.changed_at.fetch_max(sequence, SeqCst);
-        self.tables.write().unwrap_or_else(PoisonError::into_inner).remove(key);
+        self.change().remove(key);
     }
 }

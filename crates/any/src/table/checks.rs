@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
-use pentad_keyspace::tables::{CATALOG, TableId, TableWrite};
+use pentad_keyspace::tables::{TableId, TableWrite};
 use pentad_keyspace::turns::{Claim, Cut};
-use pentad_keyspace::{At, Batch, Bytes, Items, KeyRange, Keyspace, Outcome, Result, Row, Scan, Step, View};
+use pentad_keyspace::{At, Batch, Bytes, ErrorKind, Items, KeyRange, Outcome, Result, Row, Scan, View};
 
 use super::catalog::{Access, wrong_type};
 use super::key_types::agree;
+use super::records::NewRecords;
 use crate::store::Shared;
 use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Transaction};
 
@@ -25,7 +26,7 @@ pub(super) async fn passed(check: Option<Check>) -> Result<()> {
     check.await
 }
 
-fn keys_of(table: &TableId) -> Scan {
+pub(super) fn keys_of(table: &TableId) -> Scan {
     Scan::keys(KeyRange::prefix(table.start()))
 }
 
@@ -58,67 +59,6 @@ impl ReadCheck {
         };
         let access = Access { namespace: &self.namespace, table: &self.table, is_put: false };
         self.shared.catalog.check(access, &*view, self.is_current, old_key).await.map(drop)
-    }
-}
-
-/// The records that a commit writes. The drop follows that commit, and makes the catalog read them again.
-pub(crate) struct NewRecords {
-    shared: Arc<Shared>,
-    keyspace: Arc<dyn Keyspace>,
-    keys: Vec<Vec<u8>>,
-    /// The sequence of that commit, or 0. A follower learns it before its own copy has the commit.
-    sequence: u64,
-}
-
-impl Drop for NewRecords {
-    fn drop(&mut self) {
-        for key in &self.keys {
-            self.shared.catalog.forget(key, self.sequence.max(self.keyspace.sequence_seen()));
-        }
-    }
-}
-
-impl NewRecords {
-    pub(crate) fn committed(mut self, outcome: &Outcome) {
-        self.sequence = outcome.sequence.unwrap_or(0);
-    }
-
-    /// Checks the writes of a commit against `view`, and returns the steps that record new key types.
-    async fn check(
-        shared: &Arc<Shared>,
-        keyspace: &Arc<dyn Keyspace>,
-        view: &dyn View,
-        accesses: Vec<(Access<'_>, bool)>,
-        is_written: &(dyn Fn(&str, &Bytes) -> bool + Sync),
-    ) -> Result<(Self, Vec<Step>)> {
-        let mut records = Self {
-            shared: Arc::clone(shared),
-            keyspace: Arc::clone(keyspace),
-            keys: Vec::new(),
-            sequence: 0,
-        };
-        let mut batch = Batch::new();
-        for (access, may_replace) in accesses {
-            let old_key = async {
-                let Some(view) = view.namespace(access.namespace).await? else { return Ok(None) };
-                let keys = view.scan(keys_of(access.table)).map_ok(|row| row.key);
-                keys.try_filter(|key| ready(!(may_replace && is_written(access.namespace, key))))
-                    .try_next()
-                    .await
-            };
-            if shared.catalog.check(access, view, true, old_key.boxed()).await? {
-                if batch.is_empty() {
-                    keyspace.namespace(CATALOG, true).await?;
-                    batch.in_namespace(CATALOG);
-                }
-                let key = access.catalog_key();
-                if records.keys.last() != Some(&key) {
-                    batch.put(&key, access.table.key_type);
-                    records.keys.push(key);
-                }
-            }
-        }
-        Ok((records, batch.steps))
     }
 }
 
@@ -169,7 +109,14 @@ fn unchecked<'w>(
 }
 
 impl AsyncStore {
+    #[inline]
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
+        let access = Access { namespace: self.keyspace().name(), table, is_put: false };
+        if self.shared.catalog.has_accepted(access, u64::MAX) { None } else { self.begin_check(table) }
+    }
+
+    #[cold]
+    fn begin_check(&self, table: &TableId) -> Option<Check> {
         let check = ReadCheck::if_needed(&self.shared, self.keyspace().name(), table, u64::MAX)?;
         let keyspace = Arc::clone(self.keyspace());
         Some(async move { check.run(keyspace.view(At::NOW).await?, None).await }.boxed())
@@ -178,7 +125,7 @@ impl AsyncStore {
     /// Commits a batch that changes tables.
     pub(crate) async fn commit_to_tables(
         &self,
-        mut batch: Batch,
+        batch: Batch,
         writes: BTreeSet<TableWrite>,
     ) -> Result<Outcome> {
         let keyspace = self.keyspace();
@@ -191,12 +138,25 @@ impl AsyncStore {
         });
         let is_written = |namespace: &str, key: &Bytes| written.covers(namespace, &Cut::around(key.clone()));
         let view = keyspace.view(At::NOW).await?;
-        let (records, steps) =
-            NewRecords::check(&self.shared, keyspace, &*view, accesses, &is_written).await?;
+        let mut records = NewRecords::check(&self.shared, keyspace, &*view, accesses, &is_written).await?;
         drop((written, view));
-        batch.steps.extend(steps);
-        let mut outcome = self.commit_as_it_is(batch).await?;
-        outcome.previous.truncate(outcome.previous.len().saturating_sub(records.keys.len()));
+        let mut outcome = loop {
+            if records.count() == 0 {
+                break self.commit_as_it_is(batch).await?;
+            }
+            let mut attempt = batch.clone();
+            // A repeat with the id of a request would only get the first answer again.
+            attempt.steps.extend(records.steps(batch.request.is_none()));
+            let outcome = self.commit_as_it_is(attempt).await;
+            let has_failed_condition = match &outcome {
+                Ok(outcome) => !outcome.applied,
+                Err(error) => error.kind() == ErrorKind::ConditionFailed,
+            };
+            if !has_failed_condition || !records.yield_to_others().await? {
+                break outcome?;
+            }
+        };
+        outcome.previous.truncate(outcome.previous.len().saturating_sub(records.count()));
         records.committed(&outcome);
         Ok(outcome)
     }
@@ -243,19 +203,36 @@ impl AsyncTransaction {
         Some(check.map_ok(remember).boxed())
     }
 
-    /// Checks the tables that the transaction changes, and adds their new records to its commit.
-    pub(crate) async fn record_tables(&mut self) -> Result<Option<NewRecords>> {
+    /// Whether the commit must check a table.
+    #[inline]
+    pub(crate) fn has_unchecked_tables(&mut self) -> bool {
+        let writes = &self.tables.writes;
+        let is_unchecked = !writes.is_empty()
+            && !unchecked(&self.shared, "", writes, self.sequence()).is_ok_and(|it| it.is_empty());
+        if !is_unchecked {
+            self.tables = UsedTables::default();
+        }
+        is_unchecked
+    }
+
+    /// Checks the tables that the transaction changes, and commits it with their new records.
+    pub(crate) async fn commit_to_tables(&mut self, may_block: bool) -> Result<Outcome> {
         let writes = std::mem::take(&mut self.tables).writes;
         let accesses = unchecked(&self.shared, "", &writes, self.sequence())?;
-        if accesses.is_empty() {
-            return Ok(None);
-        }
-        let core = &self.core;
+        let core = &mut self.core;
         let is_written = |namespace: &str, key: &Bytes| core.has_written_in(namespace, key);
         let check = NewRecords::check(&self.shared, core.keyspace(), &**core.view(), accesses, &is_written);
-        let (records, steps) = check.boxed().await?;
-        self.core.set_catalog_steps(steps);
-        Ok(Some(records))
+        let mut records = check.boxed().await?;
+        // The lock of an exclusive transaction keeps other writers from its tables.
+        let has_rivals = core.lease().is_none();
+        loop {
+            core.set_catalog_steps(records.steps(has_rivals));
+            let outcome = if may_block { core.commit_blocking() } else { core.commit().await };
+            let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
+            if !(has_rivals && is_conflict && records.yield_to_others().await? && core.resume()) {
+                return outcome.inspect(|outcome| records.committed(outcome));
+            }
+        }
     }
 }
 

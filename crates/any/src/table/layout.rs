@@ -1,5 +1,6 @@
 //! `Layout`: converts the keys and values of an open table to bytes and back.
 
+use std::cell::Cell;
 use std::ops::{Bound, RangeBounds};
 use std::task::{Context, Poll};
 
@@ -20,12 +21,29 @@ pub(super) struct Layout<K, V> {
     /// The parts that all keys have before `K`.
     head: Vec<u8>,
     /// Its codec counts, and its name does not.
-    values: TableDefinition<K, V>,
+    pub(super) values: TableDefinition<K, V>,
 }
 
 impl<K, V> Clone for Layout<K, V> {
     fn clone(&self) -> Self {
         Self { table: self.table.clone(), head: self.head.clone(), values: self.values }
+    }
+}
+
+thread_local! {
+    static SPARE_KEY: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// The stored key for one read. The next read takes over its memory.
+pub(super) struct TransientKey(pub(super) Vec<u8>);
+
+impl Drop for TransientKey {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.capacity() <= 4096 {
+            // A thread that is ending needs no buffer.
+            SPARE_KEY.try_with(|spare| spare.set(std::mem::take(&mut self.0))).ok();
+        }
     }
 }
 
@@ -47,7 +65,7 @@ impl<K, V> Layout<K, V> {
     pub(super) fn within<A: TableKey, Rest>(self, first: &A::Given<'_>) -> Layout<Rest, V> {
         let Self { table, mut head, values } = self;
         A::write(first, false, &mut head);
-        Layout { table, head, values: values.with_keys() }
+        Layout { values: values.with_keys().within(table.key_type), table, head }
     }
 
     /// The common prefix of all keys.
@@ -59,6 +77,7 @@ impl<K, V> Layout<K, V> {
 }
 
 impl<K: TableKey, V> Layout<K, V> {
+    #[inline]
     pub(super) fn new(definition: TableDefinition<K, V>) -> Self {
         let table = TableId { name: definition.name().into(), key_type: const { K::KEY_TYPE.name() } };
         Self { table, head: Vec::new(), values: definition }
@@ -68,6 +87,20 @@ impl<K: TableKey, V> Layout<K, V> {
         let mut bytes = self.start();
         K::write(key, true, &mut bytes);
         bytes
+    }
+
+    /// The same in the buffer of this thread.
+    #[inline]
+    pub(super) fn transient_key(&self, key: &K::Given<'_>) -> TransientKey {
+        let mut bytes = SPARE_KEY.try_with(Cell::take).unwrap_or_default();
+        bytes.clear();
+        bytes.extend_from_slice(self.table.name.as_bytes());
+        bytes.push(0);
+        if !self.head.is_empty() {
+            bytes.extend_from_slice(&self.head);
+        }
+        K::write(key, true, &mut bytes);
+        TransientKey(bytes)
     }
 
     pub(super) fn prefix(&self, head: &K::Head<'_>) -> Vec<u8> {
@@ -111,15 +144,28 @@ impl<K: TableKey, V: Serialize> Layout<K, V> {
 }
 
 impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
+    #[inline]
     pub(super) fn read_value(&self, key: &[u8], value: Bytes) -> Result<V> {
         self.values.take_value(key, value).map_err(|error| Error::wrap(ErrorKind::WrongType, error))
     }
 
+    /// Decodes the result of a get.
+    #[inline]
+    pub(super) fn read_found(&self, key: &[u8], found: Result<Option<Bytes>>) -> Result<Option<V>> {
+        match found {
+            Err(error) if error.kind() == ErrorKind::Damaged => {
+                Err(error.context(format!("cannot read {}", self.values.describe(key))))
+            }
+            found => self.read_optional(key, found?),
+        }
+    }
+
+    #[inline]
     pub(super) fn read_optional(&self, key: &[u8], value: Option<Bytes>) -> Result<Option<V>> {
         value.map(|value| self.read_value(key, value)).transpose()
     }
 
-    /// The next row from one end. Only a raw value needs an owned row, because it stays in place.
+    /// The next row from one end. Only a raw value is owned, because it stays in place.
     pub(super) fn poll_row(
         &self,
         rows: &mut AsyncRange,
@@ -127,7 +173,9 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Row<K, V>>>> {
         if self.values.is_raw() {
-            return rows.poll_owned(is_back, context).map(|row| row.map(|row| self.read_row(row?)));
+            return rows.poll_with_value(is_back, context, |key, value| {
+                Ok((self.read_key(key)?, self.read_value(key, value)?))
+            });
         }
         rows.poll_with(is_back, context, |key, value| {
             let value = || {

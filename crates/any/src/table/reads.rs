@@ -101,23 +101,6 @@ macro_rules! reads {
         with_blocking!(
             #[blocking(Table<$blocking, K, V>, dropped = "no effect")]
             impl<K: TableKey, V: TableValue> Table<$asynchronous, K, V> {
-                /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
-                ///
-                /// ```
-                /// # let directory = tempfile::tempdir()?;
-                /// # let store = pentad_any::Store::open(directory.path())?;
-                /// # const STOCK: pentad_any::TableDefinition<&str, u64> = pentad_any::TableDefinition::new("stock");
-                /// # let stock = store.table(STOCK);
-                /// stock.put("tea", 3)?;
-                /// assert_eq!(stock.get("tea")?, Some(3));
-                /// # Ok::<(), Box<dyn std::error::Error>>(())
-                /// ```
-                pub async fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
-                    let key = self.layout.key(&key);
-                    passed(self.place.check_read(&self.layout.table)).await?;
-                    self.layout.read_optional(&key, self.place.get(&key).await?)
-                }
-
                 /// Whether `key` has a row. Its value is not read.
                 pub async fn contains_key(&$($mut)? self, key: K::Given<'_>) -> Result<bool> {
                     let key = self.layout.key(&key);
@@ -144,6 +127,15 @@ macro_rules! reads {
         );
 
         impl<K: TableKey, V: TableValue> Table<$asynchronous, K, V> {
+            /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
+            ///
+            /// Dropping the future has no effect.
+            pub async fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
+                let key = self.layout.transient_key(&key);
+                passed(self.place.check_read(&self.layout.table)).await?;
+                self.layout.read_found(&key.0, self.place.get(&key.0).await)
+            }
+
             /// All rows, in the order of their keys.
             pub fn iter(&$($mut)? self) -> TableRange<K, V> {
                 self.range(..)
@@ -166,6 +158,26 @@ macro_rules! reads {
         }
 
         impl<K: TableKey, V: TableValue> Table<$blocking, K, V> {
+            /// The value of `key`. Fails with [`WrongType`](crate::ErrorKind) if it is not of the table's type.
+            ///
+            /// ```
+            /// # let directory = tempfile::tempdir()?;
+            /// # let store = pentad_any::Store::open(directory.path())?;
+            /// # const STOCK: pentad_any::TableDefinition<&str, u64> = pentad_any::TableDefinition::new("stock");
+            /// # let stock = store.table(STOCK);
+            /// stock.put("tea", 3)?;
+            /// assert_eq!(stock.get("tea")?, Some(3));
+            /// # Ok::<(), Box<dyn std::error::Error>>(())
+            /// ```
+            #[inline]
+            pub fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
+                if let Some(check) = self.place.inner().check_read(&self.layout.table) {
+                    wait(check)?;
+                }
+                let key = self.layout.transient_key(&key);
+                self.layout.read_found(&key.0, self.place.get(&key.0))
+            }
+
             /// All rows, in the order of their keys.
             pub fn iter(&$($mut)? self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
                 self.inner().iter().into_blocking()

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::ops::{Deref, RangeBounds};
 
-use pentad_engine::{TableDefinition, TableKey};
+use pentad_engine::TableKey;
 use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
 use serde::Serialize;
 
@@ -137,7 +137,7 @@ macro_rules! writing {
             ) -> Result<&mut Self> {
                 let (key, value) = self.layout.row(&key, value.borrow())?;
                 if let Some(limit) = $key_bytes_max(self.place) {
-                    let checked = TableDefinition::<K, V>::check_key(&key, limit);
+                    let checked = self.layout.values.check_length(&key, limit);
                     checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
                 }
                 self.place.note_table_write(&self.layout.table, true);

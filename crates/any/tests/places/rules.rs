@@ -49,6 +49,8 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     transactions::a_hot_key_loses_no_update,
     transactions::tables_share_a_transaction,
     tables::another_key_type_is_refused,
+    tables::only_first_writers_of_one_key_type_pass,
+    tables::an_error_shows_the_key_of_its_row,
     tables::tables_are_listed_dropped_and_given_another_type,
     tables::a_loop_over_a_prefix_of_two_parts_writes_raw_values,
     watches::a_watch_has_old_commits_and_then_new_ones,

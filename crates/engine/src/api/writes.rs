@@ -61,6 +61,18 @@ impl Store {
         self.run(self.job(fill))
     }
 
+    /// The same if `fill` can fail. Nothing is committed then.
+    #[doc(hidden)]
+    #[inline]
+    pub fn try_commit_with<E>(
+        &self,
+        fill: impl FnOnce(&mut Batch) -> Result<(), E>,
+    ) -> Result<Result<Outcome>, E> {
+        let mut batch = Batch::spare();
+        fill(&mut batch)?;
+        Ok(self.run(self.job_of(batch)))
+    }
+
     fn run(&self, job: Job) -> Result<Outcome> {
         self.writable()?.run(job)
     }

@@ -4,12 +4,20 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::uptime::awake_ns;
+
 /// A source of wall-clock and monotonic time.
 pub trait Clock: Debug + Send + Sync + 'static {
     /// Nanoseconds since 1970-01-01 UTC on the wall clock, which can jump in both directions.
     fn wall_ns(&self) -> u64;
     /// Nanoseconds since an arbitrary start; never decreases.
     fn monotonic_ns(&self) -> u64;
+
+    /// Both readings to within a tick of the kernel, if these are cheaper and drive store time.
+    #[doc(hidden)]
+    fn coarse_ns(&self) -> Option<(u64, u64)> {
+        None
+    }
 
     /// Sleeps for this much monotonic time. Used only to wait for another process.
     fn sleep(&self, time: Duration) {
@@ -68,14 +76,13 @@ impl Clock for StoppedClock {
 /// The clocks of the operating system.
 #[derive(Debug)]
 pub struct SystemClock {
-    start: std::time::Instant,
+    start_ns: u64,
 }
 
 impl SystemClock {
     /// Starts the monotonic time now.
-    #[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
     pub fn new() -> Self {
-        Self { start: std::time::Instant::now() }
+        Self { start_ns: awake_ns() }
     }
 }
 
@@ -86,15 +93,27 @@ impl Default for SystemClock {
 }
 
 impl Clock for SystemClock {
+    #[cfg(target_os = "linux")]
+    fn coarse_ns(&self) -> Option<(u64, u64)> {
+        let wall_ns = super::uptime::read_ns(libc::CLOCK_REALTIME_COARSE);
+        Some((wall_ns, super::uptime::coarse_uptime_ns().saturating_sub(self.start_ns)))
+    }
+
+    /// A wall clock before 1970 counts as 1970. Store time never runs backwards anyway.
+    #[cfg(unix)]
+    fn wall_ns(&self) -> u64 {
+        super::uptime::read_ns(libc::CLOCK_REALTIME)
+    }
+
+    #[cfg(windows)]
     #[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
     fn wall_ns(&self) -> u64 {
-        // A wall clock before 1970 counts as 1970. Store time never runs backwards anyway.
         let since_epoch =
             std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)
     }
 
     fn monotonic_ns(&self) -> u64 {
-        u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        awake_ns().saturating_sub(self.start_ns)
     }
 }

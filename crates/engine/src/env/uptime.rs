@@ -34,20 +34,46 @@ impl Uptime {
     pub fn now() -> Self {
         let [total, awake] = cfg_select! {
             windows => [super::windows::system::uptime(); 2],
-            _ => CLOCKS.map(read),
+            _ => CLOCKS.map(read_ns).map(Duration::from_nanos),
         };
         Self { total, awake }
     }
 }
 
+/// A monotonic time that may lag by a tick of the kernel. On Linux it is much cheaper than `Instant::now`.
+#[doc(hidden)]
+#[inline]
+pub fn coarse_uptime_ns() -> u64 {
+    cfg_select! {
+        target_os = "linux" => read_ns(libc::CLOCK_MONOTONIC_COARSE),
+        _ => awake_ns(),
+    }
+}
+
+/// The clock of `Instant`, as a number.
 #[cfg(unix)]
-fn read(clock: libc::clockid_t) -> Duration {
+#[inline]
+pub(super) fn awake_ns() -> u64 {
+    read_ns(CLOCKS[1])
+}
+
+#[cfg(windows)]
+#[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
+pub(super) fn awake_ns() -> u64 {
+    static START: std::sync::LazyLock<std::time::Instant> = std::sync::LazyLock::new(std::time::Instant::now);
+    u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(unix)]
+#[inline]
+pub(super) fn read_ns(clock: libc::clockid_t) -> u64 {
     // SAFETY: `zeroed` requires that zeros are a valid value. `timespec` consists of integers.
     let mut time: libc::timespec = unsafe { std::mem::zeroed() };
     // SAFETY: `clock_gettime` requires a pointer that is valid for a write.
     let result = unsafe { libc::clock_gettime(clock, &raw mut time) };
     assert_eq!(result, 0, "the system has the clock {clock}");
-    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
+    let Ok(seconds) = u64::try_from(time.tv_sec) else { return 0 };
+    seconds.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec.try_into().unwrap_or(0))
 }
 
 #[cfg(all(test, unix))]

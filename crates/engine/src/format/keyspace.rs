@@ -33,6 +33,7 @@ impl Keyspace {
     pub(crate) const BYTES: usize = 4;
 
     /// The namespace with this number; `None` for the numbers of the two reserved keyspaces.
+    #[inline]
     pub(crate) fn numbered(number: u32) -> Option<Self> {
         let keyspace = Self(number);
         (keyspace != Self::OWN && keyspace != Self::SYSTEM).then_some(keyspace)
@@ -48,6 +49,7 @@ impl Keyspace {
     }
 
     /// The namespace of a full key.
+    #[inline]
     pub(crate) fn of_full(full: &[u8]) -> Self {
         full.first_chunk().map_or(Self::OWN, |number| Self(u32::from_be_bytes(*number)))
     }

@@ -49,6 +49,7 @@ impl Entry<'_> {
     }
 
     /// The hash under which the hash index stores it.
+    #[inline]
     pub(crate) fn hash(&self) -> u64 {
         self.space.hash(self.key)
     }
@@ -86,7 +87,7 @@ pub(crate) trait Entries: Debug + Send + Sync {
 /// Its entries stay readable while it exists, even if their segment is removed. It may miss entries that were
 /// written or moved after its creation.
 pub(crate) trait LogReader: Debug {
-    /// The entry at an address, if it is a contiguous value of a user key without a deadline. After `None`,
+    /// The entry at an address, if it is a tombstone or a contiguous value of a user key. After `None`,
     /// the caller must use [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::entries::{Entries, Entry, Rank};
 use super::gc::RangeTombstoneSet;
 use super::hash::Bucket;
-use super::lookup_fast_path::Newest;
+use super::lookup_fast_path::{Newest, UserKey};
 use super::ordered::Direction;
 use super::state::Index;
 use super::version::{CommitPosition, Version, View};
@@ -176,9 +176,7 @@ impl<E: Entries> Index<E> {
     /// The newest version of a key, regardless of views.
     pub(crate) fn newest(&self, space: Space, key: &[u8], hash: u64) -> Option<Version> {
         let slow_path = || self.see_newest(space, key, hash, Version::of);
-        if space != Space::Keys {
-            return slow_path();
-        }
+        let Some(key) = UserKey::of_full(space, key) else { return slow_path() };
         match self.newest_plain(key, hash, &self.one_shot_reader()) {
             Newest::Plain(address, entry) => Some(Version::of(address, &entry)),
             Newest::Absent => None,

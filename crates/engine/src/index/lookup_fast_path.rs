@@ -1,28 +1,51 @@
 //! The fast path of lookups: finds the newest entry of a key in the common case.
 //!
 //! A lookup waits for memory: most of a get is two cache misses, for the slot and for the entry. So a batch
-//! read makes passes over its keys (slots, then entries, then values), and the waits overlap. A fast path
-//! reads twelve bytes of an entry's header, and does not decode the rest.
+//! read makes passes over its keys (slots, then entries, then values), and the waits overlap.
 //!
 //! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
-//! damage, entries with flags, a split in progress, and collision buckets.
+//! damage, long values, hash-only entries, a split in progress, and collision buckets.
 
 use super::entries::{Entries, Entry, LogReader};
 use super::hash::{PendingProbe, Probe};
 use super::state::Index;
 use crate::format::address::Address;
-use crate::format::keyspace::key_hash;
+use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
 
 /// The result of the fast path.
 #[derive(Debug)]
 pub(crate) enum Newest<'l> {
-    /// The newest entry, a plain value.
+    /// The newest entry, a value or a tombstone.
     Plain(Address, Entry<'l>),
     /// The key has no entry, and there is no hash-only entry under its hash.
     Absent,
     /// The caller must use [`Index::see_newest`].
     Unsure,
+}
+
+/// A key in its keyspace. Unlike the full key, it needs no allocation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UserKey<'k>(pub(crate) Keyspace, pub(crate) &'k [u8]);
+
+impl<'k> UserKey<'k> {
+    /// `None` for a space without the keys of users.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn of_full(space: Space, full: &'k [u8]) -> Option<Self> {
+        match space {
+            Space::Keys => Some(Self(Keyspace::OWN, full)),
+            Space::Named => Some(Self(Keyspace::of_full(full), full.get(Keyspace::BYTES..)?)),
+            Space::Hashes | Space::NamedHashes | Space::System => None,
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn matches(self, entry: &Entry<'_>) -> bool {
+        match UserKey::of_full(entry.space, entry.key) {
+            Some(other) => self.0 == other.0 && self.1 == other.1,
+            None => false,
+        }
+    }
 }
 
 /// A lookup in progress.
@@ -54,7 +77,12 @@ impl<E: Entries> Index<E> {
 
     /// Looks up the newest entry of a user key on the fast path.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn newest_plain<'l>(&self, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+    pub(crate) fn newest_plain<'l>(
+        &self,
+        key: UserKey<'_>,
+        hash: u64,
+        reader: &'l impl LogReader,
+    ) -> Newest<'l> {
         self.newest_plain_with(key, hash, reader, |_| ())
     }
 
@@ -62,7 +90,7 @@ impl<E: Entries> Index<E> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn newest_plain_with<'l>(
         &self,
-        key: &[u8],
+        key: UserKey<'_>,
         hash: u64,
         reader: &'l impl LogReader,
         on_address: impl FnOnce(Address),
@@ -100,7 +128,7 @@ impl<E: Entries> Index<E> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn any_plain<'l>(
         &self,
-        key: Option<&[u8]>,
+        key: Option<UserKey<'_>>,
         hash: u64,
         reader: &'l impl LogReader,
     ) -> Newest<'l> {
@@ -119,24 +147,6 @@ impl<E: Entries> Index<E> {
     pub(crate) fn see_only<R>(&self, hash: u64, see: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let Probe::At(address) = self.only_candidate(hash) else { return None };
         self.entries.show(address, |entry| (!entry.is_damaged && entry.hash() == hash).then(|| see(entry)))?
-    }
-
-    /// Like [`Self::see_newest`], but tries the first candidate of the hash index before it searches.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn see_newest_fast<R>(
-        &self,
-        space: Space,
-        key: &[u8],
-        hash: u64,
-        mut see: impl FnMut(&Entry<'_>) -> R,
-    ) -> Option<R> {
-        if let Probe::At(address) = self.slots.first(hash)
-            && let Some(seen @ Some(_)) =
-                self.entries.show(address, |entry| entry.is(space, key).then(|| see(entry)))
-        {
-            return seen;
-        }
-        self.see_newest(space, key, hash, |_, entry| see(entry))
     }
 
     /// The first of three steps of [`Self::newest_plain`]: prefetches the slot. A batch runs each step for
@@ -175,7 +185,7 @@ impl<E: Entries> Index<E> {
     pub(crate) fn finish<'l>(
         &self,
         pending: &PendingLookup<'_>,
-        key: &[u8],
+        key: UserKey<'_>,
         reader: &'l impl LogReader,
     ) -> Newest<'l> {
         self.plain_at(pending.first, key, pending.hash, reader)
@@ -201,7 +211,7 @@ impl<E: Entries> Index<E> {
     fn plain_with_hash<'l>(&self, candidate: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
         match candidate {
             Probe::At(address) => match reader.plain(address) {
-                Some(entry) if key_hash(entry.key) == hash => Newest::Plain(address, entry),
+                Some(entry) if entry.hash() == hash => Newest::Plain(address, entry),
                 _ => Newest::Unsure,
             },
             Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
@@ -232,13 +242,18 @@ impl<E: Entries> Index<E> {
     }
 
     #[cfg_attr(optimized, inline(always))]
-    fn plain_at<'l>(&self, first: Probe, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
-        match first {
+    fn plain_at<'l>(
+        &self,
+        candidate: Probe,
+        key: UserKey<'_>,
+        hash: u64,
+        reader: &'l impl LogReader,
+    ) -> Newest<'l> {
+        match candidate {
             // It was the newest entry of its key when it was found.
             Probe::At(address) => match reader.plain(address) {
-                Some(entry) if entry.key == key => Newest::Plain(address, entry),
-                Some(_) => self.plain_after_others(key, hash, reader),
-                None => Newest::Unsure,
+                Some(entry) if key.matches(&entry) => Newest::Plain(address, entry),
+                _ => Newest::Unsure,
             },
             // Otherwise the key may be in a collision bucket.
             Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
@@ -246,20 +261,16 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Continues a lookup whose first candidate belongs to another key, about one lookup in seventy.
-    #[inline(never)]
-    fn plain_after_others<'l>(&self, key: &[u8], hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
-        let hash_of_another = |address| {
-            let other = reader.plain(address).filter(|entry| entry.key != key)?;
-            Some(key_hash(other.key))
-        };
-        match self.slots.first_after_others(hash, hash_of_another) {
-            Probe::At(address) => match reader.plain(address) {
-                Some(entry) if entry.key == key => Newest::Plain(address, entry),
-                _ => Newest::Unsure,
-            },
-            Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
-            Probe::Absent | Probe::Unsure => Newest::Unsure,
-        }
+    /// Repeats a lookup whose first candidate may belong to another key, about one lookup in seventy.
+    #[cold]
+    pub(crate) fn plain_after_others<'l>(
+        &self,
+        key: UserKey<'_>,
+        hash: u64,
+        reader: &'l impl LogReader,
+    ) -> Newest<'l> {
+        let hash_of_another =
+            |address| Some(reader.plain(address).filter(|entry| !key.matches(entry))?.hash());
+        self.plain_at(self.slots.first_after_others(hash, hash_of_another), key, hash, reader)
     }
 }

@@ -68,7 +68,7 @@ pub(crate) use expiry::{Sizes, size_in};
 pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
 pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};
-pub(crate) use lookup_fast_path::{Newest, PendingLookup};
+pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey};
 pub(crate) use ordered::{Direction, Run, Runs, sort_positions};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;

@@ -15,12 +15,11 @@ pub(crate) use self::repeats::Repeats;
 use super::entries::{Entries, Entry, LogReader};
 use super::key::{Change, IndexKey};
 use super::lookup::DanglingAddresses;
-use super::lookup_fast_path::{Newest, PendingLookup};
+use super::lookup_fast_path::{Newest, PendingLookup, UserKey};
 use super::state::Index;
 use super::version::Version;
 use crate::format::address::Address;
 use crate::format::entry::KeyRevision;
-use crate::format::space::Space;
 
 /// The newest version of a key before a write.
 #[derive(Clone, Copy, Debug)]
@@ -64,10 +63,10 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
             self.begin_lookups();
             &self.first
         };
-        if name.space != Space::Keys {
+        let Some(key) = UserKey::of_full(name.space, name.key) else {
             return self.index.previous_slow_path(name);
-        }
-        match self.index.finish(lookup, name.key, &self.reader) {
+        };
+        match self.index.finish(lookup, key, &self.reader) {
             Newest::Absent => None,
             Newest::Plain(address, entry) => Some(PreviousVersion::of(address, &entry)),
             Newest::Unsure => self.index.previous_slow_path(name),

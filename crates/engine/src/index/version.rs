@@ -71,6 +71,11 @@ impl VersionKind {
         if head.is_tombstone() { Self::Tombstone } else { Self::Value { deadline: head.deadline } }
     }
 
+    #[inline]
+    pub(crate) fn deadline(self) -> Option<Timestamp> {
+        if let Self::Value { deadline } = self { deadline } else { None }
+    }
+
     /// Whether it is a value that has not expired at `time`.
     #[inline]
     pub(crate) fn is_live_at(self, time: Timestamp) -> bool {

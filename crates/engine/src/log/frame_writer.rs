@@ -393,11 +393,11 @@ impl<'a> FrameWriter<'a> {
     pub(crate) fn append(&mut self, frame: &mut OpenFrame, entry: &FrameEntry<'a>) -> EntryPosition {
         frame.header.entries += 1;
         let hasher = &mut frame.hasher;
-        if let FrameEntry { subject: Subject::Key(key), deadline: None, moved: None, .. } = *entry
+        if let FrameEntry { subject: Subject::Key(key) | Subject::Named(key), moved: None, .. } = *entry
             && let FrameValue::Inline(bytes) = entry.value
             && bytes.len() <= COPIED_BYTES_MAX
         {
-            return self.plain_entry(key, bytes, entry.revision, hasher);
+            return self.plain_entry(key, bytes, entry, hasher);
         }
         self.any_entry(entry, hasher)
     }
@@ -434,21 +434,27 @@ impl<'a> FrameWriter<'a> {
         EntryPosition { start, end, linked_bytes: 0 }
     }
 
-    /// The same for a plain entry: a value in one piece under a key, without a deadline. Nearly all entries
-    /// are plain.
+    /// The same for a plain entry: a value in one piece under the full `key`.
     #[cfg_attr(optimized, inline(always))]
     fn plain_entry(
         &mut self,
         key: &[u8],
         bytes: &[u8],
-        revision: Option<KeyRevision>,
+        entry: &FrameEntry<'_>,
         hasher: &mut crc32fast::Hasher,
     ) -> EntryPosition {
         let start = self.position();
-        let key_length = u16::try_from(key.len()).expect("key lengths are checked");
+        let is_named = matches!(entry.subject, Subject::Named(_));
+        let key_length = key.len() - if is_named { Keyspace::BYTES } else { 0 };
+        let key_length = u16::try_from(key_length).expect("key lengths are checked");
         let length = u32::try_from(bytes.len()).expect("value lengths are checked");
         let facts = (key_length, length, checksum::plain(bytes));
-        let plain = Plain::encode((start, self.alignment), revision, facts, &mut self.buffer);
+        let plain = Plain::encode(
+            (start, self.alignment),
+            (is_named, entry.deadline, entry.revision),
+            facts,
+            &mut self.buffer,
+        );
         self.buffer.extend_from_slice(key);
         self.pad_to(plain.payload);
         self.queue_for_checksum(hasher);

@@ -84,17 +84,18 @@ impl<'a> MappedValue<'a> {
     }
 
     /// The value, expanded if necessary. `None` if it is damaged.
-    #[inline(never)]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn to_value(self, policy: VerifyReads, alignment: u64) -> Option<Value> {
         let stored = self.stored(policy)?;
         if self.is_compressed {
-            self.segment.expand(stored, alignment).ok()
+            expand(self.segment, stored, alignment)
         } else {
             Some(Value::new(self.map, self.start, self.length))
         }
     }
 
     /// The length of the value, without a verification.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn length_hint(&self) -> Option<u64> {
         if !self.is_compressed {
             return Some(self.length);
@@ -117,6 +118,11 @@ impl<'a> MappedValue<'a> {
         (holds || verify(self.segment, bytes, self.checksum, self.entry_start..self.start + self.length))
             .then_some(bytes)
     }
+}
+
+#[cold]
+fn expand(segment: &Segment, stored: &[u8], alignment: u64) -> Option<Value> {
+    segment.expand(stored, alignment).ok()
 }
 
 /// Verifies a value, and remembers that for `part` of the segment.

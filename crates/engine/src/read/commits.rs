@@ -130,7 +130,8 @@ impl StoreState {
         let entries = usize::try_from(place.header.entries).ok()?;
         let (mut at, mut changes) = (place.offset + frame::LENGTH, Vec::with_capacity(entries));
         for _ in 0..entries {
-            let (plain, _, _, value) = plain_parts(segment, at, self.log.identity.alignment.bytes())?;
+            let (plain, entry) = plain_parts(segment, at, self.log.identity.alignment.bytes())?;
+            let value = entry.value.filter(|_| !plain.is_named() && plain.deadline.is_none())?;
             value.verified(self.options.verify_reads)?;
             let key = value.map.share(plain.key, plain.key_length);
             changes.push((key, Some(Value::new(value.map, value.start, value.length))));

@@ -7,20 +7,17 @@
 //! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
 //! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
 
-use std::ops::ControlFlow::{Break, Continue};
-
 use super::entry::EntryInfo;
 use super::lookup::{Hit, Target};
 use super::snapshot::PinnedView;
 use super::value_reader::ValueReader;
-use crate::env::will_read_entry;
+use crate::env::{StoreMap, will_read_entry};
 use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
 use crate::index::{
-    Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, VersionKind, View, Visibility,
+    Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, UserKey, VersionKind, View, Visibility,
 };
-use crate::log::payload::MappedValue;
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
 use crate::value::Value;
@@ -40,7 +37,8 @@ pub(crate) struct PointReader<'a> {
 /// A verified value.
 #[derive(Debug)]
 enum Found<'a> {
-    Borrowed(MappedValue<'a>, &'a [u8]),
+    /// With its map, and its offset there.
+    Borrowed(&'a [u8], &'a StoreMap, u64),
     Owned(Value),
 }
 
@@ -48,15 +46,15 @@ impl Found<'_> {
     #[inline]
     fn bytes(&self) -> &[u8] {
         match self {
-            Self::Borrowed(_, bytes) => bytes,
+            Self::Borrowed(bytes, ..) => bytes,
             Self::Owned(value) => value,
         }
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn into_value(self) -> Value {
         match self {
-            Self::Borrowed(place, _) => Value::new(place.map, place.start, place.length),
+            Self::Borrowed(bytes, map, start) => Value::new(map, start, bytes.len() as u64),
             Self::Owned(value) => value,
         }
     }
@@ -77,7 +75,11 @@ impl<'a> PointReader<'a> {
 
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn get(self, target: Target<'_>) -> Result<Option<Value>> {
-        self.read_one(target, |found| found.into_value())
+        self.read_one(
+            target,
+            #[inline(always)]
+            |found| found.into_value(),
+        )
     }
 
     /// Whether a hash-only entry may be newer than the entry of the target's key.
@@ -94,28 +96,29 @@ impl<'a> PointReader<'a> {
 
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
-        let (index, hash, before) = (&self.state.index, target.hash(), self.sequence_for(target));
-        let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
-        let newest = match target {
-            _ if !self.keyspace.is_own() => Newest::Unsure,
-            Target::Key(key) | Target::KeyOrHash(key) => index.any_plain(Some(key), hash, &log),
-            Target::Hash(_) => index.any_plain(None, hash, &log),
-        };
-        let exists = match newest {
+        let index = &self.state.index;
+        let hash = self.hash_of(target);
+        let before = self.sequence_for(target);
+        let range_deletes = index.range_tombstones();
+        let log = index.one_shot_reader();
+        let exists = match index.any_plain(self.key_of(target), hash, &log) {
             Newest::Absent => Some(false),
-            Newest::Plain(_, entry) => self.key_exists(&entry, &range_deletes),
-            Newest::Unsure => self.with_newest(target, hash, |_, exists| exists).unwrap_or(Some(false)),
+            Newest::Plain(_, entry) => self.exists(target, &entry, &range_deletes),
+            Newest::Unsure => None,
         };
         let Some(exists) = exists.filter(|_| before == self.sequence_for(target)) else {
-            return self.contains_any(target);
+            let Self { state, keyspace, view } = self;
+            return target.cold_call(move |target| Self { state, keyspace, view }.contains_any(target));
         };
         // Checked last, because a close may have released the index meanwhile.
         self.state.lifecycle.check_open().map(|()| exists)
     }
 
     /// An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
-    #[cold]
     fn contains_any(self, target: Target<'_>) -> Result<bool> {
+        if let Some(found) = self.among_candidates(target, |_| Some(())) {
+            return self.state.lifecycle.check_open().map(|()| found.is_some());
+        }
         let check =
             |hit: &Hit| if hit.version.is_readable() { Ok(()) } else { self.state.payload_of(hit).map(drop) };
         Ok(self.general_path(target, check)?.is_some())
@@ -124,11 +127,12 @@ impl<'a> PointReader<'a> {
     /// The length of the newest value of `key`, visible or not. The value is not read.
     pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
         let target = Target::Key(key);
-        match self.with_newest(target, target.hash(), |entry, _| entry?.value?.length_hint()) {
-            None => Ok(0),
-            Some(Some(length)) => Ok(length),
-            Some(None) => Ok(self.info(target)?.map_or(0, |info| info.length)),
-        }
+        let length = match self.newest_plain(target, &self.state.index.one_shot_reader(), |_| ()) {
+            Newest::Absent => Some(0),
+            Newest::Plain(_, entry) => entry.value.map_or(Some(0), |value| value.length_hint()),
+            Newest::Unsure => None,
+        };
+        length.map_or_else(|| Ok(self.info(target)?.map_or(0, |info| info.length)), Ok)
     }
 
     /// The values of the targets of `items`, in their order.
@@ -170,11 +174,10 @@ impl<'a> PointReader<'a> {
         let (index, target) = (&self.state.index, Target::Key(key));
         {
             let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
-            // A plain entry has no deadline.
-            if let Newest::Plain(_, entry) = self.newest_plain(target, target.hash(), &log, |_| ())
-                && self.key_exists(&entry, &range_deletes).is_some()
+            if let Newest::Plain(_, entry) = self.newest_plain(target, &log, |_| ())
+                && self.exists(target, &entry, &range_deletes).is_some()
             {
-                return self.state.lifecycle.check_open().map(|()| None);
+                return self.state.lifecycle.check_open().map(|()| entry.kind.deadline());
             }
         }
         let deadline_of = |hit: &Hit| {
@@ -206,42 +209,55 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    /// The fast path. Its inlined beginning answers for a plain entry: a value of the store's own keyspace
-    /// without a deadline.
+    /// The fast path.
     #[cfg_attr(optimized, inline(always))]
     fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
-        let (index, hash, before) = (&self.state.index, target.hash(), self.sequence_for(target));
+        let before = self.sequence_for(target);
         {
-            let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
-            match self.newest_plain(target, hash, &log, |address| self.ask_disk_for(address)) {
+            let range_deletes = self.state.index.range_tombstones();
+            let log = self.state.index.one_shot_reader();
+            match self.newest_plain(target, &log, |address| self.ask_disk_for(address)) {
                 Newest::Absent => return self.absent(),
-                Newest::Plain(_, entry) => {
-                    if let Some(found) = self.live_value(&entry, &range_deletes)
-                        && before == self.sequence_for(target)
-                    {
-                        return Ok(Some(read(found)));
-                    }
-                }
+                Newest::Plain(_, entry) => match self.exists(target, &entry, &range_deletes) {
+                    _ if before != self.sequence_for(target) => {}
+                    Some(true) if let Some(found) = self.verified(&entry) => return Ok(Some(read(found))),
+                    Some(false) => return self.absent(),
+                    Some(true) | None => {}
+                },
                 Newest::Unsure => {}
             }
         }
-        Self::read_any(self.state, self.keyspace, self.view, target, hash, read)
+        let Self { state, keyspace, view } = self;
+        let value = target.cold_call(move |target| Self { state, keyspace, view }.read_any(target))?;
+        Ok(value.map(Found::Owned).map(read))
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn hash_of(self, target: Target<'_>) -> u64 {
+        self.keyspace.mixed(target.hash())
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn key_of(self, target: Target<'_>) -> Option<UserKey<'_>> {
+        match target {
+            Target::Key(key) | Target::KeyOrHash(key) => Some(UserKey(self.keyspace, key)),
+            Target::Hash(_) => None,
+        }
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn newest_plain<'l>(
         self,
         target: Target<'_>,
-        hash: u64,
         log: &'l impl LogReader,
         on_address: impl FnOnce(Address),
     ) -> Newest<'l> {
         let index = &self.state.index;
-        match target {
-            _ if !self.keyspace.is_own() || self.may_be_shadowed(target) => Newest::Unsure,
-            Target::Key(key) | Target::KeyOrHash(key) => index.newest_plain_with(key, hash, log, on_address),
-            Target::Hash(_) => index.only_plain_with(hash, log, on_address),
+        match self.key_of(target) {
+            _ if self.may_be_shadowed(target) => Newest::Unsure,
+            Some(key) => index.newest_plain_with(key, self.hash_of(target), log, on_address),
+            None => index.only_plain_with(self.hash_of(target), log, on_address),
         }
     }
 
@@ -253,35 +269,47 @@ impl<'a> PointReader<'a> {
         (is_by_hash && self.view.is_none()).then(|| self.state.published.sequence())
     }
 
-    /// Continues the fast path for a newest entry of any kind, and then takes the general path. It gets the fields
-    /// of the reader one by one, so that the inlined caller can keep them in registers.
-    #[cold]
-    fn read_any<R>(
-        state: &'a StoreState,
-        keyspace: Keyspace,
-        view: Option<&'a View>,
-        target: Target<'_>,
-        hash: u64,
-        read: impl FnOnce(Found<'_>) -> R,
-    ) -> Result<Option<R>> {
-        let reader = Self { state, keyspace, view };
-        let before = reader.sequence_for(target);
-        let mut read = Some(read);
-        let mut once = |found: Found<'_>| read.take().map(|read| read(found));
-        // `Break` has the answer.
-        let answer = reader.with_newest(target, hash, |entry, exists| match exists {
-            _ if before != reader.sequence_for(target) => Continue(()),
-            Some(true) if let Some(found) = entry.and_then(|entry| reader.verified(entry)) => {
-                Break(once(found))
-            }
-            Some(false) => Break(None),
-            Some(true) | None => Continue(()),
-        });
-        match answer {
-            None => reader.absent(),
-            Some(Break(answer)) => Ok(answer),
-            Some(Continue(())) => Ok(reader.value(target)?.and_then(|value| once(Found::Owned(value)))),
+    fn read_any(self, target: Target<'_>) -> Result<Option<Value>> {
+        match self.among_candidates(target, |entry| self.verified(entry).map(Found::into_value)) {
+            None => self.value(target),
+            Some(None) => self.absent(),
+            Some(found) => Ok(found),
         }
+    }
+
+    /// The fast path for all candidates of the hash, including hash-only entries. `None` if the general path must decide.
+    fn among_candidates<T>(
+        self,
+        target: Target<'_>,
+        see: impl FnOnce(&Entry<'_>) -> Option<T>,
+    ) -> Option<Option<T>> {
+        let index = &self.state.index;
+        let before = self.sequence_for(target);
+        let range_deletes = index.range_tombstones();
+        let decide = |entry: &Entry<'_>| {
+            if self.exists(target, entry, &range_deletes)? { see(entry).map(Some) } else { Some(None) }
+        };
+        let hash = self.hash_of(target);
+        let answer = match self.key_of(target) {
+            Some(key) if !self.may_be_shadowed(target) => {
+                match index.plain_after_others(key, hash, &index.one_shot_reader()) {
+                    Newest::Plain(_, entry) => decide(&entry),
+                    Newest::Absent => Some(None),
+                    Newest::Unsure => None,
+                }
+            }
+            key => index.see_only(hash, |entry| {
+                let answers =
+                    entry.space == self.keyspace.hashes() || key.is_none_or(|key| key.matches(entry));
+                if answers && self.owns(entry) { decide(entry) } else { None }
+            })?,
+        };
+        answer.filter(|_| before == self.sequence_for(target))
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn owns(self, entry: &Entry<'_>) -> bool {
+        entry.space.keyspace(entry.key) == self.keyspace
     }
 
     /// Looks up a few targets at a time in three passes (slots, entries, values), so that their cache misses
@@ -295,9 +323,6 @@ impl<'a> PointReader<'a> {
         let reader = Self::at(pinned);
         reader.state.lifecycle.check_open()?;
         let one_by_one = |target: Target<'_>| reader.get(target).map(|value| value.map(Found::Owned));
-        if !reader.keyspace.is_own() {
-            return items.iter().try_for_each(|item| one_by_one(target_of(item)).map(&mut each));
-        }
         let index = &reader.state.index;
         let (range_deletes, mut log) = (index.range_tombstones(), index.reader());
         let mut lookups = [PendingLookup::default(); TOGETHER];
@@ -306,18 +331,19 @@ impl<'a> PointReader<'a> {
                 log.renew();
             }
             for (lookup, item) in lookups.iter_mut().zip(items) {
-                *lookup = index.begin(target_of(item).hash());
+                *lookup = index.begin(reader.hash_of(target_of(item)));
             }
             lookups.iter_mut().take(items.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
             for (target, lookup) in items.iter().map(&target_of).zip(&lookups) {
-                let newest = match target {
+                let newest = match reader.key_of(target) {
                     _ if reader.may_be_shadowed(target) => Newest::Unsure,
-                    Target::Key(key) | Target::KeyOrHash(key) => index.finish(lookup, key, &log),
-                    Target::Hash(_) => index.finish_by_hash(lookup, &log),
+                    Some(key) => index.finish(lookup, key, &log),
+                    None => index.finish_by_hash(lookup, &log),
                 };
                 match newest {
                     Newest::Plain(_, entry)
-                        if let Some(found) = reader.live_value(&entry, &range_deletes) =>
+                        if reader.exists(target, &entry, &range_deletes) == Some(true)
+                            && let Some(found) = reader.verified(&entry) =>
                     {
                         each(Some(found))
                     }
@@ -329,69 +355,34 @@ impl<'a> PointReader<'a> {
         Ok(())
     }
 
-    /// Calls `read` with the newest entry of a target, and with whether the target exists. Each is `None` if the
-    /// general path must decide. Returns `None` if the target has no entry.
+    /// Whether a target exists, by a readable entry that is the newest of its key; `None` if the general path must
+    /// decide. The caller must take `range_deletes` before it looks up the entry.
     #[cfg_attr(optimized, inline(always))]
-    fn with_newest<T>(
+    fn exists(
         self,
         target: Target<'_>,
-        hash: u64,
-        mut read: impl FnMut(Option<&Entry<'_>>, Option<bool>) -> T,
-    ) -> Option<T> {
-        let Self { state, keyspace, .. } = self;
-        let (hash, range_deletes) = (keyspace.mixed(hash), state.index.range_tombstones());
-        let mut see = |entry: &Entry<'_>| {
-            // Checked after the entry: if the namespace exists now, it existed then.
-            let has_keyspace =
-                || keyspace.is_own() || state.namespaces.is_visible(keyspace, self.timeless_view());
-            let exists = self.key_exists(entry, &range_deletes).filter(|exists| match target {
-                Target::Key(_) => true,
-                // A hash-only entry may stand in for a deleted key.
-                Target::KeyOrHash(_) => *exists,
-                Target::Hash(_) => {
-                    [keyspace.keys(), keyspace.hashes()].contains(&entry.space)
-                        && entry.space.keyspace(entry.key) == keyspace
-                }
-            });
-            read(Some(entry), exists.filter(|_| has_keyspace()))
-        };
-        let seen = match target {
-            Target::KeyOrHash(key) if self.may_be_shadowed(target) => {
-                let answers = |entry: &Entry<'_>| {
-                    entry.is(keyspace.keys(), &keyspace.full(key))
-                        || (entry.space == keyspace.hashes() && entry.space.keyspace(entry.key) == keyspace)
-                };
-                state.index.see_only(hash, |entry| answers(entry).then(|| see(entry))).flatten()
-            }
-            Target::Key(key) | Target::KeyOrHash(key) => {
-                state.index.see_newest_fast(keyspace.keys(), &keyspace.full(key), hash, &mut see)
-            }
-            Target::Hash(_) => state.index.see_only(hash, &mut see),
-        };
-        if matches!(target, Target::Key(_)) { seen } else { seen.or_else(|| Some(read(None, None))) }
-    }
-
-    /// Whether a key exists, by its newest entry; `None` if the general path must decide. The caller must take
-    /// `range_deletes` before it looks up the entry.
-    #[cfg_attr(optimized, inline(always))]
-    fn key_exists(self, entry: &Entry<'_>, range_deletes: &RangeTombstoneSet) -> Option<bool> {
-        if entry.is_damaged {
+        entry: &Entry<'_>,
+        range_deletes: &RangeTombstoneSet,
+    ) -> Option<bool> {
+        // The published state is read only after the entry was found. If it includes the entry, the entry was
+        // published and the newest of its key at some moment of the call. So was a namespace that still exists.
+        let view = self.timeless_view();
+        let is_by_hash = matches!(target, Target::Hash(_));
+        if !self.state.namespaces.is_visible(self.keyspace, view) || (is_by_hash && !self.owns(entry)) {
             return None;
         }
-        // The published state is read only after the entry was found. If it includes the entry, the entry was
-        // published and the newest of its key at some moment of the call.
-        let now = || self.view.map_or_else(|| self.state.time.now(), |view| view.time);
-        match entry.visibility_at(self.timeless_view(), range_deletes, now) {
+        let now = || match self.view {
+            Some(view) => view.time,
+            None => self.state.time.now_for(entry.kind.deadline().unwrap_or_default()),
+        };
+        match entry.visibility_at(view, range_deletes, now) {
             Visibility::Live => Some(true),
+            // Another entry with the hash may stand in for a deleted key.
+            _ if is_by_hash || self.may_be_shadowed(target) => None,
             Visibility::Dead if entry.kind == VersionKind::Tombstone => Some(false),
             // A put may have replaced the entry before it expired, or in the commit that deleted its range.
             Visibility::Dead | Visibility::TooNew => None,
         }
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn live_value<'e>(self, entry: &Entry<'e>, range_deletes: &RangeTombstoneSet) -> Option<Found<'e>> {
-        if self.key_exists(entry, range_deletes)? { self.verified(entry) } else { None }
     }
 
     /// Reports a key without an entry, unless the index was released or lost meanwhile.
@@ -419,14 +410,15 @@ impl<'a> PointReader<'a> {
             let alignment = self.state.log.identity.alignment.bytes();
             return place.to_value(self.state.options.verify_reads, alignment).map(Found::Owned);
         }
-        Some(Found::Borrowed(place, place.verified(self.state.options.verify_reads)?))
+        Some(Found::Borrowed(place.verified(self.state.options.verify_reads)?, place.map, place.start))
     }
 
     /// Asks for all pages of an entry at once, if this thread reads from a disk.
     #[cfg_attr(optimized, inline(always))]
     fn ask_disk_for(self, address: Address) {
-        will_read_entry(|length| {
-            let table = self.state.log.segments.now();
+        let state = self.state;
+        will_read_entry(move |length| {
+            let table = state.log.segments.now();
             let segment = table.in_slot(address.segment_slot())?;
             segment.before_cold_read(address.offset());
             // Small pages would keep the preload from using a huge one.

@@ -32,6 +32,21 @@ pub(crate) enum Target<'a> {
 }
 
 impl Target<'_> {
+    /// Makes a rare call with a copy. If that call took the target itself, the fast path would keep it in memory.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn cold_call<T>(self, call: impl FnOnce(Self) -> T) -> T {
+        #[cold]
+        #[inline(never)]
+        fn outlined<A, T>(argument: A, call: impl FnOnce(A) -> T) -> T {
+            call(argument)
+        }
+        match self {
+            Self::Key(key) => outlined(key, move |key| call(Self::Key(key))),
+            Self::KeyOrHash(key) => outlined(key, move |key| call(Self::KeyOrHash(key))),
+            Self::Hash(hash) => outlined(hash, move |hash| call(Self::Hash(hash))),
+        }
+    }
+
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn hash(self) -> u64 {
         match self {

@@ -107,7 +107,18 @@ impl Lifecycle {
     }
 
     /// Fails if the store accepts no writes.
+    #[inline]
     pub(crate) fn check_writable(&self) -> Result<()> {
+        let is_open = !self.closed.load(Ordering::Acquire) && self.process.is_current();
+        if is_open && !self.is_read_only() && self.poisoned.get().is_none() {
+            Ok(())
+        } else {
+            self.explain_refusal()
+        }
+    }
+
+    #[cold]
+    fn explain_refusal(&self) -> Result<()> {
         if self.is_read_only() {
             let text = format!("{} is open for reading only", self.dir.display());
             return Err(Error::new(ErrorKind::ReadOnly, text));

@@ -17,8 +17,7 @@ use crate::format::entry::{EntryHead, KeyRevision, Layout, Place, Plain};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::space::Space;
 use crate::index::{
-    CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, ScannedEntry, VersionKind, View,
-    Visibility,
+    CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, ScannedEntry, VersionKind,
 };
 use crate::log::frame_lookup::{EnclosingFrame, frame_of, implied_revision};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
@@ -150,7 +149,7 @@ impl LogReader for PinnedReader<'_> {
         latest_position_in(self.held.table(), address)
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn reach(&self, address: Address) {
         reach_in(self.held.table(), address);
     }
@@ -196,9 +195,13 @@ struct OneShotReader<'t> {
 }
 
 impl OneShotReader<'_> {
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn table(&self) -> &Table {
-        self.table.get_or_init(|| self.of.now())
+        // `get_or_init` takes the first call for a rare one, and does not inline it.
+        if self.table.get().is_none() {
+            self.table.set(self.of.now()).ok();
+        }
+        self.table.get().expect("it was just set")
     }
 }
 
@@ -208,7 +211,7 @@ impl LogReader for OneShotReader<'_> {
         plain_in(self.table(), address, self.alignment)
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn reach(&self, address: Address) {
         reach_in(self.table(), address);
     }
@@ -218,7 +221,7 @@ impl LogReader for OneShotReader<'_> {
         latest_position_in(self.table(), address)
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn reach_key(&self, address: Address) {
         if let Some(segment) = self.table().in_slot(address.segment_slot())
             && let Some(map) = segment.kept_map()
@@ -307,66 +310,39 @@ fn with_entry_in<R>(
     answer.expect("even a damaged entry is passed to the reader")
 }
 
-/// The layout, commit position, key and value of an entry without unusual flags.
+/// The entry at `offset`, if it is [plain](Plain), without its key revision.
 #[cfg_attr(optimized, inline(always))]
-pub(crate) fn plain_parts(
-    segment: &Segment,
-    offset: u64,
-    alignment: u64,
-) -> Option<(Plain, CommitPosition, &[u8], MappedValue<'_>)> {
+pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Entry<'_>)> {
     let map = segment.kept_map()?;
     let verified_end = segment.verified_end(offset);
-    let plain = Plain::decode(map.slice(offset, Plain::BYTES)?, offset, alignment)?;
+    let plain = Plain::decode(|at, length| map.slice(at, length), offset, alignment)?;
     if !segment.verify_head(offset..plain.key + plain.key_length, verified_end, alignment) {
         return None;
     }
-    let commit_position = if plain.is_moved() {
-        let behind = || Some(u64::from_le_bytes(*map.slice(offset + Plain::BYTES, 8)?.first_chunk()?));
-        CommitPosition::Sequence(plain.sequence(behind)?)
-    } else {
-        CommitPosition::Offset(segment.log_offset(offset))
-    };
-    let Plain { payload: start, payload_length: length, checksum, is_compressed, .. } = plain;
+    let Plain { payload: start, payload_length: length, checksum, deadline, .. } = plain;
+    let is_compressed = plain.is_compressed();
     let value = MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed };
-    Some((plain, commit_position, map.slice(plain.key, plain.key_length)?, value))
+    let entry = Entry {
+        space: if plain.is_named() { Space::Named } else { Space::Keys },
+        key: map.slice(plain.key, plain.key_length)?,
+        kind: if plain.is_tombstone() { VersionKind::Tombstone } else { VersionKind::Value { deadline } },
+        bytes: plain.end() - offset,
+        stored_length: length,
+        commit_position: match plain.sequence {
+            Some(sequence) => CommitPosition::Sequence(sequence),
+            None => CommitPosition::Offset(segment.log_offset(offset)),
+        },
+        revision: None,
+        value: (!plain.is_tombstone()).then_some(value),
+        is_damaged: false,
+    };
+    Some((plain, entry))
 }
 
-/// The key and value of an entry, if it has no unusual flags and is live in the view. No range tombstone
-/// of the view may have its key.
-#[cfg_attr(optimized, inline(always))]
-pub(crate) fn plain_row<'t>(
-    table: &'t Table,
-    address: Address,
-    alignment: u64,
-    view: &View,
-) -> Option<(&'t [u8], MappedValue<'t>)> {
-    let (_, commit_position, key, value) =
-        plain_parts(table.in_slot(address.segment_slot())?, address.offset(), alignment)?;
-    let visibility =
-        view.visibility(commit_position, VersionKind::Value { deadline: None }, || view.time, || false);
-    (visibility == Visibility::Live).then_some((key, value))
-}
-
-/// The entry, if it has no unusual flags.
 #[cfg_attr(optimized, inline(always))]
 fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
-    let (plain, commit_position, key, value) = plain_parts(segment, offset, alignment)?;
-    let revision = match (plain.revision, commit_position) {
-        (None, CommitPosition::Offset(_)) => None,
-        (None, CommitPosition::Sequence(sequence)) => Some(KeyRevision::first(sequence)),
-        (Some(at), _) => Some(KeyRevision::decode(value.map.slice(at, KeyRevision::BYTES)?.first_chunk()?)?),
-    };
-    Some(Entry {
-        space: Space::Keys,
-        key,
-        kind: VersionKind::Value { deadline: None },
-        bytes: plain.end() - offset,
-        stored_length: value.length,
-        commit_position,
-        revision,
-        value: Some(value),
-        is_damaged: false,
-    })
+    let (plain, entry) = plain_parts(segment, offset, alignment)?;
+    Some(Entry { revision: plain.key_revision(|at, length| segment.kept_map()?.slice(at, length))?, ..entry })
 }
 
 /// The head of an entry of any kind.

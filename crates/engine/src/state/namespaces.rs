@@ -144,6 +144,11 @@ impl Namespaces {
         if keyspace.is_own() || !self.any_dropped.load(Ordering::Acquire) {
             return None;
         }
+        self.look_up_drop(keyspace)
+    }
+
+    #[cold]
+    fn look_up_drop(&self, keyspace: Keyspace) -> Option<Sequence> {
         self.read(|state| state.dropped.get(&keyspace).map(|dropped| dropped.by))
     }
 

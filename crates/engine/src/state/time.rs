@@ -28,6 +28,9 @@ use crate::numbers::Timestamp;
 /// A smaller step of the wall clock hardly delays a timer, and may be noise between two readings.
 const JUMP_NS_MIN: u64 = 10_000_000;
 
+/// A hundred times the longest tick of the kernel.
+const COARSE_ERROR_NS_MAX: u64 = 1_000_000_000;
+
 /// The clock of a store.
 #[derive(Debug)]
 pub(crate) struct StoreTime {
@@ -57,6 +60,17 @@ impl StoreTime {
 
     fn monotonic_ns(&self) -> u64 {
         if self.clock.drives_store_time() { self.clock.monotonic_ns() } else { 0 }
+    }
+
+    /// A time on the same side of `deadline` as the current store time. A distant deadline needs no precise clock.
+    pub(crate) fn now_for(&self, deadline: Timestamp) -> Timestamp {
+        if let Some((wall, monotonic)) = self.clock.coarse_ns() {
+            let about = wall.max(monotonic.saturating_add(self.offset.load(Ordering::Relaxed)));
+            if about.saturating_add(COARSE_ERROR_NS_MAX) < deadline.0 {
+                return Timestamp(about);
+            }
+        }
+        self.now()
     }
 
     /// The current store time.

@@ -152,7 +152,7 @@ impl<'g> Evaluation<'g> {
         if let Some(repeat) = self.plan_repeat(batch) {
             return Ok(repeat);
         }
-        let added = self.added.clone();
+        let added = if self.counts_keys { self.added.clone() } else { Vec::new() };
         let dropped = self.dropped.len();
         let streams = self.streams.len();
         self.view.time = self.time.max(batch.at.unwrap_or_default());

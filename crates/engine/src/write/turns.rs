@@ -71,7 +71,14 @@ impl Committer {
             let turn = batch.admission.turn;
             let has_fence = turn.is_some()
                 && (batch.admission.are_reads_locked || batch.contents.conditions.iter().any(is_fence));
-            let ticket = self.turns.write(turn, has_fence, || written_keys(&self.state, [&**batch]));
+            // Without a switch of the keyspace, the commit of an exclusive transaction stays within its lock.
+            let is_within_lock =
+                batch.admission.is_exclusive && batch.contents.summary.keyspace_switches == 0;
+            let alone =
+                turn.filter(|_| is_within_lock).and_then(|turn| self.turns.commit_alone(turn, has_fence));
+            let ticket = alone.unwrap_or_else(|| {
+                self.turns.write(turn, has_fence, || written_keys(&self.state, [&**batch]))
+            });
             if ticket.lifts_fence() {
                 batch.deletes_live_since = None;
                 batch.contents.conditions.retain(|condition| !is_fence(condition));

@@ -16,6 +16,8 @@ use crate::effects::{Target, visit_steps};
 use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::Turn;
 
+const RESUMABLE_BYTES_MAX: u64 = 1 << 20;
+
 impl Transaction {
     /// Commits all writes, or none. A transaction without writes has read one view, and cannot conflict. With
     /// [`Durability::Durable`] it still makes the earlier commits durable. If the future is dropped, the outcome is
@@ -70,7 +72,8 @@ impl Transaction {
     ///
     /// As [`Transaction::commit`].
     pub fn commit_blocking(&mut self) -> Result<Outcome> {
-        let _call = crate::wait(self.begin_call())?;
+        self.check_running()?;
+        let _call = if self.lease().is_some() { crate::wait(self.begin_call())? } else { None };
         let turn = self.turn.take();
         let _holder = self.holder.take();
         if !self.begin_commit(None)? {
@@ -115,6 +118,18 @@ impl Transaction {
         self.add_steps(&mut own, false).await?;
         batch.in_namespace(self.keyspace.name()).steps.extend(own.steps);
         Ok(())
+    }
+
+    /// For `pentad-any`: allows another commit after a conflict, with the same conditions on the reads. Returns `false`
+    /// if the first one has used up the writes.
+    #[doc(hidden)]
+    pub fn resume(&mut self) -> bool {
+        let is_conflict = matches!(&self.stage, Stage::Failed(error) if error.kind() == ErrorKind::Conflict);
+        let can_resume = is_conflict && self.has_writes();
+        if can_resume {
+            self.stage = Stage::Running;
+        }
+        can_resume
     }
 
     async fn add_steps(&mut self, batch: &mut Batch, has_lock: bool) -> Result<()> {
@@ -167,7 +182,8 @@ impl Transaction {
         let needs_batch = if is_exclusive {
             self.has_renewals || !keyspace.takes_exclusive_drafts()
         } else {
-            is_lock(turn)
+            // A batch leaves the writes here, so that the commit can be resumed after another first writer of a table.
+            is_lock(turn) || (!self.catalog_steps.is_empty() && self.written_bytes() <= RESUMABLE_BYTES_MAX)
         };
         if needs_batch || !self.parts.iter().all(|part| keyspace.can_validate(&part.name, &*part.view)) {
             return None;
@@ -216,7 +232,9 @@ impl Transaction {
         let text = "another commit changed data that the transaction read; nothing was written, run it again";
         let error = match outcome {
             Ok(outcome) if outcome.applied => {
-                self.parts.iter_mut().for_each(|part| drop(part.draft().take_writes()));
+                for draft in self.parts.iter_mut().map(Part::draft).filter(|draft| !draft.writes.is_empty()) {
+                    drop(draft.take_writes());
+                }
                 self.stage = Stage::Running;
                 return Ok(outcome);
             }

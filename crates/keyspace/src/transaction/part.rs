@@ -43,6 +43,7 @@ pub(super) fn own_value(draft: &mut Draft, key: &[u8]) -> Option<Option<Bytes>> 
 }
 
 impl Part {
+    #[inline]
     pub(super) fn new(name: &str, view: Arc<dyn View>) -> Self {
         let draft = Draft::new(view.direct().map_or(MEMORY, |view| view.memory()));
         Self {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pentad_draft::Dependency;
-use pentad_turns::{Call, Claim, Lease, Retries, Watchdog};
+use pentad_turns::{Call, Claim, Lease, Watchdog};
 
 use super::Transaction;
 use crate::error::{Error, ErrorKind, Result};
@@ -38,14 +38,13 @@ impl Transaction {
     pub async fn begin_exclusive(keyspace: Arc<dyn Keyspace>, others: &[&str]) -> Result<Self> {
         let (turn, claim) = lock(&*keyspace, others).await?;
         let _call = claim.lease().map(Lease::begin_call);
-        let begun = Self::begin(keyspace).await?;
-        Ok(Self {
-            dependency: Dependency::PartRead,
-            holder: claim.lease().cloned().map(Holder),
-            retries: Retries::with_claim(claim),
-            turn: Some((turn, true)),
-            ..begun
-        })
+        let view = keyspace.view(At::NOW).await?;
+        let mut begun = Self::on_view(keyspace, view);
+        begun.dependency = Dependency::PartRead;
+        begun.holder = claim.lease().cloned().map(Holder);
+        begun.retries.set_claim(claim);
+        begun.turn = Some((turn, true));
+        Ok(begun)
     }
 
     /// For `pentad-any`: the lease of an exclusive transaction.

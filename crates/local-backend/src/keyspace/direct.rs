@@ -61,11 +61,13 @@ impl DirectKeyspace for Directory {
     }
 
     fn submit_drafts(&self, drafts: Drafts<'_>) -> Result<BoxFuture<'static, Result<Outcome>>> {
-        Ok(self.store.submit(batch_of(&self.store, drafts)?).map(batch::outcome).boxed())
+        let mut made = Batch::new();
+        add_drafts(&mut made, &self.store, drafts)?;
+        Ok(self.store.submit(made).map(batch::outcome).boxed())
     }
 
     fn commit_drafts(&self, drafts: Drafts<'_>) -> Result<Outcome> {
-        batch::outcome(self.store.commit(batch_of(&self.store, drafts)?))
+        batch::outcome(self.store.try_commit_with(|made| add_drafts(made, &self.store, drafts))?)
     }
 }
 
@@ -73,15 +75,17 @@ fn snapshot_of(view: &dyn View) -> Option<&Snapshot> {
     Some(&view.implementation()?.downcast_ref::<DirectoryView>()?.0)
 }
 
-fn batch_of(store: &Store, drafts: Drafts<'_>) -> Result<Batch> {
-    let mut made = store.batch_of_transaction(batch::durability_of(drafts.durability), drafts.turn);
+fn add_drafts(made: &mut Batch, store: &Store, drafts: Drafts<'_>) -> Result<()> {
+    store.prepare_for_transaction(made, batch::durability_of(drafts.durability), drafts.turn);
     made.set_exclusive(drafts.is_exclusive);
     made.set_impatient(drafts.is_impatient);
     for NamespaceDraft { view, reads, writes } in drafts.namespaces {
         let snapshot = snapshot_of(view).expect("the directory can validate the view");
         let expiry_of = |expiry| batch::expiry_of(store, expiry);
-        store.add_draft(&mut made, snapshot, reads, writes, expiry_of).map_err(keyspace_error)?;
+        store.add_draft(made, snapshot, reads, writes, expiry_of).map_err(keyspace_error)?;
     }
-    batch::add_steps(&mut made, store, drafts.steps, false)?;
-    Ok(made)
+    if !drafts.steps.is_empty() {
+        batch::add_steps(made, store, drafts.steps, false)?;
+    }
+    Ok(())
 }

@@ -18,6 +18,7 @@
 //! no write to its keys has been in flight since it began to run.
 
 pub(super) mod exclusive;
+pub(super) mod thin;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -67,7 +67,7 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Table {
     entries: BTreeMap<u64, Entry>,
-    last_number: u64,
+    pub(super) last_number: u64,
     pub(super) waiting: Index,
     /// The turns that have their keys.
     pub(super) turns: Index,
@@ -81,6 +81,10 @@ pub(super) struct Table {
 }
 
 impl Table {
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     pub(super) fn get(&self, number: u64) -> Option<&Entry> {
         self.entries.get(&number)
     }

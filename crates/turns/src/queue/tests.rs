@@ -331,3 +331,42 @@ fn f39_after_a_long_pause_a_call_waits_for_the_next_renewal() {
     lease.end();
     assert_eq!(lease.poll_held(&context), Poll::Ready(true));
 }
+
+/// The answers of a queue to a series of calls, one for each digit of `program`.
+fn answers(mut program: u32, is_always_inflated: bool) -> Vec<bool> {
+    let queue = queue();
+    drop(running(&queue, "a"));
+    let mut holder = queue.turn(&Claim::exclusive([""]));
+    assert!(lock(&queue.0.state).thin.is_some());
+    let mut commit = None;
+    let mut rivals = Vec::new();
+    let mut answers = Vec::new();
+    while program > 0 {
+        if is_always_inflated {
+            lock(&queue.0.state).inflated();
+        }
+        match (program % 7, &holder) {
+            (0, Some(turn)) => answers.extend([turn.is_ready(), turn.is_intact()]),
+            (1, Some(turn)) => {
+                let ticket = queue.commit_alone(turn.id(), true).unwrap_or_else(|| fenced(&queue, turn, "a"));
+                answers.extend([ticket.is_ready(), ticket.lifts_fence()]);
+                commit = Some(ticket);
+            }
+            (2, _) => drop(commit.take()),
+            (3, _) => holder = None,
+            (4, _) => rivals.push(write(&queue, "a")),
+            (5, _) => rivals.extend(std::mem::replace(&mut holder, queue.turn(&Claim::exclusive([""])))),
+            _ => answers.push(queue.has_exclusive_turns()),
+        }
+        program /= 7;
+    }
+    answers.extend(rivals.iter().chain(&holder).chain(&commit).map(Ticket::is_ready));
+    answers
+}
+
+#[test]
+fn f32_a_thin_lock_answers_like_an_inflated_one() {
+    for program in 0..7_u32.pow(5) {
+        assert_eq!(answers(program, false), answers(program, true), "program {program}");
+    }
+}

@@ -1,5 +1,7 @@
 //! The recorded key types of tables, and the list of tables.
 
+use futures_util::future::join3;
+use pentad_any::keyspace::wait;
 use pentad_any::{Batch, BatchTables as _, Bytes, Database, ErrorKind, TableDefinition};
 use uuid::Uuid;
 
@@ -77,4 +79,41 @@ pub(super) fn a_loop_over_a_prefix_of_two_parts_writes_raw_values(case: &Case) {
     let rows = store.table(FILES).within(owner).within("a").iter();
     assert_eq!(Vec::from_iter(rows.map(Result::unwrap)), [1, 2].map(|key| (key, vec![200; 1024].into())));
     assert_eq!(store.range(case.all()).next().unwrap().unwrap().1.len(), 1025);
+}
+
+pub(super) fn only_first_writers_of_one_key_type_pass(case: &Case) {
+    let store = case.fresh("first");
+    let [mut first, mut same, mut other, mut stale] = [(); 4].map(|()| store.transaction().unwrap());
+    first.table(UNSIGNED).put(1, 1).unwrap();
+    same.table(UNSIGNED).put(2, 2).unwrap();
+    other.table(SIGNED).put(3, 3).unwrap();
+    stale.table(UNSIGNED).put(4, 4).unwrap().get(1).unwrap();
+    let results = [first, same, other, stale].map(|transaction| kind(transaction.commit()));
+    assert_eq!(results, [None, None, Some(ErrorKind::WrongType), Some(ErrorKind::Conflict)]);
+    assert_eq!(store.len().unwrap(), 2);
+
+    let store = case.fresh("racing").to_async();
+    let unsigned = store.table(UNSIGNED);
+    let signed = store.table(SIGNED);
+    let (one, two, other) = wait(join3(unsigned.put(1, 1), unsigned.put(2, 2), signed.put(3, 3)));
+    let results = [one, two, other].map(|result| result.map(|it| it.applied).map_err(|error| error.kind()));
+    let refused = Err(ErrorKind::WrongType);
+    assert!([[Ok(true), Ok(true), refused], [refused, refused, Ok(true)]].contains(&results), "{results:?}");
+}
+
+pub(super) fn an_error_shows_the_key_of_its_row(case: &Case) {
+    struct UserId(i64);
+    pentad_any::table_key!(UserId(i64));
+    let store = case.fresh("shown");
+    let mut transaction = store.transaction().unwrap();
+    transaction.increment("t/last id", 40).unwrap();
+    let id = UserId(transaction.increment("t/last id", 2).unwrap());
+    transaction.table_named::<(&str, UserId), bool>("t/t").unwrap().put(("zoë", id), true).unwrap();
+    transaction.commit().unwrap();
+    assert_eq!(store.increment("t/last id", 1).unwrap(), 43);
+
+    let table = store.table_named::<(&str, UserId), f64>("t/t").unwrap().within("zoë");
+    for error in [table.get(UserId(42)).unwrap_err(), table.put(UserId(42), f64::NAN).unwrap_err()] {
+        assert!(error.to_string().contains(r#"("zoë", 42) in the table "t/t""#), "{error}");
+    }
 }

@@ -4,12 +4,13 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::codec::{Codec, Decoder, RAW, decode, encode};
 use super::key::TableKey;
+use super::key_text::describe_row;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::prefix_bounds;
 
@@ -55,6 +56,8 @@ pub struct TableDefinition<K, V> {
     decoder: Option<Decoder<V>>,
     /// If set, this takes the place of the codec.
     raw: Option<RawCodec<V>>,
+    /// The type of the whole keys, if `K` is only their end.
+    key_type: Option<&'static str>,
     types: PhantomData<fn(K) -> V>,
 }
 
@@ -74,7 +77,7 @@ impl<K, V> TableDefinition<K, V> {
             assert!(name.as_bytes()[at] != 0, "the name of a table has no NUL in it");
             at += 1;
         }
-        Self { name, codec: Codec::Json, decoder: None, raw: None, types: PhantomData }
+        Self { name, codec: Codec::Json, decoder: None, raw: None, key_type: None, types: PhantomData }
     }
 
     /// The same table, which writes its values with `codec`. Each write also decodes its value once, and refuses
@@ -100,8 +103,15 @@ impl<K, V> TableDefinition<K, V> {
     /// For `pentad-any`: the same values under another type of keys.
     #[doc(hidden)]
     pub fn with_keys<L>(self) -> TableDefinition<L, V> {
-        let Self { name, codec, decoder, raw, .. } = self;
-        TableDefinition { name, codec, decoder, raw, types: PhantomData }
+        let Self { name, codec, decoder, raw, key_type, .. } = self;
+        TableDefinition { name, codec, decoder, raw, key_type, types: PhantomData }
+    }
+
+    /// For `pentad-any`: names the type of the whole keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(self, key_type: &'static str) -> Self {
+        Self { key_type: Some(key_type), ..self }
     }
 
     /// The name of the table.
@@ -129,6 +139,13 @@ impl<K: TableKey, V> TableDefinition<K, V> {
         let mut bytes = self.start();
         K::write(key, true, &mut bytes);
         bytes
+    }
+
+    /// For `pentad-any`: names the row with the stored key `key` in a message.
+    #[doc(hidden)]
+    #[cold]
+    pub fn describe(self, key: &[u8]) -> String {
+        describe_row(self.key_type.unwrap_or(const { K::KEY_TYPE.name() }), key)
     }
 
     /// The bounds of the rows with keys in `bounds`.
@@ -164,12 +181,18 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     /// For `pentad-any`: refuses a stored key beyond `limit`, which would fail its whole commit.
     #[doc(hidden)]
     pub fn check_key(key: &[u8], limit: usize) -> Result<()> {
+        Self::new("unnamed").check_length(key, limit)
+    }
+
+    /// For `pentad-any`: the same for the keys of this table.
+    #[doc(hidden)]
+    pub fn check_length(self, key: &[u8], limit: usize) -> Result<()> {
         if key.len() <= limit {
             return Ok(());
         }
         let text = format!(
             "cannot put {}: with the name of its table, the key's length in bytes is {}, and the limit is {limit}",
-            escape_key(key),
+            self.describe(key),
             key.len()
         );
         Err(Error::new(ErrorKind::InvalidInput, text))
@@ -178,12 +201,12 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     /// For `pentad-any`: encodes the value for the stored key `key`.
     #[doc(hidden)]
     pub fn write_value(self, key: &[u8], value: &V) -> Result<Vec<u8>> {
-        Self::check_key(key, crate::KEY_BYTES_MAX)?;
+        self.check_length(key, crate::KEY_BYTES_MAX)?;
         if let Some((as_bytes, _)) = self.raw {
             return Ok([&[RAW], as_bytes(value)].concat());
         }
         encode(self.codec, value, self.decoder).map_err(|why| {
-            Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", escape_key(key)))
+            Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", self.describe(key)))
         })
     }
 }
@@ -200,7 +223,7 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
         }
         decode(value).map_err(|error| {
             let type_name = std::any::type_name::<V>();
-            let text = format!("the value of {} is not a {type_name}: {error}", escape_key(key));
+            let text = format!("the value of {} is not a {type_name}: {error}", self.describe(key));
             Error::new(ErrorKind::WrongType, text)
         })
     }
@@ -213,9 +236,13 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
 
     /// For `pentad-any`: [`TableDefinition::read_value`] without a copy of a raw value.
     #[doc(hidden)]
-    pub fn take_value(self, key: &[u8], value: Bytes) -> Result<V> {
+    #[inline]
+    pub fn take_value(self, key: &[u8], mut value: Bytes) -> Result<V> {
         match (self.raw, &value[..]) {
-            (Some((_, from_bytes)), [RAW, ..]) => Ok(from_bytes(value.slice(1..))),
+            (Some((_, from_bytes)), [RAW, ..]) => {
+                value.advance(1);
+                Ok(from_bytes(value))
+            }
             _ => self.read_value(key, &value),
         }
     }

@@ -10,8 +10,8 @@ use super::key_type::KeyType;
 /// A type that can be the key of a table: numbers, `bool`, `char`, text, bytes, byte arrays, and tuples of two to four
 /// of these. The feature `uuid` adds `Uuid`.
 ///
-/// Implement it for a type of your own by encoding the type as another key: `struct OrderId(u64)`, for
-/// example, like `u64`. The encoded keys must sort like the keys.
+/// [`table_key!`](crate::table_key) implements it for a type such as `struct OrderId(u64)`. In an implementation of your
+/// own, the encoded keys must sort like the keys.
 pub trait TableKey {
     /// The type that callers pass as a key, such as `&str` for a text key.
     type Given<'k>;
@@ -33,6 +33,60 @@ pub trait TableKey {
 
     /// Takes an encoded key from the beginning of `bytes`; `None` if there is no valid one.
     fn read(bytes: &mut &[u8], is_last: bool) -> Option<Self::Read>;
+}
+
+/// Makes a tuple struct with one field a [`TableKey`], with the bytes and the order of that field.
+///
+/// Calls take the struct by value, or by reference if the field is a `String` or a `Vec<u8>`.
+///
+/// ```
+/// use pentad_engine::{Store, TableDefinition, table_key};
+///
+/// struct UserId(u64);
+/// table_key!(UserId(u64));
+/// struct Email(String);
+/// table_key!(Email(String));
+///
+/// const CONFIRMED: TableDefinition<(UserId, Email), bool> = TableDefinition::new("confirmed");
+///
+/// let store = Store::in_memory()?;
+/// store.table(CONFIRMED).put((UserId(7), &Email("ada@example.org".into())), true)?;
+/// let ((user, email), _) = store.table(CONFIRMED).prefix(UserId(7)).next().unwrap()?;
+/// assert_eq!((user.0, &email.0[..]), (7, "ada@example.org"));
+/// # Ok::<(), pentad_engine::Error>(())
+/// ```
+#[macro_export]
+macro_rules! table_key {
+    ($name:ident(String)) => {
+        $crate::table_key!(@implement $name, String, 'k, &'k Self, |key| &key.0.as_str());
+    };
+    ($name:ident(Vec<u8>)) => {
+        $crate::table_key!(@implement $name, Vec<u8>, 'k, &'k Self, |key| &key.0.as_slice());
+    };
+    ($name:ident($field:ty)) => {
+        $crate::table_key!(@implement $name, $field, 'k, Self, |key| &key.0);
+    };
+    (@implement $name:ident, $field:ty, $life:lifetime, $given:ty, |$key:ident| $inner:expr) => {
+        impl $crate::TableKey for $name {
+            type Given<$life> = $given;
+            type Head<$life> = $given;
+            type Read = Self;
+
+            const KEY_TYPE: $crate::KeyType = <$field as $crate::TableKey>::KEY_TYPE;
+
+            fn write($key: &Self::Given<'_>, is_last: bool, out: &mut ::std::vec::Vec<u8>) {
+                <$field as $crate::TableKey>::write($inner, is_last, out);
+            }
+
+            fn write_head($key: &Self::Head<'_>, out: &mut ::std::vec::Vec<u8>) {
+                <$field as $crate::TableKey>::write($inner, true, out);
+            }
+
+            fn read(bytes: &mut &[u8], is_last: bool) -> ::std::option::Option<Self> {
+                <$field as $crate::TableKey>::read(bytes, is_last).map(Self)
+            }
+        }
+    };
 }
 
 /// The codes for a NUL, and for the end, of text or bytes that are followed by more. A NUL sorts after the

@@ -7,6 +7,7 @@ mod codec;
 mod definition;
 mod json;
 mod key;
+mod key_text;
 mod key_type;
 mod open;
 

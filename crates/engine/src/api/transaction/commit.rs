@@ -109,11 +109,22 @@ impl Store {
     /// An empty batch for the drafts of one transaction.
     pub fn batch_of_transaction(&self, durability: Option<Durability>, turn: Option<u64>) -> Batch {
         let mut batch = Batch::new();
+        self.prepare_for_transaction(&mut batch, durability, turn);
+        batch
+    }
+
+    /// The same in place.
+    #[inline]
+    pub fn prepare_for_transaction(
+        &self,
+        batch: &mut Batch,
+        durability: Option<Durability>,
+        turn: Option<u64>,
+    ) {
         batch.durability = durability;
         batch.keyspace = self.keyspace();
         batch.has_distinct_keys = true;
         batch.in_turn(turn);
-        batch
     }
 
     /// Adds the draft of one keyspace; that of this handle must come first. The keys keep the order of their first

@@ -341,6 +341,7 @@ impl StoreMap {
     pub(crate) fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
         let end = start.checked_add(length)?;
         if end > self.map.lent as u64 {
+            std::hint::cold_path();
             return self.map.slice(start, length);
         }
         let (start, length) = (usize::try_from(start).ok()?, usize::try_from(length).ok()?);
@@ -357,7 +358,7 @@ impl StoreMap {
     /// # Panics
     ///
     /// If the bytes are not all mapped.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn share(&self, start: u64, length: u64) -> Bytes {
         match (usize::try_from(start), usize::try_from(start.saturating_add(length))) {
             (Ok(start), Ok(end)) if end <= self.whole.len() => self.whole.slice(start..end),

@@ -3,112 +3,166 @@
 //! Invariant: it accepts only plain entries, and returns the same layout as the general decoder.
 
 use super::packed::Packed;
-use super::{FIXED, KeyRevision, Layout, MOVED, MOVED_BYTES, PACKED_CODEC, PACKED_REVISION, REVISION};
+use super::{
+    CODEC, DEADLINE, FIXED, KeyRevision, LZ4, Layout, MOVED, MOVED_BYTES, NAMESPACE, NAMESPACE_BYTES,
+    PACKED_CODEC, PACKED_REVISION, REVISION, TOMBSTONE,
+};
 use crate::format::bytes::{put_at, u16_at, u32_at};
+use crate::format::keyspace::Keyspace;
 use crate::format::{CHUNKED_ABOVE, NUMBERS_END, UNIT, align_up};
-use crate::numbers::Sequence;
+use crate::numbers::{Sequence, Timestamp};
 
-/// The offsets of the parts of a plain entry in its segment. Nearly every entry is plain: a value in one
-/// piece under a user key, without a deadline. A packed one may be compressed. This decoder exists for speed;
-/// `EntryHead::decode` returns the same facts.
+/// The facts of a plain entry, with offsets in its segment. Nearly every entry is plain: a tombstone or a value in one
+/// piece, under a user's key. This decoder exists for speed; `EntryHead::decode` returns the same facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plain {
+    /// The full key.
     pub(crate) key: u64,
     pub(crate) key_length: u64,
     pub(crate) payload: u64,
     pub(crate) payload_length: u64,
     pub(crate) checksum: u32,
-    pub(crate) is_compressed: bool,
-    commit: Commit,
+    /// As in an entry that is not packed.
+    flags: u16,
+    pub(crate) deadline: Option<Timestamp>,
+    /// The commit, if compaction has moved the entry here.
+    pub(crate) sequence: Option<Sequence>,
     /// The offset of the key revision, if the entry records it.
-    pub(crate) revision: Option<u64>,
-}
-
-/// Where a plain entry records its commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Commit {
-    /// Nowhere: the entry is in the frame of its commit.
-    Frame,
-    /// After the fixed part.
-    Field,
-    Packed(Packed),
+    revision: Option<u64>,
 }
 
 impl Plain {
-    /// How many bytes [`Plain::decode`] needs.
+    /// The length of the fixed part.
     pub(crate) const BYTES: u64 = FIXED as u64;
 
-    /// The layout of the entry at `start` of its segment, if the entry is plain.
+    /// The entry at `start` of its segment, if it is plain. `slice` takes an offset and a length.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn decode(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
-        let fixed = fixed.first_chunk::<FIXED>()?;
-        let flags = u16_at(fixed, 0);
-        let mut key_length = u64::from(u16_at(fixed, 2));
-        let mut payload_length = u64::from(u32_at(fixed, 4));
-        let mut is_compressed = false;
-        let optional = start + FIXED as u64;
-        let (key, commit, revision) = match flags {
-            0 => (optional, Commit::Frame, None),
-            REVISION => (optional + KeyRevision::BYTES, Commit::Frame, Some(optional)),
-            MOVED => {
-                (optional + MOVED_BYTES, Commit::Field, Some(optional + MOVED_BYTES - KeyRevision::BYTES))
+    pub(crate) fn decode<'b>(
+        slice: impl Fn(u64, u64) -> Option<&'b [u8]>,
+        start: u64,
+        alignment: u64,
+    ) -> Option<Self> {
+        let fixed = slice(start, Self::BYTES)?.first_chunk::<FIXED>()?;
+        let mut plain = Self::of_fixed(fixed, start);
+        if let Some(word) = Packed::of(fixed) {
+            plain.key_length = word.key_length();
+            plain.payload_length = word.payload_length();
+            plain.sequence = Some(valid(word.rank(|| word_at(&slice, plain.key))?.0)?);
+            plain.key += word.rank_bytes();
+            plain.flags = word.flags();
+            if plain.has(PACKED_REVISION) {
+                plain.flags ^= PACKED_REVISION | REVISION;
             }
-            _ => {
-                let word = Packed::of(fixed)?;
-                (key_length, payload_length) = (word.key_length(), word.payload_length());
-                let behind = optional + word.rank_bytes();
-                match word.flags() {
-                    0 => (behind, Commit::Packed(word), None),
-                    PACKED_REVISION => (behind + KeyRevision::BYTES, Commit::Packed(word), Some(behind)),
-                    flags if flags & !PACKED_REVISION == PACKED_CODEC && payload_length > 0 => {
-                        is_compressed = true;
-                        let revision = (flags != PACKED_CODEC).then_some(behind);
-                        let codec = behind + revision.map_or(0, |_| KeyRevision::BYTES);
-                        (codec + 2, Commit::Packed(word), revision)
-                    }
-                    _ => return None,
-                }
+            if plain.has(PACKED_CODEC) && plain.payload_length > 0 {
+                plain.flags ^= PACKED_CODEC | CODEC;
             }
-        };
-        if payload_length > CHUNKED_ABOVE {
-            return None;
         }
-        let payload = align_up(key + key_length, if payload_length == 0 { UNIT } else { alignment });
-        Some(Self {
-            key,
-            key_length,
-            payload,
-            payload_length,
-            checksum: u32_at(fixed, 8),
-            is_compressed,
-            commit,
-            revision,
-        })
+        if plain.flags != 0 {
+            plain.decode_optional(slice)?;
+        }
+        plain.with_payload(alignment)
     }
 
-    /// Whether compaction has moved the entry here. Without a recorded key revision it is then the first
-    /// version of its key.
-    #[inline]
-    pub(crate) fn is_moved(&self) -> bool {
-        self.commit != Commit::Frame
-    }
-
-    /// The commit of a moved entry, if it is valid. `behind` reads the word after the fixed part.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn sequence(&self, behind: impl FnOnce() -> Option<u64>) -> Option<Sequence> {
-        let sequence = match self.commit {
-            Commit::Frame => return None,
-            Commit::Field => Sequence(behind()?),
-            Commit::Packed(word) => word.rank(behind)?.0,
-        };
-        (sequence.0 < NUMBERS_END).then_some(sequence)
+    fn of_fixed(fixed: &[u8; FIXED], start: u64) -> Self {
+        Self {
+            key: start + Self::BYTES,
+            key_length: u16_at(fixed, 2).into(),
+            payload: 0,
+            payload_length: u32_at(fixed, 4).into(),
+            checksum: u32_at(fixed, 8),
+            flags: u16_at(fixed, 0),
+            deadline: None,
+            sequence: None,
+            revision: None,
+        }
     }
 
-    /// The same, but only if there are no optional fields, which could contradict each other. This is the
-    /// first version of a key.
+    /// Moves `key` past the optional fields.
+    #[cfg_attr(optimized, inline(always))]
+    fn decode_optional<'b>(&mut self, slice: impl Fn(u64, u64) -> Option<&'b [u8]>) -> Option<()> {
+        if self.has(DEADLINE) {
+            self.deadline = Some(Timestamp(word_at(&slice, self.key)?));
+            self.key += 8;
+        }
+        if self.has(REVISION) {
+            self.revision = Some(self.key);
+            self.key += KeyRevision::BYTES;
+        }
+        if self.has(!(DEADLINE | REVISION | NAMESPACE)) {
+            let has_value = self.payload_length != 0 || self.checksum != 0 || self.has(DEADLINE | REVISION);
+            if self.has(!(DEADLINE | REVISION | NAMESPACE | TOMBSTONE | MOVED | CODEC))
+                || (self.has(TOMBSTONE) && has_value)
+                || (self.has(MOVED) && self.has(REVISION))
+            {
+                return None;
+            }
+            if self.has(MOVED) {
+                self.sequence = Some(valid(Sequence(word_at(&slice, self.key)?))?);
+                self.key += MOVED_BYTES;
+                self.revision = Some(self.key - KeyRevision::BYTES);
+            }
+            if self.has(CODEC) {
+                if *slice(self.key, 2)?.first_chunk()? != LZ4.to_le_bytes() || self.payload_length == 0 {
+                    return None;
+                }
+                self.key += 2;
+            }
+        }
+        if self.has(NAMESPACE) {
+            Keyspace::numbered(u32::from_be_bytes(*slice(self.key, NAMESPACE_BYTES)?.first_chunk()?))?;
+            self.key_length += NAMESPACE_BYTES;
+        }
+        Some(())
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn with_payload(self, alignment: u64) -> Option<Self> {
+        let payload =
+            align_up(self.key + self.key_length, if self.payload_length == 0 { UNIT } else { alignment });
+        (self.payload_length <= CHUNKED_ABOVE).then_some(Self { payload, ..self })
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn has(&self, flags: u16) -> bool {
+        self.flags & flags != 0
+    }
+
+    #[inline]
+    pub(crate) fn is_named(&self) -> bool {
+        self.has(NAMESPACE)
+    }
+
+    #[inline]
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.has(TOMBSTONE)
+    }
+
+    #[inline]
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.has(CODEC)
+    }
+
+    /// The key revision of `EntryHead`; `None` if it is invalid.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn key_revision<'b>(
+        &self,
+        slice: impl Fn(u64, u64) -> Option<&'b [u8]>,
+    ) -> Option<Option<KeyRevision>> {
+        let implied =
+            |sequence| if self.is_tombstone() { KeyRevision::UNKNOWN } else { KeyRevision::first(sequence) };
+        match self.revision {
+            None => Some(self.sequence.map(implied)),
+            Some(at) => KeyRevision::decode(slice(at, KeyRevision::BYTES)?.first_chunk()?).map(Some),
+        }
+    }
+
+    /// Decodes an entry without any flag, such as the first version of a key, from its fixed part alone.
     #[inline]
     pub(crate) fn decode_first(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
-        Self::decode(fixed, start, alignment).filter(|plain| plain.revision.is_none() && !plain.is_moved())
+        Some(Self::of_fixed(fixed.first_chunk()?, start))
+            .filter(|plain| plain.flags == 0)?
+            .with_payload(alignment)
     }
 
     /// The general layout of this entry, which starts at `start`.
@@ -118,27 +172,37 @@ impl Plain {
         Layout { start, payload, payload_length, table: None, end: self.end() }
     }
 
-    /// Encodes everything before the key, for an entry that was not moved and has these lengths. Returns its
-    /// layout.
-    #[inline]
+    /// Encodes everything before the full key, for a value that was not moved. `key_length` omits the namespace.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn encode(
         (start, alignment): (u64, u64),
-        revision: Option<KeyRevision>,
+        (is_named, deadline, revision): (bool, Option<Timestamp>, Option<KeyRevision>),
         (key_length, payload_length, checksum): (u16, u32, u32),
         buffer: &mut Vec<u8>,
     ) -> Self {
+        let flags = if is_named { NAMESPACE } else { 0 }
+            | deadline.map_or(0, |_| DEADLINE)
+            | revision.map_or(0, |_| REVISION);
         let mut fixed = [0; FIXED];
-        put_at(&mut fixed, 0, &(if revision.is_some() { REVISION } else { 0 }).to_le_bytes());
+        put_at(&mut fixed, 0, &flags.to_le_bytes());
         put_at(&mut fixed, 2, &key_length.to_le_bytes());
         put_at(&mut fixed, 4, &payload_length.to_le_bytes());
         put_at(&mut fixed, 8, &checksum.to_le_bytes());
-        let plain = Self::decode(&fixed, start, alignment).expect("it was made one");
-        buffer.reserve(usize::try_from(plain.end() - start).expect("it fits a buffer"));
+        let mut plain = Self { deadline, ..Self::of_fixed(&fixed, start) };
         buffer.extend_from_slice(&fixed);
+        if let Some(deadline) = deadline {
+            buffer.extend_from_slice(&deadline.0.to_le_bytes());
+            plain.key += 8;
+        }
         if let Some(revision) = revision {
             buffer.extend_from_slice(&revision.encode());
+            plain.revision = Some(plain.key);
+            plain.key += KeyRevision::BYTES;
         }
-        plain
+        if is_named {
+            plain.key_length += NAMESPACE_BYTES;
+        }
+        plain.with_payload(alignment).expect("the value has one piece")
     }
 
     /// The end of the value, without padding.
@@ -152,4 +216,14 @@ impl Plain {
     pub(crate) fn end(&self) -> u64 {
         align_up(self.payload_end(), UNIT)
     }
+}
+
+#[cfg_attr(optimized, inline(always))]
+fn word_at<'b>(slice: &impl Fn(u64, u64) -> Option<&'b [u8]>, offset: u64) -> Option<u64> {
+    Some(u64::from_le_bytes(*slice(offset, 8)?.first_chunk()?))
+}
+
+#[cfg_attr(optimized, inline(always))]
+fn valid(sequence: Sequence) -> Option<Sequence> {
+    (sequence.0 < NUMBERS_END).then_some(sequence)
 }

@@ -4,7 +4,6 @@ use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptes
 
 use super::{EntryFault, EntryHead, KeyRevision, Moved, Place, Plain, Subject};
 use crate::format::NUMBERS_END;
-use crate::format::bytes::{array_at, u64_at};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 
 fn place() -> impl Strategy<Value = Place> {
@@ -22,6 +21,34 @@ fn place() -> impl Strategy<Value = Place> {
 /// Numbers of every width up to `bits`.
 fn number(bits: u32) -> impl Strategy<Value = u64> {
     (0..1_u64 << bits, 0..=bits).prop_map(|(number, shift)| number >> shift)
+}
+
+/// The fast decoder accepts exactly the plain entries, and returns the same facts.
+fn check_plain(bytes: &[u8], head: &EntryHead<'_>, start: u64, alignment: u64) {
+    let slice = |at: u64, length: u64| {
+        bytes.get(usize::try_from(at - start).ok()?..)?.get(..usize::try_from(length).ok()?)
+    };
+    let plain = Plain::decode(slice, start, alignment);
+    let layout = head.layout(start, alignment);
+    let is_in_one_piece =
+        layout.table.is_none() && !matches!(head.place, Place::External { .. } | Place::Linked(_));
+    assert_eq!(
+        plain.is_some(),
+        is_in_one_piece && matches!(head.subject, Subject::Key(_) | Subject::Named(_))
+    );
+    let Some(plain) = plain else { return };
+    let key = slice(plain.key, plain.key_length).unwrap();
+    assert_eq!(if plain.is_named() { Subject::Named(key) } else { Subject::Key(key) }, head.subject);
+    let Plain { payload_length: length, checksum, .. } = plain;
+    let place = match (plain.is_tombstone(), plain.is_compressed()) {
+        (true, _) => Place::None,
+        (false, true) => Place::Compressed { length, checksum },
+        (false, false) => Place::Inline { length, checksum },
+    };
+    assert_eq!((place, plain.layout(start), plain.deadline), (head.place, layout, head.deadline));
+    assert_eq!(plain.sequence, head.moved.map(|moved| moved.sequence));
+    assert_eq!(plain.key_revision(slice), Some(head.revision));
+    assert!(Plain::decode_first(bytes, start, alignment).is_none_or(|first| first == plain));
 }
 
 proptest! {
@@ -53,26 +80,7 @@ proptest! {
         prop_assert_eq!(bytes.len() as u64, head.head_length());
         let layout = head.layout(start, alignment);
         prop_assert_eq!(EntryHead::decode(&bytes, start, alignment), Ok((head, layout)));
-        // The fast decoder accepts exactly the plain entries, and returns the same facts.
-        let chunked = layout.table.is_some();
-        let is_plain = hash.is_none() && deadline.is_none() && !chunked && matches!(place, Place::Inline { .. });
-        let plain = Plain::decode(&bytes, start, alignment);
-        prop_assert_eq!(plain.is_some(), is_plain);
-        if let Some(plain) = plain {
-            let key_at = usize::try_from(plain.key - start).unwrap();
-            let length = usize::try_from(plain.key_length).unwrap();
-            prop_assert_eq!(&bytes[key_at..key_at + length], &key[..]);
-            prop_assert_eq!((plain.payload, plain.payload_length), (layout.payload, layout.payload_length));
-            prop_assert_eq!(plain.layout(start), layout);
-            let first = Plain::decode_first(&bytes, start, alignment);
-            prop_assert_eq!(first, Some(plain).filter(|_| head.revision.is_none()));
-            let checksum = plain.checksum;
-            prop_assert_eq!(Place::Inline { length: plain.payload_length, checksum }, place);
-            let sequence = plain.sequence(|| Some(u64_at(&bytes, 12))).map(|sequence| sequence.0);
-            prop_assert_eq!(sequence, moved.map(|(sequence, ..)| sequence));
-            let revision = plain.revision.map(|at| array_at(&bytes, usize::try_from(at - start).unwrap()));
-            prop_assert_eq!(revision.and_then(|bytes| KeyRevision::decode(&bytes)), head.revision);
-        }
+        check_plain(&bytes, &head, start, alignment);
         if layout.payload_length > 0 {
             prop_assert_eq!(layout.payload % alignment, 0);
         }
@@ -117,10 +125,10 @@ proptest! {
         proptest::prop_assert!([0, 8].contains(&(head.head_length() - logged.head_length())));
         prop_assert_eq!(EntryHead::decode(&bytes, 128, 8), Ok((head, head.layout(128, 8))));
 
-        let plain = Plain::decode(&bytes, 128, 8);
-        let seen = plain.map(|plain| (plain.layout(128), plain.sequence(|| Some(u64_at(&bytes, 12)))));
-        let is_plain = kind == 0 && is_value && !ends;
-        prop_assert_eq!(seen, is_plain.then(|| (head.layout(128, 8), Some(sequence))));
+        check_plain(&bytes, &head, 128, 8);
+        let mut in_the_log = Vec::new();
+        logged.encode(&mut in_the_log);
+        check_plain(&in_the_log, &logged, 128, 8);
 
         // No other bytes mean the same.
         bytes[flipped / 8] ^= 1 << (flipped % 8);

@@ -220,8 +220,7 @@ impl LogReader for FakeReader {
         }
         let (of, stored) = kept.get()?;
         let Stored { space, ref key, kind, bytes, commit_position, .. } = **stored;
-        let is_plain =
-            *of == address && space == Space::Keys && kind == VersionKind::Value { deadline: None };
+        let is_plain = *of == address && matches!(space, Space::Keys | Space::Named);
         is_plain.then_some(Entry {
             space,
             key,

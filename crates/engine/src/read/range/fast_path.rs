@@ -3,13 +3,11 @@
 //! Invariant: it returns the same rows as `Index::scan`, and stops before the first key that it cannot
 //! decide.
 
-use crate::format::address::Address;
-use crate::format::entry::Subject;
-use crate::index::{NewestVersions, RangeTombstoneSet, Visibility};
+use crate::index::{NewestVersions, VersionKind, Visibility};
 use crate::log::payload::MappedValue;
 use crate::log::segment_table::Table;
 use crate::read::snapshot::PinnedView;
-use crate::state::log_entries::{any_head, entry_of, fetch_in, plain_row};
+use crate::state::log_entries::{fetch_in, plain_parts};
 
 /// After this many dead keys in a row the general path continues, because it records the gap for later
 /// ranges.
@@ -43,34 +41,25 @@ pub(crate) fn next_row<'t>(
         let Some(address) = versions.next(&state.index, |address| fetch_in(table, address)) else {
             return Err(if versions.is_complete() { Stop::End } else { Stop::Undecided });
         };
-        let (key, place) = match plain_row(table, address, state.log.identity.alignment.bytes(), &pinned.view)
-        {
-            Some(row) => row,
-            None => match any_row(pinned, table, address).ok_or(Stop::Undecided)? {
-                Some(row) => row,
-                None => continue,
-            },
+        let segment = table.in_slot(address.segment_slot()).ok_or(Stop::Undecided)?;
+        let (plain, entry) = plain_parts(segment, address.offset(), state.log.identity.alignment.bytes())
+            .ok_or(Stop::Undecided)?;
+        let Some(place) = entry.value else {
+            std::hint::cold_path();
+            if pinned.view.includes(entry.commit_position) {
+                continue;
+            }
+            break;
         };
+        // No range tombstone of the view touches the range.
+        let kind = VersionKind::Value { deadline: plain.deadline };
+        match pinned.view.visibility(entry.commit_position, kind, || pinned.view.time, || false) {
+            Visibility::Live => {}
+            Visibility::Dead => continue,
+            Visibility::TooNew => break,
+        }
         let value = place.verified(state.options.verify_reads).ok_or(Stop::Undecided)?;
-        return Ok(MappedRow { key, value, place });
+        return Ok(MappedRow { key: entry.key, value, place });
     }
     Err(Stop::Undecided)
-}
-
-/// Decides the visibility of an entry with flags. `Some(None)` if its key is deleted or has expired.
-#[inline(never)]
-fn any_row<'t>(
-    pinned: &PinnedView,
-    table: &'t Table,
-    address: Address,
-) -> Option<Option<(&'t [u8], MappedValue<'t>)>> {
-    let segment = table.in_slot(address.segment_slot())?;
-    let (head, layout) = any_head(segment, address, pinned.state.log.identity.alignment.bytes())?;
-    let (Subject::Key(key) | Subject::Named(key)) = head.subject else { return None };
-    let entry = entry_of(segment, (pinned.keyspace.keys(), key), &head, &layout);
-    match entry.visibility(pinned.view, &RangeTombstoneSet::default()) {
-        Visibility::Live => Some(Some((key, entry.value?))),
-        Visibility::Dead => Some(None),
-        Visibility::TooNew => None,
-    }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Range;
+use super::fast_path::MappedRow;
 use crate::env::Proven;
 use crate::error::Result;
 use crate::index::Direction;
@@ -83,6 +84,24 @@ impl Range {
             }
         }
         Some(self.general_row(direction)?.map(|(key, value)| convert(&key, &value)))
+    }
+
+    /// For typed tables: the same with a value that stays in place.
+    #[doc(hidden)]
+    #[cfg_attr(optimized, inline(always))]
+    pub fn next_with_value<T>(
+        &mut self,
+        is_back: bool,
+        convert: impl FnOnce(&[u8], Value) -> T,
+    ) -> Option<Result<T>> {
+        let direction = direction_of(is_back);
+        if self.prepare_fast_path(direction) {
+            let table = self.table();
+            if let Some(MappedRow { key, place, .. }) = self.fast_row(direction, &table) {
+                return Some(Ok(convert(key, Value::new(place.map, place.start, place.length))));
+            }
+        }
+        Some(self.general_row(direction)?.map(|(key, value)| convert(&key, value)))
     }
 
     /// Calls `visit` with each remaining row, in place and in ascending order, until it breaks; returns the

@@ -4,7 +4,6 @@
 //! Invariant: a [`Span`] is only valid for the [`Contents`] that created it.
 
 use std::fmt;
-use std::mem::take;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -210,15 +209,23 @@ impl Contents {
         }
     }
 
-    /// Empty contents with the memory of these, unless that is large.
+    /// Keeps the memory, unless that is large.
     #[inline]
-    pub(super) fn take_memory(&mut self) -> Self {
-        if self.buffer.capacity() > KEPT_BYTES_MAX || self.operations.capacity() > KEPT_OPERATIONS_MAX {
-            return Self::default();
+    pub(super) fn clear(&mut self) {
+        let Self { buffer, operations, conditions, range_conditions, system, place, summary } = self;
+        let capacity =
+            operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
+        if buffer.capacity() > KEPT_BYTES_MAX || capacity > KEPT_OPERATIONS_MAX {
+            *self = Self::default();
+            return;
         }
-        self.buffer.clear();
-        self.operations.clear();
-        Self { buffer: take(&mut self.buffer), operations: take(&mut self.operations), ..Self::default() }
+        buffer.clear();
+        operations.clear();
+        conditions.clear();
+        range_conditions.clear();
+        system.clear();
+        *place = None;
+        *summary = Summary::default();
     }
 
     pub(super) fn reserve(&mut self, operations: usize, bytes: usize) {

@@ -26,7 +26,11 @@ impl Validation {
         Self {
             snapshot: snapshot.clone(),
             keys: Arc::clone(reads.keys()),
-            ranges: reads.ranges().iter().map(bounds_of_span).collect(),
+            ranges: if reads.has_ranges() {
+                reads.ranges().iter().map(bounds_of_span).collect()
+            } else {
+                Vec::new()
+            },
             is_expiry_a_conflict: false,
         }
     }

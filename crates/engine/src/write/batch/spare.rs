@@ -28,9 +28,43 @@ impl Batch {
         own.or_else(|| POOL.try_lock().ok()?.pop()).unwrap_or_default()
     }
 
+    /// Field by field, because a new batch would have to be built and moved.
+    #[inline]
+    fn reset(&mut self) {
+        let Self {
+            contents,
+            durability,
+            keyspace,
+            at,
+            always,
+            merges_hashes,
+            keys_max,
+            limits_ranges,
+            limits_operations,
+            previous,
+            reads,
+            has_distinct_keys,
+            deletes_live_since,
+            receipt,
+            admission,
+        } = self;
+        contents.clear();
+        reads.clear();
+        for flag in [always, merges_hashes, limits_ranges, limits_operations, previous, has_distinct_keys] {
+            *flag = false;
+        }
+        *durability = None;
+        *keyspace = Default::default();
+        *at = None;
+        *keys_max = None;
+        *deletes_live_since = None;
+        *receipt = None;
+        *admission = Default::default();
+    }
+
     #[inline]
     pub(crate) fn keep_as_spare(mut self: Box<Self>) {
-        *self = Self { contents: self.contents.take_memory(), ..Self::default() };
+        self.reset();
         // A thread that is ending drops the batch.
         if let Ok(Some(other)) = SPARE.try_with(|spare| spare.replace(Some(self)))
             && let Ok(mut pool) = POOL.try_lock()

@@ -1,0 +1,86 @@
+//! The writes of a transaction, which wait in its draft.
+
+use bytes::Bytes;
+use pentad_draft::{Value, Write};
+use pentad_turns::Cut;
+
+use super::Transaction;
+use super::part::own_value;
+use crate::batch::{Durability, Expiry};
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::keyspace::Capabilities;
+use crate::range::KeyRange;
+
+impl Transaction {
+    /// Like [`Batch::increment`](crate::Batch::increment), as a get and a put. Returns the sum.
+    ///
+    /// # Errors
+    ///
+    /// As [`Transaction::get`]. [`ErrorKind::WrongType`] if the value is no number.
+    pub async fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
+        let key = key.as_ref();
+        let value = self.get(key).await?.unwrap_or(Bytes::from_static(b"0"));
+        let Some(number) = str::from_utf8(&value).ok().and_then(|text| text.parse::<i64>().ok()) else {
+            let text = format!("invalid number: the value of {} is {}", escape_key(key), escape_key(&value));
+            return Err(Error::new(ErrorKind::WrongType, text));
+        };
+        let sum = number.saturating_add(delta);
+        self.put_copy(key, sum.to_string().as_bytes(), Expiry::Never);
+        Ok(sum)
+    }
+
+    /// For the front ends: [`Transaction::put`] with a copy of `value`. A short value needs no allocation.
+    #[doc(hidden)]
+    pub fn put_copy(&mut self, key: &[u8], value: &[u8], expiry: Expiry) -> &mut Self {
+        self.write(key, Write::Put(Value::Borrowed(value), expiry))
+    }
+
+    /// Stores `value` under `key` at the commit. A time to live begins then.
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: Bytes, expiry: Expiry) -> &mut Self {
+        self.write(key.as_ref(), Write::Put(Value::of(&value), expiry))
+    }
+
+    /// Changes the deadline of `key` at the commit, if the key exists.
+    pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
+        let write = match own_value(self.part_mut().draft(), key.as_ref()) {
+            Some(Some(value)) => return self.put(key, value, expiry),
+            Some(None) => Write::Delete,
+            None => Write::SetExpiry(expiry),
+        };
+        self.has_renewals = true;
+        self.write(key.as_ref(), write)
+    }
+
+    /// Deletes `key` at the commit, if it exists.
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> &mut Self {
+        self.write(key.as_ref(), Write::Delete)
+    }
+
+    /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this call.
+    /// The commit does not depend on them.
+    pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
+        self.touch();
+        self.part_mut().draft().delete_range(Cut::span(&range));
+        self
+    }
+
+    /// [`Transaction::delete_range`] for all keys.
+    pub fn clear(&mut self) -> &mut Self {
+        self.delete_range(KeyRange::ALL)
+    }
+
+    /// Sets the durability of the commit.
+    pub fn durability(&mut self, durability: Durability) -> &mut Self {
+        self.durability = durability;
+        self
+    }
+
+    fn write(&mut self, key: &[u8], write: Write<'_, Bytes, Expiry>) -> &mut Self {
+        if key.len() > Capabilities::default().key_bytes_max {
+            self.long_key = Some(escape_key(key));
+        }
+        self.touch();
+        self.part_mut().draft().write(key, write);
+        self
+    }
+}
