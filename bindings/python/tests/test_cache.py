@@ -218,3 +218,20 @@ def test_children_go_on_after_their_parent_has_closed(tmp_path: Path) -> None:
         assert child.exitcode == 0
     assert cache["count"] == 150
     assert pickle.loads(pickle.dumps(cache)).clear() == 52
+
+
+def test_a_closed_cache_brings_no_old_limit_back(tmp_path: Path) -> None:
+    pentad.Cache(tmp_path, size_limit=1 << 20).close()
+    with pentad.Cache(tmp_path) as cache:
+        cache.close()
+        pentad.Cache(tmp_path, size_limit=8 << 20)["large"] = bytes(2 << 20)
+        cache["k"] = 1
+        assert (list(cache), cache.size_limit) == (["large", "k"], 8 << 20)
+
+
+def test_a_failed_pop_in_a_block_keeps_the_entry(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        pentad.Cache(tmp_path, codec=json)["k"] = 1
+        with cache.transact(), pytest.raises(pentad.WrongTypeError):
+            cache.pop("k")
+        assert "k" in cache

@@ -103,3 +103,24 @@ def test_a_damaged_result_is_computed_again(tmp_path: Path) -> None:
         assert function() == expected
     assert function() == expected
     assert "later" in cache
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "@cache.memoize()\ndef load(columns=['NAME']): return columns[0], run",
+        "@cache.memoize()\ndef load(*, columns={'NAME'}): return min(columns), run",
+        "@cache.memoize()\n@passing(model='NAME')\ndef load(model): return model, run",
+    ],
+)
+def test_the_containers_in_a_definition_count(tmp_path: Path, source: str) -> None:
+    def passing(**keywords: str) -> Callable[[Callable[..., object]], object]:
+        return lambda function: wraps(function)(lambda: function(**keywords))
+
+    file = tmp_path / "main.py"
+    results = []
+    with pentad.Cache(tmp_path) as cache:
+        for run, name in enumerate("aba"):
+            file.write_text(source.replace("NAME", name) + "\nresult = load()")
+            results.append(runpy.run_path(str(file), {"cache": cache, "passing": passing, "run": run})["result"])
+    assert results == [("a", 0), ("b", 1), ("a", 0)]

@@ -1,11 +1,16 @@
 """After a removal of some of its files, every open of a cache used to fail."""
 
+import errno
 import pickle
+import shutil
 import subprocess
 import sys
 import zlib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -131,3 +136,53 @@ def test_destructors_and_exit_handlers_can_use_a_cache(tmp_path: Path) -> None:
     ended = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=120)
     assert (ended.stderr, ended.stdout, ended.returncode) == ("", "1\nclosed\n2 ['n'] True\n", 0)
     assert pentad.Cache(tmp_path / "cache")["n"] == 2
+
+
+@pytest.mark.parametrize("is_in_block", [False, True])
+def test_a_running_cache_outlives_a_cleaner(tmp_path: Path, is_in_block: bool) -> None:
+    """The store kept its identity, so all later writes raised `PoisonedError`."""
+
+    def write() -> None:
+        with cache.transact() if is_in_block else nullcontext():
+            cache["k"] = "new"
+
+    cache = pentad.Cache(tmp_path, durability="disk")
+    other = pentad.Cache(tmp_path, durability="disk")
+    cache["old"] = 1
+    for file in list(tmp_path.rglob("*.log")):
+        file.unlink()
+    with pytest.warns(RuntimeWarning, match="starts empty"):
+        write()
+    write()
+    assert list(other) == ["k"]
+
+
+def test_a_block_outlives_a_removal(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path / "cache", durability="disk") as cache:
+        with cache.transact():
+            cache["old"] = 1
+            shutil.rmtree((tmp_path / "cache").rename(tmp_path / "removed"))
+        cache["new"] = 2
+        assert list(cache) == ["new"]
+
+
+def test_a_store_that_is_replaced_during_the_open_is_left(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The cache took the old store for the new one, and read old values for ever."""
+
+    def open_and_replace(path: Path, **options: Any) -> pentad.Store:  # noqa: ANN401
+        monkeypatch.setattr("pentad._pentad.open", pentad.open)
+        opened = pentad.open(path, **options)
+        path.rename(path.with_name("removed"))
+        pentad.Cache(path.parent)["old"] = 2
+        return opened
+
+    monkeypatch.setattr("pentad._caching.connection._CHECK_SECONDS", 0)
+    monkeypatch.setattr("pentad._pentad.open", open_and_replace)
+    assert pentad.Cache(store.parent, size_limit=1 << 30)["old"] == 2
+
+
+def test_a_directory_without_locks_is_repaired(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fcntl.flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
+    (store / "identity").unlink()
+    with pytest.warns(RuntimeWarning, match="starts empty"):
+        assert pentad.Cache(store.parent).add("old", 2)

@@ -110,3 +110,12 @@ def test_an_entry_cannot_name_code(tmp_path: Path) -> None:
             with pytest.raises(pentad.WrongTypeError):
                 cache.get(None)
     assert "this" not in sys.modules
+
+
+def test_a_cycle_through_a_set_is_refused(tmp_path: Path) -> None:
+    """It overflowed the stack, and so ended the process."""
+    kind = make_dataclass("Node", ["neighbours"], eq=False)
+    node = kind(set())
+    node.neighbours.add(node)
+    with pentad.Cache(tmp_path, types=[kind]) as cache, pytest.raises(ValueError, match="contains itself"):
+        cache["k"] = node

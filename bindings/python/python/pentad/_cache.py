@@ -307,10 +307,11 @@ class Cache:
             data = transaction.get(name)
             if data is None:
                 return default, None
+            value = _decode(data, self._loads, self._rebuild)
             deadline = transaction._deadline(name)
             if delete:
                 transaction.delete(name)
-            return _decode(data, self._loads, self._rebuild), None if deadline is None else deadline.timestamp()
+            return value, None if deadline is None else deadline.timestamp()
 
         return self._connection.run(lambda store: store.transact(read))
 

@@ -17,7 +17,15 @@ from pentad import _pentad
 from pentad._caching.block import Block
 from pentad._caching.limit import LIMIT_DEFAULT, bound_of, limit_of
 from pentad._caching.recovery import open_or_replace
-from pentad._errors import DamagedError, Error, NotAStoreError, StorageError, StoreNotFoundError
+from pentad._errors import (
+    DamagedError,
+    Error,
+    LockedError,
+    NotAStoreError,
+    PoisonedError,
+    StorageError,
+    StoreNotFoundError,
+)
 from pentad._pentad import Store
 
 _T = TypeVar("_T")
@@ -45,14 +53,16 @@ class Connection:
         self._real_path = path.resolve()
         self._timeout = timeout
         self._durability = durability
-        self.limit = self._recorded_limit() if limit is None else limit
+        self._has_own_limit = limit is not None
+        self.limit = LIMIT_DEFAULT if limit is None else limit
         self.current: _OpenStore | None = None
         self.next_check = 0.0
         self.open()
 
     def __getstate__(self) -> dict[str, object]:
         # Through the handle of the store, a worker opens the files once for all its tasks.
-        return {**vars(self), "current": self.open(), "next_check": 0.0}
+        current = self.open() if _can_share() else None
+        return {**vars(self), "current": current, "next_check": 0.0}
 
     def block(self) -> Block | None:
         """The running transaction of this thread."""
@@ -68,12 +78,26 @@ class Connection:
         if key in BLOCKS:
             yield
             return
-        with self.run_on_store(Store.begin_write) as transaction:
-            try:
-                BLOCKS[key] = Block(transaction)
-                yield
-            finally:
-                BLOCKS.pop(key, None)
+        transaction = self.run_on_store(Store.begin_write)
+        current = self.current
+        has_ended = False
+        try:
+            with transaction:
+                try:
+                    BLOCKS[key] = Block(transaction)
+                    yield
+                finally:
+                    BLOCKS.pop(key, None)
+                has_ended = True
+        except Error as error:
+            if not has_ended or current is None:
+                raise
+            if _needs_new_open(error):
+                self._reopen(current)
+            if not self.is_removed(current):
+                raise
+            # The writes are forgotten together with the other entries.
+            self.current = None
 
     def run(self, call: Callable[[Store | Block], _T]) -> _T:
         """Makes a call on the transaction of this thread, or else on the store."""
@@ -88,11 +112,23 @@ class Connection:
             current = self.open()
         try:
             return call(current.store)
-        except Error:
-            if not self.is_removed(current) and _is_open(current.store):
+        except Error as error:
+            if _needs_new_open(error):
+                self._reopen(current)
+                # The same store may have the write already.
+                if not self.is_removed(current):
+                    raise
+            elif not self.is_removed(current) and _is_open(current.store):
                 raise
-        self.current = None
+            else:
+                self.current = None
         return call(self.open().store)
+
+    def _reopen(self, failed: _OpenStore) -> None:
+        with suppress(Error):
+            failed.store.close()
+        self.current = None
+        self.open()
 
     def open(self) -> _OpenStore:
         """The store that is in the directory now."""
@@ -107,27 +143,51 @@ class Connection:
         """Whether the directory has another store now, or none."""
         return current.identity is None or current.identity != _identity(self.path)
 
-    def _store_key(self, identity: _Identity) -> tuple[object, ...]:
-        return identity, os.getpid(), self.limit, self._durability
+    def _store_key(self, identity: _Identity, durability: str) -> tuple[object, ...]:
+        # Without sharing, there is no second store that could have another bound.
+        bound = bound_of(self.limit) if _can_share() else None
+        return identity, os.getpid(), bound, durability
 
     def _find_store(self) -> _OpenStore:
+        if not self._has_own_limit:
+            self.limit = self._recorded_limit()
         identity = _identity(self.path)
-        store = _STORES.get(self._store_key(identity))
-        if identity is None or store is None or store.closed:
-            store = open_or_replace(self.path, self._open_store, self._timeout)
-            identity = _identity(self.path)
-            _STORES[self._store_key(identity)] = store
-            _LATEST[identity, os.getpid()] = store
-        return _OpenStore(store, identity)
+        store = self._store_of_this_process(identity)
+        if store is not None:
+            return _OpenStore(store, identity)
+        opened = open_or_replace(self.path, self._open_with_identity, self._timeout)
+        _STORES[self._store_key(opened.identity, self._durability)] = opened.store
+        _LATEST[opened.identity, os.getpid()] = opened.store
+        return opened
+
+    def _store_of_this_process(self, identity: _Identity) -> Store | None:
+        if identity is None:
+            return None
+        for durability in (self._durability,) if _can_share() else ("disk", "os"):
+            store = _STORES.get(self._store_key(identity, durability))
+            if store is None or store.closed:
+                continue
+            if durability == "os" and self._durability == "disk":
+                raise LockedError(f"this process has {self.path} open with durability='os'; close that cache first")
+            return store
+        return None
+
+    def _open_with_identity(self) -> _OpenStore:
+        # After the open, the directory may already hold the next store.
+        identity = _identity(self.path)
+        store = self._open_store()
+        return _OpenStore(store, identity or _identity(self.path))
 
     def _open_store(self) -> Store:
         self.path.parent.mkdir(parents=True, exist_ok=True)
-        # The users of a store whose files were all removed still lock its directory. This fails for any other store.
-        with suppress(OSError):
-            self.path.rmdir()
+        # The users of a store whose files were all removed still lock its directory. This fails for any other store,
+        # except on Windows, where it would remove a link.
+        if sys.platform != "win32":
+            with suppress(OSError):
+                self.path.rmdir()
         return _pentad.open(
             self.path,
-            shared=sys.platform != "win32",
+            shared=_can_share(),
             durability=self._durability,
             lock_timeout=self._timeout,
             keep_commits=0,
@@ -139,7 +199,7 @@ class Connection:
         """A writer must state the bound at its open, because the engine sizes the files by it."""
         identity = _identity(self.path)
         if identity is None:
-            return LIMIT_DEFAULT
+            return self.limit
         store = _LATEST.get((identity, os.getpid()))
         try:
             if store is None or store.closed:
@@ -147,8 +207,8 @@ class Connection:
             bound = store.stats().get("size_max")
         except (DamagedError, NotAStoreError, StorageError, StoreNotFoundError):
             # The open for writing reports the error, or replaces the store.
-            return LIMIT_DEFAULT
-        return LIMIT_DEFAULT if bound is None else limit_of(bound, self.path)
+            return self.limit
+        return self.limit if bound is None else limit_of(bound, self.path)
 
 
 # The caches of one directory share a store, because a second store would send its writes through a socket.
@@ -164,6 +224,16 @@ def release_removed_stores() -> None:
         current = connection.current
         if current is not None and connection.is_removed(current):
             connection.current = None
+
+
+def _can_share() -> bool:
+    return sys.platform != "win32"
+
+
+def _needs_new_open(error: Error) -> bool:
+    """Only the message tells a store that has failed for good from one whose leader is paused."""
+    signs = "removed while it was open", "takes no more writes"
+    return isinstance(error, PoisonedError) and any(sign in str(error) for sign in signs)
 
 
 def _is_open(store: Store) -> bool:

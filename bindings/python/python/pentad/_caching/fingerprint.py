@@ -12,6 +12,7 @@ from pathlib import Path, PurePath
 from types import BuiltinFunctionType, CodeType, EllipsisType, FunctionType, MethodType, ModuleType, NoneType
 from uuid import UUID
 
+from pentad._caching.types import Types
 from pentad._pentad import _encode_key
 
 _SCALARS = NoneType, bool, int, float, str, bytes
@@ -36,10 +37,12 @@ class Fingerprint:
         is_global = _is_global(function)
         if is_global and _is_installed(inspect.unwrap(function).__globals__):
             return
-        self.name += "@" + hashlib.sha256(_encode_key([self._describe(function)], None)).hexdigest()[:32]
+        parts = [self._describe(function)]
         if is_global:
-            # Its defaults and decorators belong to its module, like the global variables that it reads.
+            # Its defaults and decorators belong to its module, so they count with the contents that they have now.
+            parts += map(_contents_of, self.objects)
             self.objects.clear()
+        self.name += "@" + hashlib.sha256(_encode_key(parts, None)).hexdigest()[:32]
 
     def _describe(self, value: object) -> object:
         kind = type(value)
@@ -86,6 +89,14 @@ class Fingerprint:
                 # The variable has no value yet. In a recursive function, it will be the function itself.
                 parts.append(None if name == code.co_name else cell)
         return ["function", _origin(function.__globals__), self._describe(tuple(parts))]
+
+
+def _contents_of(value: object) -> bytes | None:
+    """An object of an unknown type, such as a lock or a client, is left out like a global variable."""
+    try:
+        return _encode_key(value, None, Types(()).reduce)
+    except (TypeError, ValueError):
+        return None
 
 
 def _is_global(function: Callable[..., object]) -> bool:

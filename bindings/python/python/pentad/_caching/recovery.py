@@ -12,13 +12,15 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TypeVar
 
 from pentad import _pentad
 from pentad._errors import DamagedError, LockedError, NotAStoreError, StorageError, StoreNotFoundError
-from pentad._pentad import Store
 
 if sys.platform != "win32":
     import fcntl
+
+_Opened = TypeVar("_Opened")
 
 _STORE_FILE = re.compile(
     r"(identity|catalog\.[01])(\.new)?|checkpoint\.new|lock|head|socket|creating|reserve|spool-[0-9a-f-]+"
@@ -30,7 +32,7 @@ _IDENTITY_OFFSETS = {"identity": 0, "catalog.0": 40, "catalog.1": 40}
 _LOCK_PAUSE_SECONDS = 0.02
 
 
-def open_or_replace(path: Path, open_store: Callable[[], Store], timeout: float) -> Store:
+def open_or_replace(path: Path, open_store: Callable[[], _Opened], timeout: float) -> _Opened:
     """Calls ``open_store``. If the store is unusable, replaces it by an empty one and warns."""
     # Another process may be removing or replacing the files. A lasting error comes again below.
     with suppress(DamagedError, NotAStoreError, StorageError, StoreNotFoundError):
@@ -67,15 +69,21 @@ def _lock(directory: Path, timeout: float) -> Iterator[None]:
                 if time.monotonic() >= deadline:
                     raise LockedError(f"cannot repair the cache while another process locks {directory}") from None
                 time.sleep(_LOCK_PAUSE_SECONDS)
+            except OSError:
+                # Some file systems lock no directories. At worst, the cache is emptied twice.
+                break
         yield
     finally:
         # After a mere close, a forked child would keep the lock.
-        fcntl.flock(descriptor, fcntl.LOCK_UN)
+        with suppress(OSError):
+            fcntl.flock(descriptor, fcntl.LOCK_UN)
         os.close(descriptor)
 
 
 def _is_replaceable(path: Path) -> bool:
-    if path.is_symlink() or os.path.ismount(path) or not path.is_dir():
+    # A junction of Windows is a link, but no symlink.
+    is_link = path.resolve() != path.parent.resolve() / path.name
+    if is_link or os.path.ismount(path) or not path.is_dir():
         return False
     copies = {_read_identity(path / name, offset) for name, offset in _IDENTITY_OFFSETS.items()}
     identities = [copy for copy in copies if copy.startswith(_IDENTITY_MAGIC)]
@@ -108,7 +116,7 @@ def _is_store_file(file: Path) -> bool:
     return _STORE_FILE.fullmatch(file.name) is not None and not file.is_dir()
 
 
-def _replace(path: Path, open_store: Callable[[], Store]) -> Store:
+def _replace(path: Path, open_store: Callable[[], _Opened]) -> _Opened:
     """The new store gets a new directory, because other programs may still write into the old one."""
     old = path.rename(path.with_name(f"{path.name}.unusable-{os.urandom(8).hex()}"))
     for file in filter(_is_store_file, old.iterdir()):

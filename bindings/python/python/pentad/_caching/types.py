@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from functools import cache
+from functools import cache, partial
 from pathlib import PosixPath, PurePosixPath, PureWindowsPath, WindowsPath
 from typing import Any
 from uuid import UUID
@@ -24,6 +24,8 @@ from pentad._pentad import _encode_value
 _FROM_TEXT = Decimal, UUID, PosixPath, WindowsPath, PurePosixPath, PureWindowsPath
 # Numbers, times and strings of a fixed width. These hold no pointers.
 _PLAIN_DTYPE = re.compile(r"[<>|][biufcmMSU]\d+(\[\w+\])?")
+# Sorting a set encodes its items on their own. Each level doubles the work, and escapes the encoder's limit of depth.
+_SET_LEVELS_MAX = 8
 _zone_names = cache(available_timezones)
 
 
@@ -37,14 +39,13 @@ class Types:
             if self._by_name.setdefault(listed.name, listed) is not listed:
                 raise ValueError(f"types has two classes with the name {listed.name}")
 
-    def reduce(self, value: Any) -> tuple[str, object] | None:
+    def reduce(self, value: Any, outer_sets: int = 0) -> tuple[str, object] | None:
         """The name of the type and the state, or None for an unknown type."""
         kind = type(value)
         if listed := self._by_class.get(kind):
             return listed.name, listed.state_of(value)
         if kind in (set, frozenset):
-            # Equal sets must be the same key in every process.
-            return kind.__name__, sorted(value, key=lambda item: _encode_value(item, None, self.reduce))
+            return kind.__name__, self._sorted(value, outer_sets)
         if kind in _FROM_TEXT or kind is date:
             return kind.__name__, str(value)
         if kind in (datetime, time):
@@ -59,6 +60,13 @@ class Types:
         if kind is getattr(sys.modules.get("pydantic_core"), "TzInfo", None):
             return "timezone", (value.utcoffset(None),)
         return _reduce_numpy(value)
+
+    def _sorted(self, items: Iterable[object], outer_sets: int) -> list[object]:
+        """Equal sets must be the same key in every process."""
+        if outer_sets == _SET_LEVELS_MAX:
+            raise ValueError(f"a set contains itself, or has more than {_SET_LEVELS_MAX} levels of sets")
+        reduce = partial(self.reduce, outer_sets=outer_sets + 1)
+        return sorted(items, key=lambda item: _encode_value(item, None, reduce))
 
     def rebuild(self, contents: Any) -> object:
         """The inverse of ``reduce``."""
