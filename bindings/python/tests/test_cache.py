@@ -70,6 +70,23 @@ def test_a_codec_converts_values_and_foreign_keys(tmp_path: Path) -> None:
         assert list(cache) == ["a", ("b", third)]
 
 
+def test_a_tag_needs_no_readable_value(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path, codec=json) as cache:
+        cache.memoize("f", tag="t")(abs)(-1)
+        assert cache.get(("f", -1, None), expire_time=True, tag=True) == (1, None, "t")
+        assert list(cache._connection.open().store.values()) == [b"x(s\x06tagged(s\x01tcs\x011.."]
+        assert pentad.Cache(tmp_path).evict("t") == 1
+
+
+def test_a_tagged_value_is_readable_or_refused(tmp_path: Path) -> None:
+    deepest = json.loads("[" * 198 + "]" * 198)
+    with pentad.Cache(tmp_path) as cache:
+        cache.set("k", deepest, tag="t")
+        with pytest.raises(ValueError, match="levels"):
+            cache.set("k", [deepest], tag="t")
+        assert cache["k"] == deepest
+
+
 def test_a_counter_keeps_its_deadline(tmp_path: Path) -> None:
     with pentad.Cache(tmp_path) as cache:
         cache.set("n", 0, expire=3600)

@@ -3,6 +3,7 @@
 import math
 import random
 import time
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from operator import methodcaller
@@ -13,6 +14,7 @@ import diskcache
 import pytest
 
 import pentad
+from pentad._caching.index import Index
 
 Both = tuple[pentad.Cache, diskcache.Cache]
 
@@ -23,6 +25,7 @@ SEQUENCES = [(), [], (1,), (1.0,), (True,), [1], ("a", ("b", None)), ["\ud83d\ud
 DICTIONARIES = [{}, {"a": 1, "b": 2}, {"b": 2, "a": 1}, {1: "x"}, {"1": "x"}, {None: [b"x"], (1, 2.5): {}}]
 KEYS = [None, *NUMBERS, *EXTREMES, *TEXTS, *SEQUENCES, *DICTIONARIES]
 VALUES = [None, *NUMBERS * 3, EXTREMES, *TEXTS, *SEQUENCES, *DICTIONARIES]
+TAGS = [None, None, "", "a", "ab", b"a", 0, 1.5]
 DAY = 86_400
 EXPIRES = [None, None, 0, -1, DAY, 3.0 * DAY, math.nan, "soon"]
 
@@ -47,6 +50,7 @@ def answer(call: Callable[[pentad.Cache], object], cache: pentad.Cache) -> str:
 def random_call(dice: random.Random, key: object) -> Callable[[pentad.Cache], object]:
     value = dice.choice(VALUES)
     expire = dice.choice(EXPIRES)
+    tag = dice.choice(TAGS)
 
     def in_days(pair: tuple[object, float | None]) -> object:
         return pair[0], pair[1] and round((pair[1] - time.time()) / DAY)
@@ -59,9 +63,12 @@ def random_call(dice: random.Random, key: object) -> Callable[[pentad.Cache], ob
 
     if dice.random() < 0.004:
         return methodcaller(dice.choice(["clear", "close"]))
+    if dice.random() < 0.03:
+        return methodcaller("evict", tag)
     calls: list[Callable[[pentad.Cache], object]] = [
-        methodcaller("set", key, value, expire),
-        methodcaller("add", key, value, expire=expire, retry=True),
+        methodcaller("set", key, value, expire, tag=tag),
+        methodcaller("add", key, value, expire=expire, tag=tag, retry=True),
+        methodcaller(dice.choice(["get", "pop"]), key, tag=True),
         methodcaller("__setitem__", key, value),
         methodcaller(dice.choice(["incr", "decr"]), key, dice.choice([1, -7, 0.5]), dice.choice([0, 10, None])),
         methodcaller("touch", key, expire),
@@ -102,6 +109,24 @@ def test_random_calls_in_transactions(both: Both) -> None:
             if dice.random() < 0.3:
                 raise InterruptedError
         assert repr(ours.pop(key)) == repr(theirs.pop(key))
+
+
+def test_random_calls_of_an_index(tmp_path: Path) -> None:
+    ours: Any = Index(tmp_path, {"a": 0})
+    theirs = diskcache.Index.fromcache(diskcache.Cache(tmp_path, sqlite_synchronous=0), {"a": 0})
+    dice = random.Random(3)
+    for step in range(300):
+        key = dice.choice(["a", "b", 1, None, (1, 2), "k" * 600])
+        calls = [
+            methodcaller(dice.choice(["__setitem__", "setdefault"]), key, step),
+            methodcaller(dice.choice(["get", "pop", "__getitem__", "__delitem__", "__contains__"]), key),
+            methodcaller("popitem", last=dice.choice([False, True])),
+            methodcaller("__eq__", dice.choice([dict, OrderedDict])(list(theirs.items())[::-1])),
+            methodcaller("clear"),
+        ]
+        [call] = dice.choices(calls, weights=[20, 20, 5, 5, 1])
+        assert answer(call, ours) == answer(call, theirs), (step, call)
+        assert list(ours.items()) == list(theirs.items())
 
 
 def test_iterkeys_sorts(both: Both) -> None:

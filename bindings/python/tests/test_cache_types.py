@@ -103,6 +103,22 @@ def test_a_class_must_be_listed_with_the_same_fields(tmp_path: Path) -> None:
             cache["k"] = numpy.array([None])
 
 
+def test_a_plain_class_keeps_its_attributes(tmp_path: Path) -> None:
+    class State:
+        def __init__(self, tokens: int) -> None:
+            self.tokens = tokens + 1
+
+    with pentad.Cache(tmp_path, types=[State]) as cache:
+        cache["k"] = State(1)
+        assert (type(cache["k"]), vars(cache["k"])) == (State, {"tokens": 2})
+        changed = type("State", (), {"__qualname__": State.__qualname__, "__init__": lambda _self, _seed: None})
+        with pytest.raises(pentad.WrongTypeError, match="had the fields"):
+            pentad.Cache(tmp_path, types=[changed]).get("k")
+    for other in object, type(iter([])), type("Items", (State, list), {}), type("Hook", (State,), {"__setstate__": id}):
+        with pytest.raises(TypeError, match="types takes"):
+            pentad.Cache(tmp_path, types=[other])
+
+
 def test_an_entry_cannot_name_code(tmp_path: Path) -> None:
     with pentad.Cache(tmp_path) as cache:
         for contents in ("this.s", ()), ("print", "x"), ("ZoneInfo", "this/s"), ("ndarray", ("|O", (), bytes(8))), 1:

@@ -22,6 +22,7 @@ from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar
 from pentad._caching.connection import BLOCKS, Connection
 from pentad._caching.keywords import check_settings, demands_sync
 from pentad._caching.limit import LIMIT_MAX
+from pentad._caching.tags import Tag, encode_tagged, prefix_of, tag_of
 from pentad._caching.types import Types
 from pentad._errors import DiskFullError, Error
 from pentad._memoize import Definition, Memoized, memoized
@@ -48,7 +49,8 @@ class Cache:
 
     Keys and values consist of None, bool, int, float, str, bytes, list, tuple, dict, sets, dates and times,
     Decimal, UUID, paths, plain arrays of NumPy, and the classes in ``types``. Nothing is pickled.
-    ``expire`` is a number of seconds. ``retry`` has no effect, because every call waits for other writers.
+    ``expire`` is a number of seconds. A ``tag`` groups entries for ``evict``.
+    ``retry`` has no effect, because every call waits for other writers.
 
     Args:
         directory: Created if it is missing, and may hold other files. By default, a new temporary directory.
@@ -58,7 +60,7 @@ class Cache:
         codec: An object with ``dumps`` and ``loads``, such as the module ``json``. It converts every value, and the
             parts of a key that have other types. Those must come back from ``loads`` with their type.
         durability: With "disk", every write waits for the disk, and so survives a power cut.
-        types: The dataclasses, named tuples, enums and pydantic models that keys and values may contain.
+        types: The dataclasses, named tuples, enums, pydantic models and plain classes in keys and values.
         eviction_policy: With "none", the cache has no limit and evicts nothing.
         **settings: The keywords of diskcache that only tune SQLite. ``sqlite_synchronous=2`` means
             ``durability="disk"``, and the others have no effect.
@@ -109,20 +111,29 @@ class Cache:
         """The approximate bytes that the cache may take on the disk."""
         return self._connection.limit
 
-    def get(self, key: object, default: Any = None, *, expire_time: bool = False, retry: bool = False) -> Any:
-        """The value of a key, or ``default``. ``expire_time`` pairs it with its deadline as a timestamp, or None."""
-        if expire_time:
-            return self._with_deadline(key, default, delete=False)
+    def get(
+        self, key: object, default: Any = None, *, expire_time: bool = False, tag: bool = False, retry: bool = False
+    ) -> Any:
+        """The value of a key, or ``default``.
+
+        ``expire_time`` and ``tag`` make it a tuple, and add the deadline as a timestamp and the tag, or None.
+        """
+        if expire_time or tag:
+            return self._with_details(key, default, expire_time, tag, delete=False)
         return self._get(_encode_key(key, self._key_dumps, self._reduce), default)
 
-    def set(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
+    def set(
+        self, key: object, value: object, expire: float | None = None, *, tag: Tag | None = None, retry: bool = False
+    ) -> bool:
         """Stores a value, and returns True. A value that exceeds the cache counts as evicted at once."""
-        self._put(_encode_key(key, self._key_dumps, self._reduce), value, expire)
+        self._put(_encode_key(key, self._key_dumps, self._reduce), value, expire, tag)
         return True
 
-    def add(self, key: object, value: object, expire: float | None = None, *, retry: bool = False) -> bool:
+    def add(
+        self, key: object, value: object, expire: float | None = None, *, tag: Tag | None = None, retry: bool = False
+    ) -> bool:
         """Stores a value if the key is absent, atomically. Returns whether the key was absent."""
-        name, data = self._entry(self._encode_key(key), value)
+        name, data = self._entry(self._encode_key(key), value, tag)
         try:
             return self._connection.run(lambda store: store.compare_and_set(name, None, data, ttl=_ttl(expire)))
         except DiskFullError as error:
@@ -131,7 +142,7 @@ class Cache:
             return True
 
     def incr(self, key: object, delta: float = 1, default: float | None = 0, retry: bool = False) -> Any:
-        """Adds to a number atomically, keeps its deadline, and returns the sum.
+        """Adds to a number atomically, keeps its deadline and its tag, and returns the sum.
 
         An absent key counts as ``default``, or raises KeyError if that is None.
         """
@@ -145,7 +156,7 @@ class Cache:
             if isinstance(number, bool):
                 raise TypeError("cannot increment a bool")
             total = number + delta
-            transaction.put(*self._entry(self._encode_key(key), total), ttl=transaction._deadline(name))
+            transaction.put(*self._entry(self._encode_key(key), total, tag_of(data)), ttl=transaction._deadline(name))
             return total
 
         return self._connection.run(lambda store: store.transact(increment))
@@ -158,14 +169,28 @@ class Cache:
         """Gives a key a new time to live, or none. Returns whether the key exists."""
         return self._connection.run(lambda store: store.expire(self._name(key), _ttl(expire)))
 
-    def pop(self, key: object, default: Any = None, expire_time: bool = False, *, retry: bool = False) -> Any:
+    def pop(
+        self, key: object, default: Any = None, expire_time: bool = False, tag: bool = False, *, retry: bool = False
+    ) -> Any:
         """Like ``get``, and deletes the key atomically."""
-        pair = self._with_deadline(key, default, delete=True)
-        return pair if expire_time else pair[0]
+        return self._with_details(key, default, expire_time, tag, delete=True)
 
     def delete(self, key: object, retry: bool = False) -> bool:
         """Deletes a key, and returns whether it existed."""
         return self._connection.run(lambda store: store.delete(self._name(key)))
+
+    def evict(self, tag: Tag | None, retry: bool = False) -> int:
+        """Deletes the entries with this tag, and returns their number. It reads all entries for that."""
+        if tag is None:
+            return 0
+        prefix = prefix_of(tag)
+        if (block := self._connection.block()) is not None:
+            names = [name for name, data in block.transaction.range() if data.startswith(prefix)]
+        else:
+            names = self._connection.run_on_store(
+                lambda store: [name for name, data in store.range() if data.startswith(prefix)]
+            )
+        return sum(self._delete_tagged(name, prefix) for name in names)
 
     def clear(self, retry: bool = False) -> int:
         """Deletes all entries, frees their space, and returns their number."""
@@ -208,6 +233,7 @@ class Cache:
         name: str | None = None,
         typed: bool = False,
         expire: float | None = None,
+        tag: Tag | None = None,
         *,
         ignore: Container[int | str] = (),
     ) -> Callable[[Callable[_P, _T]], Memoized[_P, _T]]:
@@ -217,11 +243,12 @@ class Cache:
             name: Functions with the same name share their results. By default, no two functions do.
             typed: Has no effect, because arguments of different types always differ.
             expire: The time to live of a result.
+            tag: The tag of the results.
             ignore: The positions and the keywords of the arguments that are no part of the key.
         """
         if callable(name):
             raise TypeError("memoize needs parentheses: @cache.memoize()")
-        return lambda function: memoized(self, function, name, expire, ignore)
+        return lambda function: memoized(self, function, name, expire, tag, ignore)
 
     def close(self) -> None:
         """Releases the files, once the calls of other threads have ended. The next call opens them again."""
@@ -284,15 +311,18 @@ class Cache:
         name = self._encode_key(key)
         return _hashed(name) if len(name) > _KEY_BYTES_MAX else name
 
-    def _entry(self, encoded_key: bytes, value: object) -> tuple[bytes, bytes]:
+    def _entry(self, encoded_key: bytes, value: object, tag: Tag | None) -> tuple[bytes, bytes]:
         """The key and the value in the store."""
-        data = _encode_value(value, self._dumps, self._reduce)
+        if tag is None:
+            data = _encode_value(value, self._dumps, self._reduce)
+        else:
+            data = encode_tagged(tag, value, self._dumps, self._reduce)
         if len(encoded_key) > _KEY_BYTES_MAX:
             return _hashed(encoded_key), data + encoded_key + len(encoded_key).to_bytes(_LENGTH_BYTES)
         return encoded_key, data
 
-    def _put(self, encoded_key: bytes, value: object, expire: float | None) -> None:
-        name, data = self._entry(encoded_key, value)
+    def _put(self, encoded_key: bytes, value: object, expire: float | None, tag: Tag | None) -> None:
+        name, data = self._entry(encoded_key, value, tag)
         try:
             self._connection.run(lambda store: store.put(name, data, ttl=_ttl(expire)))
         except DiskFullError as error:
@@ -300,20 +330,34 @@ class Cache:
                 raise
             self._connection.run(lambda store: store.delete(name))
 
-    def _with_deadline(self, key: object, default: object, *, delete: bool) -> tuple[object, float | None]:
+    def _with_details(self, key: object, default: object, expire_time: bool, tag: bool, *, delete: bool) -> object:
         name = self._name(key)
 
-        def read(transaction: Transaction) -> tuple[object, float | None]:
+        def read(transaction: Transaction) -> object:
             data = transaction.get(name)
-            if data is None:
-                return default, None
-            value = _decode(data, self._loads, self._rebuild)
-            deadline = transaction._deadline(name)
-            if delete:
+            value = default if data is None else _decode(data, self._loads, self._rebuild)
+            details: list[object] = []
+            if expire_time:
+                deadline = None if data is None else transaction._deadline(name)
+                details.append(None if deadline is None else deadline.timestamp())
+            if tag:
+                details.append(tag_of(data))
+            if delete and data is not None:
                 transaction.delete(name)
-            return value, None if deadline is None else deadline.timestamp()
+            return (value, *details) if details else value
 
         return self._connection.run(lambda store: store.transact(read))
+
+    def _delete_tagged(self, name: bytes, prefix: bytes) -> bool:
+        """Another writer may have changed the tag since the search."""
+
+        def delete(transaction: Transaction) -> bool:
+            has_tag = transaction.get(name, b"").startswith(prefix)
+            if has_tag:
+                transaction.delete(name)
+            return has_tag
+
+        return self._connection.run(lambda store: store.transact(delete))
 
     def _keys(self) -> list[object]:
         """All keys, in the order of their creation."""

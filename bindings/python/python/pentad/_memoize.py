@@ -12,6 +12,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
 from pentad._caching.fingerprint import Fingerprint
+from pentad._caching.tags import Tag
 
 if TYPE_CHECKING:
     from pentad._cache import Cache
@@ -75,6 +76,7 @@ def memoized(
     function: Callable[_P, _T_co],
     name: str | None,
     expire: float | None,
+    tag: Tag | None,
     ignore: Container[int | str],
 ) -> Memoized[_P, _T_co]:
     """See ``Cache.memoize``."""
@@ -100,7 +102,7 @@ def memoized(
         """The key is encoded before the call, because the function may change its arguments."""
         if expire is None or expire > 0:
             try:
-                cache._put(encoded_key, result, expire)
+                cache._put(encoded_key, result, expire, tag)
             except Exception as error:
                 warnings.warn(f"cannot cache a result of {name}: {error}", RuntimeWarning, stacklevel=3)
         return result

@@ -1,4 +1,4 @@
-"""``ListedClass``: the state of the dataclasses, named tuples, enums and pydantic models that a caller lists.
+"""``ListedClass``: the state of the objects of a class that a caller lists.
 
 As with pickle, an object comes back without a call of ``__init__`` or of a validator, which could change it again.
 """
@@ -6,10 +6,13 @@ As with pickle, an object comes back without a call of ``__init__`` or of a vali
 # ruff: noqa: ANN401 - the caller knows the classes
 
 import dataclasses
+import inspect
 import sys
 from enum import Enum, Flag
 from types import MemberDescriptorType
 from typing import Any
+
+_PICKLE_HOOKS = "__reduce__", "__reduce_ex__", "__getstate__", "__setstate__"
 
 
 class ListedClass:
@@ -76,6 +79,12 @@ def _is_model(kind: type) -> bool:
     return pydantic is not None and issubclass(kind, pydantic.BaseModel) and hasattr(kind, "model_fields")
 
 
+def _is_plain(kind: Any) -> bool:
+    """Whether the attributes are all that an object has. A hook for pickle says that they are not."""
+    has_hooks = any(getattr(kind, hook, None) is not getattr(object, hook, None) for hook in _PICKLE_HOOKS)
+    return kind.__new__ is object.__new__ and inspect.isfunction(kind.__init__) and not has_hooks
+
+
 def _fields_of(kind: Any) -> list[str]:
     if issubclass(type(kind), type):
         if issubclass(kind, Flag):
@@ -89,4 +98,9 @@ def _fields_of(kind: Any) -> list[str]:
         # A base such as `dict` has contents outside the attributes.
         if kind.__new__ is object.__new__ and dataclasses.is_dataclass(kind):
             return sorted(field.name for field in dataclasses.fields(kind))
-    raise TypeError(f"types takes dataclasses, named tuples, enums and models of pydantic 2, not {kind!r}")
+        if _is_plain(kind):
+            return sorted(inspect.signature(kind).parameters)
+    raise TypeError(
+        "types takes dataclasses, named tuples, enums, models of pydantic 2, and classes with an __init__ "
+        f"but no __new__ or hooks for pickle, not {kind!r}"
+    )

@@ -118,6 +118,7 @@ def _build_zone(name: str) -> ZoneInfo:
 
 _BUILDERS: dict[str, Callable[[Any], object]] = {
     **{kind.__name__: kind for kind in _FROM_TEXT},
+    "tagged": lambda state: state[1],
     "set": set,
     "frozenset": frozenset,
     "date": date.fromisoformat,
