@@ -252,3 +252,12 @@ def test_a_failed_pop_in_a_block_keeps_the_entry(tmp_path: Path) -> None:
         with cache.transact(), pytest.raises(pentad.WrongTypeError):
             cache.pop("k")
         assert "k" in cache
+
+
+def test_a_refused_limit_changes_nothing(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        with pytest.raises(ValueError, match="size_limit"):
+            cache.size_limit = -1
+        with cache.transact(), pytest.raises(RuntimeError, match="size_limit"):
+            cache.size_limit = 1 << 20
+        assert cache.size_limit == 1 << 30

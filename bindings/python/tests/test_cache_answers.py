@@ -14,7 +14,6 @@ import diskcache
 import pytest
 
 import pentad
-from pentad._caching.index import Index
 
 Both = tuple[pentad.Cache, diskcache.Cache]
 
@@ -112,7 +111,7 @@ def test_random_calls_in_transactions(both: Both) -> None:
 
 
 def test_random_calls_of_an_index(tmp_path: Path) -> None:
-    ours: Any = Index(tmp_path, {"a": 0})
+    ours: Any = pentad.Index(tmp_path, {"a": 0})
     theirs = diskcache.Index.fromcache(diskcache.Cache(tmp_path, sqlite_synchronous=0), {"a": 0})
     dice = random.Random(3)
     for step in range(300):
@@ -229,3 +228,17 @@ def test_memoize_confuses_no_calls(both: Both) -> None:
     assert results(both[1]) == [2, 2, 2, 2]
     with pytest.raises(TypeError, match="no name"):
         both[0].memoize()(lambda: 1)
+
+
+@pytest.mark.parametrize("opener", [pentad.Cache, diskcache.Cache])
+@pytest.mark.parametrize("settings", [{}, {"eviction_policy": "none"}])
+def test_an_assigned_limit_applies(tmp_path: Path, opener: type[pentad.Cache], settings: dict[str, Any]) -> None:
+    with opener(tmp_path, size=1, sqlite_synchronous=0, **settings) as cache:
+        cache["first"] = bytes(2 << 20)
+        assert list(cache) == ["first"]
+        cache.size_limit = 1 << 20
+        cache["second"] = 1
+        assert ("first" in cache) == bool(settings)
+        cache.size_limit = 8 << 20
+        cache["third"] = bytes(2 << 20)
+        assert "third" in cache

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import zlib
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -15,6 +15,7 @@ from unittest.mock import Mock
 import pytest
 
 import pentad
+from pentad._caching import recovery
 
 
 @pytest.fixture
@@ -186,3 +187,58 @@ def test_a_directory_without_locks_is_repaired(store: Path, monkeypatch: pytest.
     (store / "identity").unlink()
     with pytest.warns(RuntimeWarning, match="starts empty"):
         assert pentad.Cache(store.parent).add("old", 2)
+
+
+def test_check_reports_damage_until_a_clear(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path, size_limit=8 << 20) as cache:
+        cache["k"] = b"intact" * 300_000
+        cache["later"] = bytes(2 << 20)
+        assert cache.check() == []
+    for file in tmp_path.rglob("0*"):
+        file.write_bytes(file.read_bytes().replace(b"intact", b"damage", 1))
+    assert {warning.category for warning in cache.check()} == {UserWarning}
+    with pytest.raises(ValueError, match="fix=True"):
+        cache.check(fix=True)
+    cache.clear()
+    assert cache.check() == []
+
+
+LEADER = """
+import sys, pentad
+cache = pentad.Cache(sys.argv[1])
+print(cache.incr("n"), flush=True)
+sys.stdin.read()
+print(cache.get("n"), cache.incr("n"))
+"""
+
+
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_writes_outlive_the_removal_of_the_socket(store: Path, is_cleared: bool) -> None:
+    """Every call that needed a new connection raised `LockedError`, for as long as the leader ran."""
+    line = [sys.executable, "-c", LEADER, str(store.parent)]
+    with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as leader:
+        assert leader.stdout is not None
+        assert leader.stdout.readline() == "1\n"
+        with pentad.Cache(store.parent) as cache:
+            if is_cleared:
+                cache["connected"] = True
+            (store / "socket").unlink()
+            if is_cleared:
+                assert cache.clear() == 3
+            assert cache.incr("n", default=1) == 2
+            assert leader.communicate()[0] == "2 3\n"
+            assert (cache["n"], "old" in cache, cache.check()) == (3, not is_cleared, [])
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_sole_writer_or_a_leader_with_a_socket_keeps_its_lock(store: Path, shared: bool) -> None:
+    with pentad.open(store, shared=shared):
+        with suppress(pentad.LockedError):
+            recovery.depose_unreachable_leader(store, 0)
+        assert (store / "lock").exists()
+
+
+def test_no_leader_is_deposed_without_the_lock_of_the_directory(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fcntl.flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
+    recovery.depose_unreachable_leader(store, 0)
+    assert (store / "lock").exists()

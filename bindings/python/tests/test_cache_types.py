@@ -7,8 +7,9 @@ from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import IntFlag
 from http import HTTPStatus
+from operator import attrgetter
 from pathlib import Path, PureWindowsPath
-from typing import NamedTuple
+from typing import NamedTuple, Self
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -114,7 +115,7 @@ def test_a_plain_class_keeps_its_attributes(tmp_path: Path) -> None:
         changed = type("State", (), {"__qualname__": State.__qualname__, "__init__": lambda _self, _seed: None})
         with pytest.raises(pentad.WrongTypeError, match="had the fields"):
             pentad.Cache(tmp_path, types=[changed]).get("k")
-    for other in object, type(iter([])), type("Items", (State, list), {}), type("Hook", (State,), {"__setstate__": id}):
+    for other in object, type(iter([])), type("Items", (State, dict), {}):
         with pytest.raises(TypeError, match="types takes"):
             pentad.Cache(tmp_path, types=[other])
 
@@ -135,3 +136,52 @@ def test_a_cycle_through_a_set_is_refused(tmp_path: Path) -> None:
     node.neighbours.add(node)
     with pentad.Cache(tmp_path, types=[kind]) as cache, pytest.raises(ValueError, match="contains itself"):
         cache["k"] = node
+
+
+class Palette(list[int]):
+    """A list whose state differs from its attributes."""
+
+    default: int
+
+    def __new__(cls, *_: object) -> Self:
+        """Sets an attribute that is no part of the state."""
+        palette = super().__new__(cls)
+        palette.default = 7
+        return palette
+
+    def __init__(self, names: set[str]) -> None:
+        super().__init__([1, 2])
+        self.names = names
+
+    def __getstate__(self) -> object:
+        return {"names": sorted(self.names)}
+
+
+class Restored(Palette):
+    """It reads its own state."""
+
+    def __setstate__(self, state: dict[str, str]) -> None:
+        self.names = {*state["names"], "restored"}
+
+
+class Slotted(list[int]):
+    """Its state is a pair."""
+
+    __slots__ = ("__dict__", "names")
+
+    def __init__(self, names: set[str]) -> None:
+        self.names = self.more = names
+
+
+@pytest.mark.parametrize("kind", [Palette, Restored, Slotted])
+def test_the_hooks_of_a_class_work_as_in_diskcache(tmp_path: Path, kind: type) -> None:
+    with pentad.Cache(tmp_path, types=[kind]) as ours, diskcache.Cache(tmp_path, sqlite_synchronous=0) as theirs:
+        ours["k"] = theirs["k"] = kind({"red", "blue"})
+        for view in type, list, vars, attrgetter("names"):
+            assert view(ours["k"]) == view(theirs["k"])
+
+
+@pytest.mark.parametrize("hook", ["__reduce__", "__reduce_ex__", "__getnewargs__", "__getnewargs_ex__", "__new__"])
+def test_a_class_that_needs_arguments_is_refused(tmp_path: Path, hook: str) -> None:
+    with pytest.raises(TypeError, match=r"types takes.*Needy"):
+        pentad.Cache(tmp_path, types=[type("Needy", (Palette,), {hook: lambda _self, _argument: None})])

@@ -17,6 +17,7 @@ from collections.abc import Mapping, MutableMapping
 
 from pentad._cache import Cache
 from pentad._caching.connection import release_removed_stores as _release_removed_stores
+from pentad._caching.index import Index
 from pentad._errors import (
     AccessError,
     CancelledError,
@@ -87,6 +88,7 @@ __all__ = [
     "Error",
     "FanoutCache",
     "ForkedError",
+    "Index",
     "InputError",
     "LimitError",
     "LockedError",

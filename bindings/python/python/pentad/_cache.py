@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar
+from warnings import WarningMessage
 
 from pentad._caching.connection import BLOCKS, Connection
 from pentad._caching.keywords import check_settings, demands_sync
@@ -60,7 +61,7 @@ class Cache:
         codec: An object with ``dumps`` and ``loads``, such as the module ``json``. It converts every value, and the
             parts of a key that have other types. Those must come back from ``loads`` with their type.
         durability: With "disk", every write waits for the disk, and so survives a power cut.
-        types: The dataclasses, named tuples, enums, pydantic models and plain classes in keys and values.
+        types: The dataclasses, named tuples, enums, pydantic models, pandas tables and plain classes in entries.
         eviction_policy: With "none", the cache has no limit and evicts nothing.
         **settings: The keywords of diskcache that only tune SQLite. ``sqlite_synchronous=2`` means
             ``durability="disk"``, and the others have no effect.
@@ -86,8 +87,7 @@ class Cache:
         known_types = Types(types)
         self._reduce = known_types.reduce
         self._rebuild = known_types.rebuild
-        if size_limit is not None and not size_limit >= 0:
-            raise ValueError(f"size_limit must be 0 bytes or more, not {size_limit}")
+        limit = None if size_limit is None else _checked_limit(size_limit)
         # A module cannot travel to a worker process, but its functions can.
         self._dumps = None if codec is None else codec.dumps
         self._loads = None if codec is None else codec.loads
@@ -95,7 +95,6 @@ class Cache:
         if directory is None:
             directory = tempfile.mkdtemp(prefix="pentad-")
         self._directory = Path(os.path.expandvars(directory)).expanduser().absolute()
-        limit = None if size_limit is None else int(min(size_limit, sys.maxsize))
         if eviction_policy == "none":
             limit = LIMIT_MAX
         self._connection = Connection(self._directory / "cache.pentad", limit, timeout, durability)
@@ -108,8 +107,17 @@ class Cache:
 
     @property
     def size_limit(self) -> int:
-        """The approximate bytes that the cache may take on the disk."""
+        """The approximate bytes that the cache may take on the disk.
+
+        An assigned limit applies from the next write, unless the cache is open elsewhere or evicts nothing.
+        """
         return self._connection.limit
+
+    @size_limit.setter
+    def size_limit(self, size_limit: float) -> None:
+        limit = _checked_limit(size_limit)
+        if self._connection.limit != LIMIT_MAX:
+            self._connection.set_limit(limit)
 
     def get(
         self, key: object, default: Any = None, *, expire_time: bool = False, tag: bool = False, retry: bool = False
@@ -222,6 +230,13 @@ class Cache:
     def cull(self, retry: bool = False) -> int:
         """Returns 0, because every write evicts what it needs."""
         return 0
+
+    def check(self, fix: bool = False, retry: bool = False) -> list[WarningMessage]:
+        """Reads all files of the store, and returns a warning for each damaged part. ``fix`` must be False."""
+        if fix:
+            raise ValueError("check does not support fix=True; call clear() if it reports damage")
+        damage = self._connection.run_on_store(Store.verify)
+        return [WarningMessage(UserWarning(text), UserWarning, self.directory, 0) for text in damage]
 
     def volume(self) -> int:
         """The bytes of the entries. The files also hold deleted entries, until a compaction frees their space."""
@@ -372,6 +387,12 @@ class Cache:
                 created = math.inf if info is None else info.created
                 keys.append((created, _long_key(reader[name]) if name.startswith(_HASHED) else name))
         return [_decode(key, self._loads, self._rebuild) for _, key in sorted(keys)]
+
+
+def _checked_limit(size_limit: float) -> int:
+    if not size_limit >= 0:
+        raise ValueError(f"size_limit must be 0 bytes or more, not {size_limit}")
+    return int(min(size_limit, sys.maxsize))
 
 
 def _sort_key(key: object) -> tuple[int, Any]:

@@ -12,7 +12,8 @@ from enum import Enum, Flag
 from types import MemberDescriptorType
 from typing import Any
 
-_PICKLE_HOOKS = "__reduce__", "__reduce_ex__", "__getstate__", "__setstate__"
+_CONSTRUCTOR_HOOKS = "__reduce__", "__reduce_ex__", "__getnewargs__", "__getnewargs_ex__"
+_STATE_HOOKS = "__new__", "__getstate__", "__setstate__"
 
 
 class ListedClass:
@@ -20,6 +21,7 @@ class ListedClass:
 
     def __init__(self, kind: Any) -> None:
         self._fields = _fields_of(kind)
+        self._has_hooks = any(hook in self._fields for hook in _STATE_HOOKS)
         self._kind = kind
         self._is_model = _is_model(kind)
         self._slots = [
@@ -43,6 +45,9 @@ class ListedClass:
             return value.name
         if self._is_model:
             return value.__getstate__()
+        if self._has_hooks:
+            items = list.copy(value) if isinstance(value, list) else None
+            return items, value.__getstate__()
         attributes = getattr(value, "__dict__", {})
         if isinstance(value, tuple):
             return tuple(value), attributes
@@ -61,17 +66,37 @@ class ListedClass:
             value = object.__new__(self._kind)
             value.__setstate__(contents)
             return value
+        if self._has_hooks:
+            return self._build_with_hooks(*contents)
         members, attributes = contents
         if issubclass(self._kind, tuple):
             value = tuple.__new__(self._kind, members)
         else:
             value = object.__new__(self._kind)
-            for name in self._slots:
-                if name in members:
-                    object.__setattr__(value, name, members[name])
+            self._set_slots(value, members)
         if attributes:
             vars(value).update(attributes)
         return value
+
+    def _build_with_hooks(self, items: list[object] | None, state: Any) -> object:
+        value = self._kind.__new__(self._kind)
+        if items is not None:
+            list.__init__(value, items)
+        if state is None:
+            return value
+        if hasattr(self._kind, "__setstate__"):
+            value.__setstate__(state)
+            return value
+        attributes, members = state if isinstance(state, tuple) else (state, {})
+        if attributes:
+            vars(value).update(attributes)
+        self._set_slots(value, members)
+        return value
+
+    def _set_slots(self, value: object, members: dict[str, object]) -> None:
+        for name in self._slots:
+            if name in members:
+                object.__setattr__(value, name, members[name])
 
 
 def _is_model(kind: type) -> bool:
@@ -79,10 +104,22 @@ def _is_model(kind: type) -> bool:
     return pydantic is not None and issubclass(kind, pydantic.BaseModel) and hasattr(kind, "model_fields")
 
 
+def _overridden(kind: type, hooks: tuple[str, ...]) -> list[str]:
+    return [hook for hook in hooks if getattr(kind, hook, None) is not getattr(object, hook, None)]
+
+
 def _is_plain(kind: Any) -> bool:
-    """Whether the attributes are all that an object has. A hook for pickle says that they are not."""
-    has_hooks = any(getattr(kind, hook, None) is not getattr(object, hook, None) for hook in _PICKLE_HOOKS)
-    return kind.__new__ is object.__new__ and inspect.isfunction(kind.__init__) and not has_hooks
+    """Whether an object starts without arguments, and has nothing but its state and the items of a list."""
+    if _overridden(kind, _CONSTRUCTOR_HOOKS) or not inspect.isfunction(kind.__init__):
+        return False
+    allocators = {base.__new__ for base in kind.__mro__} - {object.__new__, list.__new__}
+    if not all(map(inspect.isfunction, allocators)):
+        return False
+    try:
+        inspect.signature(kind.__new__).bind(kind)
+    except TypeError:
+        return False
+    return True
 
 
 def _fields_of(kind: Any) -> list[str]:
@@ -99,8 +136,10 @@ def _fields_of(kind: Any) -> list[str]:
         if kind.__new__ is object.__new__ and dataclasses.is_dataclass(kind):
             return sorted(field.name for field in dataclasses.fields(kind))
         if _is_plain(kind):
-            return sorted(inspect.signature(kind).parameters)
+            _, *parameters = inspect.signature(kind.__init__).parameters
+            # The hooks count as fields, because they change the meaning of a state.
+            return sorted(parameters) + _overridden(kind, _STATE_HOOKS)
     raise TypeError(
-        "types takes dataclasses, named tuples, enums, models of pydantic 2, and classes with an __init__ "
-        f"but no __new__ or hooks for pickle, not {kind!r}"
+        "types takes dataclasses, named tuples, enums, models of pydantic 2, tables of pandas, and classes with an "
+        f"__init__ but no __reduce__, arguments for __new__ or built-in base other than list, not {kind!r}"
     )

@@ -17,6 +17,8 @@ _TUNING = {
     "sqlite_wal_autocheckpoint",
     "tag_index",
 }
+# diskcache discards these, because they are the names of its counters. So `size` sets no limit.
+_DISCARDED = {"count", "hits", "misses", "size"}
 
 
 def check_settings(eviction_policy: str | None, settings: Mapping[str, object]) -> None:
@@ -32,7 +34,7 @@ def check_settings(eviction_policy: str | None, settings: Mapping[str, object]) 
                 raise ValueError("statistics must be False, because the cache counts no hits")
         elif name == "disk":
             raise TypeError("the cache does not support the keyword 'disk'; pass `types=` or `codec=`")
-        elif name not in _TUNING:
+        elif name not in _TUNING | _DISCARDED:
             raise TypeError(f"the cache does not support the keyword {name!r}")
 
 

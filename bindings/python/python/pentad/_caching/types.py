@@ -18,6 +18,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo, available_timezones
 
 from pentad._caching.classes import ListedClass
+from pentad._caching.frames import ListedFrame, is_frame
 from pentad._errors import WrongTypeError
 from pentad._pentad import _encode_value
 
@@ -33,8 +34,8 @@ class Types:
     """The standard types, and the listed classes."""
 
     def __init__(self, classes: Iterable[type]) -> None:
-        self._by_class = {kind: ListedClass(kind) for kind in classes}
-        self._by_name: dict[str, ListedClass] = {}
+        self._by_class = {kind: ListedFrame(kind) if is_frame(kind) else ListedClass(kind) for kind in classes}
+        self._by_name: dict[str, ListedClass | ListedFrame] = {}
         for listed in self._by_class.values():
             if self._by_name.setdefault(listed.name, listed) is not listed:
                 raise ValueError(f"types has two classes with the name {listed.name}")
