@@ -70,6 +70,23 @@ def test_a_codec_converts_values_and_foreign_keys(tmp_path: Path) -> None:
         assert list(cache) == ["a", ("b", third)]
 
 
+def test_a_tag_needs_no_readable_value(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path, codec=json) as cache:
+        cache.memoize("f", tag="t")(abs)(-1)
+        assert cache.get(("f", -1, None), expire_time=True, tag=True) == (1, None, "t")
+        assert list(cache._connection.open().store.values()) == [b"x(s\x06tagged(s\x01tcs\x011.."]
+        assert pentad.Cache(tmp_path).evict("t") == 1
+
+
+def test_a_tagged_value_is_readable_or_refused(tmp_path: Path) -> None:
+    deepest = json.loads("[" * 198 + "]" * 198)
+    with pentad.Cache(tmp_path) as cache:
+        cache.set("k", deepest, tag="t")
+        with pytest.raises(ValueError, match="levels"):
+            cache.set("k", [deepest], tag="t")
+        assert cache["k"] == deepest
+
+
 def test_a_counter_keeps_its_deadline(tmp_path: Path) -> None:
     with pentad.Cache(tmp_path) as cache:
         cache.set("n", 0, expire=3600)
@@ -218,3 +235,29 @@ def test_children_go_on_after_their_parent_has_closed(tmp_path: Path) -> None:
         assert child.exitcode == 0
     assert cache["count"] == 150
     assert pickle.loads(pickle.dumps(cache)).clear() == 52
+
+
+def test_a_closed_cache_brings_no_old_limit_back(tmp_path: Path) -> None:
+    pentad.Cache(tmp_path, size_limit=1 << 20).close()
+    with pentad.Cache(tmp_path) as cache:
+        cache.close()
+        pentad.Cache(tmp_path, size_limit=8 << 20)["large"] = bytes(2 << 20)
+        cache["k"] = 1
+        assert (list(cache), cache.size_limit) == (["large", "k"], 8 << 20)
+
+
+def test_a_failed_pop_in_a_block_keeps_the_entry(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        pentad.Cache(tmp_path, codec=json)["k"] = 1
+        with cache.transact(), pytest.raises(pentad.WrongTypeError):
+            cache.pop("k")
+        assert "k" in cache
+
+
+def test_a_refused_limit_changes_nothing(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path) as cache:
+        with pytest.raises(ValueError, match="size_limit"):
+            cache.size_limit = -1
+        with cache.transact(), pytest.raises(RuntimeError, match="size_limit"):
+            cache.size_limit = 1 << 20
+        assert cache.size_limit == 1 << 30

@@ -1,15 +1,21 @@
 """After a removal of some of its files, every open of a cache used to fail."""
 
+import errno
 import pickle
+import shutil
 import subprocess
 import sys
 import zlib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import pentad
+from pentad._caching import recovery
 
 
 @pytest.fixture
@@ -131,3 +137,108 @@ def test_destructors_and_exit_handlers_can_use_a_cache(tmp_path: Path) -> None:
     ended = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=120)
     assert (ended.stderr, ended.stdout, ended.returncode) == ("", "1\nclosed\n2 ['n'] True\n", 0)
     assert pentad.Cache(tmp_path / "cache")["n"] == 2
+
+
+@pytest.mark.parametrize("is_in_block", [False, True])
+def test_a_running_cache_outlives_a_cleaner(tmp_path: Path, is_in_block: bool) -> None:
+    """The store kept its identity, so all later writes raised `PoisonedError`."""
+
+    def write() -> None:
+        with cache.transact() if is_in_block else nullcontext():
+            cache["k"] = "new"
+
+    cache = pentad.Cache(tmp_path, durability="disk")
+    other = pentad.Cache(tmp_path, durability="disk")
+    cache["old"] = 1
+    for file in list(tmp_path.rglob("*.log")):
+        file.unlink()
+    with pytest.warns(RuntimeWarning, match="starts empty"):
+        write()
+    write()
+    assert list(other) == ["k"]
+
+
+def test_a_block_outlives_a_removal(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path / "cache", durability="disk") as cache:
+        with cache.transact():
+            cache["old"] = 1
+            shutil.rmtree((tmp_path / "cache").rename(tmp_path / "removed"))
+        cache["new"] = 2
+        assert list(cache) == ["new"]
+
+
+def test_a_store_that_is_replaced_during_the_open_is_left(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The cache took the old store for the new one, and read old values for ever."""
+
+    def open_and_replace(path: Path, **options: Any) -> pentad.Store:  # noqa: ANN401
+        monkeypatch.setattr("pentad._pentad.open", pentad.open)
+        opened = pentad.open(path, **options)
+        path.rename(path.with_name("removed"))
+        pentad.Cache(path.parent)["old"] = 2
+        return opened
+
+    monkeypatch.setattr("pentad._caching.connection._CHECK_SECONDS", 0)
+    monkeypatch.setattr("pentad._pentad.open", open_and_replace)
+    assert pentad.Cache(store.parent, size_limit=1 << 30)["old"] == 2
+
+
+def test_a_directory_without_locks_is_repaired(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fcntl.flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
+    (store / "identity").unlink()
+    with pytest.warns(RuntimeWarning, match="starts empty"):
+        assert pentad.Cache(store.parent).add("old", 2)
+
+
+def test_check_reports_damage_until_a_clear(tmp_path: Path) -> None:
+    with pentad.Cache(tmp_path, size_limit=8 << 20) as cache:
+        cache["k"] = b"intact" * 300_000
+        cache["later"] = bytes(2 << 20)
+        assert cache.check() == []
+    for file in tmp_path.rglob("0*"):
+        file.write_bytes(file.read_bytes().replace(b"intact", b"damage", 1))
+    assert {warning.category for warning in cache.check()} == {UserWarning}
+    with pytest.raises(ValueError, match="fix=True"):
+        cache.check(fix=True)
+    cache.clear()
+    assert cache.check() == []
+
+
+LEADER = """
+import sys, pentad
+cache = pentad.Cache(sys.argv[1])
+print(cache.incr("n"), flush=True)
+sys.stdin.read()
+print(cache.get("n"), cache.incr("n"))
+"""
+
+
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_writes_outlive_the_removal_of_the_socket(store: Path, is_cleared: bool) -> None:
+    """Every call that needed a new connection raised `LockedError`, for as long as the leader ran."""
+    line = [sys.executable, "-c", LEADER, str(store.parent)]
+    with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as leader:
+        assert leader.stdout is not None
+        assert leader.stdout.readline() == "1\n"
+        with pentad.Cache(store.parent) as cache:
+            if is_cleared:
+                cache["connected"] = True
+            (store / "socket").unlink()
+            if is_cleared:
+                assert cache.clear() == 3
+            assert cache.incr("n", default=1) == 2
+            assert leader.communicate()[0] == "2 3\n"
+            assert (cache["n"], "old" in cache, cache.check()) == (3, not is_cleared, [])
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_sole_writer_or_a_leader_with_a_socket_keeps_its_lock(store: Path, shared: bool) -> None:
+    with pentad.open(store, shared=shared):
+        with suppress(pentad.LockedError):
+            recovery.depose_unreachable_leader(store, 0)
+        assert (store / "lock").exists()
+
+
+def test_no_leader_is_deposed_without_the_lock_of_the_directory(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fcntl.flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
+    recovery.depose_unreachable_leader(store, 0)
+    assert (store / "lock").exists()
