@@ -7,7 +7,7 @@ import subprocess
 import sys
 import zlib
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -15,7 +15,6 @@ from unittest.mock import Mock
 import pytest
 
 import pentad
-from pentad._caching import recovery
 
 
 @pytest.fixture
@@ -228,17 +227,3 @@ def test_writes_outlive_the_removal_of_the_socket(store: Path, is_cleared: bool)
             assert cache.incr("n", default=1) == 2
             assert leader.communicate()[0] == "2 3\n"
             assert (cache["n"], "old" in cache, cache.check()) == (3, not is_cleared, [])
-
-
-@pytest.mark.parametrize("shared", [False, True])
-def test_a_sole_writer_or_a_leader_with_a_socket_keeps_its_lock(store: Path, shared: bool) -> None:
-    with pentad.open(store, shared=shared):
-        with suppress(pentad.LockedError):
-            recovery.depose_unreachable_leader(store, 0)
-        assert (store / "lock").exists()
-
-
-def test_no_leader_is_deposed_without_the_lock_of_the_directory(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fcntl.flock", Mock(side_effect=OSError(errno.ENOLCK, "no locks")))
-    recovery.depose_unreachable_leader(store, 0)
-    assert (store / "lock").exists()

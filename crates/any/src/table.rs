@@ -94,7 +94,7 @@ use crate::{
 /// - A table from before 0.1.1 or from `pentad-engine` is unlisted and unchecked until its next put through
 ///   `pentad-any`.
 /// - Of two simultaneous first writers with different types, the second fails, unless its batch has a `request` id.
-///   A transaction with over 1 MiB of values conflicts with any other first writer.
+///   An optimistic transaction with over 1 MiB of values misses a rival whose commit overlaps its own.
 /// - A client skips the check if its token does not cover the whole table, or if a server before 0.1.1 refuses
 ///   it the records. `tables` needs a token for the whole namespace, and `--table` one for the whole table.
 /// - `pentad copy` takes the records along, and refuses a table of another type. An export has them only with

@@ -235,6 +235,9 @@ impl Session {
         link: &mut Link,
     ) -> io::Result<()> {
         self.settle(group, link).await?;
+        if self.has_ended {
+            return Ok(());
+        }
         let (version, was_subscribed) = (self.version, !self.subscriptions.is_empty());
         link.deliver(&self.mailbox, version).await?;
         let replies = match admitted {
@@ -346,6 +349,7 @@ impl Session {
         while shared.waiting_room.wait::<TokioTimers>(&mut seat, &job, deadline).await {
             // Its client has given up, and may write newer values on another connection.
             if link.has_input_ended() {
+                self.has_ended = true;
                 job.fail(&overloaded("the connection was closed behind a lock; nothing was written"));
                 return job;
             }

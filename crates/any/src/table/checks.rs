@@ -225,11 +225,15 @@ impl AsyncTransaction {
         let mut records = check.boxed().await?;
         // The lock of an exclusive transaction keeps other writers from its tables.
         let has_rivals = core.lease().is_none();
+        let has_conditions = has_rivals && core.is_resumable();
+        if has_rivals && !has_conditions {
+            records.yield_to_others().await?;
+        }
         loop {
-            core.set_catalog_steps(records.steps(has_rivals));
+            core.set_catalog_steps(records.steps(has_conditions));
             let outcome = if may_block { core.commit_blocking() } else { core.commit().await };
             let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
-            if !(has_rivals && is_conflict && records.yield_to_others().await? && core.resume()) {
+            if !(has_conditions && is_conflict && records.yield_to_others().await? && core.resume()) {
                 return outcome.inspect(|outcome| records.committed(outcome));
             }
         }

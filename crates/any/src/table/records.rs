@@ -88,10 +88,13 @@ impl NewRecords {
         batch.steps
     }
 
-    /// After a failed condition: leaves out the records that other commits have written, and returns whether there
+    /// Leaves out the records that other commits have written, and returns whether there
     /// were any. Fails if one of them has another type.
     pub(super) async fn yield_to_others(&mut self) -> Result<bool> {
         let count = self.count();
+        if count == 0 {
+            return Ok(false);
+        }
         let view = self.keyspace.view(At::NOW).await?;
         for Record { key, table, former } in self.records.iter_mut().filter(|record| record.former.is_some())
         {

@@ -53,7 +53,8 @@ fn take_over(first: &Path, second: &Path, is_shared: bool) {
     later.put("later", "").unwrap();
     later.compact().unwrap();
 
-    let error = earlier.put("refused", "").unwrap_err();
+    // This delete finds no key, and so writes nothing.
+    let error = if is_shared { earlier.put("refused", "") } else { earlier.delete("later") }.unwrap_err();
     assert!(error.to_string().contains("another writer has opened the store"), "{error}");
     earlier.compact().unwrap_err();
     earlier.close().unwrap_err();

@@ -12,6 +12,7 @@ use super::follower::{Follower, Generation};
 use super::member::Member;
 use crate::env::{Clock, Lane, Subscription, Task};
 use crate::error::Result;
+use crate::log::directory::ownership;
 use crate::log::head::{Flag, Word};
 
 /// The pause between two polls of a busy store, with and without watches.
@@ -145,6 +146,8 @@ impl Poller {
         follower.check_catalog(generation)?;
         if let Some(member) = self.member.upgrade().filter(|_| self.may_take_over)
             && !follower.flags.has_leader(generation.word(Word::Epoch))?
+            // In a shared folder, a takeover would stop the writer on the other side.
+            && ownership::is_local(&*follower.options.environment.disk, &follower.dir)?
         {
             // A failed takeover changes files, and would wake this task again and again. So only writes repeat it.
             member.take_over().inspect_err(|_| self.may_take_over = false)?;

@@ -24,7 +24,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::log::create::new_nonce;
 use crate::log::head::{Flag, Flags, Word};
-use crate::log::leadership::Hooks;
+use crate::log::leadership::{Hooks, depose};
 use crate::log::publisher::WriterLock;
 use crate::maintenance::compaction::CompactReport;
 use crate::open::follow::PinnedStore;
@@ -85,6 +85,7 @@ impl Member {
         flags.raise(Flag::Member)?;
         let handover = Arc::<Handover>::default();
         let mut pauses = 0;
+        let has_socket = || !matches!(flags.directory.inode(names::SOCKET), Ok(None));
         let follow = || {
             // Fails here, and not at the first write, if this user may only read.
             flags.map_head(true)?;
@@ -109,7 +110,10 @@ impl Member {
                     break (Generation::of_writer(store), Some(server));
                 }
                 Err(error) if error.kind() != ErrorKind::Locked => return Err(error),
-                Err(_) if flags.is_raised(Flag::Leader)? => break (follow()?, None),
+                // A leader without a socket may be about to find that the directory takes none.
+                Err(_) if flags.is_raised(Flag::Leader)? && (has_socket() || pauses == OPEN_PAUSES_MAX) => {
+                    break (follow()?, None);
+                }
                 Err(error) if pauses == OPEN_PAUSES_MAX || flags.is_raised(Flag::Exclusive)? => {
                     return Err(error);
                 }
@@ -277,12 +281,17 @@ impl Member {
     }
 
     fn connect(&self, slot: Option<u64>, pauses: &mut u32) -> Result<Connection> {
-        let Follower { dir, flags, .. } = &*self.follower;
+        let Follower { dir, flags, options, .. } = &*self.follower;
         let path = dir.join(names::SOCKET);
         let mut cause = "a program without the option `shared` has the store open, or the socket was removed";
         while *pauses < WRITE_PAUSES_MAX {
             let inode =
                 flags.directory.inode(names::SOCKET).map_err(|e| Error::io("connect to", &path, &e))?;
+            if inode.is_none() && *pauses >= OPEN_PAUSES_MAX {
+                // A cleaner has removed the socket, and only a new leader creates one.
+                depose(&*options.environment.disk, flags, None)
+                    .map_err(|e| Error::io("replace", &path, &e))?;
+            }
             let stream = match flags.directory.connect(names::SOCKET, SOCKET_TIMEOUT) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     cause = "the leader accepts no more connections, and may be paused";

@@ -269,6 +269,12 @@ impl Committer {
         spare: &mut Encoded<'static>,
     ) -> Result<(), WriteFailure> {
         let Group { steps, streams, time, needs_sync, purpose, bytes, entries, .. } = *group;
+        // Also a group without a write gives answers, and changes the head.
+        self.state
+            .lifecycle
+            .fence
+            .check()
+            .map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e)))?;
         let mut encoded = std::mem::take(spare);
         encoded.commits.clear();
         if bytes > 0 {

@@ -120,6 +120,12 @@ impl Transaction {
         Ok(())
     }
 
+    /// For `pentad-any`: whether a commit with steps for the catalog keeps a copy of its writes.
+    #[doc(hidden)]
+    pub fn is_resumable(&self) -> bool {
+        self.written_bytes() <= RESUMABLE_BYTES_MAX
+    }
+
     /// For `pentad-any`: allows another commit after a conflict, with the same conditions on the reads. Returns `false`
     /// if the first one has used up the writes.
     #[doc(hidden)]
@@ -183,7 +189,7 @@ impl Transaction {
             self.has_renewals || !keyspace.takes_exclusive_drafts()
         } else {
             // A batch leaves the writes here, so that the commit can be resumed after another first writer of a table.
-            is_lock(turn) || (!self.catalog_steps.is_empty() && self.written_bytes() <= RESUMABLE_BYTES_MAX)
+            is_lock(turn) || (!self.catalog_steps.is_empty() && self.is_resumable())
         };
         if needs_batch || !self.parts.iter().all(|part| keyspace.can_validate(&part.name, &*part.view)) {
             return None;

@@ -16,7 +16,7 @@ from weakref import WeakSet, WeakValueDictionary
 from pentad import _pentad
 from pentad._caching.block import Block
 from pentad._caching.limit import LIMIT_DEFAULT, bound_of, limit_of
-from pentad._caching.recovery import depose_unreachable_leader, open_or_replace
+from pentad._caching.recovery import open_or_replace
 from pentad._errors import (
     DamagedError,
     Error,
@@ -117,7 +117,7 @@ class Connection:
         return self.run_on_store(call)
 
     def run_on_store(self, call: Callable[[Store], _T]) -> _T:
-        """Makes a call on the store. Repeats the call after a close, or a removal of the store or of its socket."""
+        """Makes a call on the store. Repeats the call after a close, or a removal of the store."""
         current = self.current
         if current is None or monotonic() >= self.next_check:
             current = self.open()
@@ -129,8 +129,6 @@ class Connection:
                 # The same store may have the write already.
                 if not self.is_removed(current):
                     raise
-            elif _has_lost_socket(error) and not self.is_removed(current):
-                depose_unreachable_leader(self.path, self._timeout)
             elif not self.is_removed(current) and _is_open(current.store):
                 raise
             else:
@@ -245,13 +243,8 @@ def _can_share() -> bool:
 
 def _needs_new_open(error: Error) -> bool:
     """Only the message tells a store that has failed for good from one whose leader is paused."""
-    signs = "removed while it was open", "takes no more writes"
+    signs = "removed while it was open", "takes no more writes", "another writer has opened"
     return isinstance(error, PoisonedError) and any(sign in str(error) for sign in signs)
-
-
-def _has_lost_socket(error: Error) -> bool:
-    """Only the message tells this from a paused leader, and says that the call can be repeated."""
-    return isinstance(error, LockedError) and "the socket was removed; nothing was written" in str(error)
 
 
 def _is_open(store: Store) -> bool:

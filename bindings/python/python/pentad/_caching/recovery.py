@@ -1,4 +1,4 @@
-"""Replaces an unusable store or an unreachable leader. ``docs/format.md`` defines the names and offsets here.
+"""Replaces an unusable store. ``docs/format.md`` defines the names and offsets here.
 
 Invariant: only the files of a store are removed, and never those of a newer version.
 """
@@ -23,7 +23,7 @@ if sys.platform != "win32":
 _Opened = TypeVar("_Opened")
 
 _STORE_FILE = re.compile(
-    r"(identity|catalog\.[01])(\.new)?|checkpoint\.new|lock|head|socket|creating|reserve|spool-[0-9a-f-]+"
+    r"(identity|catalog\.[01])(\.new)?|checkpoint\.new|lock|head|writer|socket|creating|reserve|spool-[0-9a-f-]+"
     r"|[0-9a-f]{16}\.(log|stream|compacted|linked|checkpoint)"
 )
 _IDENTITY_MAGIC = b"\x89PENTAD\r\n\x1a\nIDEN\0"
@@ -51,36 +51,19 @@ def open_or_replace(path: Path, open_store: Callable[[], _Opened], timeout: floa
     return store
 
 
-def depose_unreachable_leader(path: Path, timeout: float) -> None:
-    """Lets the next writer take over from a leader whose socket was removed. The entries stay.
-
-    The engine deposes a paused leader in the same way; see ``log/leadership.rs``. Only the idle leader of a shared
-    store unlocks the directory, and it looks for its file ``lock`` before it writes again.
-    """
-    socket = path / "socket"
-    if socket.exists():
-        return
-    with suppress(FileNotFoundError), _lock(path, timeout) as is_locked:
-        # Another process may have taken over during the wait.
-        if is_locked and not socket.exists():
-            (path / "lock").unlink()
-
-
 @contextmanager
-def _lock(directory: Path, timeout: float) -> Iterator[bool]:
-    """Keeps a second process from undoing the repair of the first. Yields whether the directory takes a lock."""
+def _lock(directory: Path, timeout: float) -> Iterator[None]:
+    """Keeps a second process from undoing the repair of the first."""
     if sys.platform == "win32":
         # Windows refuses to rename the directory of an open store.
-        yield False
+        yield
         return
     deadline = time.monotonic() + timeout
     descriptor = os.open(directory, os.O_RDONLY)
-    is_locked = False
     try:
         while True:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                is_locked = True
                 break
             except BlockingIOError:
                 if time.monotonic() >= deadline:
@@ -89,7 +72,7 @@ def _lock(directory: Path, timeout: float) -> Iterator[bool]:
             except OSError:
                 # Some file systems lock no directories. At worst, the cache is emptied twice.
                 break
-        yield is_locked
+        yield
     finally:
         # After a mere close, a forked child would keep the lock.
         with suppress(OSError):

@@ -68,7 +68,13 @@ impl SharedDirectory {
         let listener = socket.get()?;
         self.with_address(name, |address| rustix::net::bind(listener, address))??;
         // Nobody can connect before `listen`, so the umask does not matter.
-        rustix::fs::chmodat(dir, name, Mode::from_raw_mode(model.st_mode & 0o666), AtFlags::empty())?;
+        if let Err(e) =
+            rustix::fs::chmodat(dir, name, Mode::from_raw_mode(model.st_mode & 0o666), AtFlags::empty())
+        {
+            // The first error matters more, and the next writer removes a leftover.
+            rustix::fs::unlinkat(dir, name, AtFlags::empty()).ok();
+            return Err(e.into());
+        }
         for (user, group) in
             [(None, Some(Gid::from_raw(model.st_gid))), (Some(Uid::from_raw(model.st_uid)), None)]
         {

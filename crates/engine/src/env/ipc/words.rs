@@ -109,15 +109,21 @@ impl SharedWords {
     /// Stores a word, with release ordering.
     #[inline]
     pub(crate) fn store(&self, index: usize, word: u64) -> io::Result<()> {
+        let Mode::WriteMap = self.mode else { return self.write(index, word) };
+        self.word(index).store(word.to_le(), Ordering::Release);
+        Ok(())
+    }
+
+    #[cold]
+    fn write(&self, index: usize, word: u64) -> io::Result<()> {
         match &self.mode {
-            Mode::WriteMap => self.word(index).store(word.to_le(), Ordering::Release),
             Mode::WriteFile(_) if self.load(index) == word => {}
             Mode::WriteFile(file) => {
                 let source = AlignedWord(word.to_le_bytes());
                 fence(Ordering::Release);
                 file.write_all_at(&source.0, 8 * index as u64)?;
             }
-            Mode::Read | Mode::ReadOverlay(_) => return Err(io::ErrorKind::PermissionDenied.into()),
+            _ => return Err(io::ErrorKind::PermissionDenied.into()),
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::env::{
     Access, Disk, Environment, Fence, File, SHARED_FOLDER_ADVICE, remote_mount_id, uninterrupted,
 };
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::names;
 use crate::log::head::{Head, Word};
 
@@ -66,38 +66,52 @@ pub(crate) fn is_local(disk: &dyn Disk, dir: &Path) -> Result<bool> {
 pub(crate) fn take(environment: &Environment, dir: &Path, fence: &Fence) -> Result<()> {
     let disk = &*environment.disk;
     let path = dir.join(names::WRITER);
-    let needs_grace = match remote_mount_id(disk, dir).map_err(|e| Error::io("inspect", dir, &e))? {
-        Some(mount) => write_token(environment, dir, mount, fence),
-        None if has_token(disk, dir)? => remove_token(disk, &path).map(|()| true),
-        None => Ok(false),
+    let taken = match remote_mount_id(disk, dir).map_err(|e| Error::io("inspect", dir, &e))? {
+        Some(mount) => match write_token(environment, dir, mount, fence) {
+            Err(e) if is_full(&e) && shorten_reserve(disk, dir).is_ok() => {
+                write_token(environment, dir, mount, fence)
+            }
+            written => written,
+        },
+        None if has_token(disk, dir)? => remove_token(disk, &path).map(|()| environment.clock.sleep(GRACE)),
+        None => Ok(()),
     };
-    if needs_grace.map_err(|e| Error::io("write", &path, &e))? {
-        environment.clock.sleep(GRACE);
-    }
-    Ok(())
+    taken.map_err(|e| Error::io("write", &path, &e))
 }
 
-/// Returns whether the previous writer may have used another mount.
-fn write_token(environment: &Environment, dir: &Path, mount: u64, fence: &Fence) -> io::Result<bool> {
+fn write_token(environment: &Environment, dir: &Path, mount: u64, fence: &Fence) -> io::Result<()> {
     let disk = &*environment.disk;
     let mut random = [0; 8];
     environment.random.fill(&mut random)?;
-    let token = [mount.to_le_bytes(), random];
     let path = dir.join(names::WRITER);
     let file = match disk.open(&path, Access::CreateNew) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => disk.open(&path, Access::Write)?,
         file => file?,
     };
+    let check =
+        move |file: &dyn File| if read_token(file)?[1] == random { Ok(()) } else { Err(taken_over()) };
     let previous = read_token(&*file)?;
-    overwrite(&*file, token.as_flattened(), 0)?;
-    fence.arm(move || if read_token(&*file)? == token { Ok(()) } else { Err(taken_over()) });
-    if previous[0] == token[0] {
-        return Ok(false);
+    if previous[0] != mount.to_le_bytes() {
+        // The mount comes last, so the next open repeats an interrupted takeover.
+        overwrite(&*file, [[0; 8], random].as_flattened(), 0)?;
+        let has_had_writer = match disk.open(&dir.join(names::HEAD), Access::Write) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => previous != Token::default(),
+            head => overwrite(&*head?, &random, 8 * Word::Takeover as u64).map(|()| true)?,
+        };
+        if has_had_writer {
+            environment.clock.sleep(GRACE);
+        }
+        check(&*file)?;
     }
-    match disk.open(&dir.join(names::HEAD), Access::Write) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(previous != Token::default()),
-        head => overwrite(&*head?, &random, 8 * Word::Takeover as u64).map(|()| true),
-    }
+    overwrite(&*file, [mount.to_le_bytes(), random].as_flattened(), 0)?;
+    fence.arm(move || check(&*file));
+    Ok(())
+}
+
+/// Makes room for the token on a full disk. The store fills its reserve again when it can.
+fn shorten_reserve(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let reserve = disk.open(&dir.join(names::RESERVE), Access::Write)?;
+    reserve.set_length(reserve.length()?.saturating_sub(16 << 10))
 }
 
 fn read_token(file: &dyn File) -> io::Result<Token> {
@@ -114,7 +128,7 @@ fn read_token(file: &dyn File) -> io::Result<Token> {
 
 /// The owner of the token has the file open, and would not notice its removal alone.
 fn remove_token(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    overwrite(&*disk.open(path, Access::Write)?, Token::default().as_flattened(), 0)?;
+    disk.open(path, Access::Write)?.set_length(0)?;
     disk.remove_file(path)
 }
 
