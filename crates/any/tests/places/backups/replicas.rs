@@ -16,7 +16,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 fn replica_with(values: &[&str]) -> Store {
     let replica = Options::new().open_in_memory().unwrap();
     for value in values {
-        replica.put("key", value).unwrap();
+        replica.put("key", *value).unwrap();
     }
     replica
 }
