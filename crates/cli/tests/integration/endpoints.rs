@@ -52,6 +52,8 @@ fn entries_are_put_got_counted_and_deleted_alike() {
 #[test]
 fn rows_are_imported_listed_and_exported_alike() {
     let both = Both::new();
+    // The message names the next commit. An import also commits when its input pauses, so this comes first.
+    both.same(&["watch", "--from", "99"]);
     let rows: String = (0..3_000).map(|row| format!("row:{row:05}\tvalue {row}\n")).collect();
     assert_eq!(both.same_with(&["import", "--format", "tsv", "-"], rows.as_bytes()).code, 0);
     assert_eq!(both.same_with(&["import", "--format", "tsv", "-"], b"no tab here\n").code, 2);
@@ -68,7 +70,6 @@ fn rows_are_imported_listed_and_exported_alike() {
         &["export", "--format", "lines", "-"],
         &["watch", "--limit", "1"],
         &["watch", "--limit", "1", "--from", "1", "--key", "first", "--json"],
-        &["watch", "--from", "99"],
     ] {
         both.same(arguments);
     }
