@@ -88,7 +88,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
         return Ok("measured".to_owned());
     }
     // The types are those of the compiled module.
-    environment.run(&home, &["-m", "mypy.stubtest", "pentad"]).run()?;
+    environment.run(&home, &["-m", "mypy.stubtest", "--mypy-config-file=pyproject.toml", "pentad"]).run()?;
     // The tests of the network run nodes.
     let command = build::command(workspace, COMMAND)?;
     // `-ra` names the skipped tests.

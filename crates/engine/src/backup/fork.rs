@@ -32,7 +32,8 @@ pub(super) fn reused_sequences(
         // Two replicas share no file, so nothing tells where their histories part.
         let end = earlier.catalog.last_sequence;
         let has_gone_back = earlier.taken_ns <= later.taken_ns && info(later).first_sequence <= end;
-        return (has_gone_back && !may_overlap).then_some(Sequence(1)..=end);
+        let is_recorded = timelines.has_rollback(earlier.number, later.number);
+        return (is_recorded || (has_gone_back && !may_overlap)).then_some(Sequence(1)..=end);
     }
     // A continuous backup can go on after a single one with a higher number.
     let end_of = |record: &BackupRecord| (record.catalog.epoch, record.catalog.last_frame);

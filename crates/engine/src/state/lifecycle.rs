@@ -103,6 +103,7 @@ impl Lifecycle {
 
     /// Releases the lock on the directory.
     pub(crate) fn unlock(&self) {
+        self.fence.release();
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 

@@ -38,6 +38,11 @@ impl Timelines {
         self.of(one).is_some() && self.of(one) == self.of(other)
     }
 
+    /// Whether the cluster has gone back between two backups, without a recovery.
+    pub(in crate::backup) fn has_rollback(&self, one: u64, other: u64) -> bool {
+        self.of(one).zip(self.of(other)).is_some_and(|(one, other)| one.0 != other.0 && one.1 == other.1)
+    }
+
     fn of(&self, number: u64) -> Option<(&u64, &[u8; 16])> {
         self.0.range(..=number).next_back()
     }

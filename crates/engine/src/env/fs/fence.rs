@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use arc_swap::ArcSwapOption;
+
 use crate::env::lock::OnceLock;
 use crate::env::{File, Map, PrivateMap};
 use crate::error::Error;
@@ -17,7 +19,7 @@ type Check = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
 /// The test of ownership that comes before each change of a file.
 pub(crate) struct Fence {
     dir: PathBuf,
-    check: OnceLock<Check>,
+    check: ArcSwapOption<Check>,
     /// Why the store accepts no more writes.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
 }
@@ -31,59 +33,92 @@ impl fmt::Debug for Fence {
 impl Fence {
     /// It lets everything pass until it is armed.
     pub(crate) fn new(dir: impl Into<PathBuf>) -> Arc<Self> {
-        Arc::new(Self { dir: dir.into(), check: OnceLock::new(), poisoned: Arc::default() })
+        Arc::new(Self { dir: dir.into(), check: ArcSwapOption::empty(), poisoned: Arc::default() })
     }
 
     /// Only the first call has an effect.
     pub(crate) fn arm(&self, check: impl Fn() -> io::Result<()> + Send + Sync + 'static) {
-        self.check.get_or_init(|| Box::new(check));
+        if !self.is_armed() {
+            self.check.store(Some(Arc::new(Box::new(check))));
+        }
+    }
+
+    /// Lets go of the file that the test reads, at the close. A failure lasts.
+    pub(crate) fn release(&self) {
+        let failure = self.check().err().map(|error| {
+            Arc::new(Box::new(move || Err(io::Error::new(error.kind(), error.to_string()))) as Check)
+        });
+        self.check.store(failure);
     }
 
     pub(crate) fn is_armed(&self) -> bool {
-        self.check.get().is_some()
+        self.check.load().is_some()
     }
 
     /// A failure poisons the store.
-    #[inline]
     pub(crate) fn check(&self) -> io::Result<()> {
-        self.check.get().map_or(Ok(()), |check| check()).inspect_err(|error| {
+        self.check.load().as_ref().map_or(Ok(()), |check| self.run(check))
+    }
+
+    #[inline]
+    fn run(&self, check: &Check) -> io::Result<()> {
+        check().inspect_err(|error| {
             self.poisoned.get_or_init(|| Error::io("write to", &self.dir, error));
         })
     }
 }
 
 /// A writable file behind a fence.
-#[derive(Debug)]
 pub(super) struct FencedFile {
-    pub(super) file: Box<dyn File>,
-    pub(super) fence: Arc<Fence>,
+    file: Box<dyn File>,
+    fence: Arc<Fence>,
+    /// A copy of the fence's test, which a write reaches with plain loads.
+    check: OnceLock<Arc<Check>>,
+}
+
+impl fmt::Debug for FencedFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.file.fmt(f)
+    }
+}
+
+impl FencedFile {
+    pub(super) fn new(file: Box<dyn File>, fence: Arc<Fence>) -> Self {
+        Self { file, fence, check: OnceLock::new() }
+    }
+
+    #[inline]
+    fn check(&self) -> io::Result<()> {
+        let copy = || self.fence.check.load_full().map(|check| self.check.get_or_init(|| check));
+        self.check.get().or_else(copy).map_or(Ok(()), |check| self.fence.run(check))
+    }
 }
 
 impl File for FencedFile {
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
-        self.fence.check()?;
+        self.check()?;
         let count = self.file.write_at(buffer, offset)?;
-        self.fence.check()?;
+        self.check()?;
         Ok(count)
     }
 
     fn sync(&self) -> io::Result<()> {
         self.file.sync()?;
-        self.fence.check()
+        self.check()
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        self.fence.check()?;
+        self.check()?;
         self.file.allocate(length)
     }
 
     fn fill_with_zeros(&self, bytes: Range<u64>) -> io::Result<()> {
-        self.fence.check()?;
+        self.check()?;
         self.file.fill_with_zeros(bytes)
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.fence.check()?;
+        self.check()?;
         self.file.set_length(length)
     }
 

@@ -85,7 +85,7 @@ impl Disk for PoisoningDisk {
             return self.disk.open(path, access);
         }
         self.fence.check()?;
-        Ok(Box::new(FencedFile { file: self.disk.open(path, access)?, fence: Arc::clone(&self.fence) }))
+        Ok(Box::new(FencedFile::new(self.disk.open(path, access)?, Arc::clone(&self.fence))))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
