@@ -100,6 +100,7 @@ const NOT_DRAWN: &[(&str, &str)] = &[
     ),
     ("clock environment threads timing", "suits the machine of the test"),
     ("kv_keys_max kv_value_bytes_max", "limits only `KvBackend`"),
+    ("on_warning", "only receives a message"),
     ("without_tokens", "takes back a part of `security`"),
 ];
 
