@@ -263,7 +263,7 @@ class Cache:
         """
         if callable(name):
             raise TypeError("memoize needs parentheses: @cache.memoize()")
-        return lambda function: memoized(self, function, name, expire, tag, ignore)
+        return lambda function: memoized(self, function, name, expire, ignore, tag)
 
     def close(self) -> None:
         """Releases the files, once the calls of other threads have ended. The next call opens them again."""

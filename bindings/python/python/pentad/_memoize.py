@@ -76,8 +76,8 @@ def memoized(
     function: Callable[_P, _T_co],
     name: str | None,
     expire: float | None,
-    tag: Tag | None,
     ignore: Container[int | str],
+    tag: Tag | None = None,
 ) -> Memoized[_P, _T_co]:
     """See ``Cache.memoize``."""
     if name is None:
