@@ -44,6 +44,8 @@ pub(crate) struct Settings {
     pub(crate) size_max: Option<u64>,
     #[pyo3(default)]
     pub(crate) evict: bool,
+    #[pyo3(default)]
+    pub(crate) count_overhead: bool,
     /// The `size_max` of the handle that this one was inherited or unpickled from.
     #[pyo3(default)]
     pub(crate) original_size_max: Option<u64>,
@@ -98,6 +100,7 @@ impl Settings {
             ("whole_history", self.whole_history, &[directory]),
             ("size_max", self.size_max.is_some(), &[directory]),
             ("evict", self.evict, &[directory]),
+            ("count_overhead", self.count_overhead, &[directory]),
             ("compression", self.compression == Some(true), &[directory]),
             ("certs", self.certs.is_some(), &[cluster]),
             ("token", self.token.is_some(), &[cluster]),
@@ -140,6 +143,7 @@ impl Settings {
 /// - `size_max`: the most bytes of live entries, at least 65,536. At that size, writes that add data raise DiskFullError.
 ///   The store remembers it, and 0 removes it.
 /// - `evict`: at `size_max`, deletes the entries that were written longest ago instead. The store remembers both together.
+/// - `count_overhead`: in a store that evicts, also counts the index on the disk towards `size_max`. It is not remembered.
 /// - `compression`: compresses values with LZ4. The store records it, and `False` switches it off.
 ///
 /// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
@@ -147,7 +151,7 @@ impl Settings {
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, shared=false, follow=false, create=true, durability="disk",
     lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, size_max=None, evict=false,
-    compression=None, certs=None, token=None, token_file=None, deadline=None))]
+    compression=None, certs=None, token=None, token_file=None, deadline=None, count_overhead=false))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
@@ -168,6 +172,7 @@ pub(crate) fn open(
     token: Option<String>,
     token_file: Option<PathBuf>,
     deadline: Option<f64>,
+    count_overhead: bool,
 ) -> PyResult<Py<Store>> {
     let address = match path.is_instance_of::<PyString>() {
         true => Address::resolve(path.extract::<OsString>()?).map_err(of_keyspace)?,
@@ -191,6 +196,7 @@ pub(crate) fn open(
         whole_history,
         size_max,
         evict,
+        count_overhead,
         original_size_max: None,
         compression,
         certs,
@@ -221,7 +227,7 @@ fn directory_options(settings: &Settings) -> Options {
     options = options.durability(if settings.durability_os { Durability::Os } else { Durability::Disk });
     options =
         options.alignment(if settings.alignment_64 { Alignment::CacheLine } else { Alignment::Compact });
-    options = options.shared(settings.shared).follow(settings.follow);
+    options = options.shared(settings.shared).follow(settings.follow).count_overhead(settings.count_overhead);
     if let Some(commits) = settings.keep_commits {
         options = options.retention(Retention::Commits(commits));
     }

@@ -186,6 +186,19 @@ def test_the_files_keep_to_the_limit(tmp_path: Path, is_unpickled: bool) -> None
     assert cache._connection.open().store.stats()["disk_bytes"] < limit / 4
 
 
+@pytest.mark.parametrize(("key_bytes", "value_bytes"), [(4, 20), (4, 100), (64, 8)])
+def test_the_files_of_small_entries_keep_to_the_limit(tmp_path: Path, key_bytes: int, value_bytes: int) -> None:
+    """Their index took the files to one and a half times the limit."""
+    limit = 2 << 20
+    keys = random.Random(1)
+    with pentad.Cache(tmp_path, size_limit=limit) as cache:
+        for _ in range(limit // (key_bytes + value_bytes + 12)):
+            cache[keys.randbytes(key_bytes)] = bytes(value_bytes)
+        until("the files shrink", lambda: disk_bytes(tmp_path) <= limit)
+        assert cache.volume() + len(cache) * (key_bytes + 35) >= limit * 0.75
+    assert disk_bytes(tmp_path) <= limit
+
+
 def test_a_job_within_the_limit_finds_all_its_entries_again(tmp_path: Path) -> None:
     """The entries got only half of the limit, so the second run evicted each one before it was read."""
     with pentad.Cache(tmp_path, size_limit=4_000_000) as cache:

@@ -73,6 +73,7 @@ def open(  # noqa: A001
     token: str | None = None,
     token_file: _Path | None = None,
     deadline: float | None = None,
+    count_overhead: bool = False,
 ) -> Store: ...
 def in_memory() -> Store: ...
 def connect(

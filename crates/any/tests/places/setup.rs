@@ -35,6 +35,7 @@ const ENGINE: Table<pentad_engine::Options> = &[
     ("auto_compact", |it, _| it.auto_compact(false)),
     ("auto_sort", |it, _| it.auto_sort(false)),
     ("checkpoint_bytes", |it, random| it.checkpoint_bytes(random.pick(&[0, 100_000, u64::MAX]))),
+    ("count_overhead", |it, _| it.count_overhead(true)),
     ("default_retention", |it, _| it.default_retention(Retention::Bytes(32 << 20))),
     ("history_bytes", |it, random| it.history_bytes(random.pick(&[0, 100_000, u64::MAX]))),
     ("index_memory_bytes", |it, _| it.index_memory_bytes(0)),

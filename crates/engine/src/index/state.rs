@@ -233,6 +233,14 @@ impl<E: Entries> Index<E> {
         }
     }
 
+    /// An estimate of the bytes that the live keys take in a checkpoint.
+    pub(crate) fn checkpoint_estimate(&self) -> u64 {
+        /// A slot of the hash index, and the address in a run.
+        const POINTER_BYTES: u64 = 18;
+        let key_bytes = Space::ALL.iter().map(|space| self.ordered(*space).mean_key_bytes()).max();
+        self.total_len() * (POINTER_BYTES + key_bytes.unwrap_or(0))
+    }
+
     /// An estimate of the memory that the index takes, in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let garbage = self.writer().memory_bytes();

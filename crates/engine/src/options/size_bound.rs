@@ -197,6 +197,14 @@ impl Options {
         self
     }
 
+    /// Counts the overhead of each entry on the disk towards an evicting bound: about 30 bytes, and its key in the
+    /// index. The files of an idle store then stay near the bound, however small its entries are. The store does not
+    /// record this option, and a refusing bound ignores it. Default: false.
+    pub fn count_overhead(mut self, count: bool) -> Self {
+        self.count_overhead = count;
+        self
+    }
+
     /// For a replica: the store records its bound, but neither refuses nor evicts. Replicas measure different sizes,
     /// so their leader must decide before it proposes a write.
     #[doc(hidden)]

@@ -63,6 +63,16 @@ impl Size {
 }
 
 impl StoreState {
+    /// The bytes that [`Options::count_overhead`](crate::Options::count_overhead) adds to the size.
+    pub(crate) fn counted_overhead(&self, bound: SizeBound) -> u64 {
+        /// The padding, the sequence and the deadline of an entry in a compacted segment, on average.
+        const ENTRY_OVERHEAD_BYTES: u64 = 12;
+        if !self.options.count_overhead || !bound.evicts() {
+            return 0;
+        }
+        self.index.total_len() * ENTRY_OVERHEAD_BYTES + self.index.checkpoint_estimate()
+    }
+
     /// Measures the size.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.note_expiries();

@@ -204,6 +204,7 @@ class Connection:
             keep_commits=0,
             size_max=bound_of(self.limit),
             evict=True,
+            count_overhead=True,
         )
 
     def _recorded_limit(self) -> int:

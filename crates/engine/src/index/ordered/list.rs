@@ -294,6 +294,13 @@ impl RunList {
         }
     }
 
+    /// The mean length of a front-coded key in the runs.
+    pub(crate) fn mean_key_bytes(&self) -> usize {
+        let list = self.list.load();
+        let records: usize = list.iter().map(|run| run.len()).sum();
+        list.iter().map(|run| run.key_bytes()).sum::<usize>() / records.max(1)
+    }
+
     fn writer(&self) -> MutexGuard<'_, Writer> {
         self.writer.lock().expect(POISONED)
     }

@@ -307,6 +307,11 @@ impl OrderedIndex {
         cursor.fill(&self.runs, keys, rows.len(), out)
     }
 
+    /// The mean length of a key in a checkpoint.
+    pub(crate) fn mean_key_bytes(&self) -> u64 {
+        self.runs.mean_key_bytes() as u64
+    }
+
     /// An estimate of the bytes held.
     pub(crate) fn memory_bytes(&self) -> u64 {
         u64::try_from(self.runs.size().bytes + self.runs.buffered_bytes())

@@ -117,7 +117,8 @@ impl StoreState {
             budget.pending_bytes += added;
             return Ok(());
         }
-        let size = self.size_bytes();
+        let entries = self.size_bytes();
+        let size = entries + self.counted_overhead(bound);
         let free = bound.bytes().saturating_sub(size);
         let mut freed = 0;
         if budget.pending_bytes + added > free {
@@ -128,7 +129,12 @@ impl StoreState {
         let needed = if is_first { added.saturating_sub(freed) } else { budget.pending_bytes + added };
         if needed > free {
             let shortfall = match is_first {
-                true => self.shortfall_of(bound, size + needed, batch, plan, view),
+                true => {
+                    // An evicted entry takes its share of the overhead along.
+                    let excess = u128::from(size + needed - bound.bytes()) * u128::from(entries);
+                    let excess = u64::try_from(excess.div_ceil(size.max(1).into())).unwrap_or(u64::MAX);
+                    self.shortfall_of(bound, excess, batch, plan, view)
+                }
                 false => Some(Shortfall::default()),
             };
             if shortfall.is_none() {
@@ -164,11 +170,11 @@ impl StoreState {
         growth
     }
 
-    /// The eviction for a plan that would take the store to `size`; `None` if no eviction can make it fit.
+    /// The eviction for a plan that exceeds the bound by `excess`; `None` if no eviction can make it fit.
     fn shortfall_of(
         &self,
         bound: SizeBound,
-        size: u64,
+        excess: u64,
         batch: &Batch,
         plan: &Plan<'_>,
         view: View,
@@ -194,8 +200,8 @@ impl StoreState {
         }
         // A commit that can never fit must not empty the store.
         let can_fit = self.protected_bytes() + spared.values().sum::<u64>() <= bound.bytes()
-            && self.leases_leave(size - bound.bytes(), |hash| spared.contains_key(&hash));
-        can_fit.then(|| Shortfall { bytes: size - bound.bytes() + bound.step_bytes(), spared })
+            && self.leases_leave(excess, |hash| spared.contains_key(&hash));
+        can_fit.then(|| Shortfall { bytes: excess + bound.step_bytes(), spared })
     }
 
     /// The size of the published entry of a key.

@@ -375,3 +375,16 @@ fn a_delete_of_leases_makes_room_below_the_size_bound_at_once() {
     leases.delete_prefix("key").unwrap();
     leases.commit(putting("long", 700_000)).unwrap();
 }
+
+#[test]
+fn counted_overhead_evicts_small_entries_earlier_and_refuses_no_large_one() {
+    let options = simulated().0.size_bound(SizeBound::evicting(BOUND)).count_overhead(true);
+    let store = options.open("/store").unwrap();
+    for number in 0..12_000 {
+        store.put(key(number), "").unwrap();
+    }
+    let size = store.size_bytes().unwrap();
+    assert!((BOUND / 3..BOUND / 2).contains(&size), "{size}");
+    store.put("large", vec![0; 250 << 10]).unwrap();
+    assert!(store.size_bytes().unwrap() <= BOUND);
+}
