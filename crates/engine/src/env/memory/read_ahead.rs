@@ -22,10 +22,11 @@ use super::page_cache::{blocks_read, page_bytes, request};
 
 /// Without credit, a thread checks its disk reads again after this many hints.
 const HINTS_PER_CHECK: u32 = 512;
-/// Requests for each block of 512 bytes that was read. They take a fraction of the time of that read.
-const REQUESTS_PER_BLOCK: u64 = 4;
-const CREDIT_MAX: u64 = 2048;
-
+/// A request costs this much credit. Any other hint costs 1, so a thread whose data is cached again runs out.
+const REQUEST_COST: u64 = 8;
+/// Each block of 512 bytes that was read pays for four requests. They take a fraction of the time of that read.
+const CREDIT_PER_BLOCK: u64 = 4 * REQUEST_COST;
+const CREDIT_MAX: u64 = 2048 * REQUEST_COST;
 /// The assumed length of a single item.
 const ITEM_BYTES: usize = 160;
 /// The assumed length of the head and the key of an entry.
@@ -52,7 +53,7 @@ thread_local! {
 }
 
 struct State {
-    /// The requests that the thread may still make.
+    /// Pays for the next hints and requests.
     credit: u64,
     /// The blocks that it had read at the last check.
     blocks: u64,
@@ -150,7 +151,7 @@ pub(super) fn entry(map: Range<usize>, offset: usize, stream: usize, if_cold: im
 pub(crate) fn if_reading_from_disk(probe: impl FnOnce()) {
     hint(move |state| {
         if all_stores_fit() {
-            state.credit -= 1;
+            state.credit = state.credit.saturating_sub(REQUEST_COST - 1);
             probe();
         }
         None
@@ -198,13 +199,15 @@ fn apply_hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
     STATE.with_borrow_mut(|state| {
         if state.credit == 0 {
             let before = std::mem::replace(&mut state.blocks, blocks_read());
-            state.credit = (state.blocks.saturating_sub(before) * REQUESTS_PER_BLOCK).min(CREDIT_MAX);
+            state.credit = (state.blocks.saturating_sub(before) * CREDIT_PER_BLOCK).min(CREDIT_MAX);
         }
         if state.credit == 0 {
             PAUSE.set(HINTS_PER_CHECK);
         } else if let Some(addresses) = wanted(state).filter(|addresses| !addresses.is_empty()) {
-            state.credit -= 1;
+            state.credit = state.credit.saturating_sub(REQUEST_COST);
             request(addresses);
+        } else {
+            state.credit = state.credit.saturating_sub(1);
         }
     });
 }
@@ -279,5 +282,14 @@ mod tests {
         for at in (1..1000).map(|item| MIDDLE + item * 7919 % 1000 * 4096) {
             assert_eq!(stream.next(at, ITEM_BYTES), Some(at..at + ITEM_BYTES));
         }
+    }
+
+    /// After one read from a disk, every later call of the thread took some hundred instructions more.
+    #[test]
+    fn hints_without_a_request_use_up_the_credit() {
+        use super::{CREDIT_MAX, STATE, apply_hint};
+        STATE.with_borrow_mut(|state| state.credit = CREDIT_MAX);
+        (0..CREDIT_MAX).for_each(|_| apply_hint(|_| None));
+        assert_eq!(STATE.with_borrow(|state| state.credit), 0);
     }
 }
