@@ -28,8 +28,6 @@ pub(crate) struct Pins {
 
 #[derive(Debug)]
 struct PinState {
-    /// A view and the number of its pins that are not in `views` yet. Most pins end before anybody asks for them.
-    unlisted: Option<(View, usize)>,
     /// How often each view is pinned, and since when.
     views: BTreeMap<Pinned, (usize, Timestamp)>,
     /// The same views in the order of their times. That order differs, because views of older commits can be
@@ -68,28 +66,15 @@ impl PinState {
 
     fn pin(&mut self, view: View, now: Timestamp) {
         self.count += 1;
-        match &mut self.unlisted {
-            Some((unlisted, pins)) if *unlisted == view => *pins += 1,
-            None if now == view.time => self.unlisted = Some((view, 1)),
-            _ => self.list(view, 1, now),
-        }
-    }
-
-    fn list(&mut self, view: View, count: usize, since: Timestamp) {
         let (pins, _) = self.views.entry((view.sequence, view.tail, view.time)).or_insert_with(|| {
             self.by_time.insert((view.time, view.sequence, view.tail));
-            (0, since)
+            (0, now)
         });
-        *pins += count;
+        *pins += 1;
     }
 
-    /// Returns whether the view may have lost its last pin.
+    /// Returns whether the view has lost its last pin.
     fn unpin(&mut self, view: View) -> bool {
-        if let Some((_, pins)) = self.unlisted.as_mut().filter(|(unlisted, _)| *unlisted == view) {
-            *pins -= 1;
-            self.count -= 1;
-            return self.unlisted.take_if(|(_, pins)| *pins == 0).is_some();
-        }
         let Entry::Occupied(mut pinned) = self.views.entry((view.sequence, view.tail, view.time)) else {
             return false;
         };
@@ -108,7 +93,6 @@ impl Pins {
     /// Begins without pins, and without a history before the commit `begin`.
     pub(crate) fn new(begin: Sequence) -> Self {
         let held = Mutex::new(PinState {
-            unlisted: None,
             views: BTreeMap::new(),
             by_time: BTreeSet::new(),
             count: 0,
@@ -121,15 +105,6 @@ impl Pins {
 
     fn held(&self) -> MutexGuard<'_, PinState> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The state with every pin in `views`.
-    fn listed(&self) -> MutexGuard<'_, PinState> {
-        let mut held = self.held();
-        if let Some((view, pins)) = held.unlisted.take() {
-            held.list(view, pins, view.time);
-        }
-        held
     }
 
     /// Pins the view that `now` returns.
@@ -236,7 +211,7 @@ impl Pins {
     /// The oldest view in use: a pinned one, the one before the history, or the one that `now` returns.
     /// Sequence, tail and time are each the minimum.
     pub(crate) fn oldest_snapshot(&self, now: impl FnOnce() -> View) -> View {
-        let held = self.listed();
+        let held = self.held();
         let now = now();
         let view = |(sequence, tail, time): &Pinned| View { sequence: *sequence, tail: *tail, time: *time };
         let oldest = held.views.keys().next().map(view);
@@ -256,7 +231,6 @@ impl Pins {
         let held = self.held();
         let mut later = held.views.range((*commits.start(), LogOffset(0), Timestamp(0))..);
         later.next().is_some_and(|((pinned, ..), _)| commits.contains(pinned))
-            || held.unlisted.is_some_and(|(view, _)| commits.contains(&view.sequence))
     }
 
     /// The number of pins.
@@ -266,7 +240,7 @@ impl Pins {
 
     /// The oldest pinned commit, and since when it has been pinned.
     pub(crate) fn oldest(&self) -> Option<(Sequence, Timestamp)> {
-        let held = self.listed();
+        let held = self.held();
         held.views.first_key_value().map(|((sequence, ..), (_, since))| (*sequence, *since))
     }
 
