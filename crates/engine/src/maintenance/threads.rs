@@ -51,6 +51,7 @@ mod compactor;
 mod delay;
 mod marker;
 mod merger;
+mod watch_server;
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -58,6 +59,7 @@ use std::time::Duration;
 use self::compactor::Compactor;
 use self::marker::Marker;
 use self::merger::Merger;
+use self::watch_server::{WatchServer, WatchWaker};
 use super::tasks::Maintenance;
 use super::warm_up::WarmUp;
 use crate::env::lock::{Condvar, Mutex, MutexGuard, OnceLock};
@@ -229,13 +231,11 @@ impl Threads {
         if self.stop.is_set() || state.wakeups.has_task() {
             return Ok(());
         }
-        let server = WatchServer(Arc::clone(maintenance));
-        let task = Task::new(Lane::Urgent, move || {
-            server.serve();
-            None
-        });
+        let is_pausing = Arc::default();
+        let mut server = WatchServer::new(Arc::clone(maintenance), Arc::clone(&is_pausing));
+        let task = Task::new(Lane::Urgent, move || server.serve());
         task.reserve_threads().map_err(|e| Error::io("start a thread for", &state.dir, &e))?;
-        state.wakeups.attach(task.waker());
+        state.wakeups.attach(Arc::new(WatchWaker { task: task.waker(), is_pausing }).into());
         tasks.push(task);
         Ok(())
     }
@@ -279,21 +279,6 @@ fn with_permit(of: &Maintenance, work: impl FnOnce() -> Option<Duration>) -> Opt
     let permit = of.state.permit();
     of.state.background_errors.record("locking the store", permit.as_ref().map_err(Error::clone));
     permit.map_or(Some(delay::SECOND), |permit| permit.and_then(|_permit| work()))
-}
-
-/// The state of the watch task. After its drop, commits wake the watches directly.
-struct WatchServer(Arc<Maintenance>);
-
-impl WatchServer {
-    fn serve(&self) {
-        self.0.state.wakeups.wake_all();
-    }
-}
-
-impl Drop for WatchServer {
-    fn drop(&mut self) {
-        self.0.state.wakeups.stop();
-    }
 }
 
 #[cfg(all(test, not(loom)))]

@@ -47,6 +47,8 @@ struct Registry {
     prefix_lengths: BTreeSet<usize>,
     /// The position of the dispatcher when it last woke each watch.
     woken: BTreeMap<u64, Position>,
+    /// Whether it has woken any since the last [`IdleWatches::have_stayed_idle`].
+    has_woken: bool,
 }
 
 impl IdleWatches {
@@ -56,6 +58,12 @@ impl IdleWatches {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.registry().idle.is_empty()
+    }
+
+    /// Whether all `watches` of the store are idle, and none was woken since the last call.
+    pub(crate) fn have_stayed_idle(&self, watches: u64) -> bool {
+        let mut registry = self.registry();
+        !std::mem::take(&mut registry.has_woken) && registry.idle.len() as u64 == watches
     }
 
     /// Stores the waker of a watch, unless the watch has more to read. The caller must then check for that.
@@ -153,6 +161,7 @@ impl Registry {
         let (keys, waker) = self.idle.remove(&watch)?;
         self.by_interest.remove(&(interest_of(&keys), watch));
         self.woken.insert(watch, self.position);
+        self.has_woken = true;
         Some(waker)
     }
 }

@@ -151,3 +151,29 @@ fn f35_a_served_watch_yields_and_holds_only_a_part_of_a_commit() {
     assert!(!watch.is_far_behind());
     assert!(watch.poll_next(&mut Context::from_waker(&waker)).is_ready());
 }
+
+/// The watch task ignores wakeups while it pauses, and no later commit comes to make up for this one.
+#[test]
+fn the_last_commit_of_a_burst_wakes_its_watch() {
+    struct Signal(std::sync::mpsc::Sender<()>);
+    impl Wake for Signal {
+        fn wake(self: Arc<Self>) {
+            self.0.send(()).ok();
+        }
+    }
+
+    let store = Options::new().durability(pentad_engine::Durability::Os).open_in_memory().unwrap();
+    for _ in 0..10 {
+        let mut watch = store.watch(WatchFilter::key("watched"), None).unwrap();
+        let (signal, woken) = std::sync::mpsc::channel();
+        let waker = Waker::from(Arc::new(Signal(signal)));
+        let context = &mut Context::from_waker(&waker);
+        assert!(watch.poll_next(context).is_pending());
+        for _ in 0..2_000 {
+            store.put("other", "").unwrap();
+        }
+        store.put("watched", "").unwrap();
+        woken.recv_timeout(pentad_testkit::PATIENCE).unwrap();
+        assert!(matches!(watch.poll_next(context), Poll::Ready(Some(_))));
+    }
+}
