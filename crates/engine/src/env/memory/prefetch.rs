@@ -22,7 +22,9 @@ pub(crate) fn prefetch<T>(item: &T) {
 /// Prefetches a few words.
 #[inline]
 pub(crate) fn prefetch_all<T>(words: &[T]) {
-    words.iter().step_by(CACHE_LINE_BYTES / size_of::<T>()).for_each(prefetch);
+    for line in words.chunks(CACHE_LINE_BYTES / size_of::<T>()) {
+        prefetch_at(line.as_ptr().cast());
+    }
 }
 
 /// Prefetches at most `LINES` cache lines at the beginning of `bytes`.

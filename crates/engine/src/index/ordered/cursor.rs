@@ -20,7 +20,7 @@ use crate::index::version::{VersionKind, View};
 /// The number of entry pointers that are prefetched for the next call of [`Cursor::fill`].
 const POINTERS_AHEAD: usize = 40;
 /// The seeks in this many runs overlap.
-const SEEKS_TOGETHER: usize = 12;
+const SEEKS_TOGETHER: usize = 16;
 
 /// The runs of the cursor were merged, and a needed entry has moved. Open a new cursor after the last key
 /// read.
@@ -105,12 +105,22 @@ impl RunList {
             let runs = || sources.numbered_runs().filter(|(_, run)| run.is_seen_at(view));
             let mut approaches = [None; SEEKS_TOGETHER];
             for (approach, (_, run)) in approaches.iter_mut().zip(runs()) {
-                *approach = Some(run.approach_range(bounds));
+                *approach = Some((&**run, run.approach_range(bounds)));
+            }
+            let mut is_descending = approaches[1].is_some();
+            while is_descending && let Some(target) = targets[0] {
+                is_descending = false;
+                for (run, approach) in approaches.iter_mut().map_while(Option::as_mut) {
+                    is_descending |= run.descend(approach, target);
+                }
             }
             for (source, run) in runs() {
-                let approach = approaches.get(seeks).copied().flatten();
+                let approach = match approaches.get(seeks) {
+                    Some(Some((_, approach))) => *approach,
+                    _ => run.approach_range(bounds),
+                };
                 seeks += 1;
-                match run.finish_range(approach.unwrap_or_else(|| run.approach_range(bounds)), bounds, keys) {
+                match run.finish_range(approach, bounds, keys) {
                     records if records.is_empty() => {}
                     records if streak.records.is_empty() => streak = Slice { source, records },
                     records => others.push(Slice { source, records }),

@@ -164,6 +164,7 @@ impl Gaps {
 
     /// Splits the shared gaps at written keys. Call this after the runs have the keys, and before they are
     /// published.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn cut<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let map = &mut self.state().shared.map;
         if map.len() == 0 || planted(NewerBug::GapOutlivesPut) {

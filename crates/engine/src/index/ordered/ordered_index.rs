@@ -122,7 +122,7 @@ impl OrderedIndex {
     }
 
     /// See [`RunList::append`].
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn append<'k, E: Entries>(
         &self,
         records: impl Iterator<Item = Record<&'k [u8]>> + Clone,

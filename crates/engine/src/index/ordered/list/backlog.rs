@@ -44,6 +44,7 @@ impl Backlog {
         self.sorting + self.buffer.len()
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn has_room_for(&self, added: BufferSize, scratch: &Scratch) -> bool {
         let size = self.buffer.size().plus(added);
         size.is_within(BufferSize::SHORT)
@@ -56,7 +57,7 @@ impl Backlog {
 impl RunList {
     /// Adds the records of one or more commits, oldest first. They must be newer than all earlier records.
     /// Returns whether [`Self::flush_if_due`] has work.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn append<'k>(
         &self,
         records: impl Iterator<Item = Record<&'k [u8]>> + Clone,
@@ -170,6 +171,7 @@ impl RunList {
         self.backlog().buffer.size().memory_bytes()
     }
 
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
         self.backlog.lock().expect(POISONED)
     }

@@ -216,8 +216,10 @@ impl MergingIterator {
             return Some(rest.clone());
         };
         let records = &rest.records;
-        if records.len() < STREAK_RATIO * self.rests().skip(1).map(|rest| rest.records.len()).sum::<usize>()
-            || first.ties(second)
+        if first.ties(second)
+            || records.len() < STREAK_RATIO * self.heads[second.head()].rest.records.len()
+            || records.len()
+                < STREAK_RATIO * self.rests().skip(1).map(|rest| rest.records.len()).sum::<usize>()
             || self.order.get(2).is_some_and(|third| second.ties(*third))
         {
             return None;
@@ -267,6 +269,13 @@ impl MergingIterator {
         keys: &dyn Keys,
         older: &mut Vec<Slice>,
     ) -> Result<(), (Missing, Slice)> {
+        // Most ties are two versions of one key.
+        let key = self.key();
+        if self.tied() == 2 && !is_long(key) && key == self.heads[self.order[1].head()].decoder.key() {
+            self.taken = 2;
+            older.push(self.take_key(1, sources));
+            return Ok(());
+        }
         self.renew_prefix();
         self.taken = self.tied();
         self.keep_first_by(|head| head.decoder.key());

@@ -29,6 +29,7 @@ impl BufferSize {
     /// Bounds the sort for which a reader may wait.
     pub(crate) const MAX: Self = Self { records: 4 * Self::DUE.records, key_bytes: 4 * Self::DUE.key_bytes };
 
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn of<'k>(records: impl Iterator<Item = Record<&'k [u8]>>) -> Self {
         records.fold(Self::default(), |size, (key, ..)| size.plus(Self { records: 1, key_bytes: key.len() }))
     }
@@ -65,7 +66,7 @@ impl WriteBuffer {
     }
 
     /// Adds records, oldest first.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn extend<'k>(&mut self, records: impl Iterator<Item = Record<&'k [u8]>>) {
         for (key, address, kind) in records {
             let start = self.keys.len();

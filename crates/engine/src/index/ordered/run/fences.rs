@@ -1,7 +1,8 @@
 //! The fences of a run: a static B-tree over the first keys of its blocks.
 //!
 //! A node holds one word of each key, taken after the common prefix of all keys below the node. So a search
-//! compares integers in two cache lines for each level, and reads a block's first key only if the words are equal.
+//! compares integers in two cache lines for each level. If the words are equal, as for all keys below `tenant/07/user/`,
+//! it compares the next words, and only then reads the first keys of blocks.
 //!
 //! Invariant: a search enters a node only with a key that has this common prefix.
 
@@ -15,8 +16,22 @@ const FAN_OUT: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Fences {
     /// The lowest level comes first.
-    levels: Vec<Box<[Node]>>,
+    levels: Vec<Level>,
     pub(super) last_key: Box<[u8]>,
+}
+
+#[derive(Debug)]
+struct Level {
+    nodes: Box<[Node]>,
+    /// For each node, the words after its own. They lie apart, because most searches do not need them.
+    next_words: Box<[[u64; FAN_OUT - 1]]>,
+}
+
+/// The node that a search has reached, or the block at height 0.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Descent {
+    pub(super) height: usize,
+    pub(super) number: usize,
 }
 
 #[derive(Debug)]
@@ -36,51 +51,74 @@ impl Fences {
         let level = |child_blocks: usize| {
             let node = |first| {
                 let prefix_len = shared(key(first), key(first + FAN_OUT * child_blocks));
-                let word = |child| key_word(key(first + (child + 1) * child_blocks), prefix_len);
-                Node { prefix_len, words: std::array::from_fn(word) }
+                let keys = std::array::from_fn(|child| key(first + (child + 1) * child_blocks));
+                let words_at = |depth| keys.map(|key| key_word(key, depth));
+                (Node { prefix_len, words: words_at(prefix_len) }, words_at(prefix_len + 8))
             };
-            (0..blocks).step_by(FAN_OUT * child_blocks).map(node).collect()
+            let (nodes, next_words): (Vec<_>, Vec<_>) =
+                (0..blocks).step_by(FAN_OUT * child_blocks).map(node).unzip();
+            Level { nodes: nodes.into(), next_words: next_words.into() }
         };
         let levels = (0..).map(|height| FAN_OUT.pow(height)).take_while(|size| *size < blocks).map(level);
         Self { levels: levels.collect(), last_key: last.key().into() }
     }
 
-    /// The last block that begins before `key`, which must lie within the run. `is_before` decides that for one block.
-    /// `prefetch` gets that block or a near one before it.
     #[inline]
-    pub(super) fn block_of(
+    pub(super) fn root(&self) -> Descent {
+        Descent { height: self.levels.len(), number: 0 }
+    }
+
+    /// Goes one level down, towards the last block that begins before `key`. The key must lie within the run.
+    /// `is_before` decides that for one block. In the last step, `prefetch` gets that block or a near one before it.
+    #[inline]
+    pub(super) fn descend(
         &self,
+        from: Descent,
         key: &[u8],
         starts: &[u64],
         prefetch: impl Fn(usize),
         is_before: impl Fn(usize) -> bool,
-    ) -> usize {
-        let mut number = 0;
-        for (height, level) in self.levels.iter().enumerate().rev() {
-            let Node { prefix_len, words } = &level[number];
-            let first = number * FAN_OUT;
-            if height == 0 {
-                prefetch_all(&starts[first..starts.len().min(first + FAN_OUT + 1)]);
-            }
-            let shift = height * FAN_OUT.ilog2() as usize;
-            let last_child = (((starts.len() - 1) >> shift) - first).min(words.len());
-            let word = key_word(key, *prefix_len);
-            let mut child = words.iter().filter(|other| **other < word).count().min(last_child);
-            if height == 0 {
-                prefetch(first + child);
-            }
-            if words.get(child) == Some(&word) {
-                let ties = words[child..last_child].iter().take_while(|other| **other == word).count();
-                child = partition(child..child + ties, |child| is_before((first + child + 1) << shift));
-            }
-            number = first + child;
+    ) -> Descent {
+        let height = from.height - 1;
+        let level = &self.levels[height];
+        let Node { prefix_len, words } = &level.nodes[from.number];
+        let first = from.number * FAN_OUT;
+        let shift = height * FAN_OUT.ilog2() as usize;
+        let last_child = (((starts.len() - 1) >> shift) - first).min(words.len());
+        let word = key_word(key, *prefix_len);
+        let child = words.iter().filter(|other| **other < word).count().min(last_child);
+        let mut ties = equal_words(words, child..last_child, word);
+        // The search reads two adjacent blocks anyway, so one tie between blocks costs nothing.
+        if ties.len() > usize::from(height == 0) {
+            let words = &level.next_words[from.number];
+            let word = key_word(key, prefix_len + 8);
+            ties.start += words[ties.clone()].iter().filter(|other| **other < word).count();
+            ties = equal_words(words, ties, word);
         }
-        number
+        if height == 0 {
+            prefetch(first + ties.start);
+        }
+        let number = first + partition(ties, |child| is_before((first + child + 1) << shift));
+        if height > 0 {
+            prefetch_all(&self.levels[height - 1].nodes[number].words);
+        }
+        if height == 1 {
+            prefetch_all(&starts[number * FAN_OUT..starts.len().min((number + 1) * FAN_OUT + 1)]);
+        }
+        Descent { height, number }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.levels.iter().map(|level| size_of_val(&**level)).sum::<usize>() + self.last_key.len()
+        let bytes_of = |level: &Level| size_of_val(&*level.nodes) + size_of_val(&*level.next_words);
+        self.levels.iter().map(bytes_of).sum::<usize>() + self.last_key.len()
     }
+}
+
+/// The first positions of `range` that hold `word`.
+#[inline]
+fn equal_words(words: &[u64], range: Range<usize>, word: u64) -> Range<usize> {
+    let start = range.start;
+    start..start + words[range].iter().take_while(|other| **other == word).count()
 }
 
 /// The first index in `range` for which `is_before` is false. It must be true for all earlier indices.
@@ -94,4 +132,27 @@ pub(crate) fn partition(mut range: Range<usize>, mut is_before: impl FnMut(usize
         }
     }
     range.start
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use crate::env::Scratch;
+    use crate::format::address::Address;
+    use crate::index::VersionKind;
+    use crate::index::ordered::run::builder::build_unsorted;
+    use crate::index::ordered::run::seek::Target;
+
+    #[test]
+    fn a_seek_finds_keys_that_tie_in_one_word_or_in_both() {
+        for tied_bytes in [0, 6, 7, 12, 15, 30] {
+            let key = |number: usize| format!("{}{}{number:04}", number / 700, "\0".repeat(tied_bytes));
+            let keys = Vec::from_iter((0..5_000).map(key));
+            let record = |at: usize| (keys[at].as_bytes(), Address::new(1), VersionKind::Tombstone);
+            let run = build_unsorted(keys.len(), record, Scratch::unbounded());
+            for key in keys.iter().flat_map(|key| [&key[..], &key[..key.len() - 2], &key[..1]]) {
+                let found = run.seek(Target { key: key.as_bytes(), is_after: false });
+                assert_eq!(found, keys.partition_point(|other| **other < *key), "{key:?}");
+            }
+        }
+    }
 }

@@ -4,6 +4,7 @@
 
 use std::ops::{Bound, Range};
 
+use super::fences::Descent;
 use super::front_coding::{BLOCK, is_long, shared, stored};
 use super::long_keys::Keys;
 use super::sorted_run::Run;
@@ -49,12 +50,12 @@ impl<'k> Target<'k> {
     }
 }
 
-/// The first half of a seek. A cursor takes it in several runs before the second, so that their cache misses overlap.
+/// A seek in progress. A cursor takes each step in several runs before the next, so that their cache misses overlap.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Approach {
     Start,
-    /// The target lies in this block, which is on its way into the cache.
-    Block(usize),
+    /// The target lies below this node or in this block, which is on its way into the cache.
+    Within(Descent),
     End,
 }
 
@@ -86,20 +87,25 @@ impl Run {
         if !target.follows(first) {
             return Approach::Start;
         }
+        Approach::Within(self.fences.root())
+    }
+
+    /// Takes one step of a seek. Returns whether further ones are left.
+    #[inline]
+    pub(crate) fn descend(&self, approach: &mut Approach, target: Target<'_>) -> bool {
+        let Approach::Within(descent @ Descent { height: 1.., .. }) = approach else { return false };
+        let prefetch = |block| self.prefetch(block);
         let is_before = |block| target.follows(self.keys.first_key(block));
-        Approach::Block(self.fences.block_of(
-            target.key,
-            &self.keys.starts,
-            |block| self.prefetch(block),
-            is_before,
-        ))
+        *descent = self.fences.descend(*descent, target.key, &self.keys.starts, prefetch, is_before);
+        descent.height > 0
     }
 
     #[inline]
-    fn finish_seek(&self, approach: Approach, target: Target<'_>) -> Found {
+    fn finish_seek(&self, mut approach: Approach, target: Target<'_>) -> Found {
+        while self.descend(&mut approach, target) {}
         match approach {
             Approach::Start => Found { record: 0, shared_max: shared(self.keys.first_key(0), target.key) },
-            Approach::Block(block) => self.seek_in_block(block, target),
+            Approach::Within(block) => self.seek_in_block(block.number, target),
             Approach::End => Found::at(self.len()),
         }
     }
@@ -169,14 +175,14 @@ impl Run {
         self.finish_range(self.approach_range(bounds), bounds, keys)
     }
 
-    /// The first half of [`Self::range`].
+    /// Begins [`Self::range`].
     #[inline]
     pub(crate) fn approach_range(&self, bounds: Bounds<'_>) -> Approach {
         let [lower, _] = Target::of(bounds);
         lower.filter(|target| !is_long(target.key)).map_or(Approach::Start, |target| self.approach(target))
     }
 
-    /// The second half.
+    /// Takes its remaining steps.
     pub(crate) fn finish_range(
         &self,
         approach: Approach,
