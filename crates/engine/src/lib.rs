@@ -41,6 +41,7 @@ mod format;
 #[cfg(feature = "fuzz")]
 pub mod fuzzing;
 mod index;
+mod likely;
 mod log;
 mod maintenance;
 mod numbers;

@@ -1,5 +1,6 @@
 //! Blocking calls for threads that have no runtime, or that may block it.
 
+use std::cell::Cell;
 use std::io::{self, Read};
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,47 +23,66 @@ impl Wake for Unpark {
 }
 
 thread_local! {
-    static WAKER: Waker = new_waker();
+    static WAKER: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
+/// The waker of this thread, for the time of one wait. A closure on the thread's storage would copy each result
+/// several times.
+struct ThreadWaker(Option<Waker>);
+
+impl ThreadWaker {
+    /// A nested wait, or one in a thread that is ending, gets a new waker.
+    #[inline]
+    fn take() -> Self {
+        Self(Some(WAKER.try_with(Cell::take).ok().flatten().unwrap_or_else(new_waker)))
+    }
+
+    #[inline]
+    fn context(&self) -> Context<'_> {
+        Context::from_waker(self.0.as_ref().expect("only the drop takes it"))
+    }
+}
+
+impl Drop for ThreadWaker {
+    #[inline]
+    fn drop(&mut self) {
+        WAKER.try_with(|spare| spare.set(self.0.take())).ok();
+    }
+}
+
+#[cold]
 fn new_waker() -> Waker {
     Waker::from(Arc::new(Unpark(thread::current())))
-}
-
-/// Polls `future` until it is ready, or `pause` returns `false`.
-#[inline]
-fn drive<F: Future>(future: F, mut pause: impl FnMut() -> bool) -> Option<F::Output> {
-    let mut future = pin!(future);
-    let mut run = |waker: &Waker| loop {
-        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker)) {
-            return Some(output);
-        }
-        if !pause() {
-            return None;
-        }
-    };
-    // A thread that is ending has lost its waker.
-    WAKER.try_with(&mut run).unwrap_or_else(|_| run(&new_waker()))
 }
 
 /// Runs `future` to its end on the calling thread, which sleeps between the polls.
 #[inline]
 pub fn wait<F: Future>(future: F) -> F::Output {
-    let pause = || {
+    let mut future = pin!(future);
+    let waker = ThreadWaker::take();
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut waker.context()) {
+            return output;
+        }
         thread::park();
-        true
-    };
-    drive(future, pause).expect("the pause never gives up")
+    }
 }
 
 /// Like [`wait`], but gives up after `time`. Pass a pinned reference to try again later.
 pub fn wait_for<F: Future>(future: F, time: Duration) -> Option<F::Output> {
+    let mut future = pin!(future);
+    let waker = ThreadWaker::take();
     let mut began = None;
-    drive(future, || {
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut waker.context()) {
+            return Some(output);
+        }
         let left = time.saturating_sub(began.get_or_insert_with(Instant::now).elapsed());
+        if left.is_zero() {
+            return None;
+        }
         thread::park_timeout(left);
-        !left.is_zero()
-    })
+    }
 }
 
 /// A stream as an iterator that blocks.

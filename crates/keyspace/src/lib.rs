@@ -95,3 +95,5 @@ pub use pentad_draft as draft;
 #[doc(hidden)]
 pub use pentad_traits as traits;
 pub use pentad_turns as turns;
+#[doc(hidden)]
+pub use transaction::LockedView;

@@ -21,6 +21,7 @@ use pentad_turns::{KeySet, Retries, Span};
 use self::part::{Part, own_value};
 pub use self::rows::Rows;
 use self::turn::Holder;
+pub use self::turn::LockedView;
 use crate::batch::{Durability, Expiry, Step};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::keyspace::{At, Consistency, Keyspace, Turn};

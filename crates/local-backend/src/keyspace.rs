@@ -71,8 +71,15 @@ impl Directory {
     pub fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
         match self.store.get(key) {
             Ok(Some(value)) => Ok(Some(value.into())),
-            missing => self.present().and(missing.map(|_| None).map_err(keyspace_error)),
+            Ok(None) => self.no_value(None),
+            Err(error) => self.no_value(Some(error)),
         }
+    }
+
+    #[cold]
+    fn no_value(&self, error: Option<pentad_engine::Error>) -> Result<Option<Bytes>> {
+        self.present()?;
+        error.map_or(Ok(None), |error| Err(keyspace_error(error)))
     }
 
     /// [`Keyspace::commit`] of one put, without a [`Batch`] in between.
@@ -89,6 +96,7 @@ impl Directory {
 
     /// The same for [`Keyspace::commit_blocking`].
     #[doc(hidden)]
+    #[inline]
     pub fn put_blocking(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<Outcome> {
         let expiry = batch::expiry_of(&self.store, expiry);
         batch::outcome(self.store.commit_with(|batch| _ = batch.put_expiring(key, value, expiry)))

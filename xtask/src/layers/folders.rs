@@ -37,6 +37,7 @@ pub(super) const ORDERS: &[Order] = &[
             "numbers",
             "error",
             "progress",
+            "likely",
             "planted",
             "env",
             "value",

@@ -115,6 +115,13 @@ impl AsyncStore {
         if self.shared.catalog.has_accepted(access, u64::MAX) { None } else { self.begin_check(table) }
     }
 
+    /// Whether a recent check lets a put go ahead without a look at the catalog.
+    #[inline]
+    pub(super) fn has_accepted_put(&self, table: &TableId) -> bool {
+        let access = Access { namespace: self.keyspace().name(), table, is_put: true };
+        self.shared.catalog.has_accepted(access, u64::MAX)
+    }
+
     #[cold]
     fn begin_check(&self, table: &TableId) -> Option<Check> {
         let check = ReadCheck::if_needed(&self.shared, self.keyspace().name(), table, u64::MAX)?;

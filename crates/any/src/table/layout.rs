@@ -34,7 +34,7 @@ thread_local! {
     static SPARE_KEY: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// The stored key for one read. The next read takes over its memory.
+/// The stored key for one call. The next call takes over its memory.
 pub(super) struct TransientKey(pub(super) Vec<u8>);
 
 impl Drop for TransientKey {
@@ -136,9 +136,9 @@ impl<K: TableKey, V> Layout<K, V> {
 }
 
 impl<K: TableKey, V: Serialize> Layout<K, V> {
-    pub(super) fn row(&self, key: &K::Given<'_>, value: &V) -> Result<(Vec<u8>, Vec<u8>)> {
-        let key = self.key(key);
-        let value = self.values.write_value(&key, value);
+    pub(super) fn row(&self, key: &K::Given<'_>, value: &V) -> Result<(TransientKey, Vec<u8>)> {
+        let key = self.transient_key(key);
+        let value = self.values.write_value(&key.0, value);
         Ok((key, value.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?))
     }
 }

@@ -8,6 +8,7 @@ use pentad_keyspace::{Batch, Error, ErrorKind, Expiry, KeyRange, Outcome, Result
 use serde::Serialize;
 
 use super::Table;
+use super::layout::TransientKey;
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
 
@@ -43,9 +44,10 @@ with_blocking!(
             value: impl Borrow<V>,
             expiry: impl Into<Expiry>,
         ) -> Result<Outcome> {
-            let mut batch = Batch::new();
-            self.in_batch(&mut batch).put_expiring(key, value, expiry)?;
-            self.place.commit(batch).await
+            let row = self.layout.row(&key, value.borrow())?;
+            let expiry = expiry.into();
+            drop((key, value));
+            self.put_row(row, expiry).await
         }
 
         /// Changes the deadline of a row, and returns whether the row exists.
@@ -90,6 +92,17 @@ with_blocking!(
 );
 
 impl<K, V> Table<&AsyncStore, K, V> {
+    async fn put_row(&self, (key, value): (TransientKey, Vec<u8>), expiry: Expiry) -> Result<Outcome> {
+        if self.place.has_accepted_put(&self.layout.table) {
+            return self.place.put_expiring(&key.0, value, expiry).await;
+        }
+        let mut batch = Batch::new();
+        batch.note_table_write(&self.layout.table, true);
+        batch.put_expiring(&key.0, value, expiry);
+        // Boxed, so that the other puts do not move a large future.
+        Box::pin(self.place.commit(batch)).await
+    }
+
     fn in_batch<'b>(&self, batch: &'b mut Batch) -> Table<&'b mut Batch, K, V> {
         Table { place: batch, layout: self.layout.clone() }
     }
@@ -98,9 +111,9 @@ impl<K, V> Table<&AsyncStore, K, V> {
 impl<K: TableKey, V: Serialize + Deref<Target: ToOwned<Owned: Into<V>>>> Table<&AsyncStore, K, V> {
     /// `put` with a `&str` for a `String`, or with a slice for a `Vec` or `Bytes`.
     pub async fn put_ref(&self, key: K::Given<'_>, value: &V::Target) -> Result<Outcome> {
-        let mut batch = Batch::new();
-        self.in_batch(&mut batch).put_ref(key, value)?;
-        self.place.commit(batch).await
+        let row = self.layout.row(&key, &value.to_owned().into())?;
+        drop(key);
+        self.put_row(row, Expiry::Never).await
     }
 }
 
@@ -137,11 +150,11 @@ macro_rules! writing {
             ) -> Result<&mut Self> {
                 let (key, value) = self.layout.row(&key, value.borrow())?;
                 if let Some(limit) = $key_bytes_max(self.place) {
-                    let checked = self.layout.values.check_length(&key, limit);
+                    let checked = self.layout.values.check_length(&key.0, limit);
                     checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
                 }
                 self.place.note_table_write(&self.layout.table, true);
-                self.place.put_expiring(key, value, expiry);
+                self.place.put_expiring(&key.0, value, expiry);
                 Ok(self)
             }
 

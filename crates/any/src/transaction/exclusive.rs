@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pentad_keyspace::{Result, wait, yield_periodically};
+use pentad_keyspace::{LockedView, Result, wait, yield_periodically};
 
 use super::holders::Holding;
 use super::{AsyncTransaction, Transaction};
@@ -35,8 +35,10 @@ impl Store {
 
     /// Like [`Store::begin_write`], and also locks the namespaces `others` for [`Transaction::in_namespace`]. The empty
     /// name means the main keyspace.
+    #[inline]
     pub fn begin_write_across(&self, others: &[&str]) -> Result<Transaction> {
-        Ok(Transaction { inner: wait(self.0.begin_write_across(others))? })
+        let locked = wait(self.0.lock(others))?;
+        Ok(Transaction { inner: self.0.begin_under(locked, others) })
     }
 }
 
@@ -50,11 +52,27 @@ impl AsyncStore {
     /// See [`Store::begin_write_across`].
     pub async fn begin_write_across(&self, others: &[&str]) -> Result<AsyncTransaction> {
         yield_periodically().await;
-        let namespaces =
-            || others.iter().copied().chain([self.keyspace().name()]).map(str::to_owned).collect();
-        self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
-        let core = pentad_keyspace::Transaction::begin_exclusive(Arc::clone(self.keyspace()), others).await?;
-        let holding = core.lease().map(|lease| Holding::new(&self.shared.holders, lease, namespaces()));
-        Ok(AsyncTransaction { holding, ..AsyncTransaction::new(core, self) })
+        Ok(self.begin_under(self.lock(others).await?, others))
+    }
+
+    async fn lock(&self, others: &[&str]) -> Result<LockedView> {
+        self.shared.holders.wait_for_own(self.may_block, || self.names_with(others)).await?;
+        pentad_keyspace::Transaction::lock(&**self.keyspace(), others).await
+    }
+
+    #[inline]
+    fn begin_under(&self, locked: LockedView, others: &[&str]) -> AsyncTransaction {
+        let core = pentad_keyspace::Transaction::under_lock(Arc::clone(self.keyspace()), locked);
+        let mut begun = AsyncTransaction::new(core, self);
+        if let Some(lease) = begun.core.lease() {
+            let is_main = others.is_empty() && self.keyspace().name().is_empty();
+            let names = if is_main { Vec::new() } else { self.names_with(others) };
+            begun.holding = Some(Holding::new(&self.shared.holders, lease, names));
+        }
+        begun
+    }
+
+    fn names_with(&self, others: &[&str]) -> Vec<String> {
+        others.iter().copied().chain([self.keyspace().name()]).map(str::to_owned).collect()
     }
 }

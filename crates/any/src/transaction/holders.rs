@@ -41,7 +41,14 @@ struct State {
 #[derive(Debug)]
 struct Lock {
     lease: Arc<Lease>,
+    /// An empty list stands for the main keyspace, so that the usual lock allocates nothing.
     namespaces: Vec<String>,
+}
+
+impl Lock {
+    fn covers(&self, name: &String) -> bool {
+        self.namespaces.contains(name) || (self.namespaces.is_empty() && name.is_empty())
+    }
 }
 
 #[doc(hidden)]
@@ -75,7 +82,7 @@ impl Holders {
             return Ok(());
         }
         let namespaces = namespaces();
-        let awaited = self.observe(|lock| lock.namespaces.iter().any(|name| namespaces.contains(name)));
+        let awaited = self.observe(|lock| namespaces.iter().any(|name| lock.covers(name)));
         Box::pin(self.wait(own, awaited, blocks_thread)).await
     }
 

@@ -134,6 +134,7 @@ impl FrameHeader {
     }
 
     /// Writes the header at the start of `bytes`.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn encode(&self, bytes: &mut [u8], body_checksum: u32, nonce: Nonce, offset: u64) {
         put_at(bytes, 4, &body_checksum.to_le_bytes());
         bytes[8] = self.kind.code();

@@ -27,6 +27,15 @@ impl<E: Entries> Index<E> {
     /// index no longer needs it. Its entry must stay in the log while a segment may hold an older version of
     /// its key.
     pub(crate) fn apply(&self, changes: &[Change<'_>], dropped: &mut dyn FnMut(&Extent)) {
+        match changes {
+            // The compiler removes the loops from this call.
+            [only] => self.apply_all(std::slice::from_ref(only), dropped),
+            _ => self.apply_all(changes, dropped),
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn apply_all(&self, changes: &[Change<'_>], dropped: &mut dyn FnMut(&Extent)) {
         // Count the range deletes first: a write of these commits into a deleted range replaces no version.
         let ranges = self.range_tombstones();
         let mut deltas = if ranges.is_empty() { Deltas::default() } else { self.take_range_deltas() };
@@ -73,6 +82,7 @@ impl<E: Entries> Index<E> {
     }
 
     /// Gives the changes to the ordered indexes of their spaces.
+    #[cfg_attr(optimized, inline(always))]
     fn append_records(&self, changes: &[Change<'_>]) {
         let mut spaces = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
         while spaces != 0 {

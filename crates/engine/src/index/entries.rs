@@ -99,11 +99,6 @@ pub(crate) trait LogReader: Debug {
     /// the cache misses overlap.
     fn reach(&self, address: Address);
 
-    /// Like [`Self::reach`], for a caller that reads only a short key and no value.
-    fn reach_key(&self, address: Address) {
-        self.reach(address);
-    }
-
     /// The key revision of an entry that does not record one. Returns `None` if this reader lacks its
     /// segment. Scans at most a few kilobytes of the log.
     fn revision(&self, address: Address) -> Option<KeyRevision>;

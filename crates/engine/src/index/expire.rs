@@ -60,6 +60,7 @@ impl<E: Entries> Index<E> {
 
     /// Assigns the current counts to the commit `sequence`, before it is published. Older counts and gaps stay while
     /// `is_pinned` accepts their commits.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn publish_counts(
         &self,
         sequence: Sequence,

@@ -42,9 +42,25 @@ impl<'k> UserKey<'k> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn matches(self, entry: &Entry<'_>) -> bool {
         match UserKey::of_full(entry.space, entry.key) {
-            Some(other) => self.0 == other.0 && self.1 == other.1,
+            Some(other) => self.0 == other.0 && are_equal(self.1, other.1),
             None => false,
         }
+    }
+}
+
+/// Compares the usual keys without a call, which would cost more than the comparison.
+#[cfg_attr(optimized, inline(always))]
+fn are_equal(left: &[u8], right: &[u8]) -> bool {
+    #[cfg_attr(optimized, inline(always))]
+    fn have_equal_ends<const N: usize>(left: &[u8], right: &[u8]) -> bool {
+        left.first_chunk::<N>() == right.first_chunk() && left.last_chunk::<N>() == right.last_chunk()
+    }
+
+    match left.len() {
+        length if length != right.len() => false,
+        8..=16 => have_equal_ends::<8>(left, right),
+        17..=32 => have_equal_ends::<16>(left, right),
+        _ => left == right,
     }
 }
 
@@ -83,62 +99,19 @@ impl<E: Entries> Index<E> {
         hash: u64,
         reader: &'l impl LogReader,
     ) -> Newest<'l> {
-        self.newest_plain_with(key, hash, reader, |_| ())
-    }
-
-    /// Like [`Self::newest_plain`], but calls `on_address` with the address before it reads the entry.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn newest_plain_with<'l>(
-        &self,
-        key: UserKey<'_>,
-        hash: u64,
-        reader: &'l impl LogReader,
-        on_address: impl FnOnce(Address),
-    ) -> Newest<'l> {
-        let first = self.first_reached(hash, reader, on_address);
+        let first = self.slots.first(hash);
+        if let Probe::At(address) = first {
+            reader.reach(address);
+        }
         self.plain_at(first, key, hash, reader)
     }
 
-    /// Like [`Self::newest_plain_with`], for the only key with this hash. The result is unsure if a hash-only entry
-    /// or another key has the hash too.
+    /// The first entry that may have this hash. It is the newest of its key, which the caller must compare.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn only_plain_with<'l>(
-        &self,
-        hash: u64,
-        reader: &'l impl LogReader,
-        on_address: impl FnOnce(Address),
-    ) -> Newest<'l> {
-        let first = self.first_reached(hash, reader, on_address);
-        self.only_plain_at(first, hash, reader)
-    }
-
-    /// The first candidate of a hash, with its entry prefetched.
-    #[cfg_attr(optimized, inline(always))]
-    fn first_reached(&self, hash: u64, reader: &impl LogReader, on_address: impl FnOnce(Address)) -> Probe {
-        let first = self.slots.first(hash);
-        if let Probe::At(address) = first {
-            on_address(address);
-            reader.reach(address);
-        }
-        first
-    }
-
-    /// The fast path of a test for existence, which prefetches no value. Without `key`, the result is the newest
-    /// entry of any key with this hash.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn any_plain<'l>(
-        &self,
-        key: Option<UserKey<'_>>,
-        hash: u64,
-        reader: &'l impl LogReader,
-    ) -> Newest<'l> {
-        let first = self.slots.first(hash);
-        if let Probe::At(address) = first {
-            reader.reach_key(address);
-        }
-        match key {
-            Some(key) => self.plain_at(first, key, hash, reader),
-            None => self.plain_with_hash(first, hash, reader),
+    pub(crate) fn first_candidate(&self, hash: u64) -> Probe {
+        match self.slots.first(hash) {
+            Probe::Absent if self.buckets.may_have(hash) => Probe::Unsure,
+            first => first,
         }
     }
 
@@ -180,6 +153,16 @@ impl<E: Entries> Index<E> {
         }
     }
 
+    /// Both steps at once, for a single key.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn look_up_key(&self, hash: u64, reader: &mut impl LogReader) -> PendingLookup<'_> {
+        let first = self.slots.first(hash);
+        if let Probe::At(address) = first {
+            reader.fetch_key(address);
+        }
+        PendingLookup { hash, started: None, first }
+    }
+
     /// The third step: compares the key.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn finish<'l>(
@@ -191,24 +174,15 @@ impl<E: Entries> Index<E> {
         self.plain_at(pending.first, key, pending.hash, reader)
     }
 
-    /// The third step of [`Self::only_plain_with`].
+    /// The third step for the only key with this hash. The result is unsure if another entry has the hash too.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn finish_by_hash<'l>(
         &self,
         pending: &PendingLookup<'_>,
         reader: &'l impl LogReader,
     ) -> Newest<'l> {
-        self.only_plain_at(pending.first, pending.hash, reader)
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn only_plain_at<'l>(&self, first: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
-        let only = if let Probe::At(_) = first { self.only_candidate(hash) } else { first };
-        self.plain_with_hash(only, hash, reader)
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn plain_with_hash<'l>(&self, candidate: Probe, hash: u64, reader: &'l impl LogReader) -> Newest<'l> {
+        let PendingLookup { hash, first, .. } = *pending;
+        let candidate = if let Probe::At(_) = first { self.only_candidate(hash) } else { first };
         match candidate {
             Probe::At(address) => match reader.plain(address) {
                 Some(entry) if entry.hash() == hash => Newest::Plain(address, entry),
@@ -221,7 +195,7 @@ impl<E: Entries> Index<E> {
 
     /// The only entry that may have this hash.
     #[cfg_attr(optimized, inline(always))]
-    fn only_candidate(&self, hash: u64) -> Probe {
+    pub(crate) fn only_candidate(&self, hash: u64) -> Probe {
         let (mut count, mut last) = (0, None);
         self.slots.candidates(hash, |address| (count, last) = (count + 1, Some(address)));
         let only = if count > 1 { self.only_among_several(hash) } else { last };
@@ -272,5 +246,24 @@ impl<E: Entries> Index<E> {
         let hash_of_another =
             |address| Some(reader.plain(address).filter(|entry| !key.matches(entry))?.hash());
         self.plain_at(self.slots.first_after_others(hash, hash_of_another), key, hash, reader)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::are_equal;
+
+    #[test]
+    fn keys_of_any_length_differ_by_any_byte() {
+        for length in 1..40 {
+            let key = vec![1; length];
+            assert!(are_equal(&key, &key.clone()));
+            assert!(!are_equal(&key, &key[1..]));
+            for at in 0..length {
+                let mut other = key.clone();
+                other[at] = 2;
+                assert!(!are_equal(&key, &other), "byte {at} of {length}");
+            }
+        }
     }
 }

@@ -50,6 +50,7 @@ pub(crate) struct Resolver<'i, E, L, H> {
     /// The position of the next lookup in `later`.
     next: usize,
     hashes: H,
+    is_single: bool,
 }
 
 impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H> {
@@ -59,6 +60,9 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
         let lookup = if self.next < self.later.len() {
             self.next += 1;
             &self.later[self.next - 1]
+        } else if self.is_single {
+            self.first = self.index.look_up_key(name.hash, &mut self.reader);
+            &self.first
         } else {
             self.begin_lookups();
             &self.first
@@ -81,7 +85,7 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
 
     #[inline(never)]
     fn begin_lookups(&mut self) {
-        let Self { index, reader, first, later, next, hashes } = self;
+        let Self { index, reader, first, later, next, hashes, .. } = self;
         if !reader.is_current() {
             reader.renew();
         }
@@ -106,9 +110,9 @@ impl<E: Entries> Index<E> {
         self.slots.fetch(hash);
     }
 
-    /// The caller must ask for the keys with these hashes, in their order.
-    #[inline]
-    pub(crate) fn resolver<H>(&self, hashes: H) -> Resolver<'_, E, impl LogReader, H> {
+    /// The caller must ask for the `count` keys with these hashes, in their order.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn resolver<H>(&self, hashes: H, count: usize) -> Resolver<'_, E, impl LogReader, H> {
         Resolver {
             index: self,
             reader: self.entries.reader(),
@@ -116,6 +120,7 @@ impl<E: Entries> Index<E> {
             later: Vec::new(),
             next: 0,
             hashes,
+            is_single: count == 1,
         }
     }
 
@@ -123,7 +128,7 @@ impl<E: Entries> Index<E> {
     /// hidden ones among them.
     pub(crate) fn resolve(&self, changes: &mut [Change<'_>]) {
         let hashes = Vec::from_iter(changes.iter().map(|change| change.hash));
-        let mut resolver = self.resolver(hashes.into_iter());
+        let mut resolver = self.resolver(hashes.into_iter(), changes.len());
         let mut repeats = Repeats::default();
         repeats.reset(changes.len());
         for at in 0..changes.len() {

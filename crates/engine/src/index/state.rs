@@ -339,6 +339,7 @@ impl<E: Entries> Index<E> {
         self.apply_deltas(commit, Deltas::default());
     }
 
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn apply_deltas(&self, commit: Sequence, deltas: Deltas) {
         self.live_keys().apply_deltas(commit, deltas);
     }

@@ -58,12 +58,12 @@ impl Entry<'_> {
         now: impl FnOnce() -> Timestamp,
     ) -> Visibility {
         // The key of a damaged entry is unknown, so no range tombstone covers it.
-        let is_range_deleted = || {
-            !range_deletes.is_empty()
-                && !self.is_damaged
-                && range_deletes.hides(self.space, self.key, self.commit_position, view)
-        };
-        view.visibility(self.commit_position, self.kind, now, is_range_deleted)
+        let mut is_range_deleted = false;
+        if !range_deletes.is_empty() && !self.is_damaged {
+            std::hint::cold_path();
+            is_range_deleted = range_deletes.hides(self.space, self.key, self.commit_position, view);
+        }
+        view.visibility(self.commit_position, self.kind, now, || is_range_deleted)
     }
 }
 

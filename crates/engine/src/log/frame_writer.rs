@@ -271,6 +271,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// The same with reused buffers.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn with_buffers(buffers: Buffers, nonce: Nonce, alignment: u64, start: u64) -> Self {
         let Buffers { bytes: mut buffer, unhashed, hash_buffer } = buffers;
         buffer.clear();
@@ -287,6 +288,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// Returns the buffers for reuse.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn into_buffers(self) -> Buffers {
         let mut buffers =
             Buffers { bytes: self.buffer, unhashed: self.unhashed, hash_buffer: self.hash_buffer };
@@ -351,7 +353,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// Begins a frame, and leaves space for its header.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn open(&mut self, header: FrameHeader) -> OpenFrame {
         let (offset, at) = (self.position(), self.buffer.len());
         self.buffer.extend_from_slice(&[0; frame::BYTES]);
@@ -362,6 +364,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// Ends a frame, and fills in its header.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn close(&mut self, OpenFrame { header, offset, at, hasher }: &mut OpenFrame) {
         self.queue_for_checksum(hasher);
         self.sum(hasher);
@@ -476,6 +479,7 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// Adds all frames to the checksums of their pages.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn sum_pages(&self, sums: &mut PageSums) {
         let (mut from, mut at) = (0, self.start);
         for (place, payload) in &self.payloads {
@@ -488,7 +492,11 @@ impl<'a> FrameWriter<'a> {
     }
 
     /// Writes all frames to `file`.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn write_to(&self, file: &dyn File) -> std::io::Result<()> {
+        if self.payloads.is_empty() && self.buffer.len() <= WRITE_BYTES_MAX {
+            return file.write_all_at(&self.buffer, self.start);
+        }
         let mut at = self.start;
         self.write_with(|bytes| {
             bytes

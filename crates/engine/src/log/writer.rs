@@ -130,6 +130,7 @@ pub(crate) struct LogWriter {
 
 impl LogWriter {
     /// Refuses a group whose entries would not all have an address, even in a new segment.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check_group_fits(&self, bytes: u64, entries: u64) -> Result<(), WriteFailure> {
         // Recovery reserves one more alignment for each entry that it writes again.
         let bytes = PAGE_BYTES + bytes + entries * self.context.identity.alignment.bytes();
@@ -143,6 +144,7 @@ impl LogWriter {
     }
 
     /// Ensures space for `bytes` in the active segment. Continues in a new segment if there is too little.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
         if self.has_space(bytes, purpose) || (self.may_fill(purpose) && self.grow(bytes, purpose)?) {
             return Ok(());
@@ -151,6 +153,7 @@ impl LogWriter {
     }
 
     /// Whether [`Self::reserve`] would have nothing to do.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn has_space(&self, bytes: u64, purpose: WritePurpose) -> bool {
         self.may_fill(purpose) && self.active.tail + bytes <= self.active.capacity.min(OFFSET_END)
     }
@@ -180,6 +183,7 @@ impl LogWriter {
     }
 
     /// The header of the next frame. Assigns the frame number.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn next_header(
         &mut self,
         kind: FrameKind,
@@ -204,6 +208,7 @@ impl LogWriter {
     }
 
     /// Begins a group at the end of the log.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn begin<'a>(&mut self) -> FrameWriter<'a> {
         let alignment = self.context.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
@@ -211,6 +216,7 @@ impl LogWriter {
     }
 
     /// Writes a group from [`LogWriter::begin`].
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), WriteFailure> {
         debug_assert!(frames.position() <= self.active.capacity, "space was reserved for the group");
         let written = self.context.reserve.overwrite(|| frames.write_to(&*self.active.file));

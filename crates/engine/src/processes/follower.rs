@@ -359,7 +359,8 @@ impl Follower {
         self.catch_up(&old, &mut replayer);
         // In a shared folder, only a new open takes the store from a writer on the other side.
         let may_go_on = ownership::is_local(&*self.options.environment.disk, &self.dir)?;
-        match replayer.as_mut().filter(|_| may_go_on).map(Replayer::finish) {
+        let finished = if may_go_on { replayer.as_mut().map(Replayer::finish) } else { None };
+        match finished {
             Some(Ok(Some(recovered))) => {
                 old.stop(&mut replayer);
                 self.current.store(Arc::new(Generation::of_writer(old.store.promote(recovered, lock)?)));

@@ -17,6 +17,7 @@ use super::request::Command;
 use super::turns::Turn;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
+use crate::likely::likely_ok;
 use crate::log::head::{Flag, Flags, Word};
 use crate::log::leadership::Permit;
 use crate::log::publisher::WriterLock;
@@ -196,7 +197,7 @@ impl Handle {
     }
 
     /// The route of these jobs, or of other work that changes files.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn route(&self, jobs: &[Job]) -> Result<Route<'_>> {
         let Self::Following(follower, Some(member)) = self else {
             return Ok(Route::Local(self.any(), Permit::default()));
@@ -219,6 +220,7 @@ impl Handle {
     }
 
     /// Refuses a job that exceeds the limits of this handle.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check(&self, job: &Job) -> Result<()> {
         let Some(batch) = job.batch() else { return Ok(()) };
         match self {
@@ -232,18 +234,20 @@ impl Handle {
     }
 
     pub(crate) fn run(&self, mut job: Job) -> JobResult {
-        self.check(&job)?;
-        let (store, _permit) = match self.route(std::slice::from_ref(&job))? {
+        likely_ok!(self.check(&job));
+        let (store, _permit) = match likely_ok!(self.route(std::slice::from_ref(&job))) {
             Route::Local(store, permit) => (store, permit),
             Route::Forwarded(member) => return member.commit(job),
         };
         let committer = &store.committer;
         // A forked child must not touch the turns of its parent.
-        committer.check_writable()?;
+        likely_ok!(committer.check_writable());
         committer.prefetch(&job);
         if let Some(ticket) = committer.ticket(&mut job) {
-            wait_for_turns(ticket, &store.state.options)?;
+            likely_ok!(wait_for_turns(ticket, &store.state.options));
             if ticket.is_turned_away() {
+                std::hint::cold_path();
+
                 return Err(turned_away());
             }
         }

@@ -131,7 +131,10 @@ impl StoreState {
         let (mut at, mut changes) = (place.offset + frame::LENGTH, Vec::with_capacity(entries));
         for _ in 0..entries {
             let (plain, entry) = plain_parts(segment, at, self.log.identity.alignment.bytes())?;
-            let value = entry.value.filter(|_| !plain.is_named() && plain.deadline.is_none())?;
+            if plain.is_named() || plain.deadline.is_some() {
+                return None;
+            }
+            let value = entry.value?;
             value.verified(self.options.verify_reads)?;
             let key = value.map.share(plain.key, plain.key_length);
             changes.push((key, Some(Value::new(value.map, value.start, value.length))));

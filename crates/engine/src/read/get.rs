@@ -13,12 +13,15 @@ use super::snapshot::PinnedView;
 use super::value_reader::ValueReader;
 use crate::env::{StoreMap, will_read_entry};
 use crate::error::Result;
-use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
+use crate::index::Probe;
 use crate::index::{
     Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, UserKey, VersionKind, View, Visibility,
 };
+use crate::likely::likely_some;
+use crate::log::segment::Segment;
 use crate::numbers::{Sequence, Timestamp};
+use crate::state::log_entries::{plain_entry, reach_entry, reach_key};
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
@@ -32,6 +35,15 @@ pub(crate) struct PointReader<'a> {
     keyspace: Keyspace,
     /// A pinned view; `None` for the published state.
     view: Option<&'a View>,
+}
+
+/// What a lookup must find out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// Any entry with the key or the hash of the target will do.
+    Existence,
+    Head,
+    Value,
 }
 
 /// A verified value.
@@ -96,22 +108,12 @@ impl<'a> PointReader<'a> {
 
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
-        let index = &self.state.index;
-        let hash = self.hash_of(target);
-        let before = self.sequence_for(target);
-        let range_deletes = index.range_tombstones();
-        let log = index.one_shot_reader();
-        let exists = match index.any_plain(self.key_of(target), hash, &log) {
-            Newest::Absent => Some(false),
-            Newest::Plain(_, entry) => self.exists(target, &entry, &range_deletes),
-            Newest::Unsure => None,
-        };
-        let Some(exists) = exists.filter(|_| before == self.sequence_for(target)) else {
+        let Some(found) = self.fast_path(target, Need::Existence, |_| Some(())) else {
             let Self { state, keyspace, view } = self;
             return target.cold_call(move |target| Self { state, keyspace, view }.contains_any(target));
         };
         // Checked last, because a close may have released the index meanwhile.
-        self.state.lifecycle.check_open().map(|()| exists)
+        self.state.lifecycle.check_open().map(|()| found.is_some())
     }
 
     /// An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
@@ -124,15 +126,13 @@ impl<'a> PointReader<'a> {
         Ok(self.general_path(target, check)?.is_some())
     }
 
-    /// The length of the newest value of `key`, visible or not. The value is not read.
+    /// The length of the value of `key`, or 0. The value is not read.
     pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
         let target = Target::Key(key);
-        let length = match self.newest_plain(target, &self.state.index.one_shot_reader(), |_| ()) {
-            Newest::Absent => Some(0),
-            Newest::Plain(_, entry) => entry.value.map_or(Some(0), |value| value.length_hint()),
-            Newest::Unsure => None,
-        };
-        length.map_or_else(|| Ok(self.info(target)?.map_or(0, |info| info.length)), Ok)
+        match self.fast_path(target, Need::Head, |entry| entry.value?.length_hint()) {
+            Some(length) => Ok(length.unwrap_or(0)),
+            None => Ok(self.info(target)?.map_or(0, |info| info.length)),
+        }
     }
 
     /// The values of the targets of `items`, in their order.
@@ -171,14 +171,9 @@ impl<'a> PointReader<'a> {
 
     /// The deadline of a live key. Unlike [`Self::info`], this searches no frame.
     pub(crate) fn deadline(self, key: &[u8]) -> Result<Option<Timestamp>> {
-        let (index, target) = (&self.state.index, Target::Key(key));
-        {
-            let (range_deletes, log) = (index.range_tombstones(), index.one_shot_reader());
-            if let Newest::Plain(_, entry) = self.newest_plain(target, &log, |_| ())
-                && self.exists(target, &entry, &range_deletes).is_some()
-            {
-                return self.state.lifecycle.check_open().map(|()| entry.kind.deadline());
-            }
+        let target = Target::Key(key);
+        if let Some(deadline) = self.fast_path(target, Need::Head, |entry| Some(entry.kind.deadline())) {
+            return self.state.lifecycle.check_open().map(|()| deadline.flatten());
         }
         let deadline_of = |hit: &Hit| {
             if !hit.version.is_readable() {
@@ -209,28 +204,88 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    /// The fast path.
     #[cfg_attr(optimized, inline(always))]
     fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
-        let before = self.sequence_for(target);
-        {
-            let range_deletes = self.state.index.range_tombstones();
-            let log = self.state.index.one_shot_reader();
-            match self.newest_plain(target, &log, |address| self.ask_disk_for(address)) {
-                Newest::Absent => return self.absent(),
-                Newest::Plain(_, entry) => match self.exists(target, &entry, &range_deletes) {
-                    _ if before != self.sequence_for(target) => {}
-                    Some(true) if let Some(found) = self.verified(&entry) => return Ok(Some(read(found))),
-                    Some(false) => return self.absent(),
-                    Some(true) | None => {}
-                },
-                Newest::Unsure => {}
-            }
+        let mut read = Some(read);
+        let answer = self.fast_path(
+            target,
+            Need::Value,
+            #[inline(always)]
+            |entry| {
+                let found = likely_some!(self.verified(entry));
+                Some(read.take()?(found))
+            },
+        );
+        match answer {
+            Some(Some(result)) => return Ok(Some(result)),
+            Some(None) => return self.absent(),
+            None => {}
         }
+        let read = read.expect("the fast path answers if it has lent a value");
         let Self { state, keyspace, view } = self;
         let value = target.cold_call(move |target| Self { state, keyspace, view }.read_any(target))?;
         Ok(value.map(Found::Owned).map(read))
+    }
+
+    /// Passes the live entry of a target to `see`. Returns `Some(None)` if there is none, and `None` if the general path
+    /// must decide.
+    #[cfg_attr(optimized, inline(always))]
+    fn fast_path<T>(
+        self,
+        target: Target<'_>,
+        need: Need,
+        see: impl FnOnce(&Entry<'_>) -> Option<T>,
+    ) -> Option<Option<T>> {
+        let StoreState { index, log, .. } = self.state;
+        let before = self.sequence_for(target);
+        if need != Need::Existence && self.may_be_shadowed(target) {
+            std::hint::cold_path();
+
+            return None;
+        }
+        let hash = self.hash_of(target);
+        let range_deletes = index.range_tombstones();
+        let address = match index.first_candidate(hash) {
+            Probe::At(address) => address,
+            Probe::Absent => return (before == self.sequence_for(target)).then_some(None),
+            Probe::Unsure => {
+                std::hint::cold_path();
+                return None;
+            }
+        };
+
+        let table = log.segments.now();
+        let segment: &Segment = likely_some!(table.in_slot(address.segment_slot()));
+        if need == Need::Value {
+            ask_disk_for(segment, address.offset());
+            reach_entry(segment, address.offset());
+        } else {
+            reach_key(segment, address.offset());
+        }
+        let key = self.key_of(target);
+        if key.is_none()
+            && need != Need::Existence
+            && !matches!(index.only_candidate(hash), Probe::At(only) if only == address)
+        {
+            return None;
+        }
+        let entry = likely_some!(plain_entry(segment, address.offset(), log.identity.alignment.bytes()));
+        let is_target = match key {
+            Some(key) => key.matches(&entry),
+            None => entry.hash() == hash,
+        };
+        if !is_target {
+            std::hint::cold_path();
+
+            return None;
+        }
+
+        match likely_some!(self.exists(target, &entry, &range_deletes)) {
+            _ if before != self.sequence_for(target) => None,
+            true => see(&entry).map(Some),
+            false => Some(None),
+        }
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -243,21 +298,6 @@ impl<'a> PointReader<'a> {
         match target {
             Target::Key(key) | Target::KeyOrHash(key) => Some(UserKey(self.keyspace, key)),
             Target::Hash(_) => None,
-        }
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn newest_plain<'l>(
-        self,
-        target: Target<'_>,
-        log: &'l impl LogReader,
-        on_address: impl FnOnce(Address),
-    ) -> Newest<'l> {
-        let index = &self.state.index;
-        match self.key_of(target) {
-            _ if self.may_be_shadowed(target) => Newest::Unsure,
-            Some(key) => index.newest_plain_with(key, self.hash_of(target), log, on_address),
-            None => index.only_plain_with(self.hash_of(target), log, on_address),
         }
     }
 
@@ -304,7 +344,7 @@ impl<'a> PointReader<'a> {
                 if answers && self.owns(entry) { decide(entry) } else { None }
             })?,
         };
-        answer.filter(|_| before == self.sequence_for(target))
+        if before == self.sequence_for(target) { answer } else { None }
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -369,19 +409,26 @@ impl<'a> PointReader<'a> {
         let view = self.timeless_view();
         let is_by_hash = matches!(target, Target::Hash(_));
         if !self.state.namespaces.is_visible(self.keyspace, view) || (is_by_hash && !self.owns(entry)) {
+            std::hint::cold_path();
+
             return None;
         }
-        let now = || match self.view {
+        let (pinned, time, kind) = (self.view, &self.state.time, entry.kind);
+        let now = move || match pinned {
             Some(view) => view.time,
-            None => self.state.time.now_for(entry.kind.deadline().unwrap_or_default()),
+            None => time.now_for(kind.deadline().unwrap_or_default()),
         };
-        match entry.visibility_at(view, range_deletes, now) {
-            Visibility::Live => Some(true),
+        let visibility = entry.visibility_at(view, range_deletes, now);
+        if visibility == Visibility::Live {
+            return Some(true);
+        }
+        std::hint::cold_path();
+        match visibility {
             // Another entry with the hash may stand in for a deleted key.
             _ if is_by_hash || self.may_be_shadowed(target) => None,
             Visibility::Dead if entry.kind == VersionKind::Tombstone => Some(false),
             // A put may have replaced the entry before it expired, or in the commit that deleted its range.
-            Visibility::Dead | Visibility::TooNew => None,
+            _ => None,
         }
     }
 
@@ -404,29 +451,30 @@ impl<'a> PointReader<'a> {
     /// The value of an entry, if it lies in one piece and passes its checksum.
     #[cfg_attr(optimized, inline(always))]
     fn verified<'e>(self, entry: &Entry<'e>) -> Option<Found<'e>> {
-        let place = entry.value?;
+        let place = likely_some!(entry.value);
         if place.is_compressed {
             std::hint::cold_path();
             let alignment = self.state.log.identity.alignment.bytes();
             return place.to_value(self.state.options.verify_reads, alignment).map(Found::Owned);
         }
-        Some(Found::Borrowed(place.verified(self.state.options.verify_reads)?, place.map, place.start))
+        Some(Found::Borrowed(
+            likely_some!(place.verified(self.state.options.verify_reads)),
+            place.map,
+            place.start,
+        ))
     }
+}
 
-    /// Asks for all pages of an entry at once, if this thread reads from a disk.
-    #[cfg_attr(optimized, inline(always))]
-    fn ask_disk_for(self, address: Address) {
-        let state = self.state;
-        will_read_entry(move |length| {
-            let table = state.log.segments.now();
-            let segment = table.in_slot(address.segment_slot())?;
-            segment.before_cold_read(address.offset());
-            // Small pages would keep the preload from using a huge one.
-            if address.offset() < segment.covered_end() && segment.expects_preload() {
-                return None;
-            }
-            let bytes = segment.kept_map()?.slice(address.offset(), length as u64)?;
-            Some(bytes.as_ptr().addr()..bytes.as_ptr_range().end.addr())
-        });
-    }
+/// Asks for all pages of an entry at once, if this thread reads from a disk.
+#[cfg_attr(optimized, inline(always))]
+fn ask_disk_for(segment: &Segment, offset: u64) {
+    will_read_entry(move |length| {
+        segment.before_cold_read(offset);
+        // Small pages would keep the preload from using a huge one.
+        if offset < segment.covered_end() && segment.expects_preload() {
+            return None;
+        }
+        let bytes = segment.kept_map()?.slice(offset, length as u64)?;
+        Some(bytes.as_ptr().addr()..bytes.as_ptr_range().end.addr())
+    });
 }

@@ -108,7 +108,7 @@ impl Lifecycle {
     }
 
     /// Fails if the store accepts no writes.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check_writable(&self) -> Result<()> {
         let is_open = !self.closed.load(Ordering::Acquire) && self.process.is_current();
         if is_open && !self.is_read_only() && self.poisoned.get().is_none() {
@@ -138,9 +138,13 @@ impl Lifecycle {
         }
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check_open(&self) -> Result<()> {
-        if self.closed.load(Ordering::Acquire) { Err(self.closed_error()) } else { Ok(()) }
+        if self.closed.load(Ordering::Acquire) {
+            std::hint::cold_path();
+            return Err(self.closed_error());
+        }
+        Ok(())
     }
 
     /// Fails in a forked child, which has neither the lock nor the threads of the store.

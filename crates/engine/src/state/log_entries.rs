@@ -19,6 +19,7 @@ use crate::format::space::Space;
 use crate::index::{
     CommitPosition, Entries, Entry, IndexKey, KeyBuffer, LogReader, Rank, ScannedEntry, VersionKind,
 };
+use crate::likely::likely_some;
 use crate::log::frame_lookup::{EnclosingFrame, frame_of, implied_revision};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::log::payload::MappedValue;
@@ -221,16 +222,6 @@ impl LogReader for OneShotReader<'_> {
         latest_position_in(self.table(), address)
     }
 
-    #[cfg_attr(optimized, inline(always))]
-    fn reach_key(&self, address: Address) {
-        if let Some(segment) = self.table().in_slot(address.segment_slot())
-            && let Some(map) = segment.kept_map()
-        {
-            segment.before_read(address.offset());
-            map.prefetch::<1>(address.offset() + SHORT_HEAD_BYTES - 1);
-        }
-    }
-
     fn fetch(&mut self, address: Address) {
         reach_in(self.table(), address);
     }
@@ -250,7 +241,7 @@ impl LogReader for OneShotReader<'_> {
 
 #[cfg_attr(optimized, inline(always))]
 fn plain_in(table: &Table, address: Address, alignment: u64) -> Option<Entry<'_>> {
-    plain_entry(table.in_slot(address.segment_slot())?, address.offset(), alignment)
+    plain_entry(likely_some!(table.in_slot(address.segment_slot())), address.offset(), alignment)
 }
 
 #[inline]
@@ -276,10 +267,26 @@ const ROW_LINES_AHEAD: usize = 4;
 
 #[cfg_attr(optimized, inline(always))]
 fn reach_in(table: &Table, address: Address) {
-    let Some(segment) = table.in_slot(address.segment_slot()) else { return };
+    if let Some(segment) = table.in_slot(address.segment_slot()) {
+        reach_entry(segment, address.offset());
+    }
+}
+
+/// See [`LogReader::reach`].
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn reach_entry(segment: &Segment, offset: u64) {
     if let Some(map) = segment.kept_map() {
-        map.prefetch::<LINES_AHEAD>(address.offset());
-        segment.verified_values().prefetch(address.offset());
+        map.prefetch::<LINES_AHEAD>(offset);
+        segment.verified_values().prefetch(offset);
+    }
+}
+
+/// The same for a caller that reads only a short key and no value.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn reach_key(segment: &Segment, offset: u64) {
+    if let Some(map) = segment.kept_map() {
+        segment.before_read(offset);
+        map.prefetch::<1>(offset + SHORT_HEAD_BYTES - 1);
     }
 }
 
@@ -313,10 +320,12 @@ fn with_entry_in<R>(
 /// The entry at `offset`, if it is [plain](Plain), without its key revision.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Entry<'_>)> {
-    let map = segment.kept_map()?;
+    let map = likely_some!(segment.kept_map());
     let verified_end = segment.verified_end(offset);
-    let plain = Plain::decode(|at, length| map.slice(at, length), offset, alignment)?;
+    let plain = likely_some!(Plain::decode(|at, length| map.slice(at, length), offset, alignment));
     if !segment.verify_head(offset..plain.key + plain.key_length, verified_end, alignment) {
+        std::hint::cold_path();
+
         return None;
     }
     let Plain { payload: start, payload_length: length, checksum, deadline, .. } = plain;
@@ -324,7 +333,7 @@ pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Opt
     let value = MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed };
     let entry = Entry {
         space: if plain.is_named() { Space::Named } else { Space::Keys },
-        key: map.slice(plain.key, plain.key_length)?,
+        key: likely_some!(map.slice(plain.key, plain.key_length)),
         kind: if plain.is_tombstone() { VersionKind::Tombstone } else { VersionKind::Value { deadline } },
         bytes: plain.end() - offset,
         stored_length: length,
@@ -340,9 +349,12 @@ pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Opt
 }
 
 #[cfg_attr(optimized, inline(always))]
-fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
-    let (plain, entry) = plain_parts(segment, offset, alignment)?;
-    Some(Entry { revision: plain.key_revision(|at, length| segment.kept_map()?.slice(at, length))?, ..entry })
+pub(crate) fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
+    let (plain, entry) = likely_some!(plain_parts(segment, offset, alignment));
+    Some(Entry {
+        revision: likely_some!(plain.key_revision(|at, length| segment.kept_map()?.slice(at, length))),
+        ..entry
+    })
 }
 
 /// The head of an entry of any kind.

@@ -40,7 +40,7 @@ impl Published {
     }
 
     /// The last visible commit, and the end of the log after it.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn both(&self) -> (Sequence, LogOffset) {
         loop {
             let before = self.version.load(Ordering::Acquire);
@@ -49,6 +49,7 @@ impl Published {
             if before.is_multiple_of(2) && self.version.load(Ordering::Relaxed) == before {
                 return both;
             }
+            std::hint::cold_path();
             spin();
         }
     }

@@ -65,7 +65,7 @@ impl Committer {
     }
 
     /// Prefetches the slot of a job's first key. The cache miss then overlaps with the queue and the evaluation.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn prefetch(&self, job: &Job) {
         if let Some(batch) = job.batch()
             && let Some(

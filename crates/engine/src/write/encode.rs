@@ -8,7 +8,6 @@ mod revision;
 use self::revision::revision_of;
 use super::committer::Committer;
 use super::item::ItemValue;
-use super::leader::buffers::emptied;
 use super::linking::Linking;
 use super::planted;
 use super::step::Step;
@@ -30,11 +29,10 @@ pub(super) struct Written {
     pub(super) tail: LogOffset,
 }
 
-/// The commits and entries of a group, in the order of the log.
+/// The commits of a group, in the order of the log.
 #[derive(Debug, Default)]
-pub(super) struct Encoded<'s> {
+pub(super) struct Encoded {
     pub(super) commits: Vec<Written>,
-    pub(super) changes: Vec<Change<'s>>,
     /// The size of all entries.
     pub(super) bytes: u64,
     /// The streams to which they refer.
@@ -44,23 +42,24 @@ pub(super) struct Encoded<'s> {
     revisions: Vec<KeyRevision>,
 }
 
-impl Encoded<'_> {
-    /// The commits of this group, and the memory of all else for the next one.
+impl Encoded {
+    /// Keeps the memory for the next group.
     #[inline]
-    pub(super) fn without_changes(mut self) -> Encoded<'static> {
+    pub(super) fn clear(&mut self) {
+        self.commits.clear();
+        self.bytes = 0;
         self.streams.clear();
         self.revisions.clear();
-        let Self { commits, changes, streams, repeats, revisions, .. } = self;
-        Encoded { commits, changes: emptied(changes), bytes: 0, streams, repeats, revisions }
     }
 }
 
 impl Committer {
     /// Appends the frames of `steps` to `frames`, and fills the empty `group`. The caller must write the frames, or
     /// poison the store.
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn encode<'s>(
         &self,
-        group: &mut Encoded<'s>,
+        (group, changes): (&mut Encoded, &mut Vec<Change<'s>>),
         writer: &mut LogWriter,
         frames: &mut FrameWriter<'s>,
         steps: &'s [Step<'_>],
@@ -69,10 +68,10 @@ impl Committer {
     ) {
         let index = &self.state.index;
         let count = steps.iter().map(|step| step.items().len()).sum();
-        reserve_large(&mut group.changes, count);
+        reserve_large(changes, count);
         let records_revisions = self.state.log.feature_flags.is_enabled(Feature::KeyRevisions);
         let is_in_deleted_range = self.deleted_ranges(steps);
-        let mut resolver = index.resolver(steps.iter().flat_map(Step::items).map(|item| item.hash));
+        let mut resolver = index.resolver(steps.iter().flat_map(Step::items).map(|item| item.hash), count);
         let has_distinct_keys = matches!(steps, [Step::Commit(plan)] if plan.has_distinct_keys);
         let may_repeat = count > 1 && !has_distinct_keys;
         group.repeats.reset(if may_repeat { count } else { 0 });
@@ -93,14 +92,17 @@ impl Committer {
             for (item, ordinal) in plan.items.iter().zip(0..) {
                 planted::split_frame(writer, frames, &mut frame, plan, ordinal);
                 let name = item.name();
-                let before = resolver.previous(&name).filter(|before| !is_in_deleted_range(&name, before));
+                let mut before = resolver.previous(&name);
+                if let Some(is_deleted) = &is_in_deleted_range {
+                    before = before.filter(|before| !is_deleted(&name, before));
+                }
                 let stored = || {
                     let live = before.as_ref().filter(|before| before.version.is_live_at(plan.time))?;
                     Some(resolver.revision(&name, live))
                 };
                 let commit = header.rank_of(item.entry().subject);
-                let earlier = group.repeats.note(&name, commit, &mut group.changes);
-                let earlier = earlier.map(|at| (&group.changes[at], group.revisions[at]));
+                let earlier = group.repeats.note(&name, commit, changes);
+                let earlier = earlier.map(|at| (&changes[at], group.revisions[at]));
                 let revision =
                     if records_revisions { revision_of(item, plan, earlier, stored) } else { None };
                 if may_repeat {
@@ -124,7 +126,7 @@ impl Committer {
                     group.streams.push(segment);
                 }
                 let before = before.map(|before| before.version);
-                group.changes.push(Change { before, ..Change::new(name, version, (commit, ordinal)) });
+                changes.push(Change { before, ..Change::new(name, version, (commit, ordinal)) });
             }
             frames.close(&mut frame);
             let tail = writer.active.segment.log_offset(frames.position());
@@ -135,14 +137,19 @@ impl Committer {
     /// Tells whether a key was deleted with its range. It then counts as new, also for the commit that deletes the
     /// range. If that commit had put the key itself before, the key has a tombstone of its own.
     ///
-    /// Call this before the lookups, because a sweep may remove a found version and then its tombstone.
-    fn deleted_ranges(&self, steps: &[Step<'_>]) -> impl Fn(&IndexKey<'_>, &PreviousVersion) -> bool {
+    /// Call this before the lookups, because a sweep may remove a found version and then its tombstone. Returns
+    /// `None` if no range was deleted.
+    #[cfg_attr(optimized, inline(always))]
+    fn deleted_ranges(&self, steps: &[Step<'_>]) -> Option<impl Fn(&IndexKey<'_>, &PreviousVersion) -> bool> {
         let tombstones = self.state.index.range_tombstones();
         // Only a group of one commit has ranges of its own.
         let own = steps.iter().find_map(Step::plan).map_or(&[][..], |plan| &plan.ranges);
-        move |name, before| {
+        if tombstones.is_empty() && own.is_empty() {
+            return None;
+        }
+        Some(move |name: &IndexKey<'_>, before: &PreviousVersion| {
             tombstones.hides_from_any(name.space, name.key, &before.version)
                 || own.iter().any(|range| range.key.span.holds(name.space, name.key))
-        }
+        })
     }
 }

@@ -27,6 +27,7 @@ use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::range::KeySpan;
 use crate::index::{IndexKey, View};
+use crate::likely::likely_ok;
 use crate::log::frame_writer::PayloadBytes;
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
@@ -81,7 +82,7 @@ pub(crate) struct Evaluation<'g> {
 
 impl<'g> Evaluation<'g> {
     /// An evaluation of `batches` against the published state at `time`.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn new(
         state: &'g StoreState,
         time: Timestamp,
@@ -145,12 +146,13 @@ impl<'g> Evaluation<'g> {
         &self.streams
     }
 
-    /// Converts one batch to a plan. If the batch fails, or a condition does not hold, later batches do not
-    /// see it.
-    #[inline]
-    pub(crate) fn plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
-        if let Some(repeat) = self.plan_repeat(batch) {
-            return Ok(repeat);
+    /// Fills the empty `plan` from one batch; a plan is too large to be returned cheaply. If the batch fails, or a
+    /// condition does not hold, later batches do not see it.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn plan(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+        if let Some(first) = self.first_result(batch) {
+            plan.answer = Some(Box::new(first));
+            return Ok(());
         }
         let added = if self.counts_keys { self.added.clone() } else { Vec::new() };
         let dropped = self.dropped.len();
@@ -158,9 +160,13 @@ impl<'g> Evaluation<'g> {
         self.view.time = self.time.max(batch.at.unwrap_or_default());
         self.entries_max = batch.operations_max(&self.state.options);
         self.merges_hashes = batch.merges_hashes && self.has_hash_only;
-        let planned = self.try_plan(batch);
+        let planned = self.try_plan(batch, plan);
+        if planned.is_err() || !plan.applied {
+            std::hint::cold_path();
+            *plan = Plan::default();
+        }
         match &planned {
-            Ok(plan) if plan.is_written() => {
+            Ok(()) if plan.is_written() => {
                 self.overlay.iter_mut().for_each(|overlay| overlay.keep());
                 self.last_sequence = plan.sequence.unwrap_or(self.last_sequence);
                 self.time = plan.time;
@@ -174,42 +180,42 @@ impl<'g> Evaluation<'g> {
             }
         }
         match &batch.receipt {
-            Some(receipt) if self.shortfall.is_none() => self.with_receipt(receipt, planned),
+            Some(receipt) if self.shortfall.is_none() => self.with_receipt(receipt, plan, planned),
             _ => planned,
         }
     }
 
     /// Evaluates a batch. The caller rolls back the overlay if nothing is written.
-    #[inline]
-    fn try_plan(&mut self, batch: &'g Batch) -> Result<Plan<'g>> {
+    #[cfg_attr(optimized, inline(always))]
+    fn try_plan(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
         for condition in &contents.conditions {
             self.enter(batch, condition.place, &[])?;
             let key = contents.bytes(condition.key);
             if !self.condition_holds(key, &condition.expect)? {
                 let refused = || Err(current_state::condition_error(key, &condition.expect));
-                return if condition.is_ensured { refused() } else { Ok(Plan::default()) };
+                return if condition.is_ensured { refused() } else { Ok(()) };
             }
         }
         for condition in &contents.range_conditions {
             self.enter(batch, condition.place, &[])?;
             if !self.range_holds(condition)? {
-                return Ok(Plan::default());
+                return Ok(());
             }
         }
         for reads in &batch.reads {
             self.enter(batch, Some(StoreKeyspace::of(&reads.snapshot)), &[])?;
             if !self.is_unchanged(reads) || (reads.is_expiry_a_conflict && self.has_expired(reads)) {
-                return Ok(Plan::default());
+                return Ok(());
             }
         }
-        self.enter(batch, None, &[])?;
+        likely_ok!(self.enter(batch, None, &[]));
         let before = self.added_to(batch.keyspace);
-        let mut items = self.spare_items.pop().unwrap_or_default();
-        reserve_large(&mut items, contents.entries());
-        let has_distinct_keys = batch.has_distinct_keys;
-        let mut plan =
-            Plan { applied: true, time: self.view.time, items, has_distinct_keys, ..Plan::default() };
+        plan.applied = true;
+        plan.time = self.view.time;
+        plan.has_distinct_keys = batch.has_distinct_keys;
+        plan.items = self.spare_items.pop().unwrap_or_default();
+        reserve_large(&mut plan.items, contents.entries());
         match contents.plain_puts() {
             Some(rows)
                 if self.overlay.is_none()
@@ -219,10 +225,10 @@ impl<'g> Evaluation<'g> {
             {
                 plan.take_plain(rows, self.state.log.identity.alignment.bytes());
             }
-            _ => self.plan_operations(batch, &mut plan)?,
+            _ => self.plan_operations(batch, plan)?,
         }
         if !plan.applied {
-            return Ok(Plan::default());
+            return Ok(());
         }
         if let Some(limit) = batch.keys_max
             && self.added_to(batch.keyspace) > before
@@ -246,16 +252,16 @@ impl<'g> Evaluation<'g> {
         plan.compress(self.state.compression);
         if let Some(bound) = self.state.size.bound {
             let is_first = self.last_sequence == self.view.sequence;
-            if let Err((error, shortfall)) = self.state.admit_plan(bound, batch, &plan, self.view, is_first) {
+            if let Err((error, shortfall)) = self.state.admit_plan(bound, batch, plan, self.view, is_first) {
                 self.shortfall = shortfall.filter(|_| self.may_defer);
                 return Err(error);
             }
         }
-        self.plan_system(batch, &mut plan)?;
+        likely_ok!(self.plan_system(batch, plan));
         if plan.undo_bytes > 0 {
-            self.plan_undo(&mut plan);
+            self.plan_undo(plan);
         }
-        Ok(plan)
+        Ok(())
     }
 
     #[inline(never)]

@@ -4,6 +4,7 @@
 use super::job::{Job, JobResult};
 use super::queue::{Leader, Queue};
 use crate::error::{Error, Result};
+use crate::likely::likely_ok;
 
 pub(crate) trait Executor: Leader<Job, JobResult> + Send + Sync {
     fn queue(&self) -> &Queue<Job, JobResult>;
@@ -17,11 +18,12 @@ pub(crate) trait Executor: Leader<Job, JobResult> + Send + Sync {
     fn has_threads(&self) -> bool;
 
     /// Runs a job and waits for its result.
+    #[cfg_attr(optimized, inline(always))]
     fn run(&self, job: Job) -> JobResult
     where
         Self: Sized,
     {
-        self.check_writable()?;
+        likely_ok!(self.check_writable());
         self.queue().try_run(job, self).unwrap_or_else(|job| {
             let bytes = job.bytes();
             self.queue().run(job, bytes, self).unwrap_or_else(|_| Err(self.closed_error()))

@@ -57,6 +57,7 @@ fn only_deletes(batch: &Batch) -> bool {
 }
 
 /// Refuses a batch that exceeds the limits, before it is queued.
+#[cfg_attr(optimized, inline(always))]
 pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
     let limit_error = |what: &str, actual: u64, limit: u64| {
         Err(Error::new(

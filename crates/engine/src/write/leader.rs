@@ -13,11 +13,11 @@ use std::ops::Bound;
 use std::slice;
 use std::sync::Arc;
 
+use self::buffers::{GroupBuffers, emptied};
 use self::group::Group;
 use super::batch::{Batch, Operation, Span};
 use super::committer::Committer;
 use super::committer::size_bound::Shortfall;
-use super::encode::Encoded;
 use super::evaluate::Evaluation;
 use super::job::{Job, JobResult};
 use super::planted;
@@ -25,6 +25,7 @@ use super::queue::Leader;
 use super::step::Step;
 use super::stream::StagedStream;
 use crate::error::{Error, ErrorKind, Result};
+use crate::likely::likely_ok;
 use crate::log::feature_flags::Feature;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
@@ -54,17 +55,23 @@ impl Leader<Job, JobResult> for Committer {
     }
 
     fn try_lead(&self, job: &Job) -> Option<JobResult> {
+        // Only commits are quick.
+        job.batch()?;
         let mut result = None;
-        self.try_commit_group(slice::from_ref(job), Attempt::Quick, &mut |only| result = Some(only));
+        self.try_commit_group(slice::from_ref(job), &mut [Step::empty()], Attempt::Quick, |only| {
+            result = Some(only)
+        });
         result
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn discard(&self, job: Job) {
         if let Job::Commit(batch) = job {
             batch.keep_as_spare();
         }
     }
 
+    #[cfg_attr(optimized, inline(always))]
     fn is_quick(&self, job: &Job) -> bool {
         let Job::Commit(batch) = job else { return false };
         let summary = &batch.contents.summary;
@@ -131,23 +138,31 @@ impl Committer {
             results.pop()
         };
         let first = results.len();
+        let mut attempt = Attempt::Ordinary;
         while let rest @ [_, ..] = &jobs[results.len() - first..] {
-            let report = &mut |result| results.push(result);
-            if let Some(shortfall) = self.try_commit_group(rest, Attempt::Ordinary, report)
-                && !self.evict(&shortfall, commit_alone)
-            {
-                self.try_commit_group(&rest[..1], Attempt::Last, report);
-            }
+            let group = if attempt == Attempt::Last { &rest[..1] } else { rest };
+            let mut steps: Vec<Step<'_>> = std::mem::take(&mut self.buffers().steps);
+            steps.resize_with(group.len(), Step::empty);
+            let shortfall = self.try_commit_group(group, &mut steps, attempt, |result| results.push(result));
+            self.buffers().keep_steps(steps);
+            attempt = match shortfall {
+                Some(shortfall) if !self.evict(&shortfall, commit_alone) => Attempt::Last,
+                _ => Attempt::Ordinary,
+            };
         }
     }
 
     /// Commits the first jobs as one group, and reports their results. Returns the shortfall of the very first job
-    /// instead, if that one needs an eviction.
+    /// instead, if that one needs an eviction. `steps` has an empty step for each job.
+    ///
+    /// It is inlined with its parts, so that the compiler removes all loops over jobs from a quick commit.
+    #[cfg_attr(optimized, inline(always))]
     fn try_commit_group<'g>(
         &'g self,
         jobs: &'g [Job],
+        steps: &mut [Step<'g>],
         attempt: Attempt,
-        report: &mut dyn FnMut(JobResult),
+        mut report: impl FnMut(JobResult),
     ) -> Option<Box<Shortfall>> {
         let state = &*self.state;
         let must_be_quick = attempt == Attempt::Quick;
@@ -160,6 +175,8 @@ impl Committer {
         let writer = match ready {
             Ok(writer) => writer,
             Err(error) => {
+                std::hint::cold_path();
+
                 jobs.iter().for_each(|_| report(Err(error.clone())));
                 return None;
             }
@@ -178,45 +195,60 @@ impl Committer {
         let mut retention_watermark = state.batches.oldest_or_next();
         let mut recorded = writer.state.retention_watermark;
         let mut needs_sync = false;
-        let mut steps: Vec<Step<'_>> = std::mem::take(&mut buffers.steps);
-        steps.extend(jobs.iter().map_while(|job| match job {
-            Job::Commit(batch) => match evaluation.plan(batch) {
-                Ok(plan) => {
-                    last_sequence = plan.sequence.unwrap_or(last_sequence);
-                    needs_sync |= self.waits_for_disk(job);
-                    Some(Step::Commit(plan))
+        let mut evaluated = 0;
+        for at in 0..jobs.len() {
+            let (job, step) = (&jobs[at], &mut steps[at]);
+            match job {
+                Job::Commit(batch) => {
+                    let Step::Commit(plan) = step else { unreachable!("an empty step is a commit") };
+                    match evaluation.plan(batch, plan) {
+                        Ok(()) => {
+                            last_sequence = plan.sequence.unwrap_or(last_sequence);
+                            needs_sync |= self.waits_for_disk(job);
+                        }
+                        Err(_) if evaluation.shortfall.is_some() => break,
+                        Err(error) => {
+                            std::hint::cold_path();
+                            *step = Step::Refused(error);
+                        }
+                    }
                 }
-                Err(error) => evaluation.shortfall.is_none().then_some(Step::Refused(error)),
-            },
-            Job::Sync => {
-                needs_sync = true;
-                Some(Step::Sync)
+                Job::Sync => {
+                    needs_sync = true;
+                    *step = Step::Sync;
+                }
+                Job::Prune(before) => {
+                    needs_sync = true;
+                    let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
+                    let count = wanted.0 - retention_watermark.0;
+                    retention_watermark = wanted;
+                    let needs_frame = retention_watermark > recorded;
+                    recorded = recorded.max(retention_watermark);
+                    *step = Step::Prune { retention_watermark, count, needs_frame };
+                }
             }
-            Job::Prune(before) => {
-                needs_sync = true;
-                let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
-                let count = wanted.0 - retention_watermark.0;
-                retention_watermark = wanted;
-                let needs_frame = retention_watermark > recorded;
-                recorded = recorded.max(retention_watermark);
-                Some(Step::Prune { retention_watermark, count, needs_frame })
-            }
-        }));
+            evaluated += 1;
+        }
         std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
-        if steps.is_empty() {
-            buffers.keep(steps);
+        if evaluated == 0 {
+            std::hint::cold_path();
+
             return evaluation.shortfall;
         }
-        let jobs = &jobs[..steps.len()];
+        let (jobs, steps) = (&jobs[..evaluated], &mut steps[..evaluated]);
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
-        let group = Group::new(&steps, evaluation.streams(), time, needs_sync, purpose);
+        let group = Group::new(steps, evaluation.streams(), time, needs_sync, purpose);
         if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
-            buffers.keep(steps);
+            std::hint::cold_path();
+
+            buffers.keep_items(steps);
             return None;
         }
         let mut tail = state.published.tail();
-        if let Err(failure) = self.write_group(writer, &group, &mut buffers.encoded) {
+        if let Err(failure) = self.write_group(writer, &group, &mut buffers) {
+            std::hint::cold_path();
+
             drop(buffers);
             drop(guard);
             let error = self.note_failure(failure);
@@ -229,17 +261,18 @@ impl Committer {
         }
         // Every commit returns a greater tail than the one before, also within a group.
         let mut tails = buffers.encoded.commits.iter().map(|commit| commit.tail);
-        for step in &mut steps {
+        for step in &mut *steps {
             if step.is_written() {
                 tail = tails.next().unwrap_or(tail);
             }
             report(step.take_result(tail));
         }
-        buffers.keep(steps);
+        buffers.keep_items(steps);
         None
     }
 
     /// Whether the steps of a quick job need only one short write: no new disk space and no new feature flag.
+    #[cfg_attr(optimized, inline(always))]
     fn needs_only_a_write(&self, writer: &LogWriter, group: &Group<'_>) -> bool {
         group.bytes <= QUICK_BYTES_MAX
             && writer.has_space(group.bytes, group.purpose)
@@ -261,53 +294,70 @@ impl Committer {
         results
     }
 
-    /// Writes a group and makes it visible. `spare` lends its memory, and gets the position of each commit.
+    /// Writes a group and makes it visible. `buffers` lend their memory, and get the position of each commit.
+    #[cfg_attr(optimized, inline(always))]
     fn write_group(
         &self,
         writer: &mut LogWriter,
         group: &Group<'_>,
-        spare: &mut Encoded<'static>,
+        buffers: &mut GroupBuffers,
     ) -> Result<(), WriteFailure> {
         let Group { steps, streams, time, needs_sync, purpose, bytes, entries, .. } = *group;
         // Also a group without a write gives answers, and changes the head.
-        self.state
-            .lifecycle
-            .fence
-            .check()
-            .map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e)))?;
-        let mut encoded = std::mem::take(spare);
-        encoded.commits.clear();
+        let fenced = writer.active.file.check_fence();
+        likely_ok!(fenced.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e))));
+        let encoded = &mut buffers.encoded;
+        encoded.clear();
+        let mut changes = std::mem::take(&mut buffers.changes);
         if bytes > 0 {
             let state = &*self.state;
-            writer.check_group_fits(bytes, entries as u64)?;
+            likely_ok!(writer.check_group_fits(bytes, entries as u64));
             for feature in self.missing_features(group) {
+                std::hint::cold_path();
+
                 state.log.feature_flags.enable_for(feature, purpose, &writer.context)?;
             }
-            self.enable_key_revisions(steps)?;
+            likely_ok!(self.enable_key_revisions(steps));
             let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
-            let linking =
-                self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?;
-            self.add_streams_to_catalog(writer, streams)?;
+            let mut linking = None;
+            if linkable.clone().next().is_some() {
+                linking =
+                    self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?;
+            } else {
+                likely_ok!(writer.reserve(bytes, purpose));
+            }
+            if !streams.is_empty() {
+                std::hint::cold_path();
+
+                self.add_streams_to_catalog(writer, streams)?;
+            }
             let mut frames = writer.begin();
             frames.reserve(entries, bytes);
-            self.encode(&mut encoded, writer, &mut frames, steps, time, linking.as_ref());
+            self.encode((encoded, &mut changes), writer, &mut frames, steps, time, linking.as_ref());
             // A lookup of this group may have met a lost part of the index, and taken a key for absent.
-            state.scratch.check().map_err(WriteFailure::Fatal)?;
+            likely_ok!(state.scratch.check().map_err(WriteFailure::Fatal));
             if planted::publishes_too_early() {
-                planted::publish_then_write(self, writer, frames, steps, &encoded, time, needs_sync)?;
-                *spare = encoded.without_changes();
+                planted::publish_then_write(
+                    self,
+                    writer,
+                    frames,
+                    steps,
+                    (encoded, &changes),
+                    time,
+                    needs_sync,
+                )?;
                 return Ok(());
             }
-            writer.announce_group()?;
-            writer.write(frames)?;
+            likely_ok!(writer.announce_group());
+            likely_ok!(writer.write(frames));
         }
         if needs_sync {
             writer.sync()?;
         }
         // Other processes come first. No catalog may then depend on a commit that they cannot see.
-        writer.publish()?;
-        self.make_visible(writer, steps, &encoded, time);
-        *spare = encoded.without_changes();
+        likely_ok!(writer.publish());
+        self.make_visible(writer, steps, (encoded, &changes), time);
+        buffers.changes = emptied(changes);
         Ok(())
     }
 
@@ -353,6 +403,7 @@ impl Committer {
 
     /// Enables key revisions in the identity before the first one is written, which happens at the first
     /// commit into a store of an older format.
+    #[cfg_attr(optimized, inline(always))]
     fn enable_key_revisions(&self, steps: &[Step<'_>]) -> Result<(), WriteFailure> {
         let state = &*self.state;
         let is_commit = |step: &Step<'_>| step.plan().is_some_and(|plan| plan.sequence.is_some());

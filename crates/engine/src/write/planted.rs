@@ -8,6 +8,7 @@ use super::evaluate::Plan;
 use super::item::Item;
 use super::step::Step;
 use crate::format::frame::FrameKind;
+use crate::index::Change;
 use crate::index::View;
 use crate::log::frame_writer::{FrameWriter, OpenFrame};
 use crate::log::writer::{LogWriter, WriteFailure};
@@ -27,7 +28,7 @@ pub(super) fn publish_then_write(
     writer: &mut LogWriter,
     frames: FrameWriter<'_>,
     steps: &[Step<'_>],
-    group: &Encoded<'_>,
+    group: (&Encoded, &[Change<'_>]),
     time: Timestamp,
     needs_sync: bool,
 ) -> Result<(), WriteFailure> {

@@ -10,6 +10,7 @@ use super::evaluate::RangeDelete;
 use super::item::{Item, ItemKey, ItemValue};
 use super::planted;
 use super::step::Step;
+use crate::index::Change;
 use crate::index::{Extent, RangeTombstone, View};
 use crate::log::writer::LogWriter;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
@@ -17,17 +18,18 @@ use crate::state::namespaces::registration;
 
 impl Committer {
     /// Adds the group to the indexes and publishes it.
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn make_visible(
         &self,
         writer: &mut LogWriter,
         steps: &[Step<'_>],
-        group: &Encoded<'_>,
+        (group, changes): (&Encoded, &[Change<'_>]),
         began: Timestamp,
     ) {
         let state = &*self.state;
         let segment = &writer.active.segment;
         segment.set_end(writer.active.tail);
-        let Encoded { commits: written, changes, bytes, streams, .. } = group;
+        let Encoded { commits: written, bytes, streams, .. } = group;
         streams.iter().for_each(|stream| segment.refer(*stream));
         let mut commits = 0;
         for written in written {

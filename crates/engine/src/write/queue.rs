@@ -155,6 +155,7 @@ impl<J, R> Queue<J, R> {
 
     /// Runs a quick job on the calling thread if the queue is idle, and returns any other job. Never waits, so
     /// a future may call it.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn try_run(&self, job: J, leader: &dyn Leader<J, R>) -> Result<R, J> {
         if !leader.is_quick(&job) {
             return Err(job);
@@ -402,11 +403,14 @@ impl<J, R> Queue<J, R> {
     }
 
     /// Gives up the leadership, notifies the next leader, and calls the wakers.
+    #[cfg_attr(optimized, inline(always))]
     fn step_down(&self, mut state: MutexGuard<'_, State<J, R>>, wakers: &mut Vec<Waker>) {
         state.leading = false;
         self.notify_next_leader(&mut state, wakers);
         drop(state);
-        wake_all(wakers.drain(..));
+        if !wakers.is_empty() {
+            wake_all(wakers.drain(..));
+        }
     }
 
     /// Notifies the next leader, unless the queue has a leader.

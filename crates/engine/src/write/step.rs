@@ -25,6 +25,12 @@ pub(super) enum Step<'g> {
 }
 
 impl<'g> Step<'g> {
+    /// The step of a job before its evaluation.
+    #[inline]
+    pub(super) fn empty() -> Self {
+        Self::Commit(Plan::default())
+    }
+
     /// The most bytes that the step's frame can take.
     pub(super) fn bytes_max(&self) -> u64 {
         match self {
@@ -55,7 +61,7 @@ impl<'g> Step<'g> {
     }
 
     /// The result for the caller. Call it once.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn take_result(&mut self, tail: LogOffset) -> JobResult {
         let done = Outcome {
             applied: true,

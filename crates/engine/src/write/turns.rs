@@ -63,7 +63,7 @@ impl Batch {
 
 impl Committer {
     /// The ticket of a job, which the first call takes. Only commits have one.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn ticket<'j>(&self, job: &'j mut Job) -> Option<&'j Ticket> {
         let Job::Commit(batch) = job else { return None };
         if batch.admission.ticket.is_none() {
@@ -74,8 +74,10 @@ impl Committer {
             // Without a switch of the keyspace, the commit of an exclusive transaction stays within its lock.
             let is_within_lock =
                 batch.admission.is_exclusive && batch.contents.summary.keyspace_switches == 0;
-            let alone =
-                turn.filter(|_| is_within_lock).and_then(|turn| self.turns.commit_alone(turn, has_fence));
+            let alone = match turn {
+                Some(turn) if is_within_lock => self.turns.commit_alone(turn, has_fence),
+                _ => None,
+            };
             let ticket = alone.unwrap_or_else(|| {
                 self.turns.write(turn, has_fence, || written_keys(&self.state, [&**batch]))
             });

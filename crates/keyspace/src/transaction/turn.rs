@@ -10,6 +10,7 @@ use super::Transaction;
 use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::{At, Keyspace, Turn};
 use crate::range::KeyRange;
+use crate::view::View;
 
 /// An exclusive transaction asks this often for its lock, and for this long after the first refusal. A cluster
 /// refuses during an election, and its client then pauses.
@@ -26,6 +27,14 @@ impl Drop for Holder {
     }
 }
 
+/// The lock of an exclusive transaction, and a view that was taken under it.
+#[derive(Debug)]
+pub struct LockedView {
+    turn: Turn,
+    claim: Claim,
+    view: Arc<dyn View>,
+}
+
 pub(super) fn lock_lost() -> Error {
     let text = "the exclusive transaction has lost its lock, because it was idle for too long, or lost its connection \
                 or its leader; nothing was written";
@@ -36,15 +45,30 @@ impl Transaction {
     /// For `pentad-any`: locks the keys of `keyspace` and of the namespaces `others`, and then begins.
     #[doc(hidden)]
     pub async fn begin_exclusive(keyspace: Arc<dyn Keyspace>, others: &[&str]) -> Result<Self> {
-        let (turn, claim) = lock(&*keyspace, others).await?;
+        let locked = Self::lock(&*keyspace, others).await?;
+        Ok(Self::under_lock(keyspace, locked))
+    }
+
+    /// For `pentad-any`: the part of [`Self::begin_exclusive`] that waits. Its result is far smaller than a transaction,
+    /// so it passes through futures cheaply.
+    #[doc(hidden)]
+    pub async fn lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<LockedView> {
+        let (turn, claim) = lock(keyspace, others).await?;
         let _call = claim.lease().map(Lease::begin_call);
         let view = keyspace.view(At::NOW).await?;
+        Ok(LockedView { turn, claim, view })
+    }
+
+    /// For `pentad-any`: the other part.
+    #[doc(hidden)]
+    #[inline]
+    pub fn under_lock(keyspace: Arc<dyn Keyspace>, LockedView { turn, claim, view }: LockedView) -> Self {
         let mut begun = Self::on_view(keyspace, view);
         begun.dependency = Dependency::PartRead;
         begun.holder = claim.lease().cloned().map(Holder);
         begun.retries.set_claim(claim);
         begun.turn = Some((turn, true));
-        Ok(begun)
+        begun
     }
 
     /// For `pentad-any`: the lease of an exclusive transaction.

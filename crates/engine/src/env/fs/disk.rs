@@ -186,6 +186,11 @@ pub trait File: Debug + Send + Sync {
     /// Begins a sync on another thread, so that the next [`File::sync`] has less to wait for. Only that call gives a
     /// guarantee, and returns any error. The default does nothing.
     fn begin_sync(&self) {}
+    /// Fails if another process has taken the store over.
+    #[doc(hidden)]
+    fn check_fence(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Whether the last name of the file was removed. The default says no.
     fn is_unlinked(&self) -> io::Result<bool> {
         Ok(false)

@@ -60,7 +60,7 @@ impl Fence {
         self.check.load().as_ref().map_or(Ok(()), |check| self.run(check))
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn run(&self, check: &Check) -> io::Result<()> {
         check().inspect_err(|error| {
             self.poisoned.get_or_init(|| Error::io("write to", &self.dir, error));
@@ -87,10 +87,18 @@ impl FencedFile {
         Self { file, fence, check: OnceLock::new() }
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn check(&self) -> io::Result<()> {
-        let copy = || self.fence.check.load_full().map(|check| self.check.get_or_init(|| check));
-        self.check.get().or_else(copy).map_or(Ok(()), |check| self.fence.run(check))
+        match self.check.get() {
+            Some(check) => self.fence.run(check),
+            None => self.copy_and_check(),
+        }
+    }
+
+    #[cold]
+    fn copy_and_check(&self) -> io::Result<()> {
+        let Some(check) = self.fence.check.load_full() else { return Ok(()) };
+        self.fence.run(self.check.get_or_init(|| check))
     }
 }
 
@@ -132,6 +140,10 @@ impl File for FencedFile {
 
     fn begin_sync(&self) {
         self.file.begin_sync();
+    }
+
+    fn check_fence(&self) -> io::Result<()> {
+        self.check()
     }
 
     fn is_unlinked(&self) -> io::Result<bool> {

@@ -21,7 +21,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use memmap2::{MmapOptions, MmapRaw};
 
 use super::copies::Copies;
@@ -30,6 +30,7 @@ use super::page_cache::{self, Pages, extents};
 use super::prefetch::{CACHE_LINE_BYTES, prefetch_at};
 use super::read_ahead;
 use crate::env::{ParentOnly, Region};
+use crate::likely::likely_some;
 
 /// A read-only map of the beginning of a file. Clones share it, and the memory is released with the last one.
 #[derive(Clone, Debug)]
@@ -339,7 +340,7 @@ impl StoreMap {
     /// mapped.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn slice(&self, start: u64, length: u64) -> Option<&[u8]> {
-        let end = start.checked_add(length)?;
+        let end = likely_some!(start.checked_add(length));
         if end > self.map.lent as u64 {
             std::hint::cold_path();
             return self.map.slice(start, length);
@@ -361,7 +362,17 @@ impl StoreMap {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn share(&self, start: u64, length: u64) -> Bytes {
         match (usize::try_from(start), usize::try_from(start.saturating_add(length))) {
-            (Ok(start), Ok(end)) if end <= self.whole.len() => self.whole.slice(start..end),
+            (Ok(start), Ok(end)) if start < end && end <= self.whole.len() => {
+                // `Bytes::slice` is not inlined, and repeats these checks.
+                let mut part = self.whole.clone();
+                part.truncate(end);
+                part.advance(start);
+                part
+            }
+            (_, Ok(end)) if end <= self.whole.len() => {
+                std::hint::cold_path();
+                Bytes::new()
+            }
             _ => self.share_copy(start, length),
         }
     }

@@ -10,6 +10,7 @@ use super::{
 use crate::format::bytes::{put_at, u16_at, u32_at};
 use crate::format::keyspace::Keyspace;
 use crate::format::{CHUNKED_ABOVE, NUMBERS_END, UNIT, align_up};
+use crate::likely::likely_some;
 use crate::numbers::{Sequence, Timestamp};
 
 /// The facts of a plain entry, with offsets in its segment. Nearly every entry is plain: a tombstone or a value in one
@@ -42,7 +43,7 @@ impl Plain {
         start: u64,
         alignment: u64,
     ) -> Option<Self> {
-        let fixed = slice(start, Self::BYTES)?.first_chunk::<FIXED>()?;
+        let fixed = likely_some!(slice(start, Self::BYTES).and_then(<[u8]>::first_chunk));
         let mut plain = Self::of_fixed(fixed, start);
         if let Some(word) = Packed::of(fixed) {
             plain.key_length = word.key_length();
@@ -58,7 +59,7 @@ impl Plain {
             }
         }
         if plain.flags != 0 {
-            plain.decode_optional(slice)?;
+            likely_some!(plain.decode_optional(slice));
         }
         plain.with_payload(alignment)
     }
@@ -120,7 +121,11 @@ impl Plain {
     fn with_payload(self, alignment: u64) -> Option<Self> {
         let payload =
             align_up(self.key + self.key_length, if self.payload_length == 0 { UNIT } else { alignment });
-        (self.payload_length <= CHUNKED_ABOVE).then_some(Self { payload, ..self })
+        if self.payload_length > CHUNKED_ABOVE {
+            std::hint::cold_path();
+            return None;
+        }
+        Some(Self { payload, ..self })
     }
 
     #[cfg_attr(optimized, inline(always))]

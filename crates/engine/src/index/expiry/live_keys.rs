@@ -228,6 +228,7 @@ impl LiveKeys {
     }
 
     /// Applies the changes of a commit. Each added or removed deadline takes logarithmic time.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: Deltas) {
         self.last_commit = self.last_commit.max(commit);
         deltas.growth().for_each(|(keyspace, bytes)| self.sizes.add(keyspace, bytes));

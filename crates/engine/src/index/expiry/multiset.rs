@@ -79,7 +79,9 @@ impl<const N: usize> Multiset<N> {
 
     /// Removes one occurrence of an item. Returns `false` if there is none.
     pub(crate) fn remove(&mut self, item: [u64; N]) -> bool {
-        if self.remove_from_tree(item) {
+        // Most removed deadlines are older than those in the tree.
+        let may_be_in_tree = self.tree.first_key_value().is_some_and(|(first, _)| *first <= item);
+        if may_be_in_tree && self.remove_from_tree(item) {
             return true;
         }
         let is_found = self.runs.iter_mut().any(|run| run.remove(item));
@@ -89,7 +91,11 @@ impl<const N: usize> Multiset<N> {
 
     /// The least item.
     pub(crate) fn first(&self) -> Option<[u64; N]> {
-        self.runs.iter().filter_map(Run::first).chain(self.tree.keys().next().copied()).min()
+        self.runs
+            .iter()
+            .filter_map(Run::first)
+            .chain(self.tree.first_key_value().map(|(first, _)| *first))
+            .min()
     }
 
     /// Removes and returns the least item, if its first word is at most `bound`.

@@ -129,6 +129,7 @@ impl RangeTombstones {
         if !self.has_any.load(Ordering::Acquire) {
             return RangeTombstoneSet(None);
         }
+        std::hint::cold_path();
         RangeTombstoneSet(Some(self.list.load_full()))
     }
 

@@ -18,6 +18,7 @@ use crate::env::lock::OnceLock;
 use crate::env::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::env::{Helpers, Slab, Trigger};
 use crate::format::bytes::length_u64;
+use crate::likely::likely_some;
 
 #[cfg(not(loom))]
 mod size {
@@ -101,7 +102,8 @@ impl Directory {
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
         let (leaf, block, page) = split_number(number);
-        Some(&self.leaves[leaf].get()?[block].get()?[0].pages[page])
+        let leaf = likely_some!(self.leaves[leaf].get());
+        Some(&likely_some!(leaf[block].get())[0].pages[page])
     }
 
     /// Calls `read` with a page, wherever it is.

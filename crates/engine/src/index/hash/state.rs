@@ -63,12 +63,14 @@ impl State {
     }
 
     /// Where a hash is looked up.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn place(self, mixed: Mixed) -> Place {
         let level = self.level();
         let begins = mixed.first(level) - (1 << level);
         let consumed = level + u32::from(begins < self.split());
         if self.is_under_way() && begins == self.split() {
+            std::hint::cold_path();
+
             // The split copied the moving entries before it changed the state, so lookups use the new page at
             // once.
             let moves = mixed.bit(level);

@@ -311,6 +311,7 @@ impl SlotTable {
     pub(crate) fn first_from(&self, started: &PendingProbe<'_>) -> Probe {
         let PendingProbe { mixed, state, place, in_memory } = *started;
         if place.is_rewritten {
+            std::hint::cold_path();
             return Probe::Unsure;
         }
         let (home, fingerprint) = (home(mixed), Fingerprint::new(mixed, place.consumed));

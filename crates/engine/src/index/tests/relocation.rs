@@ -21,7 +21,7 @@ fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     let keys: Vec<_> = (0..9).map(key).collect();
     store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
     let name = IndexKey { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
-    let before = store.index.resolver([name.hash].into_iter()).previous(&name).expect("it was written");
+    let before = store.index.resolver([name.hash].into_iter(), 1).previous(&name).expect("it was written");
     let (reader, first) = (store.index.reader(), KeyRevision::first(Sequence(1)));
     assert_eq!(store.index.revision(&name, &before, &reader), first);
 

@@ -4,6 +4,7 @@
 //! Invariant: a checksum is computed from the bytes that are being written, or from frames that were just
 //! verified. A page that was not seen completely has none.
 
+use crate::format::checksum::new_hasher;
 use crate::format::segment_header;
 
 /// The length of a page. It belongs to the format, whatever the pages of the machine are.
@@ -20,33 +21,60 @@ pub(in crate::log) fn page_start(page: u64) -> u64 {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PageSums {
     sums: Vec<u32>,
-    /// The page in progress: the offset of its next byte, and the checksum so far.
-    open: Option<(u64, crc32fast::Hasher)>,
+    /// The page in progress from its start, or nothing. One checksum of a page costs far less than one for each short
+    /// frame.
+    open: Vec<u8>,
+    /// The offset of its next byte.
+    open_end: u64,
 }
 
 impl PageSums {
     /// The checksums from a checkpoint.
     pub(crate) fn of(sums: Vec<u32>) -> Self {
-        Self { sums, open: None }
+        Self { sums, ..Self::default() }
     }
 
     /// Takes the bytes at `offset`. Offsets must ascend.
-    pub(crate) fn append(&mut self, mut offset: u64, mut bytes: &[u8]) {
+    #[inline]
+    pub(crate) fn append(&mut self, offset: u64, bytes: &[u8]) {
+        let end = offset + bytes.len() as u64;
+        if offset == self.open_end && !self.open.is_empty() && end / PAGE == offset / PAGE {
+            self.open.extend_from_slice(bytes);
+            self.open_end = end;
+        } else {
+            self.append_pages(offset, bytes);
+        }
+    }
+
+    fn append_pages(&mut self, mut offset: u64, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let page = offset / PAGE;
             let (piece, rest) = bytes.split_at(bytes.len().min(index(PAGE - offset % PAGE)));
-            let continued = self.open.take().filter(|(next, _)| *next == offset).map(|(_, hasher)| hasher);
-            let hasher = continued.or_else(|| (offset == page_start(page)).then(crc32fast::Hasher::new));
+            if offset != self.open_end {
+                self.open.clear();
+            }
+            let is_whole = !self.open.is_empty() || offset == page_start(page);
             (offset, bytes) = (offset + piece.len() as u64, rest);
-            let Some(mut hasher) = hasher else { continue };
-            hasher.update(piece);
+            self.open_end = offset;
+            if !is_whole {
+                continue;
+            }
             if offset.is_multiple_of(PAGE) {
-                self.sums.resize(index(page), NONE);
-                self.sums.push(hasher.finalize());
+                self.end_page(page, piece);
             } else {
-                self.open = Some((offset, hasher));
+                self.open.reserve_exact(index(PAGE) - self.open.len());
+                self.open.extend_from_slice(piece);
             }
         }
+    }
+
+    fn end_page(&mut self, page: u64, last_piece: &[u8]) {
+        let mut hasher = new_hasher();
+        hasher.update(&self.open);
+        hasher.update(last_piece);
+        self.open.clear();
+        self.sums.resize(index(page), NONE);
+        self.sums.push(hasher.finalize());
     }
 
     /// Takes a long value. Its inner pages hold no key, so they need no checksum.
@@ -73,7 +101,7 @@ impl PageSums {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        (self.sums.capacity() * size_of::<u32>()) as u64
+        (self.sums.capacity() * size_of::<u32>() + self.open.capacity()) as u64
     }
 }
 

@@ -60,7 +60,8 @@ impl VerifiedValues {
     /// Prefetches the word that [`Self::contains`] reads for the entry at `offset`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn prefetch(&self, offset: u64) {
-        [&self.long, &self.short].into_iter().filter_map(|bitmap| bitmap.word(offset)).for_each(prefetch);
+        self.long.prefetch(offset);
+        self.short.prefetch(offset);
     }
 
     /// Heap bytes, including untouched ones.
@@ -93,6 +94,13 @@ impl Bitmap {
     pub(in crate::log) fn contains(&self, offset: u64) -> bool {
         // Relaxed: the bit protects no other memory, because the verified bytes never change.
         self.word(offset).is_some_and(|word| word.load(Ordering::Relaxed) & self.bit(offset) != 0)
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn prefetch(&self, offset: u64) {
+        if let Some(word) = self.word(offset) {
+            prefetch(word);
+        }
     }
 
     pub(in crate::log) fn insert(&self, offset: u64) {

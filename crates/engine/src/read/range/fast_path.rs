@@ -4,6 +4,7 @@
 //! decide.
 
 use crate::index::{NewestVersions, VersionKind, Visibility};
+use crate::likely::likely_ok;
 use crate::log::payload::MappedValue;
 use crate::log::segment_table::Table;
 use crate::read::snapshot::PinnedView;
@@ -39,11 +40,13 @@ pub(crate) fn next_row<'t>(
     let state = &*pinned.state;
     for _ in 0..DEAD_KEYS_MAX {
         let Some(address) = versions.next(&state.index, |address| fetch_in(table, address)) else {
+            std::hint::cold_path();
+
             return Err(if versions.is_complete() { Stop::End } else { Stop::Undecided });
         };
-        let segment = table.in_slot(address.segment_slot()).ok_or(Stop::Undecided)?;
-        let (plain, entry) = plain_parts(segment, address.offset(), state.log.identity.alignment.bytes())
-            .ok_or(Stop::Undecided)?;
+        let segment = likely_ok!(table.in_slot(address.segment_slot()).ok_or(Stop::Undecided));
+        let parts = plain_parts(segment, address.offset(), state.log.identity.alignment.bytes());
+        let (plain, entry) = likely_ok!(parts.ok_or(Stop::Undecided));
         let Some(place) = entry.value else {
             std::hint::cold_path();
             if pinned.view.includes(entry.commit_position) {
@@ -58,7 +61,7 @@ pub(crate) fn next_row<'t>(
             Visibility::Dead => continue,
             Visibility::TooNew => break,
         }
-        let value = place.verified(state.options.verify_reads).ok_or(Stop::Undecided)?;
+        let value = likely_ok!(place.verified(state.options.verify_reads).ok_or(Stop::Undecided));
         return Ok(MappedRow { key: entry.key, value, place });
     }
     Err(Stop::Undecided)

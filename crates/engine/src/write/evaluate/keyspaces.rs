@@ -13,7 +13,7 @@ use crate::write::batch::{Batch, StoreKeyspace};
 impl<'g> Evaluation<'g> {
     /// Switches to the keyspace `place`, or to that of the committing handle if `place` is `None`. `dropped`
     /// has the namespaces that the batch has dropped.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn enter(
         &mut self,
         batch: &Batch,

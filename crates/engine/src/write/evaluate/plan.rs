@@ -52,7 +52,7 @@ pub(crate) struct Plan<'g> {
 }
 
 impl<'g> Plan<'g> {
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&mut self, item: Item<'g>, alignment: u64) {
         let entry = item.entry();
         self.bytes += entry.content_bytes();
@@ -62,14 +62,20 @@ impl<'g> Plan<'g> {
 
     /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds,
     /// so the limits were checked before it was queued.
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn take_plain(&mut self, rows: impl Iterator<Item = (&'g [u8], &'g [u8])>, alignment: u64) {
-        self.items.extend(rows.map(|(key, value)| {
+        for (key, value) in rows {
             let entry = FrameEntry::plain(key, value);
             self.bytes += entry.content_bytes();
             self.bytes_max += entry.bytes_max(alignment);
             let hash = key_hash(key);
-            Item { key: ItemKey::Key(key), hash, value: ItemValue::Borrowed(value), deadline: None }
-        }));
+            self.items.push(Item {
+                key: ItemKey::Key(key),
+                hash,
+                value: ItemValue::Borrowed(value),
+                deadline: None,
+            });
+        }
     }
 
     /// Lowers `bytes_max` of a large commit, whose unused space would otherwise not fit into a segment.

@@ -13,6 +13,7 @@ use crate::state::namespaces::dropped_entry;
 use crate::state::undo;
 use crate::write::batch::{Batch, Outcome, SystemValue};
 use crate::write::item::{Item, ItemKey, ItemValue};
+use crate::write::job::JobResult;
 use crate::write::receipt::Receipt;
 
 impl<'g> Evaluation<'g> {
@@ -106,24 +107,27 @@ impl<'g> Evaluation<'g> {
         }
     }
 
-    /// The plan of a request that has a result already. It writes nothing, but waits for the sync of its group.
+    /// The result that a request has already. Its repeat writes nothing, but waits for the sync of its group.
     #[inline]
-    pub(super) fn plan_repeat(&self, batch: &Batch) -> Option<Plan<'g>> {
-        let first = batch.request().and(batch.receipt.as_ref())?.find(self.state)?;
-        Some(Plan { answer: Some(Box::new(first)), ..Plan::default() })
+    pub(super) fn first_result(&self, batch: &Batch) -> Option<JobResult> {
+        batch.request().and(batch.receipt.as_ref())?.find(self.state)
     }
 
     /// Adds the receipt to the result of an evaluation.
-    pub(super) fn with_receipt(&self, receipt: &Receipt, planned: Result<Plan<'g>>) -> Result<Plan<'g>> {
-        if matches!(receipt, Receipt::Slot { is_last: true, .. })
-            && !planned.as_ref().is_ok_and(Plan::is_written)
-        {
+    pub(super) fn with_receipt(
+        &self,
+        receipt: &Receipt,
+        plan: &mut Plan<'g>,
+        planned: Result<()>,
+    ) -> Result<()> {
+        if matches!(receipt, Receipt::Slot { is_last: true, .. }) && !plan.is_written() {
             return planned;
         }
-        let mut plan =
-            planned.unwrap_or_else(|error| Plan { answer: Some(Box::new(Err(error))), ..Plan::default() });
+        if let Err(error) = planned {
+            plan.answer = Some(Box::new(Err(error)));
+        }
         plan.time = self.time;
-        let result = plan.answer.as_deref().cloned().unwrap_or_else(|| Ok(self.outcome_of(&plan)));
+        let result = plan.answer.as_deref().cloned().unwrap_or_else(|| Ok(self.outcome_of(plan)));
         let (key, value) = (receipt.key(), receipt.value(self.time, &result));
         if let Receipt::Request(_) = receipt {
             self.state.receipts.add((key.len() + value.len()) as u64, self.time);
@@ -132,7 +136,7 @@ impl<'g> Evaluation<'g> {
         let item =
             Item { hash: Space::System.hash(&key), key: ItemKey::OwnSystem(key), value, deadline: None };
         plan.take(item, self.state.log.identity.alignment.bytes());
-        Ok(plan)
+        Ok(())
     }
 
     /// Adds the range tombstones and the lists of the deleted keys.

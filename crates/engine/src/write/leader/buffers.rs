@@ -2,6 +2,7 @@
 //!
 //! Invariant: between two groups they are empty, so they borrow from no batch.
 
+use crate::index::Change;
 use crate::write::encode::Encoded;
 use crate::write::item::Item;
 use crate::write::step::Step;
@@ -16,15 +17,16 @@ pub(crate) struct GroupBuffers {
     pub(super) steps: Vec<Step<'static>>,
     /// One vector for each commit.
     pub(super) items: Vec<Vec<Item<'static>>>,
-    pub(super) encoded: Encoded<'static>,
+    pub(super) changes: Vec<Change<'static>>,
+    pub(super) encoded: Encoded,
 }
 
 impl GroupBuffers {
     /// Takes the vectors of a finished group back.
-    #[inline]
-    pub(super) fn keep(&mut self, mut steps: Vec<Step<'_>>) {
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn keep_items(&mut self, steps: &mut [Step<'_>]) {
         let mut capacity = 0;
-        for step in &mut steps {
+        for step in steps {
             if let Step::Commit(plan) = step {
                 capacity += plan.items.capacity();
                 if capacity <= BUSY_ENTRIES_MAX && plan.items.capacity() > 0 {
@@ -32,9 +34,13 @@ impl GroupBuffers {
                 }
             }
         }
-        if steps.capacity().max(self.encoded.changes.capacity()).max(self.items.len()) > BUSY_ENTRIES_MAX {
+        if self.changes.capacity().max(self.items.len()) > BUSY_ENTRIES_MAX {
             *self = Self::default();
-        } else {
+        }
+    }
+
+    pub(super) fn keep_steps(&mut self, steps: Vec<Step<'_>>) {
+        if steps.capacity() <= BUSY_ENTRIES_MAX {
             self.steps = emptied(steps);
         }
     }
@@ -42,7 +48,7 @@ impl GroupBuffers {
     /// Frees the vectors that large groups have left.
     pub(crate) fn trim(&mut self) {
         let items: usize = self.items.iter().map(Vec::capacity).sum();
-        if items.max(self.steps.capacity()).max(self.encoded.changes.capacity()) > IDLE_ENTRIES_MAX {
+        if items.max(self.steps.capacity()).max(self.changes.capacity()) > IDLE_ENTRIES_MAX {
             *self = Self::default();
         }
     }
@@ -50,7 +56,7 @@ impl GroupBuffers {
 
 /// The memory of a vector, for elements with another lifetime. The standard library collects in place if the layouts
 /// are equal.
-#[inline]
+#[cfg_attr(optimized, inline(always))]
 pub(in crate::write) fn emptied<T, U>(mut vector: Vec<T>) -> Vec<U> {
     vector.clear();
     vector.into_iter().map(|_| unreachable!("the vector is empty")).collect()

@@ -20,7 +20,7 @@ pub(super) struct Group<'s> {
 }
 
 impl<'s> Group<'s> {
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn new(
         steps: &'s [Step<'s>],
         streams: &'s [StagedStream],

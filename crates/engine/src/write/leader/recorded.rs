@@ -8,7 +8,7 @@ use crate::log::feature_flags::Feature;
 use crate::log::writer::{WriteFailure, WritePurpose};
 use crate::write::batch::{Batch, Outcome};
 use crate::write::committer::Committer;
-use crate::write::evaluate::Evaluation;
+use crate::write::evaluate::{Evaluation, Plan};
 use crate::write::job::check_limits;
 use crate::write::step::Step;
 
@@ -33,17 +33,19 @@ impl Committer {
             let mut steps: Vec<Step<'_>> = std::mem::take(&mut buffers.steps);
             let mut entries = Vec::new();
             for batch in batches {
-                let planned = check_limits(batch, &state.options).and_then(|()| evaluation.plan(batch));
-                let result = planned.as_ref().map(|plan| evaluation.outcome_of(plan)).map_err(Clone::clone);
+                let mut plan = Plan::default();
+                let planned =
+                    check_limits(batch, &state.options).and_then(|()| evaluation.plan(batch, &mut plan));
+                let result = planned.map(|()| evaluation.outcome_of(&plan));
                 record(result, &mut entries).map_err(WriteFailure::Refused)?;
-                let mut plan = planned.unwrap_or_default();
                 evaluation.add_records(batch, &mut plan, entries.drain(..));
                 steps.push(Step::Commit(plan));
             }
             std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
             let group = Group::new(&steps, evaluation.streams(), time, false, purpose);
-            self.write_group(writer, &group, &mut buffers.encoded)?;
-            buffers.keep(steps);
+            self.write_group(writer, &group, &mut buffers)?;
+            buffers.keep_items(&mut steps);
+            buffers.keep_steps(steps);
             Ok(())
         })?;
         state.wakeups.notify();
