@@ -34,42 +34,18 @@ pub(crate) enum Command {
     /// The writer that the headline kills
     #[command(hide = true)]
     Overwrite(OverwriteArguments),
-    /// Three nodes in three processes, beside what the machine allows and, where it is installed, etcd
-    #[cfg(feature = "cluster")]
-    Cluster(ClusterArguments),
     /// One node, as the program starts itself for it
     #[cfg(feature = "cluster")]
     #[command(hide = true)]
     ClusterNode(NodeArguments),
-    /// The service with nothing behind it
+    /// The echo that times a round trip
     #[cfg(feature = "cluster")]
     #[command(hide = true)]
-    ClusterBare,
+    ClusterEcho,
     /// Serves a directory to Redis clients
     #[cfg(feature = "cluster")]
     #[command(hide = true)]
     ServedDirectory { directory: PathBuf },
-}
-
-/// Arguments of a cluster run.
-#[cfg(feature = "cluster")]
-#[derive(Debug, Args)]
-pub(crate) struct ClusterArguments {
-    /// How often everything is run; the figures are medians
-    #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
-    pub(crate) passes: u32,
-    /// The program of bench/d-engine; without it d-engine is left out
-    #[arg(long, value_name = "PROGRAM")]
-    pub(crate) d_engine: Option<PathBuf>,
-    /// How long each load lasts
-    #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = clap::value_parser!(u32).range(100..=60_000))]
-    pub(crate) milliseconds: u32,
-    /// Where the data goes, in a temporary directory that is removed afterwards
-    #[arg(long, default_value = "target/bench", value_name = "DIR")]
-    pub(crate) dir: PathBuf,
-    /// Where cluster.json and cluster.md go [default: `report` in the directory of the data]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) out: Option<PathBuf>,
 }
 
 /// Arguments of the process of one node.
@@ -104,7 +80,7 @@ pub(crate) struct RunArguments {
     /// Only these engines, in any order; Pentad is added, because everything is compared with it
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) engines: Vec<EngineKind>,
-    /// Only these workloads: W1 to W10, mixed, churn, queue, sessions, stream, ordinary, ycsb, large, documents, records
+    /// Only these workloads: W1 to W10, mixed, ycsb, large, documents, records
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) workloads: Vec<String>,
     /// Only these sizes
@@ -116,9 +92,6 @@ pub(crate) struct RunArguments {
     /// How often everything is run; 0 with --add only reports [default: 5, or 3 for the long workloads]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=99), requires_if("0", "add"))]
     pub(crate) passes: Option<u32>,
-    /// How long the session table runs; a tenth of it with --quick
-    #[arg(long, default_value_t = 120, value_name = "N", value_parser = clap::value_parser!(u64).range(40..=86_400))]
-    pub(crate) session_seconds: u64,
     /// Larger than memory: each stage may take only one part in so many of the bytes of keys and values, page cache included, and
     /// what this program itself needs beside the store
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(2..=64))]
@@ -196,8 +169,6 @@ pub(crate) struct StageArguments {
     pub(crate) group: Option<PathBuf>,
     #[arg(long)]
     pub(crate) memory_part: Option<u64>,
-    #[arg(long)]
-    pub(crate) session_seconds: u64,
 }
 
 impl RunArguments {
@@ -299,7 +270,7 @@ mod tests {
         assert_eq!(engines, [EngineKind::Pentad, EngineKind::Lmdb]);
         assert_eq!(run("bench --workloads w3,Mixed").workloads().unwrap(), ["W3", "mixed"]);
         let error = run("bench --workloads W11").workloads().unwrap_err().to_string();
-        assert!(error.contains("W11") && error.contains("churn"), "{error}");
+        assert!(error.contains("W11") && error.contains("mixed"), "{error}");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Measures Pentad beside other stores: the headline by default (`headline`), and long workloads on request
-//! (`long`, `cluster`).
+//! (`long`).
 //!
 //! Invariant: the stores alternate, and must read the same bytes. Only figures of one run are divided.
 #![deny(unsafe_code)]
@@ -43,11 +43,9 @@ fn perform(arguments: &Arguments) -> Result<()> {
     match &arguments.command {
         Some(Command::Stage(stage)) => stage::perform(stage),
         #[cfg(feature = "cluster")]
-        Some(Command::Cluster(run)) => cluster::perform(run),
-        #[cfg(feature = "cluster")]
         Some(Command::ClusterNode(node)) => cluster::serve_node(node),
         #[cfg(feature = "cluster")]
-        Some(Command::ClusterBare) => cluster::serve_bare(),
+        Some(Command::ClusterEcho) => cluster::serve_echo(),
         #[cfg(feature = "cluster")]
         Some(Command::ServedDirectory { directory }) => cluster::serve_directory(directory),
         Some(Command::Application(run)) => application::perform(run),

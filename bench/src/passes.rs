@@ -7,7 +7,6 @@ use std::process::{Command, Stdio};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-use crate::arguments::RunArguments;
 use crate::data::DataSet;
 use crate::engines::EngineKind;
 use crate::error::{Error, Result};
@@ -64,7 +63,6 @@ pub(crate) fn answer<T: DeserializeOwned>(command: &mut Command, work: &str) -> 
 
 /// Starts this program again for one stage.
 pub(crate) fn run_stage(
-    arguments: &RunArguments,
     kind: EngineKind,
     stage: Stage,
     data: DataSet,
@@ -74,7 +72,6 @@ pub(crate) fn run_stage(
     let mut command = this_program("stage", directory, data.quick)?;
     command.args(["--engine", kind.name()]).args(["--stage", &stage.to_string()]);
     command.args(["--size", data.size.name()]).args(["--shape", data.shape.name()]);
-    command.args(["--session-seconds", &arguments.session_seconds.to_string()]);
     if let Some((limit, part)) = limit.zip(data.memory_part) {
         command.arg("--group").arg(limit.directory()).args(["--memory-part", &part.to_string()]);
     }

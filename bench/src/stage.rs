@@ -7,7 +7,6 @@ use crate::data::{DataSet, Size};
 use crate::engines::{Engine, EngineKind, Fjall, Limit, Lmdb, Pentad, PentadEngine, Place, Redb, SimdRDrive};
 use crate::error::{Error, Result};
 use crate::measure::MemoryLimit;
-use crate::outcome::Outcome;
 use crate::workloads::Stage;
 
 /// Does what the arguments say.
@@ -37,36 +36,28 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
                 | Stage::Short
                 | Stage::Records
                 | Stage::Mixed
-                | Stage::Churn
-                | Stage::Queue
-                | Stage::Sessions
                 | Stage::YcsbLoad
                 | Stage::Ycsb
                 | Stage::LargeLoad
                 | Stage::LargeFill
                 | Stage::LargeRead
         ),
-        plain_calls: arguments.stage == Stage::Ordinary,
         compressed: arguments.stage == Stage::Compressed,
     };
     let outcome = match arguments.engine {
-        EngineKind::Pentad => run::<Pentad>(arguments, &place),
-        EngineKind::Engine => run::<PentadEngine>(arguments, &place),
-        EngineKind::Limit => run::<Limit>(arguments, &place),
-        EngineKind::SimdRDrive => run::<SimdRDrive>(arguments, &place),
-        EngineKind::Lmdb => run::<Lmdb>(arguments, &place),
-        EngineKind::Redb => run::<Redb>(arguments, &place),
-        EngineKind::Fjall => run::<Fjall>(arguments, &place),
+        EngineKind::Pentad => arguments.stage.perform::<Pentad>(&place),
+        EngineKind::Engine => arguments.stage.perform::<PentadEngine>(&place),
+        EngineKind::Limit => arguments.stage.perform::<Limit>(&place),
+        EngineKind::SimdRDrive => arguments.stage.perform::<SimdRDrive>(&place),
+        EngineKind::Lmdb => arguments.stage.perform::<Lmdb>(&place),
+        EngineKind::Redb => arguments.stage.perform::<Redb>(&place),
+        EngineKind::Fjall => arguments.stage.perform::<Fjall>(&place),
         #[cfg(feature = "rocksdb")]
-        EngineKind::RocksDb => run::<crate::engines::RocksDb>(arguments, &place),
+        EngineKind::RocksDb => arguments.stage.perform::<crate::engines::RocksDb>(&place),
         #[cfg(not(feature = "rocksdb"))]
         EngineKind::RocksDb => Err(Error::Usage("this program was built without rocksdb".to_owned())),
     }?;
     outcome.print()
-}
-
-fn run<E: Engine>(arguments: &StageArguments, place: &Place) -> Result<Outcome> {
-    arguments.stage.perform::<E>(place, arguments.session_seconds)
 }
 
 /// The settings of an engine, for the report.

@@ -24,10 +24,6 @@ pub enum Operation {
     Swap,
     /// One key is read, linearizable.
     Linearizable,
-    /// One key is read, by the leader's lease.
-    Lease,
-    /// One key is read where it is asked for.
-    Eventual,
 }
 
 /// An operation, and the way in which callers request it.

@@ -13,5 +13,5 @@ pub use latency::Latencies;
 pub use page::replace_figures;
 pub use results::{Results, Row, Spread, grouped};
 pub use sample::{Goal, Heading, Sample};
-pub use tables::{TARGETS_HEAD, side_by_side, table, verdict};
+pub use tables::{side_by_side, table};
 pub use unit::{Unit, advantage, digits, show, times};

@@ -1,10 +1,6 @@
 //! Tables in Markdown. A head or a line is a text with ` | ` between its cells.
 
 use crate::results::{Row, grouped};
-use crate::sample::Goal;
-
-/// The head of a table whose lines end in a [`verdict`].
-pub const TARGETS_HEAD: &str = "target | wanted | reached | ";
 
 /// A table below the text `above`. Without lines, both are left out.
 pub fn table(above: &str, head: &str, lines: impl IntoIterator<Item = String>) -> String {
@@ -24,14 +20,4 @@ pub fn side_by_side(rows: &[&Row], columns: &[&str], cell: impl Fn(&Row, Option<
         format!("{} | {}", line[0].first().name, Vec::from_iter(cells).join(" | "))
     });
     table("", &format!("{} | {}", rows[0].first().heading, columns.join(" | ")), lines)
-}
-
-/// Whether a target is met.
-pub fn verdict(goal: Goal, reached: Option<f64>) -> &'static str {
-    match reached {
-        // Said aloud, because a target that is quietly left out looks like one that is met.
-        None => "**no figure**",
-        Some(reached) if goal.margin(reached) >= 1.0 => "met",
-        Some(_) => "**missed**",
-    }
 }

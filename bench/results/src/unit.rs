@@ -12,8 +12,6 @@ pub enum Unit {
     Milliseconds,
     /// Microseconds.
     Microseconds,
-    /// MiB a second.
-    MebibytesPerSecond,
     /// Bytes.
     Bytes,
     /// Bytes for each live key.
@@ -27,7 +25,7 @@ pub enum Unit {
 impl Unit {
     /// Whether a larger figure is the better one.
     pub fn more_is_better(self) -> bool {
-        matches!(self, Self::PerSecond | Self::MebibytesPerSecond | Self::ShareMoreIsBetter)
+        matches!(self, Self::PerSecond | Self::ShareMoreIsBetter)
     }
 }
 
@@ -40,7 +38,6 @@ pub fn show(value: f64, unit: Unit) -> String {
         Unit::Milliseconds => format!("{} ms", digits(value)),
         Unit::Microseconds if value >= 10_000.0 => format!("{} ms", digits(value / 1000.0)),
         Unit::Microseconds => format!("{} µs", digits(value)),
-        Unit::MebibytesPerSecond => format!("{} MiB/s", digits(value)),
         Unit::Bytes => format!("{}B", scaled(value, 1000.0, &["", "k", "M", "G"])),
         Unit::BytesPerKey => format!("{} B", digits(value)),
         Unit::ShareMoreIsBetter | Unit::ShareLessIsBetter => format!("{value:.2}"),

@@ -5,7 +5,7 @@ use std::path::Path;
 use pentad_bench_callers::{Load, Loaded};
 
 use super::load::failed;
-use super::program::{Program, Usage, free_ports};
+use super::program::{Program, free_ports};
 use crate::error::{Error, Result};
 
 pub(super) struct DEngine {
@@ -46,10 +46,6 @@ impl DEngine {
     /// The process of the leader.
     pub(super) fn process_id(&self) -> u32 {
         self.programs[self.leader].id()
-    }
-
-    pub(super) fn usage(&self) -> Result<Usage> {
-        Usage::of(&self.programs)
     }
 }
 

@@ -2,17 +2,17 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tonic::transport::Channel;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response};
+use tonic_prost::ProstCodec;
 
-use super::bare::{channel, unary};
 use super::load::{self, Load, Loaded, Operation, check, failed};
-use super::program::{Program, Usage, free_ports};
-use crate::error::Result;
+use super::program::{Program, free_ports};
+use crate::error::{Error, Result};
 
 const START_MAX: Duration = Duration::from_secs(30);
 
@@ -28,8 +28,6 @@ struct PutRequest {
 struct RangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
-    #[prost(bool, tag = "7")]
-    serializable: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -74,15 +72,9 @@ pub(super) fn find() -> Option<(PathBuf, String)> {
 }
 
 pub(super) struct Etcd {
-    nodes: Vec<Program>,
-    clients: Arc<Clients>,
-}
-
-/// Whom is asked what.
-struct Clients {
+    /// The processes end with this handle.
+    _nodes: Vec<Program>,
     leader: Channel,
-    all: Vec<Channel>,
-    next: AtomicUsize,
 }
 
 impl Etcd {
@@ -113,15 +105,14 @@ impl Etcd {
             )?);
         }
         let addresses: Vec<String> = (0..3).map(client).collect();
-        let clients = Arc::new(clients(&addresses).await?);
-        let etcd = Self { nodes, clients };
+        let etcd = Self { _nodes: nodes, leader: leader(&addresses).await? };
         load::fill(etcd.asking(Operation::Put, load::VALUE_BYTES)).await?;
         Ok(etcd)
     }
 
     /// The same callers for another server of the protocol, which leads.
     pub(super) async fn connect(address: &str) -> Result<Self> {
-        Ok(Self { nodes: Vec::new(), clients: Arc::new(clients(&[address.to_owned()]).await?) })
+        Ok(Self { _nodes: Vec::new(), leader: leader(&[address.to_owned()]).await? })
     }
 
     fn asking(
@@ -130,49 +121,34 @@ impl Etcd {
         value_bytes: usize,
     ) -> impl Fn([u8; 8]) -> std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>> + Clone + Send + 'static
     {
-        let (clients, value) = (Arc::clone(&self.clients), load::value(value_bytes));
-        move |key| {
-            let (clients, value) = (Arc::clone(&clients), value.clone());
-            Box::pin(async move { clients.ask(operation, Bytes::copy_from_slice(&key), value).await })
-        }
+        let leader = self.leader.clone();
+        let value = load::value(value_bytes);
+        move |key| Box::pin(ask(leader.clone(), operation, Bytes::copy_from_slice(&key), value.clone()))
     }
 
     pub(super) async fn over_the_wire(&self, load: Load) -> Result<Loaded> {
         load::drive(load, self.asking(load.operation, load.value_bytes)).await
     }
-
-    pub(super) fn usage(&self) -> Result<Usage> {
-        Usage::of(&self.nodes)
-    }
 }
 
-impl Clients {
-    async fn ask(&self, operation: Operation, key: Bytes, value: Bytes) -> Result<()> {
-        // Pentad's increments and swaps compete with etcd's cheapest write.
-        if matches!(operation, Operation::Put | Operation::Increment | Operation::Swap) {
-            let put = PutRequest { key, value };
-            let _nothing: Nothing = unary(self.leader.clone(), "/etcdserverpb.KV/Put", put).await?;
-            return Ok(());
-        }
-        let serializable = operation == Operation::Eventual;
-        let channel = match serializable {
-            // Spread over the nodes, as our own client does it.
-            true => &self.all[self.next.fetch_add(1, Ordering::Relaxed) % self.all.len()],
-            false => &self.leader,
-        };
-        let range = RangeRequest { key, serializable };
-        let answer: RangeResponse = unary(channel.clone(), "/etcdserverpb.KV/Range", range).await?;
-        check(answer.rows.first().map(|row| &row.value[..]))
+async fn ask(leader: Channel, operation: Operation, key: Bytes, value: Bytes) -> Result<()> {
+    // Pentad's increments and swaps compete with etcd's cheapest write.
+    if matches!(operation, Operation::Put | Operation::Increment | Operation::Swap) {
+        let put = PutRequest { key, value };
+        let _nothing: Nothing = unary(leader, "/etcdserverpb.KV/Put", put).await?;
+        return Ok(());
     }
+    let answer: RangeResponse = unary(leader, "/etcdserverpb.KV/Range", RangeRequest { key }).await?;
+    check(answer.rows.first().map(|row| &row.value[..]))
 }
 
-/// Connections to all, when one of them leads.
-async fn clients(addresses: &[String]) -> Result<Clients> {
+/// A connection to the leader, once all nodes answer.
+async fn leader(addresses: &[String]) -> Result<Channel> {
     let until = Instant::now() + START_MAX;
     loop {
         let found = look(addresses).await;
         match found {
-            Ok(Some(clients)) => return Ok(clients),
+            Ok(Some(leader)) => return Ok(leader),
             Err(error) if Instant::now() > until => return Err(error),
             _ if Instant::now() > until => return Err(failed("make a cluster of etcd")("nobody leads")),
             _ => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -180,16 +156,38 @@ async fn clients(addresses: &[String]) -> Result<Clients> {
     }
 }
 
-async fn look(addresses: &[String]) -> Result<Option<Clients>> {
-    let (mut all, mut leader) = (Vec::new(), None);
+async fn look(addresses: &[String]) -> Result<Option<Channel>> {
+    let mut leader = None;
     for address in addresses {
         let channel = channel(address).await?;
         let status: StatusResponse =
             unary(channel.clone(), "/etcdserverpb.Maintenance/Status", Nothing {}).await?;
         if status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader) {
-            leader = Some(channel.clone());
+            leader = Some(channel);
         }
-        all.push(channel);
     }
-    Ok(leader.map(|leader| Clients { leader, all, next: AtomicUsize::new(0) }))
+    Ok(leader)
+}
+
+/// A connection to `address`.
+async fn channel(address: &str) -> Result<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(failed("connect"))?;
+    endpoint.tcp_nodelay(true).connect().await.map_err(failed("connect"))
+}
+
+/// One unary call.
+async fn unary<Q, A>(channel: Channel, path: &'static str, question: Q) -> Result<A>
+where
+    Q: prost::Message + Send + Sync + 'static,
+    A: prost::Message + Default + Send + Sync + 'static,
+{
+    let mut grpc = tonic::client::Grpc::new(channel);
+    grpc.ready().await.map_err(failed("call"))?;
+    let codec = ProstCodec::<Q, A>::default();
+    let answer = grpc.unary(Request::new(question), PathAndQuery::from_static(path), codec).await;
+    answer.map(Response::into_inner).map_err(|status| Error::Engine {
+        engine: "gRPC",
+        doing: path,
+        reason: status.to_string(),
+    })
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use pentad_bench_results::{Goal, Heading, Unit};
 
+use super::bare::Baselines;
 use super::d_engine::DEngine;
 use super::etcd::{self, Etcd};
 use super::load::{Loaded, VALUE_BYTES, failed};
 use super::node::{REDIS, SWITCHES, runtime};
 use super::program::Program;
 use super::rows::Row;
-use super::session::Limit;
 use super::trio::Trio;
 use crate::engines::rocksdb_library;
 use crate::error::{Error, Result};
@@ -88,11 +88,11 @@ async fn pentad(pass: &mut Pass<'_>, group: Group, cases: &[Case], millis: u64) 
     let mut trio = Trio::start(pass.directory).await?;
     if group == Group::Etcd {
         // The baselines vary with other work on the machine, so they are measured before and after the puts.
-        let mut machine = Limit::new(pass.directory, Duration::from_millis(millis / 4)).await?;
-        machine.look()?;
+        let mut baselines = Baselines::new(pass.directory)?;
+        baselines.measure(Duration::from_millis(millis / 4))?;
         let put = trio.embedded(Row::PUT_ONE.load(millis))?.p50_us;
-        machine.look()?;
-        let least = Some(machine.quantiles_us(500).iter().sum());
+        baselines.measure(Duration::from_millis(millis / 4))?;
+        let least = Some(baselines.total_us());
         let heading = Heading("time of one put on three nodes, p50", Goal::AtMost(3.0));
         pass.samples.push(heading.sample(
             heading.0,

@@ -1,11 +1,10 @@
 //! The replicated side: three nodes in three processes, what this machine allows, and etcd where there is one.
 //!
 //! Invariants: every system is given the same keys, values and numbers of callers, and is driven in a closed loop: a caller asks again
-//! when it was answered. The processor time is that of all processes of a system and of who drives it.
+//! when it was answered.
 //!
 //! | file | |
 //! | --- | --- |
-//! | `session` | a whole run: passes, order, what is collected |
 //! | `headline` | the rows of the headline |
 //! | `load` | the callers, and what they ask |
 //! | `program` | another process of this program or of another one, that ends with its handle |
@@ -13,8 +12,8 @@
 //! | `trio` | three of those |
 //! | `etcd`, `d_engine` | three nodes of etcd, and of d-engine |
 //! | `redis` | a served directory and a node of one beside Redis |
-//! | `bare` | a gRPC service that does nothing, and an echo over TCP |
-//! | `rows`, `page` | the loads and the systems; their tables and targets |
+//! | `bare` | the times of a bare sync and of a round trip |
+//! | `rows` | the loads |
 
 mod bare;
 mod d_engine;
@@ -22,15 +21,12 @@ mod etcd;
 mod headline;
 mod load;
 mod node;
-mod page;
 mod program;
 mod redis;
 mod rows;
-mod session;
 mod trio;
 
-pub(crate) use bare::perform as serve_bare;
+pub(crate) use bare::serve_echo;
 pub(crate) use headline::perform as headline;
 pub(crate) use node::perform as serve_node;
 pub(crate) use redis::{perform as beside_redis, serve_directory};
-pub(crate) use session::perform;

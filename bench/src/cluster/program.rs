@@ -1,13 +1,10 @@
-//! Another process: started, spoken to line by line, its processor time read, ended with its handle.
+//! Another process: started, spoken to line by line, ended with its handle.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
-
-use nix::unistd::{SysconfVar, sysconf};
 
 use super::load::failed;
 use crate::error::{Error, Result};
@@ -102,57 +99,6 @@ pub(super) fn free_ports(count: usize) -> Result<Vec<u16>> {
     bound.iter().map(|socket| Ok(socket.local_addr().map_err(failed("find a port"))?.port())).collect()
 }
 
-/// The resources that some processes and this one have used so far.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Usage {
-    pub(super) processor: Duration,
-    /// Bytes that they have sent to the disk, in whole pages.
-    pub(super) written: u64,
-}
-
-impl Usage {
-    pub(super) fn of<'p>(programs: impl IntoIterator<Item = &'p Program>) -> Result<Self> {
-        let mut usage = Self { processor: processor_time("self")?, written: 0 };
-        for id in programs.into_iter().map(|program| program.child.id().to_string()) {
-            usage.processor += processor_time(&id)?;
-            usage.written += written_bytes(&id)?;
-        }
-        Ok(usage)
-    }
-
-    pub(super) fn since(self, before: Self) -> Self {
-        Self { processor: self.processor - before.processor, written: self.written - before.written }
-    }
-}
-
-fn written_bytes(id: &str) -> Result<u64> {
-    let path = PathBuf::from(format!("/proc/{id}/io"));
-    let text = fs::read_to_string(&path).map_err(Error::file(&path))?;
-    let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
-    bytes.ok_or_else(|| Error::System {
-        what: "written bytes",
-        reason: format!("{} says {text:?}", path.display()),
-    })
-}
-
-/// The processor time of the process `id`, which may be `self`.
-fn processor_time(id: &str) -> Result<Duration> {
-    let path = PathBuf::from(format!("/proc/{id}/stat"));
-    let stat = fs::read_to_string(&path).map_err(Error::file(&path))?;
-    let ticks = ticks(&stat).ok_or_else(|| Error::System {
-        what: "processor time",
-        reason: format!("{} says {stat:?}", path.display()),
-    })?;
-    let a_second = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
-    Ok(Duration::from_secs_f64(ticks as f64 / a_second as f64))
-}
-
-/// User and system time, the 14th and 15th word; the second one is the name, in brackets, which may hold spaces.
-fn ticks(stat: &str) -> Option<u64> {
-    let mut words = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
-    Some(words.next()?.parse::<u64>().ok()? + words.next()?.parse::<u64>().ok()?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,15 +108,7 @@ mod tests {
         let mut program = Program::start(Path::new("/bin/cat"), &[]).unwrap();
         program.tell("a line").unwrap();
         assert_eq!(program.hear().unwrap(), "a line");
-        assert!(Usage::of([&program]).is_ok());
         program.stdin = None;
         assert!(program.hear().is_err() && program.tell("more").is_err());
-    }
-
-    #[test]
-    fn ticks_are_found_behind_a_name_with_spaces() {
-        let stat = "7 (a (b) c) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14";
-        assert_eq!(ticks(stat), Some(11 + 12));
-        assert_eq!(ticks("7 nothing"), None);
     }
 }

@@ -9,7 +9,7 @@ use pentad_client::{Client, ClientApi, NodeRole};
 use super::etcd::Etcd;
 use super::load::{self, Load, Loaded, Operation, failed};
 use super::node::ETCD;
-use super::program::{Program, Usage};
+use super::program::Program;
 use crate::error::{Error, Result};
 
 /// How long all three may take until they vote.
@@ -83,10 +83,6 @@ impl Trio {
         leader.tell(&serde_json::to_string(&load).map_err(Error::json("a load"))?)?;
         let line = leader.hear()?;
         serde_json::from_str(&line).map_err(Error::json(&line))
-    }
-
-    pub(super) fn usage(&self) -> Result<Usage> {
-        Usage::of(&self.nodes)
     }
 
     /// Fails when the cluster is not what it was in the beginning.

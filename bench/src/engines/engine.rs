@@ -4,7 +4,6 @@
 //! sums up every byte that it reads.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use crate::data::{DataSet, Sum};
 use crate::error::Result;
@@ -20,8 +19,6 @@ pub(crate) struct Place {
     pub(crate) durable: bool,
     /// Whether no change log is kept, where a store could keep one.
     pub(crate) retention_off: bool,
-    /// Whether to use the calls of a store's tutorial, where it also has faster ones.
-    pub(crate) plain_calls: bool,
     /// Whether to compress everything with LZ4.
     pub(crate) compressed: bool,
 }
@@ -68,17 +65,9 @@ pub(crate) trait Engine: Sized + Send + Sync {
     /// Writes all rows in one commit, handed to the operating system but not synced.
     fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()>;
 
-    /// Deletes all keys in one commit, likewise.
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()>;
-
     /// Writes one row in a commit of its own, likewise.
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.put_batch(&[(key, value)])
-    }
-
-    /// Writes one row that lives for a time, like [`Engine::put`]; false when the store cannot end it by itself.
-    fn put_for(&self, key: &[u8], value: &[u8], _lives: Duration) -> Result<bool> {
-        self.put(key, value).map(|()| false)
     }
 
     /// Writes one row in a commit of its own that is on the disk when this returns.
@@ -91,9 +80,6 @@ pub(crate) trait Engine: Sized + Send + Sync {
     fn compact(&mut self) -> Result<()> {
         Ok(())
     }
-
-    /// Writes one large value that is on the disk when this returns, by the best way that the store has for it.
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()>;
 
     /// Why the store cannot do something; `None` when it can.
     fn lacks(_ability: Ability) -> Option<&'static str> {

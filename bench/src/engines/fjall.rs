@@ -80,14 +80,6 @@ impl Engine for Fjall {
         batch.commit().during(NAME, "committing")
     }
 
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        let mut batch = self.database.batch().durability(self.mode());
-        for key in keys {
-            batch.remove(&self.rows, *key);
-        }
-        batch.commit().during(NAME, "committing")
-    }
-
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.rows.insert(key, value).during(NAME, "inserting")
     }
@@ -104,11 +96,6 @@ impl Engine for Fjall {
     fn compact(&mut self) -> Result<()> {
         self.rows.rotate_memtable_and_wait().during(NAME, "flushing")?;
         self.rows.major_compact().during(NAME, "compacting")
-    }
-
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.put(key, value)?;
-        self.sync()
     }
 }
 

@@ -93,19 +93,17 @@ impl Limit {
     /// Points the table to the entry at `start`.
     fn index(&self, record: &Record<'_>, start: usize) {
         let hash = key_hash(record.key);
-        let (slot, old) = self.find(record.key, hash);
-        match record.value {
-            Some(_) => self.table.set(slot, hash, (start / record::UNIT) as u64),
-            None if old.is_some() => self.table.remove(slot),
-            None => {}
-        }
+        let (slot, _) = self.find(record.key, hash);
+        self.table.set(slot, hash, (start / record::UNIT) as u64);
     }
 
-    fn append<'r>(&self, rows: impl Iterator<Item = (&'r [u8], Option<&'r [u8]>)>) -> Result<()> {
+    fn append(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
         let mut writer = self.writer();
         let mut buffer = std::mem::take(&mut writer.buffer);
         buffer.clear();
-        rows.for_each(|(key, value)| record::write(key, value, &mut buffer));
+        for (key, value) in rows {
+            record::write(key, value, &mut buffer);
+        }
         let end = writer.tail + buffer.len();
         if end > self.log.bytes().len() {
             return Err(Error::Engine {
@@ -147,7 +145,7 @@ impl Engine for Limit {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(&path);
         let file = file.map_err(Error::file(&path))?;
-        // Overwriting and churning write the data several times; unwritten room costs neither disk nor memory.
+        // Overwrites write the data several times; unwritten room costs neither disk nor memory.
         let length = length.next_multiple_of(record::UNIT as u64);
         let room = length + place.data.logical_bytes() * 16 + (4 << 30);
         file.set_len(room).map_err(Error::file(&path))?;
@@ -180,11 +178,7 @@ impl Engine for Limit {
     }
 
     fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
-        self.append(rows.iter().map(|(key, value)| (*key, Some(*value))))
-    }
-
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        self.append(keys.iter().map(|key| (*key, None)))
+        self.append(rows)
     }
 
     fn put_durable(&self, _: &[u8], _: &[u8]) -> Result<()> {
@@ -193,11 +187,6 @@ impl Engine for Limit {
 
     fn sync(&self) -> Result<()> {
         self.order();
-        self.file.sync_data().map_err(Error::file(&self.path))
-    }
-
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.append(std::iter::once((key, Some(value))))?;
         self.file.sync_data().map_err(Error::file(&self.path))
     }
 
@@ -210,7 +199,7 @@ impl Reader for LimitReader<'_> {
     #[inline]
     fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
         let (_, record) = self.limit.find(key, key_hash(key));
-        Ok(record.and_then(|record| record.value).map(|value| sum.add(value)).is_some())
+        Ok(record.map(|record| sum.add(record.value)).is_some())
     }
 
     /// Three passes, so that the misses of one pass overlap: slots, entries, values.
@@ -222,7 +211,7 @@ impl Reader for LimitReader<'_> {
         self.hashes.iter().for_each(|hash| limit.prefetch_entry(*hash));
         self.found.clear();
         self.found.extend(keys.iter().zip(&self.hashes).map(|(key, hash)| limit.find(key, *hash).1));
-        let values = self.found.iter().flatten().filter_map(|record| record.value);
+        let values = self.found.iter().flatten().map(|record| record.value);
         Ok(values.map(|value| sum.add(value)).count() as u64)
     }
 
@@ -237,7 +226,7 @@ impl Reader for LimitReader<'_> {
         let mut rows = 0;
         order.walk(self.limit.log.bytes(), from, direction, rows_max, &mut |row| {
             sum.add(row.key);
-            sum.add(row.value.unwrap_or_default());
+            sum.add(row.value);
             rows += 1;
             ControlFlow::Continue(())
         });

@@ -8,7 +8,6 @@
 
 pub(super) mod environment;
 
-use std::io::Write;
 use std::ops::Bound;
 
 use heed::types::Bytes;
@@ -83,23 +82,12 @@ impl Engine for Lmdb {
         })
     }
 
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        self.write(|transaction| keys.iter().try_for_each(|key| self.rows.delete(transaction, key).map(drop)))
-    }
-
     fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.put(key, value)
     }
 
     fn sync(&self) -> Result<()> {
         self.environment.force_sync().during(NAME, "syncing")
-    }
-
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.write(|transaction| {
-            self.rows.put_reserved(transaction, key, value.len(), |reserved| reserved.write_all(value))
-        })?;
-        self.sync()
     }
 }
 

@@ -1,12 +1,10 @@
 //! Pentad through the blocking `Store` of `pentad-any`, with the settings of [the engine](super::pentad_engine).
 
-use std::io::Write;
 use std::path::Path;
-use std::time::Duration;
 
-use pentad_any::{Batch, Bytes, Durability, Expiry, LocalOptions, Options, Store};
+use pentad_any::{Batch, Bytes, LocalOptions, Options, Store};
 
-use super::pentad_engine::{PIECE_BYTES, options};
+use super::pentad_engine::options;
 use super::{Direction, Engine, PentadEngine, Place, Reader};
 use crate::data::Sum;
 use crate::error::{During, Result};
@@ -46,20 +44,8 @@ impl Engine for Pentad {
         self.store.commit(batch).map(drop).during(NAME, "committing")
     }
 
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        let mut batch = Batch::new();
-        for key in keys {
-            batch.delete(key);
-        }
-        self.store.commit(batch).map(drop).during(NAME, "committing")
-    }
-
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.store.put(key, value).map(drop).during(NAME, "putting")
-    }
-
-    fn put_for(&self, key: &[u8], value: &[u8], lives: Duration) -> Result<bool> {
-        self.store.put_expiring(key, value, lives).map(|_| true).during(NAME, "putting")
     }
 
     fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()> {
@@ -72,18 +58,6 @@ impl Engine for Pentad {
 
     fn compact(&mut self) -> Result<()> {
         self.store.compact().during(NAME, "compacting")
-    }
-
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        let mut stream = self.store.stream().during(NAME, "starting a stream")?;
-        for piece in value.chunks(PIECE_BYTES) {
-            stream.write_all(piece).during(NAME, "writing a stream")?;
-        }
-        let staged = stream.finish().during(NAME, "finishing a stream")?;
-        let mut batch = Batch::new();
-        batch.put_content(key, staged, Expiry::Never);
-        batch.durability = Durability::Durable;
-        self.store.commit(batch).map(drop).during(NAME, "committing a stream")
     }
 
     fn index_bytes(directory: &Path) -> Result<Option<u64>> {

@@ -1,37 +1,31 @@
 //! Pentad through its own engine interface.
 //!
 //! Defaults, with these exceptions. Workloads that say "nothing durable until the end" commit at durability `Os` and end
-//! with one `sync`; durable puts use the default, `Disk`. Where a workload overwrites or deletes, retention is off
+//! with one `sync`; durable puts use the default, `Disk`. Where a workload overwrites, retention is off
 //! (`Retention::Commits(0)`), because the other stores keep no change log either.
 
 use std::fs;
-use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::Duration;
 
-use pentad_engine::{Batch, Compression, Durability, Expiry, Options, Retention, Store};
+use pentad_engine::{Batch, Compression, Durability, Options, Retention, Store};
 
 use super::{Direction, Engine, Place, Reader};
 use crate::data::Sum;
 use crate::error::{During, Error, Result};
 
 const NAME: &str = "engine";
-/// A stream is handed over in pieces of this size.
-pub(super) const PIECE_BYTES: usize = 1 << 20;
 
 /// An open store.
 #[derive(Debug)]
 pub(crate) struct PentadEngine {
     store: Store,
-    plain_calls: bool,
 }
 
 /// Reads the present; a store needs no transaction for it.
 #[derive(Debug)]
 pub(crate) struct PentadReader<'a> {
     store: &'a Store,
-    plain_calls: bool,
 }
 
 pub(super) fn options(place: &Place) -> Options {
@@ -52,15 +46,14 @@ pub(super) fn options(place: &Place) -> Options {
 
 impl Engine for PentadEngine {
     const SETTINGS: &'static str = "defaults; durability Os with one sync at the end where nothing has to be durable \
-                                    before, else Disk; retention off in `large` and where rows are overwritten, \
-                                    deleted or expire, except in `ordinary`";
+                                    before, else Disk; retention off in `large` and where rows are overwritten";
     const COMPRESSES: bool = true;
 
     type Reader<'a> = PentadReader<'a>;
 
     fn open(place: &Place) -> Result<Self> {
         let store = options(place).open(&place.directory).during(NAME, "opening")?;
-        Ok(Self { store, plain_calls: place.plain_calls })
+        Ok(Self { store })
     }
 
     fn close(self) -> Result<()> {
@@ -68,37 +61,17 @@ impl Engine for PentadEngine {
     }
 
     fn reader(&self) -> Result<Self::Reader<'_>> {
-        Ok(PentadReader { store: &self.store, plain_calls: self.plain_calls })
+        Ok(PentadReader { store: &self.store })
     }
 
     fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
         let mut batch = Batch::new();
-        if self.plain_calls {
-            for (key, value) in rows {
-                batch.put(key, *value);
-            }
-        } else {
-            batch.put_all(rows);
-        }
-        self.store.commit(batch).map(drop).during(NAME, "committing")
-    }
-
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        let mut batch = Batch::new();
-        for key in keys {
-            batch.delete(key);
-        }
+        batch.put_all(rows);
         self.store.commit(batch).map(drop).during(NAME, "committing")
     }
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.store.put(key, value).map(drop).during(NAME, "putting")
-    }
-
-    fn put_for(&self, key: &[u8], value: &[u8], lives: Duration) -> Result<bool> {
-        let mut batch = Batch::new();
-        batch.put_expiring(key, value, Expiry::After(lives));
-        self.store.commit(batch).map(|_| true).during(NAME, "putting")
     }
 
     fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()> {
@@ -111,17 +84,6 @@ impl Engine for PentadEngine {
 
     fn compact(&mut self) -> Result<()> {
         self.store.compact().map(drop).during(NAME, "compacting")
-    }
-
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        let mut stream = self.store.stream().during(NAME, "starting a stream")?;
-        for piece in value.chunks(PIECE_BYTES) {
-            stream.write_all(piece).during(NAME, "writing a stream")?;
-        }
-        let staged = stream.finish().during(NAME, "finishing a stream")?;
-        let mut batch = Batch::new();
-        batch.put(key, staged).durability(Durability::Disk);
-        self.store.commit(batch).map(drop).during(NAME, "committing a stream")
     }
 
     fn index_bytes(directory: &Path) -> Result<Option<u64>> {
@@ -145,9 +107,6 @@ impl Engine for PentadEngine {
 
 impl Reader for PentadReader<'_> {
     fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
-        if self.plain_calls {
-            return Ok(self.store.get(key).during(NAME, "getting")?.map(|value| sum.add(&value)).is_some());
-        }
         let found = self.store.with_value(key, |value| sum.add(value)).during(NAME, "getting")?;
         Ok(found.is_some())
     }
@@ -173,18 +132,6 @@ impl Reader for PentadReader<'_> {
             (Some(key), Direction::Forward) => self.store.range(key..),
             (Some(key), Direction::Backward) => self.store.range(..=key),
         };
-        if self.plain_calls {
-            let add = |rows, row: <pentad_engine::Range as Iterator>::Item| {
-                let (key, value) = row.during(NAME, "reading a range")?;
-                sum.add(&key);
-                sum.add(&value);
-                Ok(rows + 1)
-            };
-            return match direction {
-                Direction::Forward => range.take(rows_max).try_fold(0, add),
-                Direction::Backward => range.rev().take(rows_max).try_fold(0, add),
-            };
-        }
         let mut rows = 0;
         let add = |key: &[u8], value: &[u8]| {
             sum.add(key);

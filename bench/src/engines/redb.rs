@@ -78,16 +78,6 @@ impl Engine for Redb {
         })
     }
 
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        self.write(self.durability, |transaction| {
-            let mut table = transaction.open_table(TABLE)?;
-            for key in keys {
-                table.remove(key)?;
-            }
-            Ok(())
-        })
-    }
-
     fn put_durable(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.put(key, value)
     }
@@ -98,14 +88,6 @@ impl Engine for Redb {
 
     fn compact(&mut self) -> Result<()> {
         self.database.compact(redb::CompactionMode::Maximum).map(drop).during(NAME, "compacting")
-    }
-
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.write(Durability::Immediate, |transaction| {
-            let mut table = transaction.open_table(TABLE)?;
-            table.insert_reserve(key, value.len())?.as_mut().copy_from_slice(value);
-            Ok(())
-        })
     }
 }
 

@@ -89,14 +89,6 @@ impl Engine for RocksDb {
         self.database.write_opt(batch, &self.options()).during(NAME, "writing a batch")
     }
 
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        let mut batch = WriteBatch::default();
-        for key in keys {
-            batch.delete(key);
-        }
-        self.database.write_opt(batch, &self.options()).during(NAME, "writing a batch")
-    }
-
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.database.put_opt(key, value, &self.options()).during(NAME, "putting")
     }
@@ -113,11 +105,6 @@ impl Engine for RocksDb {
         self.database.flush().during(NAME, "flushing")?;
         self.database.compact_range::<&[u8], &[u8]>(None, None);
         Ok(())
-    }
-
-    fn put_large(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.put(key, value)?;
-        self.sync()
     }
 }
 

@@ -58,10 +58,6 @@ impl Engine for SimdRDrive {
         self.store.batch_write(rows).map(drop).during(NAME, "writing a batch")
     }
 
-    fn delete_batch(&self, keys: &[&[u8]]) -> Result<()> {
-        self.store.batch_delete(keys).map(drop).during(NAME, "deleting a batch")
-    }
-
     fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.store.write(key, value).map(drop).during(NAME, "writing")
     }
@@ -73,11 +69,6 @@ impl Engine for SimdRDrive {
 
     fn sync(&self) -> Result<()> {
         self.file.sync_data().during(NAME, "syncing its file")
-    }
-
-    fn put_large(&self, key: &[u8], mut value: &[u8]) -> Result<()> {
-        self.store.write_stream(key, &mut value).during(NAME, "writing a stream")?;
-        self.sync()
     }
 
     fn lacks(ability: Ability) -> Option<&'static str> {

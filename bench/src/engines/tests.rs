@@ -23,10 +23,6 @@ fn sum<'a>(rows: impl Iterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>) -> Sum {
 }
 
 fn check<E: Engine>() {
-    check_calls::<E>(false);
-}
-
-fn check_calls<E: Engine>(plain_calls: bool) {
     let directory = tempfile::tempdir().unwrap();
     let data = DataSet { size: Size::V100, shape: Shape::Path, quick: true, memory_part: None };
     let place = Place {
@@ -35,23 +31,21 @@ fn check_calls<E: Engine>(plain_calls: bool) {
         durable: true,
         retention_off: true,
         compressed: false,
-        plain_calls,
     };
     let engine = E::open(&place).unwrap();
     let (keys, values) = (data.keys(0..ROWS), data.values());
     let mut model = Model::new();
 
-    // Everything is put, the first half again with other values; every tenth is deleted, and the last one put alone.
+    // Every tenth key stays absent. The first half is put again with other values, and the last key alone.
     for version in [0, 1] {
         let count = if version == 0 { keys.len() } else { keys.len() / 2 };
-        let rows: Vec<(&[u8], &[u8])> =
-            (0..count).map(|at| (keys.get(at), values.get(at as u64, version))).collect();
+        let rows: Vec<(&[u8], &[u8])> = (0..count)
+            .filter(|at| at % 10 != 0)
+            .map(|at| (keys.get(at), values.get(at as u64, version)))
+            .collect();
         engine.put_batch(&rows).unwrap();
         model.extend(rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())));
     }
-    let gone: Vec<&[u8]> = (0..keys.len()).step_by(10).map(|at| keys.get(at)).collect();
-    engine.delete_batch(&gone).unwrap();
-    gone.iter().for_each(|key| assert!(model.remove(*key).is_some()));
     let last = keys.get(keys.len() - 1);
     let put = if E::lacks(Ability::DurablePut).is_some() { E::put } else { E::put_durable };
     put(&engine, last, b"alone").unwrap();
@@ -78,7 +72,7 @@ fn check_calls<E: Engine>(plain_calls: bool) {
             (reader.scan(from, direction, rows, &mut sum).unwrap(), sum)
         };
         assert_eq!(scan(None, Direction::Forward, usize::MAX), (model.len() as u64, sum(model.iter())));
-        // From a key that is there, from one that was deleted, and from one that never was.
+        // From a key that is there, and from two that are not.
         for from in [keys.get(1), keys.get(10), b"/srv/m".as_slice()] {
             let forward = scan(Some(from), Direction::Forward, 7);
             assert_eq!(forward.1, sum(model.range(from.to_vec()..).take(7)), "{}", from.escape_ascii());
@@ -92,13 +86,6 @@ fn check_calls<E: Engine>(plain_calls: bool) {
         }
     }
     drop(reader);
-
-    let large = vec![0x5a; 200_000];
-    engine.put_large(b"large", &large).unwrap();
-    let (mut found, mut expected) = (Sum::default(), Sum::default());
-    expected.add(&large);
-    assert!(engine.reader().unwrap().get(b"large", &mut found).unwrap());
-    assert_eq!(found, expected);
     engine.close().unwrap();
 }
 
@@ -106,7 +93,6 @@ fn check_calls<E: Engine>(plain_calls: bool) {
 fn pentad_answers_as_a_map_does() {
     check::<Pentad>();
     check::<PentadEngine>();
-    check_calls::<PentadEngine>(true);
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(super) fn run(pass: &mut Pass<'_>) -> Result<()> {
         let directory = pass.directory.join(kind.name());
         for stage in [Stage::Short, Stage::Open] {
             flush(pass.directory)?;
-            let outcome = run_stage(pass.arguments, kind, stage, data, &directory, None)?;
+            let outcome = run_stage(kind, stage, data, &directory, None)?;
             collector.add(&mut results, kind, outcome)?;
         }
         fs::remove_dir_all(&directory).map_err(Error::file(&directory))?;

@@ -1,7 +1,6 @@
-//! A run of the long workloads, its tables and its targets.
+//! A run of the long workloads, and its tables.
 
 mod page;
 mod session;
-mod targets;
 
 pub(crate) use session::perform;

@@ -2,7 +2,6 @@
 
 use pentad_bench_results::{Row, advantage, grouped, show, side_by_side, times};
 
-use super::targets;
 use crate::engines::EngineKind;
 use crate::report::{Layout, Report};
 use crate::workloads::WORKLOADS;
@@ -20,7 +19,7 @@ fn text(report: &Report) -> String {
     let mut engines = Vec::from(EngineKind::ALL.map(EngineKind::name));
     engines.retain(|engine| results.notes.iter().any(|(name, _)| name == engine));
     let mut text = report.conditions(|group| results.rows.iter().all(|row| row.group != group));
-    text += &format!("\n{}### How to read the tables\n\n{HOW_TO_READ}\n", targets::all(results));
+    text += &format!("\n### How to read the tables\n\n{HOW_TO_READ}\n");
     for mut set in grouped(&results.rows, |row| &row.group) {
         let (data, passes) = (&set[0].group, set.iter().map(|row| row.samples.len()).max().unwrap_or(0));
         text += &format!("\n### {data}, {passes} {}\n\n", if passes == 1 { "pass" } else { "passes" });

@@ -22,8 +22,6 @@ use crate::workloads::Stage;
 /// stores follow each other closely. Larger data sets run one store after the other, or they would push each other out of
 /// the page cache.
 const TOGETHER_BYTES_MAX: u64 = 1 << 29;
-/// A large value with what a store may need while it writes it.
-const STREAM_BYTES: u64 = 3 << 30;
 
 /// Runs everything that the arguments ask for.
 pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
@@ -39,8 +37,8 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
         return Err(Error::Usage("none of these workloads runs on these data sets".to_owned()));
     }
     let (mut report, out) = (Report::new(&arguments.dir)?, arguments.out());
-    for (data, stages) in &plan {
-        check_space(&arguments.dir, needed_bytes(*data, stages, &engines))?;
+    for (data, _) in &plan {
+        check_space(&arguments.dir, needed_bytes(*data, &engines))?;
     }
     let scratch = scratch(&arguments.dir)?;
     if arguments.add {
@@ -74,7 +72,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
                 let begun = Instant::now();
                 flush(scratch.path())?;
                 let limit = limit.as_ref().filter(|_| !matches!(stage, Stage::YcsbLoad | Stage::LargeFill));
-                let outcome = match run_stage(arguments, *kind, *stage, *data, &directory, limit) {
+                let outcome = match run_stage(*kind, *stage, *data, &directory, limit) {
                     Err(error @ Error::Child { .. }) if *stage == Stage::LargeLoad => {
                         let mut outcome = Outcome::default();
                         outcome.skip("large", "load", &error.to_string());
@@ -117,23 +115,13 @@ fn allowed_bytes(data: DataSet, part: u64, stages: &[Stage]) -> u64 {
     data.logical_bytes() / part + PROGRAM_BYTES + if holds_keys { 2 * keys } else { 0 }
 }
 
-fn needed_bytes(data: DataSet, stages: &[Stage], engines: &[EngineKind]) -> u64 {
-    let churns = stages.contains(&Stage::Churn);
+fn needed_bytes(data: DataSet, engines: &[EngineKind]) -> u64 {
     let times = |kind: &EngineKind| match kind {
         // They keep every version.
-        EngineKind::Limit | EngineKind::SimdRDrive => {
-            if churns {
-                12
-            } else {
-                4
-            }
-        }
+        EngineKind::Limit | EngineKind::SimdRDrive => 4,
         EngineKind::Redb => 8,
         _ => 5,
     };
     let rows = engines.iter().map(|kind| times(kind) * data.logical_bytes());
-    let rows =
-        if data.logical_bytes() <= TOGETHER_BYTES_MAX { rows.sum::<u64>() } else { rows.max().unwrap_or(0) };
-    let streams = if stages.contains(&Stage::StreamWrite) { engines.len() as u64 * STREAM_BYTES } else { 0 };
-    rows + if data.quick { streams / 16 } else { streams }
+    if data.logical_bytes() <= TOGETHER_BYTES_MAX { rows.sum::<u64>() } else { rows.max().unwrap_or(0) }
 }

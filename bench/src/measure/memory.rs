@@ -51,7 +51,7 @@ impl Memory {
 }
 
 /// Anonymous bytes of this process in memory.
-pub(crate) fn anonymous_bytes() -> Result<u64> {
+fn anonymous_bytes() -> Result<u64> {
     let path = Path::new("/proc/self/status");
     let status = fs::read_to_string(path).map_err(Error::file(path))?;
     let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));

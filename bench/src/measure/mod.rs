@@ -6,7 +6,7 @@ mod memory_limit;
 mod meter;
 
 pub(crate) use disk::{allocated_bytes, evict, flush, free_bytes, warm};
-pub(crate) use memory::{Memory, anonymous_bytes};
+pub(crate) use memory::Memory;
 pub(crate) use memory_limit::MemoryLimit;
 #[cfg(feature = "cluster")]
 pub(crate) use meter::context_switches;

@@ -3,17 +3,12 @@
 
 mod basic;
 mod batches;
-mod churn;
 mod documents;
 mod large;
 mod mixed;
-mod ordinary;
-mod queue;
 mod records;
-mod sessions;
 mod short;
 mod stages;
-mod stream;
 mod ycsb;
 
 #[cfg(feature = "cluster")]

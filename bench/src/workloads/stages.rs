@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use super::basic::{
     w01_load, w02_durable_puts, w03_get, w04_absent, w05_ranges, w06_overwrite, w07_get_many, w08_open,
 };
-use super::{churn, documents, large, mixed, ordinary, queue, records, sessions, short, stream, ycsb};
+use super::{documents, large, mixed, records, short, ycsb};
 use crate::data::{DataSet, Size};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
@@ -18,7 +18,7 @@ use crate::measure::warm;
 use crate::outcome::Outcome;
 
 /// The names that `--workloads` takes.
-pub(crate) const WORKLOADS: [&str; 20] = [
+pub(crate) const WORKLOADS: [&str; 15] = [
     "W1",
     "W2",
     "W3",
@@ -30,11 +30,6 @@ pub(crate) const WORKLOADS: [&str; 20] = [
     "W9",
     "W10",
     "mixed",
-    "churn",
-    "queue",
-    "sessions",
-    "stream",
-    "ordinary",
     "ycsb",
     "large",
     "documents",
@@ -61,20 +56,8 @@ pub(crate) enum Stage {
     Overwrite,
     /// Reads and writes from two threads.
     Mixed,
-    /// Overwrites and deletes until the store has to clean up.
-    Churn,
-    /// Takes and deletes the first job of a queue until it is empty, in a store of its own.
-    Queue,
-    /// Sessions that begin and end at a fixed pace, in a store of their own.
-    Sessions,
     /// Durable puts, in a store of their own.
     Durable,
-    /// Writes one large value, in a store of its own.
-    StreamWrite,
-    /// Reads it.
-    StreamRead,
-    /// Loads, reads and overwrites with the plain calls, in a store of its own.
-    Ordinary,
     /// Fills a store for YCSB.
     YcsbLoad,
     /// Runs YCSB A to F on it.
@@ -97,7 +80,7 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 23] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::Load,
         Self::Open,
         Self::Read,
@@ -106,13 +89,7 @@ impl Stage {
         Self::OpenKilled,
         Self::Overwrite,
         Self::Mixed,
-        Self::Churn,
-        Self::Queue,
-        Self::Sessions,
         Self::Durable,
-        Self::StreamWrite,
-        Self::StreamRead,
-        Self::Ordinary,
         Self::YcsbLoad,
         Self::Ycsb,
         Self::LargeLoad,
@@ -133,12 +110,7 @@ impl Stage {
             Self::Kill => &["W8"],
             Self::Overwrite => &["W6", "W9"],
             Self::Mixed => &["mixed"],
-            Self::Churn => &["churn"],
-            Self::Queue => &["queue"],
-            Self::Sessions => &["sessions"],
             Self::Durable => &["W2"],
-            Self::StreamWrite | Self::StreamRead => &["stream"],
-            Self::Ordinary => &["ordinary"],
             Self::YcsbLoad | Self::Ycsb => &["ycsb"],
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => &["large"],
             Self::Documents | Self::Compressed => &["documents"],
@@ -150,11 +122,7 @@ impl Stage {
     /// The name of the directory that it works in, under the one of the engine.
     pub(crate) fn store(self) -> &'static str {
         match self {
-            Self::Queue => "queue",
-            Self::Sessions => "sessions",
             Self::Durable => "durable",
-            Self::StreamWrite | Self::StreamRead => "stream",
-            Self::Ordinary => "ordinary",
             Self::YcsbLoad | Self::Ycsb => "ycsb",
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => "large",
             Self::Documents => "documents",
@@ -170,15 +138,7 @@ impl Stage {
         let has_figures =
             |stage: Self| stage.workloads().iter().any(|name| workloads.iter().any(|w| w == name));
         let fits = |stage: Self| match stage {
-            Self::Durable
-            | Self::Documents
-            | Self::Compressed
-            | Self::Records
-            | Self::Churn
-            | Self::Queue
-            | Self::Sessions
-            | Self::StreamWrite
-            | Self::StreamRead => first,
+            Self::Durable | Self::Documents | Self::Compressed | Self::Records => first,
             // It would show nothing with ten million entries that it does not show with one.
             Self::Mixed => data.size != Size::V100Ten,
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => data.memory_part.is_some(),
@@ -194,7 +154,7 @@ impl Stage {
     }
 
     /// Does it. Only [`Stage::Kill`] leaves the store open.
-    pub(crate) fn perform<E: Engine>(self, place: &Place, session_seconds: u64) -> Result<Outcome> {
+    pub(crate) fn perform<E: Engine>(self, place: &Place) -> Result<Outcome> {
         let mut outcome = Outcome::default();
         if place.data.memory_part.is_none() && self != Self::ColdRead {
             warm(&place.directory)?;
@@ -217,13 +177,7 @@ impl Stage {
             }
             Self::Overwrite => w06_overwrite::run::<E>(place, &mut outcome)?,
             Self::Mixed => mixed::run::<E>(place, &mut outcome)?,
-            Self::Churn => churn::run::<E>(place, &mut outcome)?,
-            Self::Queue => queue::run::<E>(place, &mut outcome)?,
-            Self::Sessions => sessions::run::<E>(place, session_seconds, &mut outcome)?,
             Self::Durable => w02_durable_puts::run::<E>(place, &mut outcome)?,
-            Self::StreamWrite => stream::write::<E>(place, &mut outcome)?,
-            Self::StreamRead => stream::read::<E>(place, &mut outcome)?,
-            Self::Ordinary => ordinary::run::<E>(place, &mut outcome)?,
             Self::YcsbLoad => ycsb::load::<E>(place)?,
             Self::Ycsb => ycsb::run::<E>(place, &mut outcome)?,
             Self::LargeLoad => large::load::<E>(place, &mut outcome)?,
@@ -270,6 +224,6 @@ mod tests {
         assert_eq!(needed("W8", false), [Stage::Load, Stage::Open, Stage::Kill, Stage::OpenKilled]);
         let ten = DataSet { size: Size::V100Ten, ..SMALL };
         assert_eq!(Stage::needed(&["mixed".to_owned()], ten, true), []);
-        assert_eq!(needed("churn", false), []);
+        assert_eq!(needed("records", false), []);
     }
 }

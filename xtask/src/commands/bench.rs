@@ -16,7 +16,6 @@ use crate::workspaces::Other;
 
 /// Left out unless it is named or built already, because building it takes most of an hour.
 const ROCKSDB: &str = "rocksdb";
-const CLUSTER: &str = "cluster";
 /// Every run has these features, so that a choice of rows costs no build.
 const FEATURES: &str = "cluster,origins";
 
@@ -38,8 +37,7 @@ pub(crate) struct Arguments {
     /// pentad-any always runs
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     engines: Vec<String>,
-    /// Only these workloads, separated by commas: W1 to W10, mixed, churn, queue, sessions, stream,
-    /// ordinary, ycsb, large, documents, records
+    /// Only these workloads, separated by commas: W1 to W10, mixed, ycsb, large, documents, records
     #[arg(long, value_name = "NAMES")]
     workloads: Option<String>,
     /// Only these value sizes, separated by commas: v100, v8, v1k, v4k, v100-10m
@@ -57,9 +55,6 @@ pub(crate) struct Arguments {
     /// Write the measured groups into the docs, and draw the chart of the README
     #[arg(long)]
     publish: bool,
-    /// Run the long workloads of three nodes instead of the headline: minutes
-    #[arg(long, conflicts_with_all = ["quick", "rows", "long", "publish", "engines", "workloads", "sizes", "shapes"])]
-    cluster: bool,
     /// Also run d-engine, which builds RocksDB unless ROCKSDB_LIB_DIR names a built one
     #[arg(long)]
     d_engine: bool,
@@ -113,7 +108,7 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
 }
 
 fn program_arguments(workspace: &Workspace, arguments: &Arguments) -> Result<Vec<String>> {
-    let mut line: Vec<String> = arguments.cluster.then(|| CLUSTER.to_owned()).into_iter().collect();
+    let mut line: Vec<String> = Vec::new();
     let mut option = |name: &str, value: Option<String>| {
         if let Some(value) = value {
             line.extend([format!("--{name}"), value]);

@@ -127,7 +127,7 @@ mod tests {
         let mut positions = Vec::new();
         for number in [5, 1, 4, 2, 3] {
             positions.push((log.len() / record::UNIT) as u64);
-            record::write(format!("a shared beginning {number}").as_bytes(), Some(b"v"), &mut log);
+            record::write(format!("a shared beginning {number}").as_bytes(), b"v", &mut log);
         }
         let order = Order::of(&log, positions);
         let mut found = Vec::new();

@@ -10,8 +10,6 @@ use crate::mapped::prefetch;
 
 /// No entry, and the end of a search.
 const EMPTY: u64 = 0;
-/// No entry any more, but the search goes on.
-const REMOVED: u64 = 1;
 const POSITION_BITS: u32 = 48;
 
 /// The slots.
@@ -58,9 +56,7 @@ impl Table {
     pub(super) fn look(&self, slot: usize, hash: u64) -> Slot {
         match self.slots[slot].load(Ordering::Acquire) {
             EMPTY => Slot::Empty,
-            word if word != REMOVED && word >> POSITION_BITS == tag(hash) => {
-                Slot::Candidate(word & ((1 << POSITION_BITS) - 1))
-            }
+            word if word >> POSITION_BITS == tag(hash) => Slot::Candidate(word & ((1 << POSITION_BITS) - 1)),
             _ => Slot::Other,
         }
     }
@@ -70,15 +66,10 @@ impl Table {
         self.slots[slot].store((tag(hash) << POSITION_BITS) | position, Ordering::Release);
     }
 
-    /// Takes the entry out of a slot.
-    pub(super) fn remove(&self, slot: usize) {
-        self.slots[slot].store(REMOVED, Ordering::Release);
-    }
-
     /// The positions of all entries, in no order.
     pub(super) fn positions(&self) -> impl Iterator<Item = u64> {
         let words = self.slots.iter().map(|slot| slot.load(Ordering::Acquire));
-        words.filter(|word| *word > REMOVED).map(|word| word & ((1 << POSITION_BITS) - 1))
+        words.filter(|word| *word != EMPTY).map(|word| word & ((1 << POSITION_BITS) - 1))
     }
 }
 
