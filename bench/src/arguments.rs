@@ -105,7 +105,8 @@ pub(crate) struct RunArguments {
     /// Keep the other groups or data sets of the last run, which must be of this machine and commit
     #[arg(long)]
     pub(crate) add: bool,
-    /// Write the measured groups into the docs of this repository
+    /// Write the measured groups into the docs of this repository. Refuses a changed tree, a busy machine, --quick
+    /// and fewer than three passes
     #[arg(long, value_name = "DIR", conflicts_with = "workloads_of_hours")]
     pub(crate) publish: Option<PathBuf>,
     /// The program of bench/d-engine, for the headline

@@ -25,6 +25,9 @@ pub(crate) enum Error {
     /// The arguments do not go together, or name what is not there.
     #[error("{0}")]
     Usage(String),
+    /// The conditions of the run are unknown or forbid a publication, or a page cannot be written.
+    #[error("{0}")]
+    Report(String),
     /// Not enough room for the data of the run.
     #[error(
         "{} has {free} MiB free and this run needs about {needed} MiB; name another directory with --dir, or run \

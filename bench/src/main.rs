@@ -13,7 +13,6 @@ mod engines;
 mod error;
 mod headline;
 mod long;
-mod machine;
 mod mapped;
 mod measure;
 mod outcome;

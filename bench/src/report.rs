@@ -1,13 +1,13 @@
-//! The results of a run with its conditions: as JSON and Markdown on the disk, and in the documentation.
+//! The results of a run with its conditions, as JSON and Markdown on the disk.
 
 use std::fs;
 use std::path::Path;
 
-use pentad_bench_results::{Results, replace_figures};
+use pentad_bench_publish::Machine;
+use pentad_bench_results::Results;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use crate::machine::Machine;
 
 /// The file names and the tables of one kind of run.
 pub(crate) struct Layout {
@@ -30,7 +30,11 @@ impl Report {
     /// Begins a run, and creates the directory for its data.
     pub(crate) fn new(directory: &Path) -> Result<Self> {
         fs::create_dir_all(directory).map_err(Error::file(directory))?;
-        Ok(Self { machine: Machine::look(directory)?, quick: false, results: Results::default() })
+        Ok(Self {
+            machine: Machine::look(directory).map_err(Error::Report)?,
+            quick: false,
+            results: Results::default(),
+        })
     }
 
     /// Continues the run that was saved in `out`, with `passes` more passes.
@@ -41,15 +45,14 @@ impl Report {
         match passes {
             // Without passes this only reports, so the earlier run may be of any commit.
             0 => self.machine = earlier.machine,
-            _ => self.machine.join(earlier.machine)?,
+            _ => self.machine.join(earlier.machine).map_err(Error::Usage)?,
         }
         (self.quick, self.results) = (earlier.quick, earlier.results);
         Ok(())
     }
 
     /// Writes the figures so far, so that a run that is interrupted after hours has not been for nothing.
-    pub(crate) fn save(&mut self, out: &Path, layout: &Layout) -> Result<()> {
-        self.machine.finish()?;
+    pub(crate) fn save(&self, out: &Path, layout: &Layout) -> Result<()> {
         fs::create_dir_all(out).map_err(Error::file(out))?;
         let json = serde_json::to_string(self).map_err(Error::json(layout.json))?;
         for (name, text) in [(layout.json, json + "\n"), (layout.markdown, (layout.text)(self))] {
@@ -91,26 +94,8 @@ impl Report {
 
     /// The machine, the passes, and the notes of some groups.
     pub(crate) fn list_conditions(&self, has_notes_here: impl Fn(&str) -> bool) -> String {
-        let Machine { processor, processors, memory_mib, file_system, kernel, rustc, .. } = &self.machine;
-        let Machine { load_start, load_end, .. } = &self.machine;
-        let label = self.label();
-        format!(
-            "- {processors} processors ({processor}), {memory_mib} MiB, {file_system}, \
-             Linux {kernel}, {rustc}.\n- {label} \
-             Load average at the start: {load_start:.2}, later at most {load_end:.2}.\n{}",
-            self.results.list_notes(has_notes_here)
-        )
+        self.machine.list_conditions(&self.label()) + &self.results.list_notes(has_notes_here)
     }
-}
-
-/// Writes `figures` into one block of a page of the documentation.
-pub(crate) fn publish(page: &Path, block: &str, figures: &str) -> Result<()> {
-    let old = fs::read_to_string(page).map_err(Error::file(page))?;
-    let new = replace_figures(&old, block, figures)
-        .map_err(|reason| Error::Usage(format!("{} {reason}", page.display())))?;
-    fs::write(page, new).map_err(Error::file(page))?;
-    println!("Published in {}.", page.display());
-    Ok(())
 }
 
 #[cfg(test)]

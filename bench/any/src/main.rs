@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use pentad_any::prelude::*;
 use pentad_any::{Batch, Durability, Store};
+use pentad_bench_publish::Publication;
 use pentad_bench_results::{Spread, table};
 use pentad_engine as engine;
 
@@ -93,6 +94,19 @@ fn key_of(row: u64) -> Key {
 }
 
 fn main() -> Result<()> {
+    match &Vec::from_iter(std::env::args().skip(1))[..] {
+        [] => measure().map(drop),
+        [option] if option == "--publish" => {
+            let publication = Publication::begin(PASSES)?;
+            let figures = measure()?;
+            Ok(publication.write("bench/figures.md", "any", &figures)?)
+        }
+        _ => Err("the only option is --publish".into()),
+    }
+}
+
+/// Runs all passes. Prints their table, and returns it.
+fn measure() -> Result<String> {
     // Beside the program, because the temporary directory may be in memory.
     let directory = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
     let backend = pentad_any::LocalOptions::new().open(directory.path())?;
@@ -125,6 +139,7 @@ fn main() -> Result<()> {
         let ratio = |handle: usize| Spread::of(passes.map(|it| it[0] / it[handle])).ok_or("there is no pass");
         lines.push(format!("{name} | {} | {}", ratio(1)?.show(2), ratio(2)?.show(2)));
     }
-    print!("{}", table("speed ÷ the engine's", " | `Store` | `AsyncStore`", lines));
-    Ok(())
+    let figures = table("", "speed ÷ the engine's calls for owned rows | `Store` | `AsyncStore`", lines);
+    print!("{figures}");
+    Ok(figures)
 }

@@ -1,5 +1,5 @@
 //! Measures the open of a store, and the memory of a reader. The first argument is the number of keys in the
-//! largest store. The second is a directory that keeps the closed stores for the next run.
+//! largest store. The second is a directory that keeps the closed stores for the next run. `--publish` takes neither.
 //!
 //! Invariant: each open runs in a new process, and the two sides of a ratio alternate.
 #![forbid(unsafe_code)]
@@ -15,6 +15,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use pentad_bench_publish::Publication;
 use pentad_bench_results::{Spread, table};
 use pentad_engine::{Batch, Durability, Options, Store};
 
@@ -22,6 +23,7 @@ use crate::memory_limit::MemoryLimit;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
+const KEYS: u64 = 50_000_000;
 const PASSES: usize = 51;
 const IDLE: Duration = Duration::from_secs(15);
 const LIMIT_BYTES: u64 = 128_000_000;
@@ -40,9 +42,19 @@ fn main() -> Result<()> {
     // Beside the program, because the temporary directory may be in memory.
     let temporary = || tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""));
     match &arguments[..] {
-        [] => measure(50_000_000, temporary()?.path()),
-        [keys] => measure(keys.parse()?, temporary()?.path()),
-        [keys, root] => measure(keys.parse()?, root.as_ref()),
+        [] => measure(KEYS, temporary()?.path()).map(drop),
+        [option] if option == "--publish" => {
+            let publication = Publication::begin(PASSES)?;
+            // Without the right to make a control group, the run would fail only at its last figure.
+            drop(MemoryLimit::make(LIMIT_BYTES)?);
+            let figures = measure(KEYS, temporary()?.path())?;
+            Ok(publication.write("docs/benchmarks/store.md", "open", &figures)?)
+        }
+        _ if arguments.iter().any(|argument| argument == "--publish") => {
+            Err("--publish takes no other argument".into())
+        }
+        [keys] => measure(keys.parse()?, temporary()?.path()).map(drop),
+        [keys, root] => measure(keys.parse()?, root.as_ref()).map(drop),
         [role, dir, gets, group @ ..] => {
             group.iter().try_for_each(|group| MemoryLimit::join(group.as_ref()))?;
             open_and_get(role, dir, gets.parse()?)
@@ -50,7 +62,8 @@ fn main() -> Result<()> {
     }
 }
 
-fn measure(keys: u64, root: &Path) -> Result<()> {
+/// Runs all passes. Prints their figures, and returns them.
+fn measure(keys: u64, root: &Path) -> Result<String> {
     if keys < 100 {
         return Err("the largest store needs at least 100 keys".into());
     }
@@ -67,15 +80,17 @@ fn measure(keys: u64, root: &Path) -> Result<()> {
     std::thread::sleep(IDLE);
     lines.push(compare("reader", "beside an idle writer ÷ closed", [beside.path(), &small])?);
     writer.close()?;
-    print!("{}", table("", "open and one get | milliseconds | ratio | ratio of the whole processes", lines));
+    let mut figures =
+        table("", "open and one get | milliseconds | ratio | ratio of the whole processes", lines);
 
     for role in ["reader", "copying reader"] {
         let private_mb = run(role, &medium, keys / 10, None)?.private_mb;
-        println!(
-            "A {role} of {} keys has {private_mb:.1} MB of private memory after as many gets.",
+        figures += &format!(
+            "A {role} of {} keys has {private_mb:.1} MB of private memory after as many gets.\n",
             keys / 10
         );
     }
+    print!("{figures}");
 
     let limit = MemoryLimit::make(LIMIT_BYTES)?;
     // The limit counts only the pages that the reader loads itself.
@@ -83,13 +98,14 @@ fn measure(keys: u64, root: &Path) -> Result<()> {
         posix_fadvise(std::fs::File::open(file?.path())?, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
     }
     let Costs { call_ms, private_mb, .. } = run("reader", &large, LIMITED_GETS, Some(&limit))?;
-    println!(
+    let limited = format!(
         "Within {} MB, a reader of {keys} keys does {LIMITED_GETS} cold gets in {:.1} s, with {private_mb:.0} MB of \
          private memory.",
         LIMIT_BYTES / 1_000_000,
         call_ms / 1e3,
     );
-    Ok(())
+    println!("{limited}");
+    Ok(figures + &limited)
 }
 
 fn key(number: u64) -> String {

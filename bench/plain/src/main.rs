@@ -10,28 +10,29 @@ mod compaction;
 mod lmdb_environment;
 mod rows;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
-use pentad_bench_results::{Goal, Heading, Results, Unit, replace_figures, show, table};
+use pentad_bench_publish::Publication;
+use pentad_bench_results::{Goal, Heading, Results, Unit, show, table};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks/store.md");
-/// The stage of Pentad, the stage of its rival, and the number of passes.
-const GROUPS: [([&str; 2], usize); 2] = [(["calls", "simd-r-drive"], 5), (["compaction", "LMDB"], 3)];
+const PASSES: usize = 5;
+/// The stage of Pentad, and the stage of its rival.
+const GROUPS: [[&str; 2]; 2] = [["calls", "simd-r-drive"], ["compaction", "LMDB"]];
 
 fn main() -> Result {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         [] => measure().map(drop),
         ["--publish"] => {
+            let publication = Publication::begin(PASSES)?;
             let figures = measure()?;
-            let page = replace_figures(&fs::read_to_string(PAGE)?, "", &figures);
-            Ok(fs::write(PAGE, page.map_err(|reason| format!("{PAGE} {reason}"))?)?)
+            Ok(publication.write("docs/benchmarks/store.md", "plain", &figures)?)
         }
         ["calls", directory] => calls::pentad(tempfile::tempdir_in(directory)?.path()),
         ["simd-r-drive", directory] => calls::simd_r_drive(tempfile::tempdir_in(directory)?.path()),
@@ -45,10 +46,9 @@ fn main() -> Result {
 fn measure() -> Result<String> {
     // Beside the program, because the temporary directory may be in memory.
     let directory = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
-    let load = fs::read_to_string("/proc/loadavg")?.split(' ').take(1).collect::<String>();
     let mut results = [Results::default(), Results::default()];
-    for (stages @ [_, rival], passes) in GROUPS {
-        for pass in 0..passes {
+    for stages @ [_, rival] in GROUPS {
+        for pass in 0..PASSES {
             let mut rows = [Vec::new(), Vec::new()];
             for side in [pass % 2, 1 - pass % 2] {
                 rows[side] = run_stage(stages[side], directory.path())?;
@@ -68,9 +68,7 @@ fn measure() -> Result<String> {
         format!("{} | {} | {ours} | {speed} | {cost}", row.first().name, row.group)
     });
     let head = "row | beside | Pentad | ratio of speed | ratio of processor time";
-    let processors = std::thread::available_parallelism()?;
-    let figures =
-        table("", head, lines) + &format!("{processors} processors. Load average at the start: {load}.");
+    let figures = table("", head, lines);
     println!("{figures}");
     Ok(figures)
 }

@@ -1,4 +1,4 @@
-//! Measures several processes on one store, beside LMDB and SQLite. The only argument is the number of rows.
+//! Measures several processes on one store, beside LMDB and SQLite. The only argument is the number of rows, or `--publish`.
 //!
 //! Invariant: a ratio divides two figures of the same pass. The tables give the median and the range.
 #![deny(unsafe_code)]
@@ -11,6 +11,7 @@ mod worker;
 use std::path::Path;
 use std::time::Duration;
 
+use pentad_bench_publish::Publication;
 use pentad_bench_results::{Goal, Heading, Results, Spread, Unit, table};
 
 use crate::stores::Store;
@@ -18,6 +19,7 @@ use crate::worker::Worker;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
+const ROWS: u64 = 1_000_000;
 const PASSES: usize = 5;
 /// The stores take this many turns in a pass.
 const TURNS: u32 = 4;
@@ -27,12 +29,21 @@ const RIVALS: [&str; 3] = ["one process", "LMDB", "SQLite"];
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let rows = match &arguments[..] {
-        [] => 1_000_000,
-        [rows] => rows.parse::<std::num::NonZero<u64>>()?.get(),
-        [kind, dir, rows] => return worker::serve(&Store::open(kind, Path::new(dir))?, rows.parse()?),
-        _ => return Err("the only argument is the number of rows".into()),
-    };
+    match &arguments[..] {
+        [] => measure(ROWS).map(drop),
+        [option] if option == "--publish" => {
+            let publication = Publication::begin(PASSES)?;
+            let figures = measure(ROWS)?;
+            Ok(publication.write("docs/benchmarks/store.md", "processes", &figures)?)
+        }
+        [rows] => measure(rows.parse::<std::num::NonZero<u64>>()?.get()).map(drop),
+        [kind, dir, rows] => worker::serve(&Store::open(kind, Path::new(dir))?, rows.parse()?),
+        _ => Err("the only argument is the number of rows, or --publish".into()),
+    }
+}
+
+/// Runs all passes. Prints their figures, and returns them.
+fn measure(rows: u64) -> Result<String> {
     // Beside the program, because the temporary directory may be in memory.
     let root = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
     for kind in ["alone", "shared", "lmdb", "sqlite"] {
@@ -68,7 +79,7 @@ fn main() -> Result<()> {
     })?;
     let above = format!("{rows} rows, SQLite {}, {}", rusqlite::version(), heed::lmdb_version().string);
     let head = format!(" | Pentad, per second | ÷ {}", RIVALS.join(" | ÷ "));
-    print!("{}", table(&above, &head, [idle, busy, puts]));
+    let mut figures = table(&above, &head, [idle, busy, puts]);
 
     let mut pauses = Vec::new();
     for _ in 0..PASSES {
@@ -82,8 +93,9 @@ fn main() -> Result<()> {
             .push(shared.iter().try_fold(0.0, |longest, writer| writer.answer().map(|ms| ms.max(longest)))?);
     }
     let pauses = Spread::of(pauses).ok_or("there was no pass")?;
-    println!("The longest put around a kill of the leader, in milliseconds: {}", pauses.show(0));
-    Ok(())
+    figures += &format!("The longest put around a kill of the leader, in milliseconds: {}.", pauses.show(0));
+    println!("{figures}");
+    Ok(figures)
 }
 
 /// Returns a line of the table. `rate` measures one of its four sides.

@@ -3,14 +3,12 @@
 #![forbid(unsafe_code)]
 
 mod latency;
-mod page;
 mod results;
 mod sample;
 mod tables;
 mod unit;
 
 pub use latency::Latencies;
-pub use page::replace_figures;
 pub use results::{Results, Row, Spread, grouped};
 pub use sample::{Goal, Heading, Sample};
 pub use tables::{side_by_side, table};

@@ -5,7 +5,7 @@
 //! | file | |
 //! | --- | --- |
 //! | `session` | the passes, the groups of rows, and their processes |
-//! | `page`, `chart` | the tables, the chart, and their places in the documentation |
+//! | `page`, `chart`, `publish` | the tables, the chart, and their places in the documentation |
 //! | `pairs`, `calls` | two calls that alternate in one task, and their arguments |
 //! | `methods`, `origins`, `snapshots` | the groups that use such pairs |
 //! | `engines`, `application`, `crash` | the groups that start a process for each store |
@@ -19,6 +19,7 @@ mod methods;
 mod origins;
 mod page;
 mod pairs;
+mod publish;
 mod session;
 mod snapshots;
 

@@ -2,78 +2,48 @@
 //!
 //! Invariant: a lost row shows as plainly as a won row. Goals appear in the report of a run, and not in the manual.
 
-use std::path::Path;
-
+use clap::ValueEnum;
 use pentad_bench_results::{Goal, Results, Row, Sample, digits, grouped, show, table};
 
-use super::chart;
 use super::session::Group;
-use crate::application::OWNED_LIST;
-use crate::error::{Error, Result};
-use crate::report::{Layout, Report, publish};
+use crate::report::{Layout, Report};
 
 pub(super) const LAYOUT: Layout = Layout { json: "headline.json", markdown: "headline.md", text };
-
-/// The page for the figures that the manual only links to.
-const DETAILS_PAGE: &str = "bench/figures.md";
 
 const HEAD: &str = "row | beside | Pentad | ratio | range";
 
 fn text(report: &Report) -> String {
     let mut text = missed_goals(&report.results);
-    for (group, part) in embedded_parts(report) {
-        text += &format!("## {}\n\n{}\n", group.name(), embedded_figures(&part));
-    }
-    for (group, _, part) in server_parts(report) {
-        text += &format!("## {}\n\n{}\n", group.name(), server_figures(&part));
+    for (group, part) in separate_parts(report) {
+        text += &format!("## {}\n\n{}\n", group.name(), group_figures(group, &part));
     }
     text + &other_part(report).map(|part| figures(&part)).unwrap_or_default()
 }
 
-/// Replaces the blocks of the documentation for which the run has figures. Each block names its run.
-pub(super) fn publish_measured(report: &Report, root: &Path) -> Result<()> {
-    for (group, part) in embedded_parts(report).filter(|(_, part)| !part.results.rows.is_empty()) {
-        let page = match group {
-            Group::Application => "docs/benchmarks/embedded.md",
-            _ => DETAILS_PAGE,
-        };
-        publish(&root.join(page), group.name(), &embedded_figures(&part))?;
-        if group == Group::Application {
-            let path = root.join("docs/benchmarks/application.svg");
-            let mut lines = embedded_lines(&part.results);
-            lines.retain(|line| line[0].first().name != OWNED_LIST.0);
-            let image = chart::draw(&lines, &part.label());
-            std::fs::write(&path, image).map_err(Error::file(&path))?;
-        }
+fn separate_groups() -> impl Iterator<Item = Group> {
+    Group::value_variants().iter().copied().filter(|group| group.page().is_some())
+}
+
+/// The measured groups that have a block of their own.
+pub(super) fn separate_parts(report: &Report) -> impl Iterator<Item = (Group, Report)> {
+    separate_groups().filter_map(|group| Some((group, report.only(|name| name == group.name())?)))
+}
+
+/// The measured groups that share the headline.
+pub(super) fn other_part(report: &Report) -> Option<Report> {
+    report.only(|name| separate_groups().all(|group| group.name() != name))
+}
+
+/// The block of one of the [`separate_parts`].
+pub(super) fn group_figures(group: Group, part: &Report) -> String {
+    match group {
+        Group::DEngine | Group::Redis => paired_figures(part),
+        _ => embedded_figures(part),
     }
-    for (group, page, part) in server_parts(report).filter(|(.., part)| !part.results.rows.is_empty()) {
-        publish(&root.join(page), group.name(), &server_figures(&part))?;
-    }
-    if let Some(part) = other_part(report).filter(|part| !part.results.rows.is_empty()) {
-        let run = part.conditions(|_| true);
-        publish(&root.join("docs/benchmarks.md"), "", &(summary(&part) + &run))?;
-        publish(&root.join(DETAILS_PAGE), "rows", &(details(&part) + &run))?;
-    }
-    Ok(())
 }
 
-fn embedded_parts(report: &Report) -> impl Iterator<Item = (Group, Report)> {
-    Group::EMBEDDED.into_iter().filter_map(|group| Some((group, report.only(|name| name == group.name())?)))
-}
-
-fn server_parts(report: &Report) -> impl Iterator<Item = (Group, &'static str, Report)> {
-    Group::SERVERS
-        .into_iter()
-        .filter_map(|(group, page)| Some((group, page, report.only(|name| name == group.name())?)))
-}
-
-fn other_part(report: &Report) -> Option<Report> {
-    let separate = || Group::EMBEDDED.into_iter().chain(Group::SERVERS.map(|(group, _)| group));
-    report.only(|name| separate().all(|group| group.name() != name))
-}
-
-/// One group of servers: a table for each heading, the costs last, and its run.
-fn server_figures(report: &Report) -> String {
+/// A group with one rival in each row: a table for each heading, the costs last, and its run.
+fn paired_figures(report: &Report) -> String {
     let mut headings = report.results.by_heading();
     headings.sort_by_key(|rows| !is_speed(rows[0]));
     let tables = headings.iter().map(|rows| {
@@ -85,7 +55,7 @@ fn server_figures(report: &Report) -> String {
 }
 
 /// The speeds of one group of embedded stores. Each line has a row for each rival, in the same order.
-fn embedded_lines(results: &Results) -> Vec<Vec<&Row>> {
+pub(super) fn embedded_lines(results: &Results) -> Vec<Vec<&Row>> {
     grouped(results.rows.iter().filter(|row| is_speed(row)), |row| &row.first().name)
 }
 
@@ -117,7 +87,7 @@ fn figures(report: &Report) -> String {
 }
 
 /// The headline and the costs.
-fn summary(report: &Report) -> String {
+pub(super) fn summary(report: &Report) -> String {
     let (speeds, costs): (Vec<_>, _) =
         report.results.by_heading().into_iter().partition(|it| is_speed(it[0]));
     let headline = speeds.iter().map(|rows| {
@@ -130,7 +100,7 @@ fn summary(report: &Report) -> String {
 }
 
 /// The rows behind the headline.
-fn details(report: &Report) -> String {
+pub(super) fn details(report: &Report) -> String {
     let headings = report.results.by_heading();
     let rows = headings.iter().filter(|rows| rows.len() > 1 && is_speed(rows[0])).flatten();
     let (methods, others): (Vec<&Row>, _) = rows.partition(|row| row.group == Group::Methods.name());

@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use pentad_bench_results::Sample;
 
 use super::page::LAYOUT;
-use super::{application, crash, engines, page};
+use super::{application, crash, engines, publish};
 use crate::arguments::RunArguments;
 use crate::engines::EngineKind;
 use crate::error::{Error, Result};
@@ -19,6 +19,9 @@ use crate::report::Report;
 
 /// The largest store, with its garbage.
 const SPACE_BYTES: u64 = 5 << 30;
+
+/// The start of the note about a failure.
+pub(super) const FAILED: &str = "**a pass failed**";
 
 /// Rows that are measured together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -42,13 +45,18 @@ pub(crate) enum Group {
 }
 
 impl Group {
-    /// The groups that compare embedded stores. Each has its own table, so each can come from another run.
-    pub(super) const EMBEDDED: [Self; 6] =
-        [Self::Engines, Self::Application, Self::Paths, Self::Random, Self::Tenfold, Self::Transactions];
-
-    /// The groups of servers that have their own tables, each with its page.
-    pub(super) const SERVERS: [(Self, &str); 2] =
-        [(Self::DEngine, "docs/benchmarks.md"), (Self::Redis, "docs/benchmarks/servers.md")];
+    /// The page of a group that has a block of its own, and so can come from another run than the others.
+    pub(super) fn page(self) -> Option<&'static str> {
+        match self {
+            Self::Application => Some("docs/benchmarks/embedded.md"),
+            Self::Engines | Self::Paths | Self::Random | Self::Tenfold | Self::Transactions => {
+                Some("bench/figures.md")
+            }
+            Self::DEngine => Some("docs/benchmarks.md"),
+            Self::Redis => Some("docs/benchmarks/servers.md"),
+            _ => None,
+        }
+    }
 
     /// Whether a run without `--rows` measures it.
     fn is_default(self) -> bool {
@@ -171,10 +179,18 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     let mut report = Report::new(&arguments.dir)?;
     check_space(&arguments.dir, if quick { SPACE_BYTES / 5 } else { SPACE_BYTES })?;
     let passes = arguments.passes.unwrap_or(if quick { 1 } else { 5 });
+    if passes > 0 {
+        report.machine.sample_processors().map_err(Error::Report)?;
+    }
+    let commit = report.machine.commit.clone();
     if arguments.add {
         report.resume(&out, &LAYOUT, passes)?;
     }
     report.quick |= quick;
+    if arguments.publish.is_some() {
+        let measured = Vec::from_iter(groups.iter().map(|(group, _)| group.name()));
+        publish::check_plan(&report, &commit, &measured, passes)?;
+    }
     let mut failures = 0;
     for (number, (group, only)) in (0..passes).flat_map(|pass| groups.iter().map(move |it| (pass, it))) {
         let begun = Instant::now();
@@ -183,7 +199,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
         if let Err(error) = pass.run(*group, only) {
             eprintln!("error: {error}");
             failures += 1;
-            pass.notes.push(format!("**a pass failed**: {error}"));
+            pass.notes.push(format!("{FAILED}: {error}"));
         }
         let results = &mut report.results;
         if number == 0 {
@@ -202,7 +218,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     }
     report.print(&out, &LAYOUT);
     if let Some(root) = &arguments.publish {
-        page::publish_measured(&report, root)?;
+        publish::write_pages(&report, root)?;
     }
     match failures {
         0 => Ok(()),

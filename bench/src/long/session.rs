@@ -40,6 +40,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
     for (data, _) in &plan {
         check_space(&arguments.dir, needed_bytes(*data, &engines))?;
     }
+    report.machine.sample_processors().map_err(Error::Report)?;
     let scratch = scratch(&arguments.dir)?;
     if arguments.add {
         report.resume(&out, &LAYOUT, passes)?;

@@ -52,8 +52,9 @@ pub(crate) struct Arguments {
     /// The directory for the data during a run [default: target/bench]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Write the measured groups into the docs, and draw the chart of the README
-    #[arg(long)]
+    /// Write the measured groups into the docs, and draw the chart of the README. Refuses a changed tree, a busy
+    /// machine and fewer than three passes
+    #[arg(long, conflicts_with = "quick")]
     publish: bool,
     /// Also run d-engine, which builds RocksDB unless ROCKSDB_LIB_DIR names a built one
     #[arg(long)]

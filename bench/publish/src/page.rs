@@ -2,14 +2,27 @@
 //!
 //! Invariant: a page changes only between the two marks of one block.
 
+use std::fs;
+use std::path::Path;
+
 /// The rest of this line names the block and, after a comma, the command that writes its figures.
 const BEGIN: &str = "<!-- figures: begin";
 const END: &str = "<!-- figures: end -->";
 
+/// Writes `figures` into one block of a page.
+pub fn write_block(page: &Path, block: &str, figures: &str) -> Result<(), String> {
+    let name = page.display();
+    let old = fs::read_to_string(page).map_err(|error| format!("{name}: {error}"))?;
+    let new = replace_figures(&old, block, figures).map_err(|reason| format!("{name} {reason}"))?;
+    fs::write(page, new).map_err(|error| format!("{name}: {error}"))?;
+    println!("Published in {name}.");
+    Ok(())
+}
+
 /// The page with new figures in `block`, whose name may be empty.
 ///
 /// An error continues a sentence that begins with the name of the page.
-pub fn replace_figures(page: &str, block: &str, figures: &str) -> Result<String, String> {
+fn replace_figures(page: &str, block: &str, figures: &str) -> Result<String, String> {
     let begin = if block.is_empty() { format!("{BEGIN},") } else { format!("{BEGIN} {block},") };
     let replaced = page.split_once(&begin).and_then(|(before, rest)| {
         let (command, rest) = rest.split_once('\n')?;
