@@ -64,8 +64,8 @@ pub(crate) struct NodeArguments {
 #[command(group = ArgGroup::new("workloads_of_hours").multiple(true).args(["long", "workloads", "sizes", "shapes", "memory_part"]))]
 pub(crate) struct RunArguments {
     /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, crash, node,
-    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions. In most groups, GROUP/TEXT chooses
-    /// the rows whose names contain TEXT
+    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions, tables, steady, features, limits.
+    /// In most groups, GROUP/TEXT chooses the rows whose names contain TEXT
     #[arg(long, value_delimiter = ',', value_name = "GROUPS", conflicts_with = "workloads_of_hours")]
     pub(crate) rows: Vec<String>,
     /// The directory tree whose files are the keys of the group `paths`. It must not change during the run

@@ -10,7 +10,7 @@ use pentad_ycsb::scramble;
 
 use crate::error::{Error, Result};
 
-const ORDERS_PER_USER: u64 = 10;
+pub(super) const ORDERS_PER_USER: u64 = 10;
 const TENANTS: u64 = 100;
 /// LMDB refuses keys above 511 bytes, and a key adds some bytes to its path.
 const PATH_BYTES_MAX: usize = 480;

@@ -1,12 +1,15 @@
-//! The workloads that need transactions: an application's [`calls`], and the large [`transactions`] of redb's
-//! benchmark. A [`run`] measures one of them on one of the [`stores`], in a process of its own.
+//! The workloads that need transactions: an application's [`calls`], the large [`transactions`] of redb's
+//! benchmark, typed [`tables`] and a [`steady`] load. A [`run`] measures one of them on one of the [`stores`], in a
+//! process of its own.
 //!
-//! Invariant: the rows follow each other without a warm-up, and without a wait for background work.
+//! Invariant: the rows follow each other without a warm-up. Only the steady load first waits for background work.
 
 mod calls;
 mod keys;
 mod run;
+mod steady;
 mod stores;
+mod tables;
 mod transactions;
 
 pub(crate) use calls::OWNED_LIST;

@@ -8,7 +8,7 @@ use pentad_bench_results::{Goal, Heading, Sample, Unit};
 
 use super::keys::KeyKind;
 use super::stores::{self, Store, StoreResult};
-use super::{calls, transactions};
+use super::{calls, steady, tables, transactions};
 use crate::arguments::ApplicationArguments;
 use crate::data::Sum;
 use crate::error::{During, Error, Result};
@@ -28,6 +28,24 @@ pub(crate) fn perform(arguments: &ApplicationArguments) -> Result<()> {
 
 /// Divides all numbers of rows and calls by `divisor`.
 fn measure(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcome> {
+    match arguments.group {
+        Group::Steady => steady::measure(arguments.engine, &arguments.directory, divisor),
+        Group::Tables => measure_tables(arguments, divisor),
+        _ => measure_plain_keys(arguments, divisor),
+    }
+}
+
+fn measure_tables(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcome> {
+    let table = tables::open(arguments.engine, &arguments.directory)?;
+    let mut run = Run { store: &*table, arguments, outcome: Outcome::default() };
+    tables::run(&mut run, calls::ROWS / divisor, calls::CALLS / divisor)?;
+    let mut sum = Sum::default();
+    table.range(0, usize::MAX, &mut sum)?;
+    run.outcome.sum(arguments.group.name(), "the rows at the end", sum.number());
+    Ok(run.outcome)
+}
+
+fn measure_plain_keys(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcome> {
     let group = arguments.group;
     let store = stores::open(arguments.engine, &arguments.directory, group == Group::Transactions)?;
     let mut run = Run { store: &*store, arguments, outcome: Outcome::default() };
@@ -48,13 +66,13 @@ fn measure(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcom
 }
 
 /// A store, and its figures so far.
-pub(super) struct Run<'r> {
-    pub(super) store: &'r dyn Store,
+pub(super) struct Run<'r, S: ?Sized = dyn Store> {
+    pub(super) store: &'r S,
     arguments: &'r ApplicationArguments,
     outcome: Outcome,
 }
 
-impl Run<'_> {
+impl<S: ?Sized> Run<'_, S> {
     /// Whether `--rows` chooses a row.
     pub(super) fn is_chosen(&self, Heading(name, _): Heading) -> bool {
         let only = &self.arguments.only;
@@ -110,10 +128,13 @@ mod tests {
             (Group::Paths, "list", 4),
             (Group::Random, "append", 2),
             (Group::Transactions, "", 13),
+            (Group::Tables, "", 5),
         ] {
             let workloads = [group.name().to_owned()];
             let mut collector = Collector::new("test", &workloads);
-            for engine in EngineKind::TRANSACTIONAL.into_iter().filter(|kind| kind.is_built_in()) {
+            for engine in
+                EngineKind::ALL.into_iter().filter(|kind| group.runs_on(*kind) && kind.is_built_in())
+            {
                 let directory = tempfile::tempdir().unwrap();
                 let arguments = ApplicationArguments {
                     directory: directory.path().to_owned(),

@@ -17,8 +17,8 @@ use crate::engines::{Direction, EngineKind};
 pub(super) type StoreResult<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// The cache of redb, fjall and RocksDB, as in redb's benchmark.
-const CACHE_BYTES: u64 = 4 << 30;
-const NO_ROW: &str = "a row is missing";
+pub(super) const CACHE_BYTES: u64 = 4 << 30;
+pub(super) const NO_ROW: &str = "a row is missing";
 
 /// Creates a store. Its commits are synced only if `is_durable`.
 pub(super) fn open(kind: EngineKind, directory: &Path, is_durable: bool) -> StoreResult<Box<dyn Store>> {
@@ -57,6 +57,11 @@ pub(super) trait Store: Sync {
 
     fn put(&self, key: &[u8], value: &[u8]) -> StoreResult {
         self.write(&mut |transaction| transaction.put(key, value))
+    }
+
+    /// Writes the commits that are still only in the store's own memory. Most stores have none.
+    fn write_out(&self) -> StoreResult {
+        Ok(())
     }
 
     /// Pentad's engine, for the size of its index.

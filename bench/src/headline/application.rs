@@ -11,16 +11,16 @@ use crate::error::{Error, Result};
 use crate::outcome::Collector;
 use crate::passes::{answer, check_space, order, scratch, this_program};
 
-/// The largest store of the two large groups.
+/// The largest store of the large groups.
 const SPACE_BYTES: u64 = 10 << 30;
 
 pub(super) fn run(pass: &mut Pass<'_>, group: Group, only: &[&str]) -> Result<()> {
     let arguments = pass.arguments;
-    if matches!(group, Group::Tenfold | Group::Transactions) && !arguments.quick {
+    if matches!(group, Group::Tenfold | Group::Transactions | Group::Steady) && !arguments.quick {
         check_space(pass.directory, SPACE_BYTES)?;
     }
     let mut kinds = arguments.engines()?;
-    kinds.retain(|kind| EngineKind::TRANSACTIONAL.contains(kind));
+    kinds.retain(|kind| group.runs_on(*kind));
     let workloads = [group.name(), INDEX].map(str::to_owned);
     let mut collector = Collector::new(group.name(), &workloads);
     let mut results = Results::default();
@@ -31,7 +31,20 @@ pub(super) fn run(pass: &mut Pass<'_>, group: Group, only: &[&str]) -> Result<()
         collector.add(&mut results, kind, answer(&mut command, kind.name())?)?;
         directory.close().map_err(Error::file(pass.directory))?;
     }
-    let rivals = &kinds[1..];
+    if group == Group::Steady {
+        pass.samples.extend(results.rows.into_iter().flat_map(|row| row.samples));
+    } else {
+        add_ratios(pass, &results, &kinds[1..]);
+    }
+    pass.note_versions(&kinds);
+    if group == Group::Paths {
+        pass.notes.push(format!("the files below `{}`", arguments.paths.display()));
+    }
+    Ok(())
+}
+
+/// Adds each of Pentad's samples once for each rival.
+fn add_ratios(pass: &mut Pass<'_>, results: &Results, rivals: &[EngineKind]) {
     let samples = results.rows.iter().map(|row| row.first());
     for ours in samples.filter(|sample| sample.column == EngineKind::Pentad.name()) {
         let ours = ours.clone().in_column("");
@@ -40,14 +53,9 @@ pub(super) fn run(pass: &mut Pass<'_>, group: Group, only: &[&str]) -> Result<()
         } else if rivals.is_empty() {
             pass.samples.push(Sample { goal: Goal::None, ..ours });
         } else {
-            pass.samples.extend(rivals.iter().map(|rival| beside(&ours, *rival, &results)));
+            pass.samples.extend(rivals.iter().map(|rival| beside(&ours, *rival, results)));
         }
     }
-    pass.note_versions(&kinds);
-    if group == Group::Paths {
-        pass.notes.push(format!("the files below `{}`", arguments.paths.display()));
-    }
-    Ok(())
 }
 
 /// Adds the figure of a rival to Pentad's sample.

@@ -7,14 +7,16 @@
 //! | `session` | the passes, the groups of rows, and their processes |
 //! | `page`, `chart`, `publish` | the tables, the chart, and their places in the documentation |
 //! | `pairs`, `calls` | two calls that alternate in one task, and their arguments |
-//! | `methods`, `origins`, `snapshots` | the groups that use such pairs |
-//! | `engines`, `application`, `crash` | the groups that start a process for each store |
+//! | `methods`, `origins`, `snapshots`, `features` | the groups that use such pairs |
+//! | `engines`, `application`, `limits`, `crash` | the groups that start a process for each store |
 
 mod application;
 mod calls;
 mod chart;
 mod crash;
 mod engines;
+mod features;
+mod limits;
 mod methods;
 mod origins;
 mod page;

@@ -3,14 +3,17 @@
 //! Invariant: a lost row shows as plainly as a won row. Goals appear in the report of a run, and not in the manual.
 
 use clap::ValueEnum;
-use pentad_bench_results::{Goal, Results, Row, Sample, digits, grouped, show, table};
+use pentad_bench_results::{Goal, Results, Row, Sample, digits, grouped, show, side_by_side, table};
 
 use super::session::Group;
+use crate::engines::EngineKind;
 use crate::report::{Layout, Report};
 
 pub(super) const LAYOUT: Layout = Layout { json: "headline.json", markdown: "headline.md", text };
 
 const HEAD: &str = "row | beside | Pentad | ratio | range";
+/// A table of columns leaves out a range within this factor.
+const NARROW_RANGE: f64 = 1.2;
 
 fn text(report: &Report) -> String {
     let mut text = missed_goals(&report.results);
@@ -37,9 +40,26 @@ pub(super) fn other_part(report: &Report) -> Option<Report> {
 /// The block of one of the [`separate_parts`].
 pub(super) fn group_figures(group: Group, part: &Report) -> String {
     match group {
-        Group::DEngine | Group::Redis => paired_figures(part),
+        Group::Steady => column_figures(part),
+        Group::Features | Group::Limits | Group::DEngine | Group::Redis => paired_figures(part),
         _ => embedded_figures(part),
     }
+}
+
+/// A group without ratios: a column for each store, and its run.
+fn column_figures(report: &Report) -> String {
+    let mut stores = Vec::from(EngineKind::ALL.map(EngineKind::name));
+    stores.retain(|store| report.results.rows.iter().any(|row| row.first().column == *store));
+    let cell = |row: &Row, _: Option<&Row>| {
+        let values = row.values();
+        let shown = |value| show(value, row.first().unit);
+        if values.high <= NARROW_RANGE * values.low {
+            return shown(values.median);
+        }
+        format!("{} ({}–{})", shown(values.median), shown(values.low), shown(values.high))
+    };
+    let tables = report.results.by_heading().into_iter().map(|rows| side_by_side(&rows, &stores, cell));
+    String::from_iter(tables) + &report.list_conditions(|_| true)
 }
 
 /// A group with one rival in each row: a table for each heading, the costs last, and its run.

@@ -14,10 +14,10 @@ use pentad_local_backend::LocalBackend;
 
 use super::calls::{Calls, Rows};
 use super::session::Group;
-use super::{methods, origins, snapshots};
+use super::{features, methods, origins, snapshots};
 use crate::arguments::PairsArguments;
 use crate::data::Sum;
-use crate::error::{During, Result};
+use crate::error::{During, Error, Result};
 use crate::measure::wait_for_rest;
 use crate::outcome::Unit;
 
@@ -54,6 +54,12 @@ pub(super) use pair;
 /// Runs one pass of a group, and prints its samples as one line of JSON.
 pub(crate) fn perform(arguments: &PairsArguments) -> Result<()> {
     let (group, mut pairs) = (arguments.group, Pairs::new(arguments));
+    if group == Group::Features {
+        // The blocking `Store` is for programs without a runtime.
+        features::run(&mut pairs).during(group.name(), "measuring")?;
+        println!("{}", serde_json::to_string(&pairs.samples).map_err(Error::json("the samples"))?);
+        return Ok(());
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build();
     let runtime = runtime.during("tokio", "starting")?;
     let task = runtime.spawn(async move {

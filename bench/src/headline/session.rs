@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use pentad_bench_results::Sample;
 
 use super::page::LAYOUT;
-use super::{application, crash, engines, publish};
+use super::{application, crash, engines, limits, publish};
 use crate::arguments::RunArguments;
 use crate::engines::EngineKind;
 use crate::error::{Error, Result};
@@ -36,6 +36,10 @@ pub(crate) enum Group {
     Random,
     Tenfold,
     Transactions,
+    Tables,
+    Steady,
+    Features,
+    Limits,
     Snapshots,
     Crash,
     Node,
@@ -48,7 +52,8 @@ impl Group {
     /// The page of a group that has a block of its own, and so can come from another run than the others.
     pub(super) fn page(self) -> Option<&'static str> {
         match self {
-            Self::Application => Some("docs/benchmarks/embedded.md"),
+            Self::Features | Self::Limits => Some("docs/benchmarks/store.md"),
+            Self::Application | Self::Tables | Self::Steady => Some("docs/benchmarks/embedded.md"),
             Self::Engines | Self::Paths | Self::Random | Self::Tenfold | Self::Transactions => {
                 Some("bench/figures.md")
             }
@@ -58,9 +63,28 @@ impl Group {
         }
     }
 
+    /// Whether a group of [`crate::application`] measures this store.
+    pub(crate) fn runs_on(self, kind: EngineKind) -> bool {
+        match self {
+            Self::Tables => matches!(kind, EngineKind::Pentad | EngineKind::Redb),
+            Self::Steady if kind == EngineKind::Engine => false,
+            _ => EngineKind::TRANSACTIONAL.contains(&kind),
+        }
+    }
+
     /// Whether a run without `--rows` measures it.
     fn is_default(self) -> bool {
-        !matches!(self, Self::Paths | Self::Random | Self::Tenfold | Self::Transactions)
+        !matches!(
+            self,
+            Self::Paths
+                | Self::Random
+                | Self::Tenfold
+                | Self::Transactions
+                | Self::Tables
+                | Self::Steady
+                | Self::Features
+                | Self::Limits
+        )
     }
 
     /// As it stands on the command line.
@@ -76,6 +100,10 @@ impl Group {
             Self::Random => "random",
             Self::Tenfold => "tenfold",
             Self::Transactions => "transactions",
+            Self::Tables => "tables",
+            Self::Steady => "steady",
+            Self::Features => "features",
+            Self::Limits => "limits",
             Self::Snapshots => "snapshots",
             Self::Crash => "crash",
             Self::Node => "node",
@@ -117,16 +145,28 @@ impl Pass<'_> {
                 self.missing("the program was built without the feature `origins`");
             }
             Group::Exoware if !cfg!(feature = "rocksdb") => self.missing(engines::NO_ROCKSDB),
-            Group::Methods | Group::SimdRDrive | Group::Exoware | Group::Zlayer | Group::Snapshots => {
+            Group::Methods
+            | Group::SimdRDrive
+            | Group::Exoware
+            | Group::Zlayer
+            | Group::Snapshots
+            | Group::Features => {
                 let mut command = this_program("pairs", self.directory, self.arguments.quick)?;
                 command.arg(group.name()).args(only);
                 self.samples = answer(&mut command, group.name())?;
                 self.notes.extend(version(group));
             }
             Group::Engines => engines::run(self)?,
-            Group::Application | Group::Paths | Group::Random | Group::Tenfold | Group::Transactions => {
+            Group::Application
+            | Group::Paths
+            | Group::Random
+            | Group::Tenfold
+            | Group::Transactions
+            | Group::Tables
+            | Group::Steady => {
                 application::run(self, group, only)?;
             }
+            Group::Limits => limits::run(self)?,
             Group::Crash => crash::run(self)?,
             #[cfg(feature = "cluster")]
             Group::Node | Group::Etcd | Group::DEngine => crate::cluster::headline(self, group)?,

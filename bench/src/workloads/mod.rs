@@ -11,7 +11,8 @@ mod short;
 mod stages;
 mod ycsb;
 
+pub(crate) use basic::raw_puts::Kind as RawKind;
 #[cfg(feature = "cluster")]
-pub(crate) use basic::raw_puts::{Kind as RawKind, RawFile};
+pub(crate) use basic::raw_puts::RawFile;
 pub(crate) use short::{MIXED as SHORT_MIXED, NAME as SHORT, ROWS as SHORT_ROWS};
 pub(crate) use stages::{Stage, WORKLOADS};

@@ -23,8 +23,8 @@ const FEATURES: &str = "cluster,origins";
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, crash, node,
-    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions. In most groups, GROUP/TEXT chooses
-    /// the rows whose names contain TEXT
+    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions, tables, steady, features, limits.
+    /// In most groups, GROUP/TEXT chooses the rows whose names contain TEXT
     #[arg(long, value_name = "GROUPS")]
     rows: Option<String>,
     /// Run the long workloads instead of the headline: hours. --workloads, --sizes and --shapes imply it

@@ -61,6 +61,11 @@ impl Store for Redb {
         add_rows(rows_of_prefix(&table, prefix)?, rows_max, sum)
     }
 
+    /// Commits without durability stay in the cache until a durable one follows.
+    fn write_out(&self) -> StoreResult {
+        Ok(self.database.begin_write()?.commit()?)
+    }
+
     fn len(&self) -> StoreResult<u64> {
         Ok(self.database.begin_read()?.open_table(TABLE)?.len()?)
     }

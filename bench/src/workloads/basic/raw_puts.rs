@@ -26,7 +26,7 @@ impl Kind {
     pub(super) const ALL: [Self; 3] = [Self::Growing, Self::Allocated, Self::Zeroed];
 
     /// As it stands in tables.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Growing => "raw: append to a growing file, fdatasync",
             Self::Allocated => "raw: append into fallocated blocks, fdatasync",
