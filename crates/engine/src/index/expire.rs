@@ -50,6 +50,11 @@ impl<E: Entries> Index<E> {
         self.live_keys().counts.total()
     }
 
+    /// The same without the keys of some keyspaces.
+    pub(crate) fn total_len_without(&self, omitted: &[Keyspace]) -> u64 {
+        self.live_keys().counts.total_without(omitted)
+    }
+
     /// Reads the sizes of the live entries. They include dropped namespaces until their sweep, and expired keys until
     /// they are reaped.
     pub(crate) fn with_sizes<T>(&self, read: impl FnOnce(&Sizes) -> T) -> T {

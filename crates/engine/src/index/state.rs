@@ -233,12 +233,17 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// An estimate of the bytes that the live keys take in a checkpoint.
-    pub(crate) fn checkpoint_estimate(&self) -> u64 {
+    /// An estimate of the bytes that one key takes in a checkpoint.
+    pub(crate) fn checkpoint_bytes_per_key(&self) -> u64 {
         /// A slot of the hash index, and the address in a run.
         const POINTER_BYTES: u64 = 18;
-        let key_bytes = Space::ALL.iter().map(|space| self.ordered(*space).mean_key_bytes()).max();
-        self.total_len() * (POINTER_BYTES + key_bytes.unwrap_or(0))
+        let (mut records, mut key_bytes) = (0, 0);
+        for space in GROUPS.into_iter().flatten() {
+            let (count, bytes) = self.ordered(space).coded_keys();
+            records += count;
+            key_bytes += bytes;
+        }
+        POINTER_BYTES + length_u64(key_bytes / records.max(1))
     }
 
     /// An estimate of the memory that the index takes, in bytes.

@@ -49,6 +49,8 @@ pub(crate) struct Budget {
     pub(crate) pending_bytes: u64,
     /// Their part in the protected namespaces.
     pub(crate) pending_protected_bytes: u64,
+    /// The counted overhead of one entry, at the last measurement.
+    pub(crate) entry_overhead: u64,
 }
 
 impl Size {
@@ -63,14 +65,16 @@ impl Size {
 }
 
 impl StoreState {
-    /// The bytes that [`Options::count_overhead`](crate::Options::count_overhead) adds to the size.
-    pub(crate) fn counted_overhead(&self, bound: SizeBound) -> u64 {
+    /// The bytes that [`Options::count_overhead`](crate::Options::count_overhead) adds to the size of each entry.
+    pub(crate) fn entry_overhead(&self) -> u64 {
         /// The padding, the sequence and the deadline of an entry in a compacted segment, on average.
-        const ENTRY_OVERHEAD_BYTES: u64 = 12;
-        if !self.options.count_overhead || !bound.evicts() {
-            return 0;
-        }
-        self.index.total_len() * ENTRY_OVERHEAD_BYTES + self.index.checkpoint_estimate()
+        const SEGMENT_BYTES: u64 = 12;
+        SEGMENT_BYTES + self.index.checkpoint_bytes_per_key()
+    }
+
+    /// The number of the entries that have a size.
+    pub(crate) fn sized_entries(&self) -> u64 {
+        self.index.total_len_without(&self.namespaces.unswept(self.published.sequence()))
     }
 
     /// Measures the size.

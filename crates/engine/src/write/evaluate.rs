@@ -252,7 +252,9 @@ impl<'g> Evaluation<'g> {
         plan.compress(self.state.compression);
         if let Some(bound) = self.state.size.bound {
             let is_first = self.last_sequence == self.view.sequence;
-            if let Err((error, shortfall)) = self.state.admit_plan(bound, batch, plan, self.view, is_first) {
+            if let Err((error, shortfall)) =
+                self.state.admit_plan(bound, batch, plan, self.view, is_first, self.may_defer)
+            {
                 self.shortfall = shortfall.filter(|_| self.may_defer);
                 return Err(error);
             }
@@ -513,7 +515,7 @@ mod tests {
                     [&batch].into_iter(),
                 );
                 evaluation.limit_reads(1_000);
-                let has_failed = evaluation.plan(&batch).is_err();
+                let has_failed = evaluation.plan(&batch, &mut super::Plan::default()).is_err();
                 assert_eq!([has_failed, evaluation.exceeds_read_limit()], [is_long; 2], "{number}, {key}");
             }
         }

@@ -179,6 +179,11 @@ impl KeyCounts {
         self.total
     }
 
+    pub(crate) fn total_without(&self, omitted: &[Keyspace]) -> u64 {
+        let counters = omitted.iter().filter_map(|keyspace| self.counter(*keyspace));
+        self.total.saturating_sub(counters.map(|counter| counter.count.live).sum())
+    }
+
     /// The live keys that a view sees in a keyspace, if their number is known.
     pub(super) fn live_at(
         &self,

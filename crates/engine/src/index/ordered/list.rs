@@ -294,11 +294,14 @@ impl RunList {
         }
     }
 
-    /// The mean length of a front-coded key in the runs.
-    pub(crate) fn mean_key_bytes(&self) -> usize {
+    /// The number of records in the runs, and the length of their front-coded keys. Flushes a buffer that has most
+    /// of the records.
+    pub(crate) fn coded_keys(&self) -> (usize, usize) {
+        if self.buffered.load(Ordering::Acquire) > self.size().records {
+            self.flush();
+        }
         let list = self.list.load();
-        let records: usize = list.iter().map(|run| run.len()).sum();
-        list.iter().map(|run| run.key_bytes()).sum::<usize>() / records.max(1)
+        (list.iter().map(|run| run.len()).sum(), list.iter().map(|run| run.key_bytes()).sum())
     }
 
     fn writer(&self) -> MutexGuard<'_, Writer> {

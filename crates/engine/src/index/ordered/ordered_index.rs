@@ -307,9 +307,9 @@ impl OrderedIndex {
         cursor.fill(&self.runs, keys, rows.len(), out)
     }
 
-    /// The mean length of a key in a checkpoint.
-    pub(crate) fn mean_key_bytes(&self) -> u64 {
-        self.runs.mean_key_bytes() as u64
+    /// See [`RunList::coded_keys`].
+    pub(crate) fn coded_keys(&self) -> (usize, usize) {
+        self.runs.coded_keys()
     }
 
     /// An estimate of the bytes held.

@@ -10,6 +10,7 @@
 //! - A commit that adds no data is never refused.
 //! - A commit that does not fit ends the group before it. Only the first commit of a group is refused, or evicts.
 //! - A commit evicts only if it fits beside the entries that must stay.
+//! - Counted overhead causes evictions, and never a refusal.
 //! - An eviction spares the keys that this commit writes, and those of its conditions.
 //! - An eviction is an ordinary commit of deletes, and a group of its own. It does not wait for turns, because the
 //!   holder of a turn may be the one that needs the room.
@@ -49,6 +50,11 @@ struct Growth {
     freed: u64,
 }
 
+/// A size of 0 stands for no entry.
+fn with_overhead(size: u64, overhead: u64) -> u64 {
+    if size == 0 { 0 } else { size + overhead }
+}
+
 impl StoreState {
     /// Fails unless the plan fits into the bound, with a shortfall if it may fit later. `is_first` says that no commit
     /// of its group comes before it.
@@ -60,6 +66,7 @@ impl StoreState {
         plan: &Plan<'_>,
         view: View,
         is_first: bool,
+        may_evict: bool,
     ) -> Result<(), Refusal> {
         if !self.size.is_checked {
             return Ok(());
@@ -67,7 +74,11 @@ impl StoreState {
         if bound.evicts() {
             self.check_protected(bound, plan, view, is_first)?;
         }
-        self.check_size(bound, batch, plan, view, is_first)
+        let counts_overhead = may_evict && bound.evicts() && self.options.count_overhead;
+        match self.check_size(bound, batch, plan, view, is_first, counts_overhead) {
+            Err((_, None)) if counts_overhead => self.check_size(bound, batch, plan, view, is_first, false),
+            verdict => verdict,
+        }
     }
 
     fn is_protected_item(&self, item: &Item<'_>) -> bool {
@@ -94,7 +105,7 @@ impl StoreState {
         if !is_first {
             return Err((error(), Some(Box::default())));
         }
-        let Growth { added, freed } = self.growth_of(plan, view, |item| self.is_protected_item(item));
+        let Growth { added, freed } = self.growth_of(plan, view, 0, |item| self.is_protected_item(item));
         if added <= freed + room() { Ok(()) } else { Err((error(), None)) }
     }
 
@@ -105,24 +116,29 @@ impl StoreState {
         plan: &Plan<'_>,
         view: View,
         is_first: bool,
+        counts_overhead: bool,
     ) -> Result<(), Refusal> {
         let mut budget = self.size.budget();
         if is_first {
             budget.pending_bytes = 0;
         }
-        let written: u64 = plan.items.iter().map(Item::size).sum();
-        let mut added = written;
+        let written_with =
+            |overhead| plan.items.iter().map(|item| with_overhead(item.size(), overhead)).sum::<u64>();
+        let mut added = written_with(budget.entry_overhead);
         if added <= budget.free_bytes {
             budget.free_bytes -= added;
             budget.pending_bytes += added;
             return Ok(());
         }
         let entries = self.size_bytes();
-        let size = entries + self.counted_overhead(bound);
+        budget.entry_overhead = if counts_overhead { self.entry_overhead() } else { 0 };
+        let size = entries + budget.entry_overhead * self.sized_entries();
+        let written = written_with(budget.entry_overhead);
+        added = written;
         let free = bound.bytes().saturating_sub(size);
         let mut freed = 0;
         if budget.pending_bytes + added > free {
-            Growth { added, freed } = self.growth_of(plan, view, |_| true);
+            Growth { added, freed } = self.growth_of(plan, view, budget.entry_overhead, |_| true);
             freed += plan.ranges.iter().map(|range| range.losses.borrow().size).sum::<u64>();
         }
         // An earlier commit of the group may have deleted the same entries, and a later one may put them again.
@@ -152,7 +168,13 @@ impl StoreState {
     }
 
     /// The growth by the items that `counts` accepts. It omits the bytes of deleted ranges.
-    fn growth_of(&self, plan: &Plan<'_>, view: View, counts: impl Fn(&Item<'_>) -> bool) -> Growth {
+    fn growth_of(
+        &self,
+        plan: &Plan<'_>,
+        view: View,
+        overhead: u64,
+        counts: impl Fn(&Item<'_>) -> bool,
+    ) -> Growth {
         let last_items = plan.items.iter().map(|item| ((item.name().space, item.name().key), item));
         let mut growth = Growth { added: 0, freed: 0 };
         for item in BTreeMap::from_iter(last_items).into_values() {
@@ -164,8 +186,9 @@ impl StoreState {
             }
             let is_in_range = plan.ranges.iter().any(|range| range.key.span.holds(space, key));
             let before = if is_in_range { 0 } else { self.published_size(item.name(), view) };
-            growth.added += item.size().saturating_sub(before);
-            growth.freed += before.saturating_sub(item.size());
+            let [before, after] = [before, item.size()].map(|size| with_overhead(size, overhead));
+            growth.added += after.saturating_sub(before);
+            growth.freed += before.saturating_sub(after);
         }
         growth
     }

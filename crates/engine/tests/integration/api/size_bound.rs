@@ -388,3 +388,26 @@ fn counted_overhead_evicts_small_entries_earlier_and_refuses_no_large_one() {
     store.put("large", vec![0; 250 << 10]).unwrap();
     assert!(store.size_bytes().unwrap() <= BOUND);
 }
+
+#[test]
+fn counted_overhead_refuses_no_batch_and_ends_with_its_namespace() {
+    let options = simulated().0.size_bound(SizeBound::evicting(BOUND)).count_overhead(true);
+    let store = options.open("/store").unwrap();
+    let named = store.namespace("named").unwrap();
+    store.put("old", "").unwrap();
+    for value in ["", "a"] {
+        let mut batch = Batch::new();
+        for number in 0..9_000 {
+            batch.put(key(number), value);
+        }
+        named.commit(batch).unwrap();
+        assert_eq!((store.len(), named.len()), (0, 9_000));
+    }
+
+    let _delays_the_sweep = named.snapshot().unwrap();
+    store.drop_namespace("named").unwrap();
+    for number in 0..200 {
+        store.put(key(number), &VALUE).unwrap();
+    }
+    assert_eq!(store.len(), 200);
+}
