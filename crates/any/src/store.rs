@@ -104,6 +104,9 @@ pub struct Store(pub(crate) AsyncStore);
 #[derive(Clone, Debug)]
 pub struct AsyncStore {
     pub(crate) interfaces: Interfaces,
+    /// The same keyspace if it is a directory, for the shortest calls.
+    #[cfg(feature = "directory")]
+    pub(crate) directory: Option<Arc<pentad_local_backend::Directory>>,
     pub(crate) origin: Origin,
     pub(crate) shared: Arc<Shared>,
     /// Whether this is the inside of a [`Store`]. Its commits run on the calling thread, which saves two wakeups.
@@ -134,6 +137,8 @@ impl AsyncStore {
     /// Wraps a keyspace, for example that of a `Node` in this process.
     pub fn new(keyspace: Arc<dyn Keyspace>) -> Self {
         Self {
+            #[cfg(feature = "directory")]
+            directory: directory(&*keyspace).cloned().map(Arc::new),
             interfaces: Interfaces(keyspace),
             origin: Origin::Keyspace,
             shared: Arc::default(),
@@ -188,7 +193,12 @@ impl AsyncStore {
 
     async fn open_namespace(&self, name: &str, create: bool) -> Result<Option<Self>> {
         let found = self.keyspace().namespace(name, create).await?.filter(|_| !name.is_empty());
-        Ok(found.map(|keyspace| Self { interfaces: Interfaces(keyspace), ..self.clone() }))
+        Ok(found.map(|keyspace| Self {
+            #[cfg(feature = "directory")]
+            directory: directory(&*keyspace).cloned().map(Arc::new),
+            interfaces: Interfaces(keyspace),
+            ..self.clone()
+        }))
     }
 
     /// [`Store::close`] on another thread. Dropping the future does not stop that thread.

@@ -127,7 +127,7 @@ impl AsyncStore {
     #[inline]
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         #[cfg(feature = "directory")]
-        if let Some(directory) = super::directory(&**self.keyspace()) {
+        if let Some(directory) = &self.directory {
             return directory.value(key.as_ref());
         }
         self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable).await
@@ -225,7 +225,7 @@ impl Store {
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         #[cfg(feature = "directory")]
-        if let Some(directory) = super::directory(&**self.keyspace()) {
+        if let Some(directory) = &self.0.directory {
             return directory.value(key.as_ref());
         }
         wait(self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable))

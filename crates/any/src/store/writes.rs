@@ -96,7 +96,7 @@ with_blocking!(
             expiry: impl Into<Expiry>,
         ) -> Result<Outcome> {
             #[cfg(feature = "directory")]
-            if let Some(directory) = super::directory(&**self.keyspace()) {
+            if let Some(directory) = &self.directory {
                 let namespaces = || vec![self.keyspace().name().to_owned()];
                 self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
                 if !self.may_block {

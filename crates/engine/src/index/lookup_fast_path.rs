@@ -42,8 +42,11 @@ impl<'k> UserKey<'k> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn matches(self, entry: &Entry<'_>) -> bool {
         match UserKey::of_full(entry.space, entry.key) {
-            Some(other) => self.0 == other.0 && are_equal(self.1, other.1),
-            None => false,
+            Some(other) if self.0 == other.0 => are_equal(self.1, other.1),
+            _ => {
+                std::hint::cold_path();
+                false
+            }
         }
     }
 }
@@ -53,11 +56,14 @@ impl<'k> UserKey<'k> {
 fn are_equal(left: &[u8], right: &[u8]) -> bool {
     #[cfg_attr(optimized, inline(always))]
     fn have_equal_ends<const N: usize>(left: &[u8], right: &[u8]) -> bool {
-        left.first_chunk::<N>() == right.first_chunk() && left.last_chunk::<N>() == right.last_chunk()
+        (left.first_chunk::<N>() == right.first_chunk()) & (left.last_chunk::<N>() == right.last_chunk())
     }
 
     match left.len() {
-        length if length != right.len() => false,
+        length if length != right.len() => {
+            std::hint::cold_path();
+            false
+        }
         8..=16 => have_equal_ends::<8>(left, right),
         17..=32 => have_equal_ends::<16>(left, right),
         _ => left == right,

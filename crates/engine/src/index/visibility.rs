@@ -33,10 +33,12 @@ impl View {
         is_range_deleted: impl FnOnce() -> bool,
     ) -> Visibility {
         if !self.includes(commit_position) {
+            std::hint::cold_path();
             Visibility::TooNew
         } else if kind.is_live(now) && !is_range_deleted() {
             Visibility::Live
         } else {
+            std::hint::cold_path();
             Visibility::Dead
         }
     }

@@ -16,6 +16,7 @@ use crate::env::lock::OnceLock;
 use crate::env::{StoreMap, will_read_now, will_read_value};
 use crate::error::{Error, Result, escape_key};
 use crate::format::{CHUNK_BYTES, CHUNKED_ABOVE, checksum};
+use crate::likely::likely_some;
 use crate::numbers::Sequence;
 use crate::options::VerifyReads;
 use crate::value::Value;
@@ -106,7 +107,7 @@ impl<'a> MappedValue<'a> {
     /// The stored bytes, if they match their checksum.
     #[cfg_attr(optimized, inline(always))]
     fn stored(&self, policy: VerifyReads) -> Option<&'a [u8]> {
-        let bytes = self.map.slice(self.start, self.length)?;
+        let bytes = likely_some!(self.map.slice(self.start, self.length));
         will_read_value(bytes);
         let holds = match policy {
             VerifyReads::FirstTouch => {
@@ -115,8 +116,11 @@ impl<'a> MappedValue<'a> {
             VerifyReads::Always => false,
             VerifyReads::Never => true,
         };
-        (holds || verify(self.segment, bytes, self.checksum, self.entry_start..self.start + self.length))
-            .then_some(bytes)
+        if !holds && !verify(self.segment, bytes, self.checksum, self.entry_start..self.start + self.length) {
+            std::hint::cold_path();
+            return None;
+        }
+        Some(bytes)
     }
 }
 

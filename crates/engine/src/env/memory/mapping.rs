@@ -21,7 +21,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use memmap2::{MmapOptions, MmapRaw};
 
 use super::copies::Copies;
@@ -362,17 +362,7 @@ impl StoreMap {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn share(&self, start: u64, length: u64) -> Bytes {
         match (usize::try_from(start), usize::try_from(start.saturating_add(length))) {
-            (Ok(start), Ok(end)) if start < end && end <= self.whole.len() => {
-                // `Bytes::slice` is not inlined, and repeats these checks.
-                let mut part = self.whole.clone();
-                part.truncate(end);
-                part.advance(start);
-                part
-            }
-            (_, Ok(end)) if end <= self.whole.len() => {
-                std::hint::cold_path();
-                Bytes::new()
-            }
+            (Ok(start), Ok(end)) if end <= self.whole.len() => self.whole.slice(start..end),
             _ => self.share_copy(start, length),
         }
     }

@@ -12,6 +12,7 @@ use crate::index::entries::Entries;
 use crate::index::ordered::{Cursor, Direction, Filled};
 use crate::index::state::Index;
 use crate::index::version::View;
+use crate::likely::likely_some;
 
 /// The number of addresses taken from the runs at a time. It starts at the expected rows, and grows up to this.
 const FILL_MAX: usize = 32;
@@ -74,7 +75,7 @@ impl NewestVersions {
         if self.given == self.due {
             self.look_ahead(index, fetch);
         }
-        let address = *self.addresses.get(self.given)?;
+        let address = *likely_some!(self.addresses.get(self.given));
         self.given += 1;
         Some(address)
     }

@@ -61,6 +61,7 @@ impl Rest {
             passed.clear();
             passed.extend_from_slice(key);
         } else {
+            std::hint::cold_path();
             self.set(Bound::Excluded(key.to_vec()), direction);
         }
     }
