@@ -233,17 +233,21 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// An estimate of the bytes that one key takes in a checkpoint.
+    /// An estimate of the bytes that one key takes in a checkpoint, with its deadline.
     pub(crate) fn checkpoint_bytes_per_key(&self) -> u64 {
         /// A slot of the hash index, and the address in a run.
         const POINTER_BYTES: u64 = 18;
+        /// A deadline in the checkpoint, and in its entry.
+        const DEADLINE_BYTES: u64 = 32;
         let (mut records, mut key_bytes) = (0, 0);
         for space in GROUPS.into_iter().flatten() {
             let (count, bytes) = self.ordered(space).coded_keys();
             records += count;
             key_bytes += bytes;
         }
-        POINTER_BYTES + length_u64(key_bytes / records.max(1))
+        let counts = &self.live_keys().counts;
+        let deadline_bytes = DEADLINE_BYTES * counts.total_expiring() / counts.total().max(1);
+        POINTER_BYTES + length_u64(key_bytes / records.max(1)) + deadline_bytes
     }
 
     /// An estimate of the memory that the index takes, in bytes.

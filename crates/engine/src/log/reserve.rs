@@ -78,6 +78,7 @@ pub(crate) struct Reserve {
     reported_bytes: AtomicU64,
     /// Whether the disk was nearly full at the last measurement. Relaxed: it only chooses the form of a delete.
     is_nearly_full: AtomicBool,
+    is_kept_small: bool,
 }
 
 #[derive(Debug)]
@@ -138,7 +139,14 @@ impl Reserve {
             held,
             reported_bytes: bytes.into(),
             is_nearly_full: AtomicBool::new(false),
+            is_kept_small: false,
         }
+    }
+
+    /// For a store whose files have a limit: while the disk has plenty of space, a small store holds a quarter of the usual
+    /// reserve, and gives up a surplus sooner.
+    pub(crate) fn kept_small(self, is_kept_small: bool) -> Self {
+        Self { is_kept_small, ..self }
     }
 
     /// Reads the size again, which another process may have changed.
@@ -224,6 +232,7 @@ impl Reserve {
         let free_bytes = self.free_bytes();
         let mut usage =
             Usage { free_bytes, reserve_bytes, segment_bytes: self.segment_bytes, ..Usage::default() };
+        usage.is_kept_small = self.is_kept_small;
         usage.is_compacted = self.kind == LogKind::Commits;
         usage.creation_bytes = self.file_system.creation_bytes();
         for segment in self.segments.held().all() {

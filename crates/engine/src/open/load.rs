@@ -178,8 +178,8 @@ pub(super) fn load(
         Arc::new(CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone()));
 
     let segment_bytes = align_up(options.segment_bytes, PAGE_BYTES);
-    let reserve =
-        Arc::new(Reserve::open(&environment.disk, &dir, identity.log_kind(), segment_bytes, &segments));
+    let reserve = Reserve::open(&environment.disk, &dir, identity.log_kind(), segment_bytes, &segments);
+    let reserve = Arc::new(reserve.kept_small(options.count_overhead));
     let torn_bytes = recovered.active.as_ref().map_or(0, |active| active.torn_bytes);
     let mut log_state = recovered.state;
     let history = recovered.catalog.history;

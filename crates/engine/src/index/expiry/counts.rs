@@ -179,6 +179,11 @@ impl KeyCounts {
         self.total
     }
 
+    /// The live keys of all keyspaces that have a deadline.
+    pub(crate) fn total_expiring(&self) -> u64 {
+        self.named.values().chain([&self.own]).map(|counter| counter.count.expiring).sum()
+    }
+
     pub(crate) fn total_without(&self, omitted: &[Keyspace]) -> u64 {
         let counters = omitted.iter().filter_map(|keyspace| self.counter(*keyspace));
         self.total.saturating_sub(counters.map(|counter| counter.count.live).sum())

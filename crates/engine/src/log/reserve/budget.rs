@@ -71,6 +71,8 @@ pub(super) struct Usage {
     pub(super) is_compacted: bool,
     /// See [`FileSystem::creation_bytes`](crate::env::FileSystem::creation_bytes).
     pub(super) creation_bytes: u64,
+    /// See [`Reserve::kept_small`](super::Reserve::kept_small).
+    pub(super) is_kept_small: bool,
 }
 
 impl Usage {
@@ -133,8 +135,9 @@ impl Usage {
         if self.is_scarce() {
             return self.scarce_reserve_bytes();
         }
+        let divisor = if self.is_kept_small { 128 } else { 32 };
         // Powers of two, because each change costs a sync.
-        let share = (self.store_bytes / 32).checked_ilog2().map_or(0, |log| 1 << log);
+        let share = (self.store_bytes / divisor).checked_ilog2().map_or(0, |log| 1 << log);
         let part = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX).min(self.segment_bytes);
         if self.store_bytes < SEGMENTS_LEFT * self.longest_bytes.max(SEGMENT_BYTES_MIN) {
             // Deletes and compaction each create files.
@@ -147,7 +150,8 @@ impl Usage {
     /// Whether the reserve should shrink. It tolerates a surplus, so that it does not oscillate.
     pub(super) fn is_reserve_too_long(&self) -> bool {
         let wanted = self.wanted_reserve_bytes();
-        self.reserve_bytes > if self.is_scarce() { wanted + wanted / 8 } else { PARTS * wanted }
+        let factor = if self.is_kept_small { 2 } else { PARTS };
+        self.reserve_bytes > if self.is_scarce() { wanted + wanted / 8 } else { factor * wanted }
     }
 
     /// The space that deletes must leave. `peak_bytes` is the greatest length that the reserve has had.
