@@ -197,7 +197,7 @@ def test_the_files_of_small_entries_keep_to_the_limit(
         for _ in range(limit // (key_bytes + value_bytes + 12)):
             cache.set(keys.randbytes(key_bytes), bytes(value_bytes), expire)
         until("the files shrink", lambda: disk_bytes(tmp_path) <= limit)
-        overhead = key_bytes + (75 if expire else 35)
+        overhead = key_bytes + (67 if expire else 27)
         assert cache.volume() + len(cache) * overhead >= limit * 0.75
 
 

@@ -197,7 +197,7 @@ impl Options {
         self
     }
 
-    /// Counts the overhead of each entry on the disk towards an evicting bound: about 30 bytes, its key in the index, and
+    /// Counts the overhead of each entry on the disk towards an evicting bound: about 25 bytes, its key in the index, and
     /// 40 bytes for a deadline. A small store also keeps a smaller reserve while its disk has plenty of space. The files of
     /// an idle store then stay near the bound, however small its entries are.
     ///

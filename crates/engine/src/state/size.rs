@@ -67,8 +67,8 @@ impl Size {
 impl StoreState {
     /// The bytes that [`Options::count_overhead`](crate::Options::count_overhead) adds to the size of each entry.
     pub(crate) fn entry_overhead(&self) -> u64 {
-        /// The padding and the sequence of an entry in a compacted segment, on average.
-        const SEGMENT_BYTES: u64 = 12;
+        /// The padding of an entry in a compacted segment, on average.
+        const SEGMENT_BYTES: u64 = 4;
         SEGMENT_BYTES + self.index.checkpoint_bytes_per_key()
     }
 
