@@ -121,13 +121,6 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Calls `see` with the entry of any kind that alone has this hash. Returns `None` if there is no such entry,
-    /// or if that is uncertain.
-    pub(crate) fn see_only<R>(&self, hash: u64, see: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
-        let Probe::At(address) = self.only_candidate(hash) else { return None };
-        self.entries.show(address, |entry| (!entry.is_damaged && entry.hash() == hash).then(|| see(entry)))?
-    }
-
     /// The first of three steps of [`Self::newest_plain`]: prefetches the slot. A batch runs each step for
     /// many keys before the next step, so that their cache misses overlap.
     #[inline]
@@ -243,15 +236,14 @@ impl<E: Entries> Index<E> {
 
     /// Repeats a lookup whose first candidate may belong to another key, about one lookup in seventy.
     #[cold]
-    pub(crate) fn plain_after_others<'l>(
-        &self,
-        key: UserKey<'_>,
-        hash: u64,
-        reader: &'l impl LogReader,
-    ) -> Newest<'l> {
+    pub(crate) fn candidate_after_others(&self, key: UserKey<'_>, hash: u64) -> Probe {
+        let reader = self.one_shot_reader();
         let hash_of_another =
             |address| Some(reader.plain(address).filter(|entry| !key.matches(entry))?.hash());
-        self.plain_at(self.slots.first_after_others(hash, hash_of_another), key, hash, reader)
+        match self.slots.first_after_others(hash, hash_of_another) {
+            Probe::Absent if self.buckets.may_have(hash) => Probe::Unsure,
+            candidate => candidate,
+        }
     }
 }
 

@@ -16,12 +16,13 @@ use crate::error::Result;
 use crate::format::keyspace::Keyspace;
 use crate::index::Probe;
 use crate::index::{
-    Entry, LogReader, Newest, PendingLookup, RangeTombstoneSet, UserKey, VersionKind, View, Visibility,
+    Entry, KeyBuffer, LogReader, Newest, PendingLookup, RangeTombstoneSet, UserKey, VersionKind, View,
+    Visibility,
 };
 use crate::likely::likely_some;
 use crate::log::segment::Segment;
 use crate::numbers::{Sequence, Timestamp};
-use crate::state::log_entries::{plain_entry, reach_entry, reach_key};
+use crate::state::log_entries::{plain_entry, reach_entry, reach_key, readable_entry};
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
@@ -118,9 +119,6 @@ impl<'a> PointReader<'a> {
 
     /// An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
     fn contains_any(self, target: Target<'_>) -> Result<bool> {
-        if let Some(found) = self.among_candidates(target, |_| Some(())) {
-            return self.state.lifecycle.check_open().map(|()| found.is_some());
-        }
         let check =
             |hit: &Hit| if hit.version.is_readable() { Ok(()) } else { self.state.payload_of(hit).map(drop) };
         Ok(self.general_path(target, check)?.is_some())
@@ -224,7 +222,7 @@ impl<'a> PointReader<'a> {
         }
         let read = read.expect("the fast path answers if it has lent a value");
         let Self { state, keyspace, view } = self;
-        let value = target.cold_call(move |target| Self { state, keyspace, view }.read_any(target))?;
+        let value = target.cold_call(move |target| Self { state, keyspace, view }.value(target))?;
         Ok(value.map(Found::Owned).map(read))
     }
 
@@ -239,11 +237,6 @@ impl<'a> PointReader<'a> {
     ) -> Option<Option<T>> {
         let StoreState { index, log, .. } = self.state;
         let before = self.sequence_for(target);
-        if need != Need::Existence && self.may_be_shadowed(target) {
-            std::hint::cold_path();
-
-            return None;
-        }
         let hash = self.hash_of(target);
         let range_deletes = index.range_tombstones();
         let address = match index.first_candidate(hash) {
@@ -263,29 +256,81 @@ impl<'a> PointReader<'a> {
         } else {
             reach_key(segment, address.offset());
         }
-        let key = self.key_of(target);
-        if key.is_none()
-            && need != Need::Existence
-            && !matches!(index.only_candidate(hash), Probe::At(only) if only == address)
+        let is_enough = need == Need::Existence
+            || !self.is_by_hash(target)
+            || matches!(index.only_candidate(hash), Probe::At(only) if only == address);
+        let alignment = log.identity.alignment.bytes();
+        if is_enough
+            && let Some(entry) = plain_entry(segment, address.offset(), alignment)
+            && self.is_target(target, &entry)
         {
-            return None;
+            return self.answer(target, &entry, &range_deletes, before, see);
         }
-        let entry = likely_some!(plain_entry(segment, address.offset(), log.identity.alignment.bytes()));
-        let is_target = match key {
-            Some(key) => key.matches(&entry),
-            None => entry.hash() == hash,
+
+        // The first candidate belongs to another key, or needs the full decoder.
+        std::hint::cold_path();
+        let Self { state, keyspace, view } = self;
+        let address = match target.cold_call(move |target| Self { state, keyspace, view }.search(target)) {
+            Probe::At(address) => address,
+            Probe::Absent => return (before == self.sequence_for(target)).then_some(None),
+            Probe::Unsure => return None,
         };
-        if !is_target {
-            std::hint::cold_path();
-
+        let mut key_buffer = KeyBuffer::default();
+        let entry =
+            readable_entry(table.in_slot(address.segment_slot())?, address, alignment, &mut key_buffer)?;
+        if !self.is_target(target, &entry) && !self.stands_in(target, &entry) {
             return None;
         }
+        self.answer(target, &entry, &range_deletes, before, see)
+    }
 
-        match likely_some!(self.exists(target, &entry, &range_deletes)) {
+    /// Skips the candidates of other keys and hashes.
+    fn search(self, target: Target<'_>) -> Probe {
+        let hash = self.hash_of(target);
+        match self.key_of(target) {
+            Some(key) if !self.is_by_hash(target) => self.state.index.candidate_after_others(key, hash),
+            _ => self.state.index.only_candidate(hash),
+        }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    fn is_target(self, target: Target<'_>, entry: &Entry<'_>) -> bool {
+        match self.key_of(target) {
+            Some(key) => key.matches(entry),
+            None => entry.hash() == self.hash_of(target),
+        }
+    }
+
+    /// Whether the entry is a hash-only entry that answers for the key of the target.
+    #[cfg_attr(optimized, inline(always))]
+    fn stands_in(self, target: Target<'_>, entry: &Entry<'_>) -> bool {
+        self.may_be_shadowed(target)
+            && entry.space == self.keyspace.hashes()
+            && self.owns(entry)
+            && entry.hash() == self.hash_of(target)
+    }
+
+    /// Ends the fast path. `range_deletes` and `before` are from before the lookup.
+    #[cfg_attr(optimized, inline(always))]
+    fn answer<T>(
+        self,
+        target: Target<'_>,
+        entry: &Entry<'_>,
+        range_deletes: &RangeTombstoneSet,
+        before: Option<Sequence>,
+        see: impl FnOnce(&Entry<'_>) -> Option<T>,
+    ) -> Option<Option<T>> {
+        match likely_some!(self.exists(target, entry, range_deletes)) {
             _ if before != self.sequence_for(target) => None,
-            true => see(&entry).map(Some),
+            true => see(entry).map(Some),
             false => Some(None),
         }
+    }
+
+    /// Whether other entries with the hash of the target may answer for it.
+    #[cfg_attr(optimized, inline(always))]
+    fn is_by_hash(self, target: Target<'_>) -> bool {
+        matches!(target, Target::Hash(_)) || self.may_be_shadowed(target)
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -305,46 +350,7 @@ impl<'a> PointReader<'a> {
     /// after the other, so the fast path answers only if no commit was published meanwhile.
     #[cfg_attr(optimized, inline(always))]
     fn sequence_for(self, target: Target<'_>) -> Option<Sequence> {
-        let is_by_hash = matches!(target, Target::Hash(_)) || self.may_be_shadowed(target);
-        (is_by_hash && self.view.is_none()).then(|| self.state.published.sequence())
-    }
-
-    fn read_any(self, target: Target<'_>) -> Result<Option<Value>> {
-        match self.among_candidates(target, |entry| self.verified(entry).map(Found::into_value)) {
-            None => self.value(target),
-            Some(None) => self.absent(),
-            Some(found) => Ok(found),
-        }
-    }
-
-    /// The fast path for all candidates of the hash, including hash-only entries. `None` if the general path must decide.
-    fn among_candidates<T>(
-        self,
-        target: Target<'_>,
-        see: impl FnOnce(&Entry<'_>) -> Option<T>,
-    ) -> Option<Option<T>> {
-        let index = &self.state.index;
-        let before = self.sequence_for(target);
-        let range_deletes = index.range_tombstones();
-        let decide = |entry: &Entry<'_>| {
-            if self.exists(target, entry, &range_deletes)? { see(entry).map(Some) } else { Some(None) }
-        };
-        let hash = self.hash_of(target);
-        let answer = match self.key_of(target) {
-            Some(key) if !self.may_be_shadowed(target) => {
-                match index.plain_after_others(key, hash, &index.one_shot_reader()) {
-                    Newest::Plain(_, entry) => decide(&entry),
-                    Newest::Absent => Some(None),
-                    Newest::Unsure => None,
-                }
-            }
-            key => index.see_only(hash, |entry| {
-                let answers =
-                    entry.space == self.keyspace.hashes() || key.is_none_or(|key| key.matches(entry));
-                if answers && self.owns(entry) { decide(entry) } else { None }
-            })?,
-        };
-        if before == self.sequence_for(target) { answer } else { None }
+        (self.is_by_hash(target) && self.view.is_none()).then(|| self.state.published.sequence())
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -407,13 +413,15 @@ impl<'a> PointReader<'a> {
         // The published state is read only after the entry was found. If it includes the entry, the entry was
         // published and the newest of its key at some moment of the call. So was a namespace that still exists.
         let view = self.timeless_view();
-        let is_by_hash = matches!(target, Target::Hash(_));
-        if !self.state.namespaces.is_visible(self.keyspace, view) || (is_by_hash && !self.owns(entry)) {
+        let has_no_key = matches!(target, Target::Hash(_));
+        if !self.state.namespaces.is_visible(self.keyspace, view) || (has_no_key && !self.owns(entry)) {
             std::hint::cold_path();
 
             return None;
         }
-        let (pinned, time, kind) = (self.view, &self.state.time, entry.kind);
+        let pinned = self.view;
+        let time = &self.state.time;
+        let kind = entry.kind;
         let now = move || match pinned {
             Some(view) => view.time,
             None => time.now_for(kind.deadline().unwrap_or_default()),
@@ -425,7 +433,7 @@ impl<'a> PointReader<'a> {
         std::hint::cold_path();
         match visibility {
             // Another entry with the hash may stand in for a deleted key.
-            _ if is_by_hash || self.may_be_shadowed(target) => None,
+            _ if self.is_by_hash(target) => None,
             Visibility::Dead if entry.kind == VersionKind::Tombstone => Some(false),
             // A put may have replaced the entry before it expired, or in the commit that deleted its range.
             _ => None,

@@ -390,6 +390,22 @@ fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mu
     read(&entry_of(segment, IndexKey::encode(head.subject, &mut key_buffer), &head, &layout));
 }
 
+/// The entry of any kind at an address of this segment, unless it is damaged.
+#[inline(never)]
+pub(crate) fn readable_entry<'a>(
+    segment: &'a Segment,
+    address: Address,
+    alignment: u64,
+    key_buffer: &'a mut KeyBuffer,
+) -> Option<Entry<'a>> {
+    segment.before_read(address.offset());
+    if let Some(entry) = plain_entry(segment, address.offset(), alignment) {
+        return Some(entry);
+    }
+    let (head, layout) = any_head(segment, address, alignment)?;
+    Some(entry_of(segment, IndexKey::encode(head.subject, key_buffer), &head, &layout))
+}
+
 /// The entry with this name and head.
 pub(crate) fn entry_of<'a>(
     segment: &'a Segment,
