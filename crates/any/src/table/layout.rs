@@ -1,6 +1,7 @@
 //! `Layout`: converts the keys and values of an open table to bytes and back.
 
 use std::cell::Cell;
+use std::mem::ManuallyDrop;
 use std::ops::{Bound, RangeBounds};
 use std::task::{Context, Poll};
 
@@ -37,13 +38,25 @@ thread_local! {
 /// The stored key for one call. The next call takes over its memory.
 pub(super) struct TransientKey(pub(super) Vec<u8>);
 
+impl TransientKey {
+    /// The same as a drop, which the compiler does not inline.
+    #[inline(always)]
+    pub(super) fn release(self) {
+        keep_spare(std::mem::take(&mut ManuallyDrop::new(self).0));
+    }
+}
+
 impl Drop for TransientKey {
-    #[inline]
     fn drop(&mut self) {
-        if self.0.capacity() <= 4096 {
-            // A thread that is ending needs no buffer.
-            SPARE_KEY.try_with(|spare| spare.set(std::mem::take(&mut self.0))).ok();
-        }
+        keep_spare(std::mem::take(&mut self.0));
+    }
+}
+
+#[inline(always)]
+fn keep_spare(buffer: Vec<u8>) {
+    if buffer.capacity() <= 4096 {
+        // A thread that is ending needs no buffer.
+        SPARE_KEY.try_with(|spare| spare.set(buffer)).ok();
     }
 }
 

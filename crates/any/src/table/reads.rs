@@ -171,11 +171,14 @@ macro_rules! reads {
             /// ```
             #[inline]
             pub fn get(&$($mut)? self, key: K::Given<'_>) -> Result<Option<V>> {
+                // The key comes first, because a hash of bytes that were just written in pieces has to wait for them.
+                let key = self.layout.transient_key(&key);
                 if let Some(check) = self.place.inner().check_read(&self.layout.table) {
                     wait(check)?;
                 }
-                let key = self.layout.transient_key(&key);
-                self.layout.read_found(&key.0, self.place.get(&key.0))
+                let found = self.layout.read_found(&key.0, self.place.get(&key.0));
+                key.release();
+                found
             }
 
             /// All rows, in the order of their keys.

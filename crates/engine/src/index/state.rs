@@ -239,7 +239,8 @@ impl<E: Entries> Index<E> {
         const POINTER_BYTES: u64 = 18;
         /// A deadline in the checkpoint, and in its entry.
         const DEADLINE_BYTES: u64 = 32;
-        let (mut records, mut key_bytes) = (0, 0);
+        let mut records = 0;
+        let mut key_bytes = 0;
         for space in GROUPS.into_iter().flatten() {
             let (count, bytes) = self.ordered(space).coded_keys();
             records += count;

@@ -197,7 +197,8 @@ impl Committer {
         let mut needs_sync = false;
         let mut evaluated = 0;
         for at in 0..jobs.len() {
-            let (job, step) = (&jobs[at], &mut steps[at]);
+            let job = &jobs[at];
+            let step = &mut steps[at];
             match job {
                 Job::Commit(batch) => {
                     let Step::Commit(plan) = step else { unreachable!("an empty step is a commit") };
@@ -235,7 +236,8 @@ impl Committer {
 
             return evaluation.shortfall;
         }
-        let (jobs, steps) = (&jobs[..evaluated], &mut steps[..evaluated]);
+        let jobs = &jobs[..evaluated];
+        let steps = &mut steps[..evaluated];
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
         let group = Group::new(steps, evaluation.streams(), time, needs_sync, purpose);

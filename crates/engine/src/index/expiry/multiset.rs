@@ -8,10 +8,11 @@
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
-use crate::env::{Scratch, Slab, SpillVec, will_read_now};
+use crate::env::{Scratch, Slab, SpillVec, prefetch, will_read_now};
 use crate::index::memory::{bytes_of, tree_bytes};
 
 /// The tree holds this many different items. Tests choose a small one, so that a few items make several runs.
@@ -26,8 +27,8 @@ const STEP_ITEMS: usize = 1 << 13;
 /// Items of `N` words.
 #[derive(Debug)]
 pub(crate) struct Multiset<const N: usize> {
-    /// Each item with its count.
-    tree: BTreeMap<[u64; N], usize>,
+    /// Each item with its count. A new deadline is usually the greatest, and a node is searched from its front.
+    tree: BTreeMap<Reverse<[u64; N]>, usize>,
     /// Longest first. None is empty.
     runs: Vec<Run<N>>,
     /// Whether a merge of long runs is in progress.
@@ -66,7 +67,7 @@ impl<const N: usize> Multiset<N> {
     }
 
     pub(crate) fn insert(&mut self, item: [u64; N]) {
-        *self.tree.entry(item).or_insert(0) += 1;
+        *self.tree.entry(Reverse(item)).or_insert(0) += 1;
         if self.tree.len() < TREE_ITEMS {
             return;
         }
@@ -80,7 +81,7 @@ impl<const N: usize> Multiset<N> {
     /// Removes one occurrence of an item. Returns `false` if there is none.
     pub(crate) fn remove(&mut self, item: [u64; N]) -> bool {
         // Most removed deadlines are older than those in the tree.
-        let may_be_in_tree = self.tree.first_key_value().is_some_and(|(first, _)| *first <= item);
+        let may_be_in_tree = self.first_in_tree().is_some_and(|first| first <= item);
         if may_be_in_tree && self.remove_from_tree(item) {
             return true;
         }
@@ -91,11 +92,7 @@ impl<const N: usize> Multiset<N> {
 
     /// The least item.
     pub(crate) fn first(&self) -> Option<[u64; N]> {
-        self.runs
-            .iter()
-            .filter_map(Run::first)
-            .chain(self.tree.first_key_value().map(|(first, _)| *first))
-            .min()
+        self.runs.iter().filter_map(Run::first).chain(self.first_in_tree()).min()
     }
 
     /// Removes and returns the least item, if its first word is at most `bound`.
@@ -145,17 +142,21 @@ impl<const N: usize> Multiset<N> {
         self.runs.retain(|run| run.left > 0);
     }
 
+    fn first_in_tree(&self) -> Option<[u64; N]> {
+        self.tree.last_key_value().map(|(first, _)| first.0)
+    }
+
     fn remove_from_tree(&mut self, item: [u64; N]) -> bool {
-        let Some(count) = self.tree.get_mut(&item) else { return false };
-        *count -= 1;
-        if *count == 0 {
-            self.tree.remove(&item);
+        let Entry::Occupied(mut count) = self.tree.entry(Reverse(item)) else { return false };
+        *count.get_mut() -= 1;
+        if *count.get() == 0 {
+            count.remove();
         }
         true
     }
 
     fn tree_as_run(&self) -> Run<N> {
-        let items = self.tree.iter().flat_map(|(item, count)| std::iter::repeat_n(*item, *count));
+        let items = self.tree.iter().rev().flat_map(|(item, count)| std::iter::repeat_n(item.0, *count));
         Run::new(items.flatten().collect::<Vec<u64>>().into())
     }
 
@@ -281,6 +282,9 @@ impl<const N: usize> Run<N> {
         let (mut start, mut end) = (self.front, items.len());
         while start < end {
             let middle = start.midpoint(end);
+            // One of these comes next, and a long run does not fit into the caches.
+            prefetch(&items[start.midpoint(middle)]);
+            prefetch(&items[middle.midpoint(end)]);
             if items[middle] < item || (items[middle] == item && self.is_removed(middle)) {
                 start = middle + 1;
             } else {

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn only_many_fast_commits_without_an_event_cause_a_pause() {
-        let (mut time, mut sequence) = (Duration::ZERO, 1000);
+        let mut time = Duration::ZERO;
+        let mut sequence = 1000;
         let mut pace = Pace::new(time);
         let rounds = [
             (0, true, false),
