@@ -37,12 +37,15 @@ pub(crate) fn bundled_bytes(command: &wire::Command) -> Option<usize> {
     fits.then(|| command.encoded_len()).filter(|bytes| *bytes <= WRITE_BYTES_MAX)
 }
 
-/// The bundle of these commands, at the time of the latest. It leaves them as [`unbundle`] returns them.
-pub(crate) fn bundle(commands: &mut Vec<wire::Command>) -> wire::Command {
+/// The command of an entry: a lone command itself, or else a bundle.
+pub(crate) fn join(commands: Vec<wire::Command>) -> wire::Command {
+    <[_; 1]>::try_from(commands).map_or_else(bundle, |[only]| only)
+}
+
+/// The bundle of these commands, at the time of the latest.
+pub(crate) fn bundle(mut commands: Vec<wire::Command>) -> wire::Command {
     let time_ns = commands.iter_mut().map(|command| std::mem::take(&mut command.time_ns)).max().unwrap_or(0);
-    let message = wire::Commands { commands: std::mem::take(commands) };
-    let kind = Kind::Commands(message.encode_to_vec().into());
-    *commands = message.commands;
+    let kind = Kind::Commands(wire::Commands { commands }.encode_to_vec().into());
     wire::Command { time_ns, kind: Some(kind), ..wire::Command::default() }
 }
 

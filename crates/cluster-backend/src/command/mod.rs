@@ -7,7 +7,7 @@ pub(crate) mod leader;
 mod long_values;
 mod write;
 
-pub(crate) use bundle::{bundle, bundled_bytes, unbundle};
+pub(crate) use bundle::{bundle, bundled_bytes, join, unbundle};
 pub(crate) use leader::{convert_deadlines, fix_times, may_delete_many};
 pub(crate) use long_values::{long_put, long_puts};
 pub(crate) use write::write_result;

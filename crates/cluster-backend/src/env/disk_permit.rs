@@ -2,6 +2,7 @@
 //!
 //! A handover to another thread and back takes about as long as a sync of a fast disk. So the worker syncs and
 //! applies a lone write itself. Under load the threads of the log and of the state machine do that.
+//! On a node of one, this gives `SET` by one client 1.17 times the rate (`cargo xtask bench --rows redis`).
 //!
 //! A lone write has up to 64 KiB and finds the log idle. Only a leader applies it on the worker. After a read
 //! the node refuses 64 permits, because a reader would wait for the sync. Eventual reads through the keyspace

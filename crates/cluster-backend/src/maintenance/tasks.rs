@@ -166,7 +166,7 @@ fn settle_bundles(membership: &Membership, group: &Group) -> Result<()> {
     if let (true, Ok(changing)) = (group.review_bundles()?, changing) {
         let (group, limit) = (group.clone(), membership.node.timing.silent_max());
         env::spawn(async move {
-            match env::timeout(limit, group.propose(bundle(&mut Vec::new()))).await {
+            match env::timeout(limit, group.propose(bundle(Vec::new()))).await {
                 Ok(Ok(_)) => tracing::info!("writes share entries from now on; older versions cannot join"),
                 _ => tracing::debug!("the first bundle has no result"),
             }

@@ -1,4 +1,5 @@
 //! On a node, commits jobs of INCR, DECR and their variants as one conditional batch, without a transaction.
+//! This gives `INCR` in 50 pipelines 1.36 times the rate (`cargo xtask bench --rows redis`).
 //!
 //! Invariant: the replies, the events and the changes of the commit are those of the general path. That path takes
 //! over after a conflict, and if a command fails.

@@ -149,10 +149,9 @@ impl Group {
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let sleep = Sleep::new(Reading::now());
             let writer = raft.clone();
-            let own_bundles = Arc::clone(view.own_bundles());
             let write = move |commands: Vec<wire::Command>| {
                 let raft = writer.clone();
-                let command = own_bundles.join(commands);
+                let command = crate::command::join(commands);
                 async move { Ok(raft.client_write(command.into()).await?.data) }.boxed()
             };
             let (bundling, metrics) = (Arc::<Bundling>::default(), raft.metrics());

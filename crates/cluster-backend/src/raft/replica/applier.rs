@@ -392,17 +392,11 @@ impl Worker {
     /// Applies entries. After an error, `entries` holds those that were not applied.
     fn apply(&mut self, entries: &mut Vec<EntryResponder<Types>>) -> io::Result<()> {
         let mut rest = std::mem::take(entries).into_iter();
-        let own = self.view.own_bundles();
-        while let Some((entry, responder)) = rest.as_slice().first() {
+        while let Some((entry, _)) = rest.as_slice().first() {
             if self.has_failed {
                 return Err(stopped());
             }
-            // Only the entries of a leader have a responder.
-            if responder.is_none() {
-                own.clear();
-            }
-            let results =
-                self.machine.apply_with(entry, own).inspect_err(|_| entries.extend(rest.by_ref()))?;
+            let results = self.machine.apply(entry).inspect_err(|_| entries.extend(rest.by_ref()))?;
             let (entry, responder) = rest.next().expect("it was the first");
             #[cfg(test)]
             crate::simulation::observe_apply(&entry, &results, self.machine.store());

@@ -17,7 +17,6 @@ use prost::Message;
 
 use super::keys::{self, CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord};
 use super::offsets::Offsets;
-use super::own_bundles::OwnBundles;
 use super::requests::{Eviction, RequestStatus, Requests, Row};
 use super::uploads::Uploads;
 use crate::clock::Reading;
@@ -86,19 +85,13 @@ impl Machine {
         self.highest_id
     }
 
-    /// Applies the next entry as a follower does.
-    #[cfg(test)]
-    pub(super) fn apply(&mut self, entry: &Entry) -> io::Result<CommandResults> {
-        self.apply_with(entry, &OwnBundles::default())
-    }
-
     /// Applies the next entry.
     ///
     /// # Errors
     ///
     /// If the store cannot be written, or the entry does not follow the last one. The entry was not applied,
     /// and no later one may be.
-    pub(super) fn apply_with(&mut self, entry: &Entry, own: &OwnBundles) -> io::Result<CommandResults> {
+    pub(super) fn apply(&mut self, entry: &Entry) -> io::Result<CommandResults> {
         let next = self.applied.map_or(0, |applied| applied.index + 1);
         if entry.log_id.index != next {
             let text =
@@ -125,7 +118,7 @@ impl Machine {
             }
             EntryPayload::Normal(command) => match &command.0.kind {
                 Some(Kind::Commands(bundle)) => {
-                    self.bundle(entry.log_id, command.0.time_ns, &own.commands_of(bundle)?)?
+                    self.bundle(entry.log_id, command.0.time_ns, &crate::command::unbundle(bundle)?)?
                 }
                 _ => vec![self.command(entry, &command.0)?],
             },

@@ -12,7 +12,6 @@
 //! | `keys` | the system entries of the state machine in the store |
 //! | `namespaces` | the namespaces of a write |
 //! | `previous` | checks that the values replaced by a write fit into its response |
-//! | `own_bundles` | spares the leader the decoding of its bundles |
 //! | `view` | the state machine for readers, while stores are replaced |
 //! | `snapshotter` | takes snapshots while entries are applied |
 //! | `snapshot` | a snapshot on disk |
@@ -26,7 +25,6 @@ mod keys;
 mod machine;
 pub(crate) mod namespaces;
 mod offsets;
-mod own_bundles;
 mod previous;
 mod requests;
 mod snapshot;

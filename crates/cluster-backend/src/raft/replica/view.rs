@@ -11,7 +11,6 @@ use arc_swap::ArcSwap;
 use pentad_engine::Store;
 use tokio::sync::watch;
 
-use super::own_bundles::OwnBundles;
 use crate::error::{Error, ErrorKind, Result};
 use crate::raft::types::{LogId, NodeId, StoredMembership};
 
@@ -47,7 +46,6 @@ pub(crate) struct View {
     unsaved_bytes: AtomicU64,
     /// Whether the group is stopping, so that nothing waits for disk space any more.
     is_ending: AtomicBool,
-    own_bundles: Arc<OwnBundles>,
 }
 
 impl View {
@@ -63,17 +61,12 @@ impl View {
             membership: Mutex::new((membership, highest_id)),
             unsaved_bytes: AtomicU64::new(0),
             is_ending: AtomicBool::new(false),
-            own_bundles: Arc::default(),
         })
     }
 
     /// The present store.
     pub(crate) fn store(&self) -> Arc<Store> {
         self.store.load_full()
-    }
-
-    pub(in crate::raft) fn own_bundles(&self) -> &Arc<OwnBundles> {
-        &self.own_bundles
     }
 
     pub(crate) fn progress(&self) -> Progress {

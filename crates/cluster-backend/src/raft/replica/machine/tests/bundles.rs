@@ -94,7 +94,7 @@ fn f18_f19_bundled_writes_have_the_results_of_single_entries() {
             let writes = writes(&mut rng, round, 1);
             let expected = Vec::from_iter(writes.iter().flat_map(|write| next(&mut single, write).unwrap()));
             assert_eq!(
-                next(&mut bundled, &bundle(&mut writes.clone())).unwrap(),
+                next(&mut bundled, &bundle(writes.clone())).unwrap(),
                 expected,
                 "seed {seed}, round {round}"
             );
@@ -113,7 +113,7 @@ fn f19_f20_a_replay_completes_a_partly_stored_bundle() {
         let mut whole = limited(begin(&disk));
         for round in 0..12 {
             whole.store().sync().unwrap();
-            let bundle = bundle(&mut writes(&mut rng, round, 300));
+            let bundle = bundle(writes(&mut rng, round, 300));
             let expected = next(&mut whole, &bundle).unwrap();
             for kept in 0..disk.pending(512).len().min(10) {
                 let mut sectors = 0..kept;
@@ -139,7 +139,7 @@ fn f09_f18_a_replica_whose_disk_was_full_applies_every_entry_when_space_is_free(
     disk.set_capacity(Some(disk.used_bytes()));
     for round in 0..90 {
         let writes = writes(&mut rng, round, 7_000);
-        for command in if round % 2 == 0 { vec![bundle(&mut writes.clone())] } else { writes } {
+        for command in if round % 2 == 0 { vec![bundle(writes.clone())] } else { writes } {
             let before = (machine.applied(), machine.store().sequence());
             let results = next(&mut machine, &command).unwrap_or_else(|error| {
                 assert_eq!(kind_of(&error), ErrorKind::DiskFull, "{error}");
