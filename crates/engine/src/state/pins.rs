@@ -31,7 +31,7 @@ struct PinState {
     /// How often each view is pinned, and since when.
     views: BTreeMap<Pinned, (usize, Timestamp)>,
     /// The same views in the order of their times. That order differs, because views of older commits can be
-    /// pinned late.
+    /// pinned late. It may be empty while there is only one view.
     by_time: BTreeSet<(Timestamp, Sequence, LogOffset)>,
     /// The total number of pins.
     count: u64,
@@ -66,8 +66,14 @@ impl PinState {
 
     fn pin(&mut self, view: View, now: Timestamp) {
         self.count += 1;
+        let has_others = !self.views.is_empty();
+        if has_others && self.by_time.is_empty() {
+            self.by_time.extend(self.views.keys().map(|&(sequence, tail, time)| (time, sequence, tail)));
+        }
         let (pins, _) = self.views.entry((view.sequence, view.tail, view.time)).or_insert_with(|| {
-            self.by_time.insert((view.time, view.sequence, view.tail));
+            if has_others {
+                self.by_time.insert((view.time, view.sequence, view.tail));
+            }
             (0, now)
         });
         *pins += 1;

@@ -86,7 +86,7 @@ impl Fences {
         let shift = height * FAN_OUT.ilog2() as usize;
         let last_child = (((starts.len() - 1) >> shift) - first).min(words.len());
         let word = key_word(key, *prefix_len);
-        let child = words.iter().filter(|other| **other < word).count().min(last_child);
+        let child = words_below(words, word).min(last_child);
         let mut ties = equal_words(words, child..last_child, word);
         // The search reads two adjacent blocks anyway, so one tie between blocks costs nothing.
         if ties.len() > usize::from(height == 0) {
@@ -112,6 +112,14 @@ impl Fences {
         let bytes_of = |level: &Level| size_of_val(&*level.nodes) + size_of_val(&*level.next_words);
         self.levels.iter().map(bytes_of).sum::<usize>() + self.last_key.len()
     }
+}
+
+/// The number of the ascending `words` that are less than `word`: first their quarter, then the place within it.
+#[cfg_attr(optimized, inline(always))]
+fn words_below(words: &[u64; FAN_OUT - 1], word: u64) -> usize {
+    let is_less = |at: usize| usize::from(words[at] < word);
+    let start = 4 * (is_less(3) + is_less(7) + is_less(11));
+    start + is_less(start) + is_less(start + 1) + is_less(start + 2)
 }
 
 /// The first positions of `range` that hold `word`.

@@ -70,6 +70,17 @@ pub(super) fn encode(key: &[u8], shared: usize, deadline: Option<Timestamp>, out
     }
 }
 
+/// The whole length of a stored key with this second byte.
+#[cfg_attr(optimized, inline(always))]
+fn coded_bytes(length: u8) -> usize {
+    if length < HAS_DEADLINE {
+        return 2 + usize::from(length);
+    }
+    // With a branch, the next key does not wait for this arithmetic.
+    std::hint::cold_path();
+    2 + usize::from(length - HAS_DEADLINE) + size_of::<u64>()
+}
+
 /// One key as it is stored.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Coded<'a> {
@@ -118,8 +129,22 @@ impl CodedKeys {
             return Coded { shared: 0, suffix_len: 0, rest: &[] };
         };
         let suffix_len = usize::from(*length) & KEY_BYTES_MAX;
-        *offset += 2 + suffix_len + size_of::<u64>() * usize::from(length / HAS_DEADLINE);
+        *offset += coded_bytes(*length);
         Coded { shared: usize::from(*shared) & KEY_BYTES_MAX, suffix_len, rest }
+    }
+
+    /// Moves `offset` past the keys that share more than `bytes` bytes with their predecessors, and returns their number.
+    /// It stops at the end of a block, because the first key of the next one shares nothing.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn skip_sharing(&self, offset: &mut usize, bytes: usize) -> usize {
+        let coded = self.bytes();
+        let end = coded.len().saturating_sub(1);
+        let mut skipped = 0;
+        while *offset < end && usize::from(coded[*offset]) > bytes {
+            *offset += coded_bytes(coded[*offset + 1]);
+            skipped += 1;
+        }
+        skipped
     }
 
     #[cfg_attr(optimized, inline(always))]

@@ -141,18 +141,18 @@ impl Run {
         let mut offset = self.keys.start(block);
         // The bytes that the previous key shares with the target.
         let mut matched = 0;
-        for record in block * BLOCK..end {
+        let mut record = block * BLOCK;
+        while record < end {
             let coded = self.keys.take(&mut offset);
             if coded.shared < matched {
                 return Found { record, shared_max: coded.shared };
             }
-            if coded.shared == matched {
-                let more = shared(coded.suffix(), &target.key[matched..]);
-                matched += more;
-                if !target.follows_byte(coded.suffix().get(more), matched) {
-                    return Found { record, shared_max: matched };
-                }
+            let more = shared(coded.suffix(), &target.key[matched..]);
+            matched += more;
+            if !target.follows_byte(coded.suffix().get(more), matched) {
+                return Found { record, shared_max: matched };
             }
+            record += 1 + self.keys.skip_sharing(&mut offset, matched);
         }
         Found::at(end)
     }
