@@ -88,7 +88,7 @@ enum Task {
     Neighbours(neighbours::Arguments),
     /// Kill the real program, make its system calls fail, and fill its disk
     Crash(crash::Arguments),
-    /// Run the tests of full disks, kills and several processes on XFS, Btrfs, overlayfs and ext4; needs root
+    /// Run the tests of full disks, kills and several processes on XFS, Btrfs, overlayfs, ext4 and fscrypt; needs root
     FileSystems(file_systems::Arguments),
     /// Break the processes, links, disks and clocks of a cluster under load, and check the answers to its clients
     Chaos(chaos::Arguments),

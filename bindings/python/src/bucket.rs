@@ -17,7 +17,7 @@ pub(crate) fn options(settings: &Settings) -> PyResult<Options> {
     if let Some(deadline) = settings.deadline {
         options = options.patience(crate::arguments::seconds_of(deadline)?);
     }
-    Ok(Options::new().bucket(options))
+    crate::encryption::with_key(Options::new().bucket(options), settings.encryption_key_file.as_deref())
 }
 
 /// The options for backups in a bucket, or of one.

@@ -18,6 +18,7 @@ mod bucket;
 mod buffer;
 mod chunk;
 mod encoding;
+mod encryption;
 mod errors;
 mod handle;
 mod info;

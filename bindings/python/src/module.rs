@@ -15,6 +15,8 @@ mod _pentad {
     #[pymodule_export]
     use crate::encoding::{_decode, _encode_key, _encode_value};
     #[pymodule_export]
+    use crate::encryption::{change_encryption_key, new_encryption_key};
+    #[pymodule_export]
     use crate::info::{BackupInfo, EntryInfo};
     #[pymodule_export]
     use crate::open::{_unpickle, connect, in_memory, open};

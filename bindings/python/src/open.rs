@@ -51,6 +51,8 @@ pub(crate) struct Settings {
     pub(crate) original_size_max: Option<u64>,
     #[pyo3(default)]
     pub(crate) compression: Option<bool>,
+    #[pyo3(default)]
+    pub(crate) encryption_key_file: Option<PathBuf>,
     pub(crate) certs: Option<PathBuf>,
     pub(crate) token: Option<String>,
     pub(crate) token_file: Option<PathBuf>,
@@ -102,6 +104,7 @@ impl Settings {
             ("evict", self.evict, &[directory]),
             ("count_overhead", self.count_overhead, &[directory]),
             ("compression", self.compression == Some(true), &[directory]),
+            ("encryption_key_file", self.encryption_key_file.is_some(), &[bucket]),
             ("certs", self.certs.is_some(), &[cluster]),
             ("token", self.token.is_some(), &[cluster]),
             ("token_file", self.token_file.is_some(), &[cluster]),
@@ -147,11 +150,12 @@ impl Settings {
 /// - `compression`: compresses values with LZ4. The store records it, and `False` switches it off.
 ///
 /// A cluster takes `certs`, `token`, `token_file` and `deadline`, as `connect` does. In a bucket, `deadline` is how many
-/// seconds a failing request is repeated; 30 by default.
+/// seconds a failing request is repeated; 30 by default. `encryption_key_file` encrypts a bucket; see `new_encryption_key`.
 #[pyfunction]
 #[pyo3(signature = (path, *, read_only=false, shared=false, follow=false, create=true, durability="disk",
     lock_timeout=0.0, alignment=8, keep_commits=None, whole_history=false, size_max=None, evict=false,
-    compression=None, certs=None, token=None, token_file=None, deadline=None, count_overhead=false))]
+    compression=None, certs=None, token=None, token_file=None, deadline=None, count_overhead=false,
+    encryption_key_file=None))]
 #[expect(clippy::too_many_arguments, reason = "they are keywords in Python")]
 pub(crate) fn open(
     py: Python<'_>,
@@ -173,6 +177,7 @@ pub(crate) fn open(
     token_file: Option<PathBuf>,
     deadline: Option<f64>,
     count_overhead: bool,
+    encryption_key_file: Option<PathBuf>,
 ) -> PyResult<Py<Store>> {
     let address = match path.is_instance_of::<PyString>() {
         true => Address::resolve(path.extract::<OsString>()?).map_err(of_keyspace)?,
@@ -199,6 +204,7 @@ pub(crate) fn open(
         count_overhead,
         original_size_max: None,
         compression,
+        encryption_key_file,
         certs,
         token,
         token_file,

@@ -1,6 +1,6 @@
 //! `Origin`: the data with which another process opens the same store.
 //!
-//! Invariants: a pickle contains no token. An origin creates no store, and takes none from its writer.
+//! Invariants: a pickle contains no token and no key. An origin creates no store, and takes none from its writer.
 
 use std::path::{self, PathBuf};
 
@@ -50,6 +50,7 @@ impl Origin {
             original_size_max: settings.size_max.filter(|bytes| *bytes > 0),
             certs: settings.certs.map(path::absolute).transpose()?,
             token_file: settings.token_file.map(path::absolute).transpose()?,
+            encryption_key_file: settings.encryption_key_file.map(path::absolute).transpose()?,
             ..settings
         };
         Ok(Some(Self { address, settings, identity: identity(open) }))

@@ -387,7 +387,9 @@ impl Store {
     /// Takes a verified backup into the directory or the bucket `to`, while others write. Later backups there are
     /// incremental. `keep` then removes all but that many backups, and `keep_for` those whose successor is older than
     /// that. `progress` is called with the bytes done and the total. `pentad.restore` creates a store from a backup.
-    #[pyo3(signature = (to, *, keep=None, keep_for=None, progress=None))]
+    ///
+    /// `encryption_key_file` encrypts the backups. Without it, the backups of an encrypted store get its key.
+    #[pyo3(signature = (to, *, keep=None, keep_for=None, progress=None, encryption_key_file=None))]
     fn backup(
         &self,
         py: Python<'_>,
@@ -395,8 +397,11 @@ impl Store {
         keep: Option<usize>,
         keep_for: Option<Seconds>,
         progress: Option<Py<PyAny>>,
+        encryption_key_file: Option<PathBuf>,
     ) -> PyResult<BackupInfo> {
-        let options = options_of(&to, keep, keep_for)?;
+        let options = options_of(&to, encryption_key_file.as_deref(), keep, keep_for)?;
+        #[cfg(feature = "object")]
+        let options = options.store_key(self.handle.store()?.encryption_key());
         let subject = subject_of(&self.handle)?;
         let report = run_observed(py, progress, |observer| subject.take(to.as_os_str(), &options, observer))?;
         for warning in report.warnings {
@@ -408,7 +413,7 @@ impl Store {
     /// Starts a thread that copies the store to the directory or the bucket `to`, and then its new commits in each
     /// `interval`, by default ten seconds. `pentad.restore` then reaches every commit and time since. The backup runs
     /// until you stop it or close the store. Start it in only one process.
-    #[pyo3(signature = (to, *, keep=None, keep_for=None, interval=None))]
+    #[pyo3(signature = (to, *, keep=None, keep_for=None, interval=None, encryption_key_file=None))]
     fn backup_continuously(
         &self,
         py: Python<'_>,
@@ -416,8 +421,9 @@ impl Store {
         keep: Option<usize>,
         keep_for: Option<Seconds>,
         interval: Option<Seconds>,
+        encryption_key_file: Option<PathBuf>,
     ) -> PyResult<ContinuousBackup> {
-        let mut options = options_of(&to, keep, keep_for)?;
+        let mut options = options_of(&to, encryption_key_file.as_deref(), keep, keep_for)?;
         if let Some(interval) = interval {
             options = options.interval(interval.0);
         }

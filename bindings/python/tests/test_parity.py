@@ -39,6 +39,8 @@ SPELLINGS = {
     "crate.open Store.open Store.open_with Options.new Options.open": "open",
     "Store.in_memory": "in_memory",
     "Store.to_async Store.to_blocking": "aio.Store",
+    "Options.encryption_key": ".encryption_key_file",
+    "Options.change_encryption_key": "change_encryption_key",
     "Options.retention": ".keep_commits",
     "Options.size_bound": ".size_max",
     "*.contains_key": ".__contains__",

@@ -89,10 +89,13 @@ impl Store {
     /// Adds a backup of the whole store, with all namespaces, to the directory or the bucket `to`. Others may write
     /// meanwhile. Later backups copy only new data, and every backup is verified.
     ///
-    /// A client of a cluster needs a token with the scope `admin`.
+    /// A client of a cluster needs a token with the scope `admin`. The backups of an encrypted store get its key.
     pub fn backup(&self, to: impl AsRef<OsStr>) -> Result<Backup> {
         match (&self.0.origin, Address::resolve(&to)?) {
-            (Origin::Keyspace, Address::Directory(to)) => self.keyspace().take_backup(&to),
+            (Origin::Keyspace, Address::Directory(to)) => {
+                crate::encryption::check_plain(&to)?;
+                self.keyspace().take_backup(&to)
+            }
             (_, Address::Cluster(_)) => Err(unsupported(NOT_IN_A_CLUSTER)),
             #[cfg(feature = "directory")]
             _ => {
@@ -194,13 +197,25 @@ pub(crate) fn lasting(url: &str) -> Result<&str> {
 }
 
 #[cfg(feature = "object")]
-fn url_of(backups: &Address) -> Result<String> {
+pub(crate) fn url_of(backups: &Address) -> Result<String> {
     let url = match backups {
         Address::Bucket(url) => Some(lasting(url)?.to_owned()),
         Address::Directory(path) => url::Url::from_file_path(real_path(path)?).ok().map(String::from),
         Address::Cluster(_) => None,
     };
     url.ok_or_else(|| Error::new(ErrorKind::InvalidInput, NOT_IN_A_CLUSTER))
+}
+
+/// Refuses a directory of backups inside its `store`.
+#[cfg(feature = "directory")]
+fn check_outside(backups: &Address, store: &std::path::Path) -> Result<()> {
+    if let Address::Directory(to) = backups
+        && real_path(to)?.starts_with(real_path(store)?)
+    {
+        let text = format!("{} is inside the store; backups go elsewhere", to.display());
+        return Err(Error::new(ErrorKind::InvalidInput, text));
+    }
+    Ok(())
 }
 
 /// The path without links. Its last parts need not exist.

@@ -38,6 +38,7 @@
 mod backup;
 mod blocking;
 mod database;
+mod encryption;
 #[cfg(doctest)]
 mod guide;
 mod open;
@@ -100,7 +101,7 @@ pub use pentad_keyspace::{
 #[cfg(feature = "directory")]
 pub use pentad_local_backend::LocalOptions;
 #[cfg(feature = "object")]
-pub use pentad_object_backend::{self as bucket, ObjectOptions};
+pub use pentad_object_backend::{self as bucket, EncryptionKey, ObjectOptions};
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
     EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,

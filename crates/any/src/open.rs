@@ -90,7 +90,8 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
     Options::new().open(address)
 }
 
-/// The settings of a store. A place ignores the settings that it does not have, except for a size bound.
+/// The settings of a store. A place ignores the settings that it does not have, except for a size bound and an
+/// encryption key.
 ///
 /// ```no_run
 /// use pentad_any::{Durability, Options, Store};
@@ -210,10 +211,35 @@ impl Options {
         self
     }
 
-    /// The settings for a bucket.
+    /// The settings for a bucket. An earlier encryption key stays, unless they have their own.
     #[cfg(feature = "object")]
     pub fn bucket(mut self, options: crate::ObjectOptions) -> Self {
-        self.bucket = options;
+        let key = options.key().or_else(|| self.bucket.key());
+        self.bucket = options.encryption_key(key);
+        self
+    }
+
+    /// Encrypts a store in a bucket, or the backups that these options reach. An open of a directory or a cluster fails
+    /// with [`ErrorKind::Unsupported`](crate::ErrorKind).
+    ///
+    /// ```
+    /// use pentad_any::{BackupOptions, EncryptionKey, Options, Store};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let [data, key_file, backups, restored] = ["data", "key", "backups", "new"].map(|it| dir.path().join(it));
+    /// # EncryptionKey::create_file(&key_file)?;
+    ///
+    /// let encrypted = Options::new().encryption_key(EncryptionKey::from_file(key_file)?);
+    /// let store = Store::open(data)?;
+    /// store.put("tea", "green")?;
+    /// store.backup_with(&backups, &BackupOptions::new().target(encrypted.clone()))?;
+    ///
+    /// let store = Store::restore_with(&backups, restored, &encrypted)?;
+    /// assert_eq!(store.get("tea")?.unwrap(), "green");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[cfg(feature = "object")]
+    pub fn encryption_key(mut self, key: crate::EncryptionKey) -> Self {
+        self.bucket = self.bucket.encryption_key(key);
         self
     }
 
@@ -294,6 +320,8 @@ impl Options {
                 "`size_bound` is for a directory; a cluster takes it from its nodes, and a bucket has none";
             return Err(crate::Error::new(crate::ErrorKind::Unsupported, text));
         }
+        #[cfg(feature = "object")]
+        self.check_encryptable(address)?;
         match address {
             #[cfg(feature = "directory")]
             Address::Directory(path) => {

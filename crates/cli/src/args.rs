@@ -10,6 +10,7 @@ mod bound;
 mod cluster;
 mod config;
 mod copy;
+mod encryption;
 mod entries;
 mod files;
 mod help;
@@ -42,6 +43,10 @@ use self::config::CONFIG_AFTER_HELP;
 pub(crate) use self::config::{CompletionsArgs, ConfigArgs, ConfigVerb};
 use self::copy::COPY_AFTER_HELP;
 pub(crate) use self::copy::CopyArgs;
+use self::encryption::KEY_AFTER_HELP;
+#[cfg(feature = "object")]
+pub(crate) use self::encryption::KeyVerb;
+pub(crate) use self::encryption::{KeyArgs, KeyFile, unused_key};
 pub(crate) use self::entries::{DelArgs, ExpireArgs, IncrArgs, InfoArgs, PutArgs, TxnArgs};
 pub(crate) use self::files::{ExportArgs, ImportArgs};
 pub(crate) use self::namespaces::NamespacesArgs;
@@ -92,6 +97,9 @@ pub(crate) struct Global {
     /// Memory for the ordered index before it uses files [default: RAM/16, at most 512 MiB]
     #[arg(long, value_name = "BYTES", value_parser = size::bytes, global = true, conflicts_with = "endpoints")]
     pub(crate) index_memory_bytes: Option<u64>,
+    /// Encrypt backups, or a store in a bucket, with the key in this file; see `pentad key`
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) encryption_key_file: Option<KeyFile>,
     /// Print results as JSON, one object on each line
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -180,6 +188,9 @@ pub(crate) enum Verb {
     /// Create a store from a backup, and verify all of it
     #[command(after_help = help::RESTORE)]
     Restore(RestoreArgs),
+    /// Create or change the key that encrypts backups and buckets
+    #[command(after_help = KEY_AFTER_HELP)]
+    Key(KeyArgs),
     /// Serve a store, a bucket, or a node of a cluster
     #[command(after_help = SERVE_AFTER_HELP, arg = no_lock_timeout())]
     Serve(ServeArgs),
@@ -350,7 +361,12 @@ impl Arguments {
     pub(crate) fn find_store(&mut self, variables: &[(OsString, OsString)]) -> Result<()> {
         let needs_store = !matches!(
             self.verb,
-            Verb::Copy(_) | Verb::Backups(_) | Verb::Config(_) | Verb::Completions(_) | Verb::Certs(_)
+            Verb::Copy(_)
+                | Verb::Backups(_)
+                | Verb::Key(_)
+                | Verb::Config(_)
+                | Verb::Completions(_)
+                | Verb::Certs(_)
         );
         if needs_store && self.global.store.is_none() && self.global.endpoints.is_empty() {
             self.global.store = crate::settings::default_store(variables)?.map(PathBuf::from);

@@ -17,6 +17,7 @@ pub fn main() -> ExitCode {
 
 fn run(mut arguments: Arguments, variables: &[(OsString, OsString)]) -> Result<()> {
     arguments.find_store(variables)?;
+    arguments.check_encryption_key()?;
     let global = &arguments.global;
     match &arguments.verb {
         Verb::Import(arguments) => verbs::import::run(global, arguments),
@@ -44,6 +45,7 @@ fn run(mut arguments: Arguments, variables: &[(OsString, OsString)]) -> Result<(
         Verb::Backup(arguments) => verbs::maintenance::backup::take(global, arguments),
         Verb::Backups(arguments) => verbs::maintenance::backups::run(global, arguments),
         Verb::Restore(arguments) => verbs::maintenance::restore::run(global, arguments),
+        Verb::Key(arguments) => crate::bucket::run_key(global, arguments),
         Verb::Serve(arguments) => verbs::node::serve::run(global, arguments),
         Verb::Cluster(arguments) => verbs::cluster::run(global, arguments),
         Verb::Config(arguments) => verbs::node::config::run(global, arguments),

@@ -11,7 +11,7 @@ use pentad_client::{Client, Security};
 use pentad_engine::{Options, Skipped, Store};
 use pentad_keyspace::{Address, At, ErrorKind};
 
-use crate::args::{AsOf, Global, Reading};
+use crate::args::{AsOf, Global, KeyFile, Reading};
 use crate::bucket;
 use crate::error::{Failure, Result};
 use crate::node_directory::{check_writable, store_to_read};
@@ -50,6 +50,8 @@ pub(crate) struct Session<'a> {
     pub(crate) options: Options,
     /// For a cluster.
     pub(crate) security: Security,
+    /// For a bucket.
+    pub(crate) key_file: Option<&'a KeyFile>,
     /// The state that the view of the place shows.
     pub(crate) at: At,
 }
@@ -89,7 +91,8 @@ impl<'a> Session<'a> {
     /// The place at `address`, with the settings and the namespace of the arguments.
     pub(crate) fn new(global: &'a Global, address: Address) -> Self {
         let (options, security) = (global.options(), global.security.settings());
-        Self { address, namespace: global.namespace(), options, security, at: At::NOW }
+        let key_file = global.encryption_key_file.as_ref();
+        Self { address, namespace: global.namespace(), options, security, key_file, at: At::NOW }
     }
 
     /// Refuses `option` unless the place is a directory.
@@ -173,7 +176,9 @@ impl<'a> Session<'a> {
                 let client = Client::builder().security(self.security.clone());
                 pentad_any::Options::new().cluster(client.value_buffer(SpillBuffer::boxed))
             }
-            Address::Bucket(url) => bucket::open_options(url, access)?,
+            Address::Bucket(url) => {
+                bucket::open_options(url, self.key_file.map(KeyFile::read).transpose()?, access)?
+            }
         };
         Ok(options.open_address(&self.address, mode)?)
     }

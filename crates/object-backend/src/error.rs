@@ -9,6 +9,8 @@ use std::io;
 use pentad_traits::{ClientApiError, ErrorCode};
 use slatedb::CloseReason;
 
+use crate::encryption::UNAUTHENTIC;
+
 /// A result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -104,7 +106,13 @@ impl Error {
 
     /// The failure of `doing`, with the messages of `cause`.
     pub(crate) fn caused(kind: ErrorKind, doing: impl fmt::Display, cause: &dyn std::error::Error) -> Self {
-        Self::new(kind, format!("{doing}: {}", without_xml(with_sources(cause))))
+        let text = without_xml(with_sources(cause));
+        if let Some((before, _)) = text.split_once(UNAUTHENTIC) {
+            // The layers around this message call it an outage.
+            let object = &before[before.rfind("the object ").unwrap_or(0)..];
+            return Self::new(ErrorKind::Damaged, format!("{doing}: {object}{UNAUTHENTIC}"));
+        }
+        Self::new(kind, format!("{doing}: {text}"))
     }
 
     /// The kind of the error.

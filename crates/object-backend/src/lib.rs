@@ -34,6 +34,7 @@
 //! [`ObjectBackend::store`] has more than the traits: conditional batches, snapshots, entries by age.
 //! [`ObjectBackend::keyspace`] has the API that all backends share: namespaces, transactions, watches.
 //! [`Archive`] keeps files in a bucket; the command stores backups with it.
+//! [`EncryptionKey`] encrypts both stores and archives.
 //!
 //! # One writer, any number of readers
 //!
@@ -54,6 +55,7 @@ mod archive;
 mod backend;
 mod background;
 mod clock;
+mod encryption;
 mod error;
 mod interfaces;
 mod keyspace;
@@ -64,6 +66,7 @@ mod store;
 
 pub use archive::{Archive, ArchiveFile};
 pub use backend::ObjectBackend;
+pub use encryption::EncryptionKey;
 pub use error::{Error, ErrorKind, Result};
 pub use options::{Durability, KEY_BYTES_MAX, ObjectOptions, Retention, VALUE_BYTES_MAX};
 pub use store::{

@@ -27,6 +27,7 @@ use object_store::{ObjectMeta, ObjectStore};
 use url::Url;
 
 use self::conflicts::RetryConflicts;
+use crate::encryption::EncryptedObjects;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::ObjectOptions;
 
@@ -43,6 +44,8 @@ pub(crate) struct Location {
     pub(crate) name: Arc<str>,
     /// Whether the object store can replace an object only if it is unchanged. Directories cannot.
     pub(crate) replaces_conditionally: bool,
+    /// The layer of `objects` that encrypts, if the options have a key.
+    pub(crate) encrypted: Option<Arc<EncryptedObjects>>,
 }
 
 impl Location {
@@ -52,11 +55,10 @@ impl Location {
         let prefix = Path::parse(prefix)
             .map_err(|error| invalid(&format!("{prefix:?} is not a valid prefix: {error}")))?;
         let objects = Arc::new(RetryConflicts { objects, patience: options.patience });
-        Ok(Self { objects, prefix, name, replaces_conditionally: true })
+        Ok(Self { objects, prefix, name, replaces_conditionally: true, encrypted: None }.with_key_of(options))
     }
 
     /// The location that a URL names. Creates a missing directory if `create` is set.
-    #[cfg_attr(not(feature = "cloud"), expect(unused_variables, reason = "only buckets have options"))]
     pub(crate) fn of_url(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
         let known = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
         // Do not show the text before it is known to contain no secret.
@@ -69,6 +71,7 @@ impl Location {
                 prefix: Path::default(),
                 name: text.into(),
                 replaces_conditionally: true,
+                encrypted: None,
             },
             "file" => Self::of_directory(text, &url, create)?,
             #[cfg(feature = "s3")]
@@ -85,7 +88,29 @@ impl Location {
                 return Err(invalid(&format!("cannot open {text}: {why}")));
             }
         };
-        Ok(location)
+        Ok(location.with_key_of(options))
+    }
+
+    fn with_key_of(self, options: &ObjectOptions) -> Self {
+        let Some(key) = options.key() else { return self };
+        let encrypted = Arc::new(EncryptedObjects::new(self.clone(), options.endpoint.as_deref(), key));
+        Self { objects: encrypted.clone(), encrypted: Some(encrypted), ..self }
+    }
+
+    /// Checks the encryption key once, if there is one. Until then no object can be read or written.
+    pub(crate) async fn unlock(&self, may_create: bool) -> Result<()> {
+        if let Some(encrypted) = &self.encrypted
+            && !encrypted.is_unlocked()
+            && let Some(loss) = encrypted.unlock(may_create).await?
+        {
+            tracing::warn!("{loss}");
+        }
+        Ok(())
+    }
+
+    /// The name of an object below the prefix.
+    pub(crate) fn name_of(&self, path: &Path) -> String {
+        path.prefix_match(&self.prefix).map_or_else(|| path.clone(), Path::from_iter).into()
     }
 
     /// Its objects, without the empty one that stands for the folder in the console of a service.
@@ -115,6 +140,7 @@ impl Location {
             prefix: Path::default(),
             name: text.into(),
             replaces_conditionally: false,
+            encrypted: None,
         })
     }
 }

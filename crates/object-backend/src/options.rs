@@ -12,6 +12,7 @@ use object_store::ObjectStore;
 use crate::archive::Archive;
 use crate::backend::ObjectBackend;
 use crate::clock::{self, Source};
+use crate::encryption::EncryptionKey;
 use crate::error::Result;
 use crate::location::Location;
 use crate::store::{Snapshot, Store};
@@ -78,6 +79,7 @@ pub struct ObjectOptions {
     pub(crate) endpoint: Option<String>,
     pub(crate) credentials: Option<(String, String)>,
     pub(crate) machine_credentials: bool,
+    pub(crate) encryption_key: Option<EncryptionKey>,
     pub(crate) patience: Duration,
     pub(crate) cache_bytes: usize,
     pub(crate) disk_cache: Option<(PathBuf, usize)>,
@@ -123,6 +125,7 @@ impl Default for ObjectOptions {
             endpoint: None,
             credentials: None,
             machine_credentials: false,
+            encryption_key: None,
             patience: Duration::from_secs(30),
             cache_bytes: 64 << 20,
             disk_cache: None,
@@ -178,6 +181,22 @@ impl ObjectOptions {
     pub fn machine_credentials(mut self, ask: bool) -> Self {
         self.machine_credentials = ask;
         self
+    }
+
+    /// Encrypts and authenticates every object with this key; `None` takes an earlier key back. Off by default.
+    ///
+    /// A place is encrypted from its creation on, or not at all. A wrong key, a missing key and a key for plain data
+    /// each fail with [`InvalidInput`](crate::ErrorKind::InvalidInput), before any change. The files of
+    /// [`disk_cache`](Self::disk_cache) are not encrypted.
+    pub fn encryption_key(mut self, key: impl Into<Option<EncryptionKey>>) -> Self {
+        self.encryption_key = key.into();
+        self
+    }
+
+    /// The key that [`encryption_key`](Self::encryption_key) has set.
+    #[doc(hidden)]
+    pub fn key(&self) -> Option<EncryptionKey> {
+        self.encryption_key.clone()
     }
 
     /// How long a failing request is retried, and how long the service may be silent. Default 30 seconds. An upload
@@ -326,12 +345,13 @@ impl ObjectOptions {
         Store::open_reader(url.as_ref(), None, &Self { follows: false, ..self.clone() })?.snapshot()
     }
 
-    /// Opens the files at `url`. An empty location is an archive without files.
+    /// Opens the files at `url`. An empty location is an archive without files. With an encryption key, the open
+    /// binds an empty location to that key; without [`create`](Self::create) it fails there.
     ///
     /// # Errors
     ///
     /// If the location holds other objects, if its index is damaged, or if the object store fails.
     pub fn open_archive(&self, url: impl AsRef<str>) -> Result<Archive> {
-        Archive::open(Location::of_url(url.as_ref(), self, self.create)?)
+        Archive::open(Location::of_url(url.as_ref(), self, self.create)?, self.create)
     }
 }

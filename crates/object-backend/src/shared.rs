@@ -47,6 +47,7 @@ impl Shared {
     }
 
     fn wait<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
+        self.threads.background.wait(self.location.unlock(false))?;
         let failed =
             |error| Error::object(format!("cannot use the claims of {}", self.location.name), &error).into();
         self.threads.background.wait(work).map_err(failed)

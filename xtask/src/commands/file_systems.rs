@@ -12,9 +12,14 @@ use crate::programs::{Kind, Program};
 use crate::run::{Task, Tests};
 use crate::workspace::Workspace;
 
-/// Each file system, and the Debian package that formats it. overlayfs lies on ext4.
-const FILE_SYSTEMS: [(&str, &str); 4] =
-    [("xfs", "xfsprogs"), ("btrfs", "btrfs-progs"), ("overlayfs", "e2fsprogs"), ("ext4", "e2fsprogs")];
+/// Each file system, and the Debian package that formats it. overlayfs and fscrypt lie on ext4.
+const FILE_SYSTEMS: [(&str, &str); 5] = [
+    ("xfs", "xfsprogs"),
+    ("btrfs", "btrfs-progs"),
+    ("overlayfs", "e2fsprogs"),
+    ("ext4", "e2fsprogs"),
+    ("fscrypt", "fscrypt"),
+];
 const MOUNT_SCRIPT: &str = "crates/cli/tests/crash/mount.sh";
 
 /// Some tests of one program.

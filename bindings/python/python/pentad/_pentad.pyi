@@ -44,8 +44,10 @@ __all__ = [
     "_unpickle",
     "_wakeups",
     "backups",
+    "change_encryption_key",
     "connect",
     "in_memory",
+    "new_encryption_key",
     "open",
     "remove_backups",
     "restore",
@@ -74,6 +76,7 @@ def open(  # noqa: A001
     token_file: _Path | None = None,
     deadline: float | None = None,
     count_overhead: bool = False,
+    encryption_key_file: _Path | None = None,
 ) -> Store: ...
 def in_memory() -> Store: ...
 def connect(
@@ -83,7 +86,9 @@ def connect(
     token_file: _Path | None = None,
     deadline: float = 10.0,
 ) -> Store: ...
-def backups(path: _Path, /) -> list[BackupInfo]: ...
+def new_encryption_key(path: _Path, /) -> None: ...
+def change_encryption_key(path: _Path, /, *, encryption_key_file: _Path, new_key_file: _Path) -> None: ...
+def backups(path: _Path, /, *, encryption_key_file: _Path | None = None) -> list[BackupInfo]: ...
 def restore(
     backups: _Path,
     to: _Path,
@@ -91,11 +96,17 @@ def restore(
     number: int | None = None,
     at: int | datetime | timedelta | None = None,
     progress: _Progress | None = None,
+    encryption_key_file: _Path | None = None,
 ) -> BackupInfo: ...
 def verify_backups(
-    path: _Path, /, *, number: int | None = None, progress: _Progress | None = None
+    path: _Path,
+    /,
+    *,
+    number: int | None = None,
+    progress: _Progress | None = None,
+    encryption_key_file: _Path | None = None,
 ) -> dict[int, list[str]]: ...
-def remove_backups(path: _Path, numbers: Sequence[int], /) -> None: ...
+def remove_backups(path: _Path, numbers: Sequence[int], /, *, encryption_key_file: _Path | None = None) -> None: ...
 def _close_all() -> None: ...
 def _decode(bytes: bytes, loads: _Hook, rebuild: _Hook = None, /) -> object: ...  # noqa: A002
 def _encode_key(key: object, dumps: Callable[[Any], bytes | str] | None, reduce: _Hook = None, /) -> bytes: ...
@@ -192,10 +203,22 @@ class Store(Reader, MutableMapping[Any, bytes]):
     def tables(self) -> dict[str, str]: ...
     def drop_table(self, name: str, /) -> int: ...
     def backup(
-        self, to: _Path, *, keep: int | None = None, keep_for: _Seconds | None = None, progress: _Progress | None = None
+        self,
+        to: _Path,
+        *,
+        keep: int | None = None,
+        keep_for: _Seconds | None = None,
+        progress: _Progress | None = None,
+        encryption_key_file: _Path | None = None,
     ) -> BackupInfo: ...
     def backup_continuously(
-        self, to: _Path, *, keep: int | None = None, keep_for: _Seconds | None = None, interval: _Seconds | None = None
+        self,
+        to: _Path,
+        *,
+        keep: int | None = None,
+        keep_for: _Seconds | None = None,
+        interval: _Seconds | None = None,
+        encryption_key_file: _Path | None = None,
     ) -> ContinuousBackup: ...
     def sync(self) -> None: ...
     def _skip_own_lock_wait(self) -> None: ...

@@ -35,8 +35,10 @@ __all__ = [
     "Transaction",
     "Watch",
     "backups",
+    "change_encryption_key",
     "connect",
     "in_memory",
+    "new_encryption_key",
     "open",
     "remove_backups",
     "restore",
@@ -471,10 +473,23 @@ class Store(Reader[pentad.Store]):
         return Snapshot(await self._run(lambda: self.blocking.at(sequence)))
 
     async def backup_continuously(
-        self, to: _Path, *, keep: int | None = None, keep_for: _Seconds | None = None, interval: _Seconds | None = None
+        self,
+        to: _Path,
+        *,
+        keep: int | None = None,
+        keep_for: _Seconds | None = None,
+        interval: _Seconds | None = None,
+        encryption_key_file: _Path | None = None,
     ) -> ContinuousBackup:
         """See ``pentad.Store.backup_continuously``."""
-        start = partial(self.blocking.backup_continuously, to, keep=keep, keep_for=keep_for, interval=interval)
+        start = partial(
+            self.blocking.backup_continuously,
+            to,
+            keep=keep,
+            keep_for=keep_for,
+            interval=interval,
+            encryption_key_file=encryption_key_file,
+        )
         return ContinuousBackup(await self._run(start))
 
     async def namespace(self, name: str, /) -> Store:
@@ -515,6 +530,8 @@ def _in_executor(function: Callable[_P, _T]) -> Callable[_P, Coroutine[Any, Any,
 
 
 backups = _in_executor(pentad.backups)
+change_encryption_key = _in_executor(pentad.change_encryption_key)
+new_encryption_key = _in_executor(pentad.new_encryption_key)
 remove_backups = _in_executor(pentad.remove_backups)
 restore = _in_executor(pentad.restore)
 verify_backups = _in_executor(pentad.verify_backups)

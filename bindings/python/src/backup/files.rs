@@ -22,15 +22,19 @@ pub(crate) fn describe(damage: &Damage) -> String {
     format!("{} at offset {}{key}: {}", damage.file.display(), damage.offset, damage.what)
 }
 
-fn backups_at(path: &Path) -> PyResult<Backups> {
-    Ok(Backups::at(path).options(reaching(path)?))
+fn backups_at(path: &Path, key_file: Option<PathBuf>) -> PyResult<Backups> {
+    Ok(Backups::at(path).options(reaching(path, key_file.as_deref())?))
 }
 
 /// The backups in a directory or a bucket, oldest first.
 #[pyfunction]
-#[pyo3(signature = (path, /))]
-pub(crate) fn backups(py: Python<'_>, path: PathBuf) -> PyResult<Vec<BackupInfo>> {
-    let backups = backups_at(&path)?;
+#[pyo3(signature = (path, /, *, encryption_key_file=None))]
+pub(crate) fn backups(
+    py: Python<'_>,
+    path: PathBuf,
+    encryption_key_file: Option<PathBuf>,
+) -> PyResult<Vec<BackupInfo>> {
+    let backups = backups_at(&path, encryption_key_file)?;
     let listed = py.detach(|| wait_on_thread(move || backups.list()))?;
     Ok(listed.into_iter().map(BackupInfo::from).collect())
 }
@@ -38,14 +42,15 @@ pub(crate) fn backups(py: Python<'_>, path: PathBuf) -> PyResult<Vec<BackupInfo>
 /// Reads all backups, or the one with this `number`, and checks every checksum. Returns the findings for each
 /// damaged backup, by its number. So the result is empty if all are sound.
 #[pyfunction]
-#[pyo3(signature = (path, /, *, number=None, progress=None))]
+#[pyo3(signature = (path, /, *, number=None, progress=None, encryption_key_file=None))]
 pub(crate) fn verify_backups(
     py: Python<'_>,
     path: PathBuf,
     number: Option<u64>,
     progress: Option<Py<PyAny>>,
+    encryption_key_file: Option<PathBuf>,
 ) -> PyResult<BTreeMap<u64, Vec<String>>> {
-    let backups = backups_at(&path)?;
+    let backups = backups_at(&path, encryption_key_file)?;
     let checks = run_observed(py, progress, |observer| backups.verify_observed(number, observer))?;
     let damaged = checks.into_iter().filter(|check| !check.damage.is_empty());
     Ok(damaged.map(|check| (check.number, check.damage)).collect())
@@ -53,9 +58,14 @@ pub(crate) fn verify_backups(
 
 /// Removes the backups with these numbers, even the last one.
 #[pyfunction]
-#[pyo3(signature = (path, numbers, /))]
-pub(crate) fn remove_backups(py: Python<'_>, path: PathBuf, numbers: Vec<u64>) -> PyResult<()> {
-    let backups = backups_at(&path)?;
+#[pyo3(signature = (path, numbers, /, *, encryption_key_file=None))]
+pub(crate) fn remove_backups(
+    py: Python<'_>,
+    path: PathBuf,
+    numbers: Vec<u64>,
+    encryption_key_file: Option<PathBuf>,
+) -> PyResult<()> {
+    let backups = backups_at(&path, encryption_key_file)?;
     py.detach(|| wait_on_thread(move || backups.remove(&numbers)))
 }
 
@@ -65,7 +75,7 @@ pub(crate) fn remove_backups(py: Python<'_>, path: PathBuf, numbers: Vec<u64>) -
 /// `at` chooses a state of a continuous backup: the sequence of a commit, a `datetime` with a time zone, or a
 /// `timedelta` for the state of that long ago.
 #[pyfunction]
-#[pyo3(signature = (backups, to, *, number=None, at=None, progress=None))]
+#[pyo3(signature = (backups, to, *, number=None, at=None, progress=None, encryption_key_file=None))]
 pub(crate) fn restore(
     py: Python<'_>,
     backups: PathBuf,
@@ -73,8 +83,9 @@ pub(crate) fn restore(
     number: Option<u64>,
     at: Option<Bound<'_, PyAny>>,
     progress: Option<Py<PyAny>>,
+    encryption_key_file: Option<PathBuf>,
 ) -> PyResult<BackupInfo> {
-    let backups = backups_at(&backups)?;
+    let backups = backups_at(&backups, encryption_key_file)?;
     let to = Address::resolve(to).map_err(of_keyspace)?;
     let point = at.as_ref().map(point_of).transpose()?.unwrap_or_default();
     let point = number.into_iter().fold(point, RestorePoint::in_backup);

@@ -32,18 +32,21 @@ pub(crate) fn subject_of(handle: &Handle) -> PyResult<BackupSubject> {
     })
 }
 
-/// The options that reach `address`. A package without buckets refuses only a URL.
-pub(crate) fn reaching(address: &Path) -> PyResult<Options> {
+/// The options that reach `address`. A package without buckets refuses only a URL or a key.
+pub(crate) fn reaching(address: &Path, key_file: Option<&Path>) -> PyResult<Options> {
     let is_url = matches!(Address::resolve(address).map_err(of_keyspace)?, Address::Bucket(_));
-    if is_url || cfg!(feature = "object") { crate::bucket::for_backups() } else { Ok(Options::new()) }
+    let options =
+        if is_url || cfg!(feature = "object") { crate::bucket::for_backups()? } else { Options::new() };
+    crate::encryption::with_key(options, key_file)
 }
 
 pub(crate) fn options_of(
     to: &Path,
+    key_file: Option<&Path>,
     keep: Option<usize>,
     keep_for: Option<Seconds>,
 ) -> PyResult<BackupOptions> {
-    let options = BackupOptions::new().target(reaching(to)?);
+    let options = BackupOptions::new().target(reaching(to, key_file)?);
     match (keep, keep_for) {
         (Some(_), Some(_)) => Err(InputError::new_err("give either `keep` or `keep_for`")),
         (Some(count), None) => Ok(options.keep(count)),

@@ -37,15 +37,18 @@ pub(super) struct BucketTarget {
 
 impl BucketTarget {
     pub(super) fn open(url: &str, options: &Options, purpose: Purpose) -> Result<Self> {
-        let opened = options.bucket.clone().create(purpose != Purpose::Existing).open_archive(lasting(url)?);
+        let may_create = matches!(purpose, Purpose::Single | Purpose::Continuous);
+        let opened = options.bucket.clone().create(may_create).open_archive(lasting(url)?);
         let archive = opened.map_err(|error| match error.kind() {
             object::ErrorKind::StoreNotFound => {
                 Error::new(keyspace::ErrorKind::StoreNotFound, format!("there are no backups at {url}"))
             }
             _ => classify(error),
         })?;
-        if purpose == Purpose::Continuous {
-            archive.make_continuous();
+        match purpose {
+            Purpose::Continuous => archive.make_continuous(),
+            Purpose::Salvage => archive.salvage(),
+            Purpose::Existing | Purpose::Single => {}
         }
         let mount = Mount { root: url.into(), archive: archive.clone(), local: Arc::new(RealDisk) };
         let environment = Environment { disk: Arc::new(mount), ..Environment::real() };

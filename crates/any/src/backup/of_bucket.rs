@@ -13,14 +13,19 @@ use crate::{BackupCheck, BackupInfo, BackupOptions, BackupReport, Options, Resto
 
 pub(super) fn take(url: &str, to: &Address, options: &BackupOptions) -> Result<BackupReport> {
     let url = lasting(url)?;
-    let backups = options.of_target().bucket.create(true).open_backups(url_of(to)?)?;
+    let target = options.of_target().bucket;
+    let key = target.key().or_else(|| options.store_key.clone());
+    // A wrong key of the store must leave the target untouched.
+    target.clone().encryption_key(options.store_key.clone()).check_store(url)?;
+    let backups = target.encryption_key(key).create(true).open_backups(url_of(to)?)?;
+    let take = || backups.take_with_key(url, options.store_key.clone());
     let mut removed = 0;
-    let taken = match backups.take(url) {
+    let taken = match take() {
         Err(full) if classify(full.clone()).kind() == ErrorKind::DiskFull => {
             let Some(newest) = backups.numbers().pop() else { return Err(full.into()) };
             backups.verify(newest).map_err(|error| classify(error).context(full))?;
             removed = remove_old(&backups, options.keep)?;
-            backups.take(url)?
+            take()?
         }
         taken => taken?,
     };

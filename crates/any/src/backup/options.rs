@@ -21,6 +21,7 @@ use crate::{BackupEvent, Options};
 /// | a check; 288 a day, also for an idle store | 1 listing, a GET for each backup, and a few more |
 /// | the reread; at most one pass a day | in each check, the GETs for 8 MiB, or for a 2,016th of the backups if that is more |
 /// | a cleanup; hourly while the store changes | 1 PUT, 3 listings, bulk deletes; before a removal, it reads the newer files |
+/// | with an encryption key | 1 more GET in each round and cleanup; 1 more listing and GET in each check |
 #[derive(Clone)]
 #[must_use = "options do nothing until a backup is taken with them"]
 pub struct BackupOptions {
@@ -28,6 +29,8 @@ pub struct BackupOptions {
     pub(super) interval: Duration,
     pub(super) start_wait_max: Duration,
     pub(super) target: Option<Options>,
+    #[cfg(feature = "object")]
+    pub(super) store_key: Option<crate::EncryptionKey>,
     pub(super) on_event: Arc<dyn Fn(BackupEvent) + Send + Sync>,
     pub(super) is_active: Arc<dyn Fn() -> bool + Send + Sync>,
 }
@@ -52,6 +55,8 @@ impl BackupOptions {
             interval: Duration::from_secs(10),
             start_wait_max: Duration::MAX,
             target: None,
+            #[cfg(feature = "object")]
+            store_key: None,
             on_event: Arc::new(drop),
             is_active: Arc::new(|| true),
         }
@@ -77,8 +82,18 @@ impl BackupOptions {
 
     /// The settings for reaching the backups, such as the credentials of their bucket. By default these come from the
     /// environment. A store in a bucket uses one set for both sides, by default its own.
+    ///
+    /// An encryption key in `options` encrypts the backups. Without one, the backups of an encrypted store get its key.
     pub fn target(mut self, options: Options) -> Self {
         self.target = Some(options);
+        self
+    }
+
+    /// The key of a store in a bucket, for a caller that has only its URL.
+    #[doc(hidden)]
+    #[cfg(feature = "object")]
+    pub fn store_key(mut self, key: Option<crate::EncryptionKey>) -> Self {
+        self.store_key = key;
         self
     }
 
@@ -105,6 +120,13 @@ impl BackupOptions {
 
     pub(super) fn of_target(&self) -> Options {
         self.target.clone().unwrap_or_default()
+    }
+
+    pub(super) fn has_target_key(&self) -> bool {
+        cfg_select! {
+            feature = "object" => self.target.as_ref().is_some_and(|target| target.bucket.key().is_some()),
+            _ => false,
+        }
     }
 
     pub(super) fn check(&self) -> Result<()> {

@@ -61,6 +61,8 @@ impl Backups {
     }
 
     /// The settings for reaching a bucket, and for opening a restored store.
+    ///
+    /// Their encryption key opens the backups. It also encrypts a restored bucket, but not a restored directory.
     pub fn options(self, options: Options) -> Self {
         Self { options, ..self }
     }
@@ -71,7 +73,7 @@ impl Backups {
         if let Some(backups) = self.of_bucket()? {
             return Ok(backups.list()?.iter().map(of_bucket::info).collect());
         }
-        let listed = self.target()?.backups()?.list().map_err(keyspace_error)?;
+        let listed = self.target(Purpose::Existing)?.backups()?.list().map_err(keyspace_error)?;
         Ok(listed.into_iter().map(BackupInfo::of_engine).collect())
     }
 
@@ -87,7 +89,7 @@ impl Backups {
         if let Some(backups) = self.of_bucket()? {
             return Ok(backups.remove(numbers)?);
         }
-        let mut target = self.target()?;
+        let mut target = self.target(Purpose::Existing)?;
         target.reload()?;
         target.backups()?.remove(numbers).map_err(keyspace_error)?;
         // A full bucket needs space for the index that records the removal.
@@ -103,12 +105,19 @@ impl Backups {
     ///
     /// [`ErrorKind::NotRetained`] if no backup has that state, and [`ErrorKind::Damaged`] if its backup is damaged.
     pub fn restore(&self, point: RestorePoint, to: impl AsRef<OsStr>) -> Result<Store> {
-        self.restore_observed(point, &Address::resolve(&to)?, &mut |_, _| ControlFlow::Continue(()))?;
+        let address = Address::resolve(&to)?;
+        self.restore_observed(point, &address, &mut |_, _| ControlFlow::Continue(()))?;
+        #[cfg(feature = "object")]
+        if let Address::Directory(_) = address {
+            let mut plain = self.options.clone();
+            plain.bucket = plain.bucket.encryption_key(None);
+            return Store::open_with(to, &plain);
+        }
         Store::open_with(to, &self.options)
     }
 
-    fn target(&self) -> Result<Box<dyn Target>> {
-        target::open(&Address::resolve(&self.address)?, &self.options, Purpose::Existing)
+    fn target(&self, purpose: Purpose) -> Result<Box<dyn Target>> {
+        target::open(&Address::resolve(&self.address)?, &self.options, purpose)
     }
 
     #[cfg(feature = "object")]
@@ -144,7 +153,11 @@ impl Backups {
             return of_bucket::verify(&backups, number, progress);
         }
         let mut progress = |it: Progress| progress(it.done_bytes, it.total_bytes);
-        let checks = self.target()?.backups()?.verify(number, &mut progress).map_err(keyspace_error)?;
+        let checks = self
+            .target(Purpose::Existing)?
+            .backups()?
+            .verify(number, &mut progress)
+            .map_err(keyspace_error)?;
         Ok(checks
             .iter()
             .map(|it| BackupCheck { number: it.number, damage: it.damage.iter().map(describe).collect() })
@@ -168,7 +181,8 @@ impl Backups {
             Address::Bucket(_) => return Err(crate::open::not_built_in(to)),
             Address::Cluster(_) => return Err(unsupported(NO_RESTORE_TO_A_CLUSTER)),
         };
-        let backups = match self.target()?.backups() {
+        let purpose = if point.accepts_damage { Purpose::Salvage } else { Purpose::Existing };
+        let backups = match self.target(purpose)?.backups() {
             Err(error) if error.kind() == ErrorKind::NotAStore && self.are_of_bucket()? => {
                 return Err(error.context("the backup of a bucket must be restored to a URL"));
             }

@@ -269,7 +269,7 @@ impl Rounds {
             && position.has_same_state_as(&saved.position)
         {
             let is_due = must_confirm
-                || matches!(self.to, Address::Directory(_))
+                || (matches!(self.to, Address::Directory(_)) && !self.options.has_target_key())
                 || saved.at.elapsed() >= CONFIRM_PERIOD;
             if is_due {
                 self.confirm_unchanged(target, saved, &record)?;

@@ -38,7 +38,7 @@ impl Store {
                 // The backup reads the objects, so they must have all commits.
                 self.sync()?;
                 let own = || crate::Options::new().bucket(bucket.0.clone());
-                options.clone().target(options.target.clone().unwrap_or_else(own))
+                options.clone().target(options.target.clone().unwrap_or_else(own)).store_key(bucket.0.key())
             }
             _ => options.clone(),
         };
@@ -72,11 +72,18 @@ impl BackupSubject {
     pub fn take(&self, to: &OsStr, options: &BackupOptions, progress: Observer<'_>) -> Result<BackupReport> {
         options.check()?;
         let to = Address::resolve(to)?;
+        // The engine checks this only for plain backups.
+        if options.has_target_key()
+            && let Self::Keyspace(keyspace) = self
+            && let Some(directory) = crate::store::directory(&**keyspace)
+        {
+            super::check_outside(&to, directory.store().path())?;
+        }
         match self {
             Self::Keyspace(keyspace) => take(&to, options, &mut |target, _| {
                 match (crate::store::directory(&**keyspace), &to) {
                     // Only the engine can link files.
-                    (Some(directory), Address::Directory(path)) => {
+                    (Some(directory), Address::Directory(path)) if !options.has_target_key() => {
                         let mut progress = |it: engine::Progress| progress(it.done_bytes, it.total_bytes);
                         directory.store().backup(path, &mut progress).map_err(keyspace_error)
                     }

@@ -175,12 +175,7 @@ impl EmbeddedSource {
         let mut beside = None;
         if let Some(directory) = crate::store::directory(&*keyspace) {
             let path = directory.store().path();
-            if let Address::Directory(to) = &Address::resolve(to)?
-                && super::real_path(to)?.starts_with(super::real_path(path)?)
-            {
-                let text = format!("{} is inside the store; backups go elsewhere", to.display());
-                return Err(Error::new(ErrorKind::InvalidInput, text));
-            }
+            super::check_outside(&Address::resolve(to)?, path)?;
             // The keyspace lends the same files, and reports any fault of the store.
             beside = PathSource::open(path, to, &engine::Options::new()).ok();
         }

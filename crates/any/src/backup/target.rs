@@ -20,6 +20,8 @@ pub(super) const ATTEMPTS_MAX: usize = 3;
 pub(super) enum Purpose {
     /// Any work on the backups that exist.
     Existing,
+    /// A restore that keeps the sound parts of damaged files.
+    Salvage,
     Single,
     Continuous,
 }
@@ -127,10 +129,18 @@ impl Target for DirectoryTarget {
 #[cfg_attr(not(feature = "object"), expect(unused_variables, reason = "the engine creates a directory"))]
 pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Result<Box<dyn Target>> {
     match address {
-        Address::Directory(path) => Ok(Box::new(DirectoryTarget {
-            path: path.clone(),
-            options: options.directory.engine_options().clone(),
-        })),
+        // Only objects can be encrypted, so such a directory has the layout of a bucket.
+        #[cfg(feature = "object")]
+        Address::Directory(_) if options.bucket.key().is_some() => {
+            open(&Address::Bucket(super::url_of(address)?), options, purpose)
+        }
+        Address::Directory(path) => {
+            crate::encryption::check_plain(path)?;
+            Ok(Box::new(DirectoryTarget {
+                path: path.clone(),
+                options: options.directory.engine_options().clone(),
+            }))
+        }
         #[cfg(feature = "object")]
         Address::Bucket(url) => Ok(Box::new(super::mount::BucketTarget::open(url, options, purpose)?)),
         #[cfg(not(feature = "object"))]

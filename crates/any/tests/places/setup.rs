@@ -17,6 +17,11 @@ use crate::site::Place;
 /// The data of a test stays below this size, unless it wants to reach the bound.
 pub(crate) const BOUND_BYTES: u64 = 4 << 20;
 
+/// This option encrypts a bucket, and the backups of any place.
+pub(crate) const ENCRYPTION: &str = "encryption_key";
+/// Each byte of that key.
+pub(crate) const KEY_BYTE: u8 = 7;
+
 /// The names of options, each with a function that sets it. One name gets the same value in all tables.
 type Table<T> = &'static [(&'static str, fn(T, &mut Random) -> T)];
 
@@ -149,6 +154,9 @@ impl Setup {
         all.retain(|name| {
             random.percent(if matches!(*name, "compression" | "security") { 60 } else { chance })
         });
+        if cfg!(feature = "object") && seed % 3 == 1 {
+            all.push(ENCRYPTION);
+        }
         Self { seed, names: all.into_iter().collect(), ..Self::default() }
     }
 
@@ -182,6 +190,15 @@ impl Setup {
         self.certs.iter().fold(Security::new(), Security::certs)
     }
 
+    /// Options that have only the key, if the seed has drawn one.
+    pub(crate) fn encryption(&self) -> Options {
+        #[cfg(feature = "object")]
+        if self.has(ENCRYPTION) {
+            return Options::new().encryption_key(pentad_any::EncryptionKey::from_bytes(&[KEY_BYTE; 32]));
+        }
+        Options::new()
+    }
+
     /// The options for the address of a place.
     pub(crate) fn options(&self, place: Place) -> Options {
         match place {
@@ -191,7 +208,7 @@ impl Setup {
                 if self.omits_recorded { options } else { self.apply(RECORDED, options) }
             }
             #[cfg(feature = "object")]
-            Place::Bucket => Options::new().bucket(self.apply(BUCKET, pentad_any::ObjectOptions::new())),
+            Place::Bucket => self.encryption().bucket(self.apply(BUCKET, pentad_any::ObjectOptions::new())),
             _ => Options::new().cluster(Client::builder().deadline(PATIENCE).security(self.security())),
         }
     }
@@ -222,6 +239,7 @@ fn f41_the_combinations_draw_every_option() {
         ("object-backend/src/options.rs", names(BUCKET)),
     ];
     for (file, mut known) in builders {
+        known.push(ENCRYPTION);
         known.extend(NOT_DRAWN.iter().flat_map(|(names, _)| names.split(' ')));
         let source =
             std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap();

@@ -155,7 +155,8 @@ impl Site {
     /// Runs one round of a continuous backup in a node, as `serve --backup` does in the leader.
     pub(crate) fn back_up_node(&self, number: usize, to: &Path) {
         let node = pentad_any::BackupSubject::Keyspace(self.cluster.node(number).keyspace());
-        node.follow(to.as_ref(), &pentad_any::BackupOptions::new()).unwrap().stop().unwrap();
+        let options = pentad_any::BackupOptions::new().target(self.setup.encryption());
+        node.follow(to.as_ref(), &options).unwrap().stop().unwrap();
     }
 
     /// The engine of a directory, or of a node that has all commits.

@@ -23,6 +23,9 @@ pub(crate) struct BackupArgs {
     /// With --follow: the time between two copies [default: 10s]
     #[arg(long, value_name = "TIME", requires = "follow", value_parser = interval)]
     pub(crate) interval: Option<Duration>,
+    /// Like --encryption-key-file, for the backups only; for a store in a bucket that has another key, or none
+    #[arg(long, value_name = "FILE")]
+    pub(crate) to_encryption_key_file: Option<super::KeyFile>,
 }
 
 /// Arguments of `backups`.

@@ -6,7 +6,7 @@ use clap::Args;
 use pentad_client::Security;
 use pentad_keyspace::Address;
 
-use super::{Global, Selection};
+use super::{Global, KeyFile, Selection, unused_key};
 use crate::error::{Failure, Result};
 use crate::session::Session;
 
@@ -29,6 +29,8 @@ If two buckets need different credentials, copy through a directory. Allow 24 by
 directory. Long values are streamed, except remote entries without a key that a newer key hides.
 
 --certs and the token apply to both clusters. A cluster with --from-certs or --to-certs gets only its own token.
+--encryption-key-file applies to each side that is a bucket. This encrypts a plain bucket:
+  pentad copy s3://bucket/plain s3://bucket/encrypted --to-encryption-key-file orders.key
 
 With --json, one object: {\"copied\", \"prehashed\" (those stored by hash only), \"bytes\", \"namespaces\", \"sequence\"
 (of the source), \"target_entries\", \"seconds\"}.";
@@ -60,11 +62,17 @@ pub(crate) struct CopyArgs {
     /// Like --token-file, for the target only
     #[arg(long, value_name = "FILE")]
     to_token_file: Option<PathBuf>,
+    /// Like --encryption-key-file, for the source only
+    #[arg(long, value_name = "FILE")]
+    from_encryption_key_file: Option<KeyFile>,
+    /// Like --encryption-key-file, for the target only
+    #[arg(long, value_name = "FILE")]
+    to_encryption_key_file: Option<KeyFile>,
 }
 
 impl CopyArgs {
     /// The source and the target.
-    pub(crate) fn sessions<'g>(&self, global: &'g Global) -> Result<[Session<'g>; 2]> {
+    pub(crate) fn sessions<'g>(&'g self, global: &'g Global) -> Result<[Session<'g>; 2]> {
         if global.store.is_some() || global.endpoints().is_some() {
             let text = "copy takes its stores as FROM and TO, not with --store or --endpoints";
             return Err(Failure::Usage(text.to_owned()));
@@ -82,6 +90,22 @@ impl CopyArgs {
         if global.compression().is_some() && !matches!(target.address, Address::Directory(_)) {
             return Err(Failure::Usage("--compress needs a directory as the target".to_owned()));
         }
-        Ok([session(&self.from, &self.from_certs, &self.from_token_file)?, target])
+        self.with_keys(global, [session(&self.from, &self.from_certs, &self.from_token_file)?, target])
+    }
+
+    /// Gives each side its own key, and refuses a key that no bucket takes.
+    fn with_keys<'g>(&'g self, global: &Global, mut sides: [Session<'g>; 2]) -> Result<[Session<'g>; 2]> {
+        let mut is_global_unused = global.encryption_key_file.is_some();
+        for (side, own) in
+            sides.iter_mut().zip([&self.from_encryption_key_file, &self.to_encryption_key_file])
+        {
+            match (&side.address, own) {
+                (Address::Bucket(_), Some(own)) => side.key_file = Some(own),
+                (Address::Bucket(_), None) => is_global_unused = false,
+                (_, Some(_)) => return Err(unused_key()),
+                (_, None) => {}
+            }
+        }
+        if is_global_unused { Err(unused_key()) } else { Ok(sides) }
     }
 }

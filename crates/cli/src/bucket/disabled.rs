@@ -1,16 +1,39 @@
-//! Rejects bucket URLs in a build without object storage, and explains how to enable it.
+//! Rejects bucket URLs and encryption keys in a build without object storage, and explains how to enable it.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use crate::args::Global;
+use pentad_any::{BackupOptions, Options};
+
+use crate::args::{Global, KeyArgs};
 use crate::error::{Failure, Result};
 use crate::session::Access;
 
-pub(crate) fn open_options(url: &str, _: Access) -> Result<pentad_any::Options> {
+/// This build has no keys.
+#[derive(Clone, Debug)]
+pub(crate) enum EncryptionKey {}
+
+pub(crate) fn read_key(_: &Path) -> Result<EncryptionKey> {
+    Err(not_built_in("encryption", "s3"))
+}
+
+pub(crate) fn run_key(_: &Global, _: &KeyArgs) -> Result<()> {
+    Err(not_built_in("encryption", "s3"))
+}
+
+pub(crate) fn with_key(_: Options, key: &EncryptionKey) -> Options {
+    match *key {}
+}
+
+pub(crate) fn with_store_key(_: BackupOptions, key: &EncryptionKey) -> BackupOptions {
+    match *key {}
+}
+
+pub(crate) fn open_options(url: &str, _: Option<&EncryptionKey>, _: Access) -> Result<Options> {
     Err(refusal(url))
 }
 
-pub(crate) fn shared(url: &str, _create: bool) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
+pub(crate) fn shared(_: &Global, url: &str, _create: bool) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
     Err(refusal(url))
 }
 
@@ -32,8 +55,12 @@ fn refusal(url: &str) -> Failure {
         "file" => "object",
         _ => return Failure::Usage(format!("{scheme}:// is not supported here; name a path")),
     };
+    not_built_in(&format!("{scheme}://"), feature)
+}
+
+fn not_built_in(what: &str, feature: &str) -> Failure {
     Failure::Usage(format!(
-        "this pentad was built without object storage, which {scheme}:// needs; install it with \
+        "this pentad was built without object storage, which {what} needs; install it with \
          `cargo install --locked --path crates/cli --features {feature}`"
     ))
 }

@@ -27,7 +27,7 @@ pub(crate) fn verify(global: &Global, url: &str) -> Result<()> {
             "damage": damage,
         })
     };
-    match options(url)?.verify(url) {
+    match options(url, global.encryption_key()?)?.verify(url) {
         Ok(read) => {
             let line = format!(
                 "sound: {} in {} and the log, up to commit {}, {} in {}",
@@ -54,7 +54,7 @@ pub(crate) fn verify(global: &Global, url: &str) -> Result<()> {
 
 /// Becomes the writer, and frees all unused space.
 pub(crate) fn compact(global: &Global, url: &str, prune: bool) -> Result<()> {
-    let backend = options(url)?.create(false).open(url)?;
+    let backend = options(url, global.encryption_key()?)?.create(false).open(url)?;
     let pruned = if prune { backend.store().prune(u64::MAX)? } else { 0 };
     let (done, entries) = (backend.store().compact()?, wait(all_entries(&*backend.keyspace()))?);
     backend.close()?;
@@ -79,7 +79,7 @@ pub(crate) fn compact(global: &Global, url: &str, prune: bool) -> Result<()> {
     print(global, &object, &line)
 }
 
-fn print(global: &Global, object: &Value, line: &str) -> Result<()> {
+pub(super) fn print(global: &Global, object: &Value, line: &str) -> Result<()> {
     let mut output = Output::new();
     if global.json { output.json(object) } else { output.line(line) }?;
     output.finish()

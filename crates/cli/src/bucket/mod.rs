@@ -1,18 +1,24 @@
-//! Stores on object storage. No other module names `pentad-object-backend`.
+//! Stores on object storage, and encryption. No other module names `pentad-object-backend`.
 //!
-//! Without the feature `object`, `disabled.rs` has the same functions, and they refuse every URL.
+//! Without the feature `object`, `disabled.rs` has the same functions, and they refuse every URL and key.
 
 #[cfg(not(feature = "object"))]
 mod disabled;
+#[cfg(feature = "object")]
+mod key;
 #[cfg(feature = "object")]
 mod maintenance;
 #[cfg(feature = "object")]
 mod open;
 
 #[cfg(not(feature = "object"))]
-pub(crate) use disabled::{compact, open_options, shared, verify};
+pub(crate) use disabled::{
+    EncryptionKey, compact, open_options, read_key, run_key, shared, verify, with_key, with_store_key,
+};
 #[cfg(feature = "object")]
 pub(crate) use {
+    key::{read_key, run_key, with_key, with_store_key},
     maintenance::{compact, verify},
     open::{open_options, shared},
+    pentad_any::EncryptionKey,
 };

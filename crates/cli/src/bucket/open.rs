@@ -4,8 +4,9 @@ use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_object_backend::{Error, ObjectOptions};
+use pentad_object_backend::{EncryptionKey, Error, ObjectOptions};
 
+use crate::args::Global;
 use crate::error::{Failure, Result};
 use crate::session::Access;
 
@@ -13,23 +14,32 @@ use crate::session::Access;
 const REFRESH: Duration = Duration::from_millis(200);
 
 /// The options for `url`. Endpoint and credentials come from the environment.
-pub(super) fn options(url: &str) -> Result<ObjectOptions> {
+pub(super) fn options(url: &str, key: Option<&EncryptionKey>) -> Result<ObjectOptions> {
     if url.to_ascii_lowercase().starts_with("memory:") {
         return Err(Failure::Usage("memory:// would lose everything when the command ends".to_owned()));
     }
     let machine = env::var_os("PENTAD_MACHINE_CREDENTIALS").is_some_and(|value| value == "1");
-    Ok(ObjectOptions::new().machine_credentials(machine).refresh(REFRESH))
+    Ok(ObjectOptions::new().machine_credentials(machine).encryption_key(key.cloned()).refresh(REFRESH))
 }
 
 /// The options of a verb that reads or writes keys.
-pub(crate) fn open_options(url: &str, access: Access) -> Result<pentad_any::Options> {
-    let options = options(url)?.create(access == Access::Create).reclaim_after_first_load(access.is_write());
+pub(crate) fn open_options(
+    url: &str,
+    key: Option<&EncryptionKey>,
+    access: Access,
+) -> Result<pentad_any::Options> {
+    let options =
+        options(url, key)?.create(access == Access::Create).reclaim_after_first_load(access.is_write());
     Ok(pentad_any::Options::new().bucket(options))
 }
 
 /// The store for `serve`, whose readers refresh every second.
-pub(crate) fn shared(url: &str, create: bool) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
-    Ok(options(url)?.refresh(Duration::from_secs(1)).create(create).shared(url)?)
+pub(crate) fn shared(
+    global: &Global,
+    url: &str,
+    create: bool,
+) -> Result<Arc<dyn pentad_keyspace::SharedBucket>> {
+    Ok(options(url, global.encryption_key()?)?.refresh(Duration::from_secs(1)).create(create).shared(url)?)
 }
 
 impl From<Error> for Failure {

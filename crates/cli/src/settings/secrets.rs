@@ -36,7 +36,7 @@ pub(super) fn check_value(name: &str, value: &OsStr) -> Result<()> {
         false => Ok(()),
         true => Err(Failure::Usage(format!(
             "{name} was given a secret, which is not shown here; --token-file takes the path of a file with a \
-             token, and PENTAD_TOKEN takes the token itself"
+             token, and PENTAD_TOKEN takes the token itself; --encryption-key-file takes a path too"
         ))),
     }
 }

@@ -20,6 +20,8 @@ case $file_system-$size in
 tmpfs-small) mount -t tmpfs -o size=64m tmpfs "$directory" ;;
 ext4-small | overlayfs-small) mount_image 76M mkfs.ext4 -b 4096 -m 0 -N 2048 ;;
 ext4-large | overlayfs-large) mount_image 8G mkfs.ext4 ;;
+fscrypt-small) mount_image 76M mkfs.ext4 -O encrypt -b 4096 -m 0 -N 2048 ;;
+fscrypt-large) mount_image 8G mkfs.ext4 -O encrypt ;;
 # XFS has at least 300 MiB, so its journal takes the surplus.
 xfs-small) mount_image 300M mkfs.xfs -d agsize=250m -l size=220m,agnum=0 ;;
 xfs-large) mount_image 8G mkfs.xfs ;;
@@ -39,5 +41,16 @@ fi
 if [ "$file_system" = overlayfs ]; then
     (cd "$directory" && mkdir lower upper work &&
         mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work overlay "$directory")
+fi
+# The recipe of docs/operations/encryption.md, with a configuration of its own.
+if [ "$file_system" = fscrypt ]; then
+    (
+        export FSCRYPT_CONF="$directory/fscrypt.conf" FSCRYPT_ROOT_MNT="$directory"
+        fscrypt setup --quiet --time=1ms
+        head -c 32 /dev/urandom >"$directory/disk.key"
+        mkdir "$directory/private"
+        fscrypt encrypt --quiet --source=raw_key --name=pentad --key="$directory/disk.key" "$directory/private"
+    )
+    mount --bind "$directory/private" "$directory"
 fi
 exec "$@"

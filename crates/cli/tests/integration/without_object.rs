@@ -29,6 +29,8 @@ fn a_url_is_refused_with_the_feature_that_it_needs() {
         ("store", &["backups", url]),
         ("new", &["import", url]),
         ("new", &["restore", url]),
+        ("store", &["backup", "saved", "--encryption-key-file", "key"]),
+        ("store", &["key", "new", "key"]),
     ] {
         let mut command = Command::new(&program);
         command.current_dir(sandbox.path("")).args(["--store", store]).args(arguments);

@@ -22,7 +22,7 @@ const UNUSED_AGE: Duration = Duration::from_secs(3_600);
 /// Files in an object store. They grow at their end, and only the new bytes are uploaded.
 ///
 /// [`Archive::publish`] makes all changes visible and durable at once. The archive checks the lengths
-/// of its objects, but not their contents. Clones share the archive, and all methods block.
+/// of its objects, but their contents only if it is encrypted. Clones share the archive, and all methods block.
 #[derive(Clone, Debug)]
 pub struct Archive(Arc<Mutex<State>>);
 
@@ -65,10 +65,14 @@ impl State {
         }
         bytes.extend_from_slice(tail);
         let bytes = Bytes::from(bytes);
-        let chunk = self.objects.put_chunk(start, bytes.clone())?;
-        if let Some(cache) = &mut self.cache {
-            cache.insert(&chunk.name, bytes);
-        }
+        let chunk = match &mut self.cache {
+            // Bytes without another owner are encrypted in place.
+            None => self.objects.put_chunk(start, bytes)?,
+            Some(cache) => self
+                .objects
+                .put_chunk(start, bytes.clone())
+                .inspect(|chunk| cache.insert(&chunk.name, bytes))?,
+        };
         self.index.files[file].truncate(kept);
         self.index.files[file].push(chunk);
         Ok(())
@@ -87,8 +91,8 @@ pub struct ArchiveFile {
 }
 
 impl Archive {
-    pub(crate) fn open(location: Location) -> Result<Self> {
-        let (objects, index) = Objects::open(location)?;
+    pub(crate) fn open(location: Location, may_create: bool) -> Result<Self> {
+        let (objects, index) = Objects::open(location, may_create)?;
         Ok(Self(Arc::new(Mutex::new(State { objects, index, cache: None }))))
     }
 
@@ -97,6 +101,12 @@ impl Archive {
     #[doc(hidden)]
     pub fn make_continuous(&self) {
         self.state().cache.get_or_insert_default();
+    }
+
+    /// Lets reads return zeros for the damaged parts of encrypted chunks. The caller must verify the files.
+    #[doc(hidden)]
+    pub fn salvage(&self) {
+        self.state().objects.salvages = true;
     }
 
     /// Every change is one step, so a panic cannot leave the state inconsistent.

@@ -13,10 +13,11 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
-use object_store::{ObjectStoreExt as _, PutMode};
+use object_store::{GetOptions, ObjectStoreExt as _, PutMode};
 
 use super::index::{Chunk, Index};
 use crate::background::Threads;
+use crate::encryption::{Salvage, refuse_encrypted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
@@ -33,6 +34,8 @@ pub(super) struct Objects {
     attempt: Attempt,
     /// `None` before the first check.
     losses: Option<Losses>,
+    /// See [`Archive::salvage`](super::Archive::salvage).
+    pub(super) salvages: bool,
 }
 
 /// The work on the next generation.
@@ -95,19 +98,33 @@ impl Listing {
 
 impl Objects {
     /// Reads the newest index.
-    pub(super) fn open(location: Location) -> Result<(Self, Index)> {
+    pub(super) fn open(location: Location, may_create: bool) -> Result<(Self, Index)> {
         let threads = Threads::start(&location.name)?;
-        let mut objects =
-            Self { location, threads, generation: 0, attempt: Attempt::default(), losses: None };
-        let index = objects.load(&objects.list()?)?;
+        threads.background.wait(location.unlock(may_create))?;
+        let mut objects = Self {
+            location,
+            threads,
+            generation: 0,
+            attempt: Attempt::default(),
+            losses: None,
+            salvages: false,
+        };
+        let index = objects.load(&objects.list()?);
+        let index = index
+            .map_err(|error| objects.threads.background.wait(refuse_encrypted(&objects.location, error)))?;
         Ok((objects, index))
     }
 
     /// Replaces `index` with the newest one, and checks it.
     pub(super) fn reload(&mut self, index: &mut Index) -> Result<Vec<Error>> {
+        let mut losses = Vec::new();
+        if let Some(encrypted) = &self.location.encrypted {
+            losses.extend(self.threads.background.wait(encrypted.unlock(true))?);
+        }
         let listing = self.list()?;
         *index = self.load(&listing)?;
-        self.find_losses(index, &listing)
+        losses.extend(self.find_losses(index, &listing)?);
+        Ok(losses)
     }
 
     fn load(&mut self, listing: &Listing) -> Result<Index> {
@@ -204,7 +221,11 @@ impl Objects {
 
     /// Stores the bytes of a file from `start` on.
     pub(super) fn put_chunk(&mut self, start: u64, bytes: Bytes) -> Result<Chunk> {
-        let chunk = Chunk::of(self.generation + 1, start, &bytes);
+        let generation = self.generation + 1;
+        let mut chunk = Chunk::of(generation, start, &bytes);
+        if let Some(encrypted) = &self.location.encrypted {
+            chunk.name = format!("{generation:012}-{:032x}", encrypted.disguise(&chunk.name)?);
+        }
         let leftover = self.attempt.leftovers.remove(&chunk.name);
         if leftover == Some(chunk.length()) && !self.is_lost(&chunk) {
             self.attempt.reused_bytes += chunk.length();
@@ -219,13 +240,18 @@ impl Objects {
     }
 
     /// After a check, this also compares the hash and records a loss. Without one, a salvage gets the changed bytes.
+    /// An encrypted chunk needs no hash, because each read authenticates it.
     pub(super) fn get_chunk(&mut self, chunk: &Chunk) -> Result<Bytes> {
         let path = self.chunk_path(&chunk.name);
         let error = match self.get(&path) {
             Ok(bytes) if bytes.len() as u64 != chunk.length() => {
                 self.damaged(&path, "does not have the length in the index")
             }
-            Ok(bytes) if self.losses.is_some() && chunk.contradicts(&bytes) => {
+            Ok(bytes)
+                if self.losses.is_some()
+                    && self.location.encrypted.is_none()
+                    && chunk.contradicts(&bytes) =>
+            {
                 self.damaged(&path, "fails its checksum")
             }
             Err(error) if error.kind() == ErrorKind::Damaged => error,
@@ -277,6 +303,10 @@ impl Objects {
     fn create_index(&self, index: &Index) -> Result<u64> {
         if let Some(loss) = self.losses.as_ref().and_then(|losses| losses.unchecked.clone()) {
             return Err(loss);
+        }
+        // An index under a lost or replaced data key would hide all others.
+        if let Some(encrypted) = &self.location.encrypted {
+            self.threads.background.wait(encrypted.check_key())?;
         }
         let generation = self.generation + 1;
         let (path, text) = (self.index_path(generation), Bytes::from(index.encode()));
@@ -360,7 +390,12 @@ impl Objects {
     }
 
     fn get(&self, path: &Path) -> Result<Bytes> {
-        match self.threads.background.wait(async { self.location.objects.get(path).await?.bytes().await }) {
+        let mut options = GetOptions::new();
+        if self.salvages {
+            options.extensions.insert(Salvage);
+        }
+        let get = async { self.location.objects.get_opts(path, options).await?.bytes().await };
+        match self.threads.background.wait(get) {
             Err(object_store::Error::NotFound { .. }) => Err(self.damaged(path, "is missing")),
             answer => answer.map_err(|error| self.failed("read", &error)),
         }

@@ -20,6 +20,7 @@ use super::replica::Opener;
 use super::verify::{Verified, verify};
 use crate::archive::Archive;
 use crate::background::Threads;
+use crate::encryption::EncryptionKey;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
@@ -99,7 +100,7 @@ impl ObjectOptions {
     /// The errors of [`ObjectOptions::open_archive`], and [`ErrorKind::NotAStore`] for an archive of other files.
     pub fn open_backups(&self, url: impl AsRef<str>) -> Result<Backups> {
         let location = Location::of_url(url.as_ref(), self, self.create)?;
-        let archive = Archive::open(location.clone())?;
+        let archive = Archive::open(location.clone(), self.create)?;
         if archive.names().iter().any(|name| !name.starts_with(ROOT)) {
             let text =
                 format!("{} has other files than the backups of a bucket; name another place", location.name);
@@ -132,19 +133,32 @@ impl Backups {
     /// [`ErrorKind::InvalidInput`] if the earlier backups are of another store, and the errors of
     /// [`ObjectOptions::open_snapshot`] and [`Archive::publish`].
     pub fn take(&self, url: impl AsRef<str>) -> Result<Backup> {
+        self.take_with_key(url, self.options.key())
+    }
+
+    /// The same for a store that has another encryption key than its backups, or none.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Backups::take`].
+    pub fn take_with_key(&self, url: impl AsRef<str>, key: Option<EncryptionKey>) -> Result<Backup> {
+        if key.is_some() && self.location.encrypted.is_none() {
+            return Err(self.refusal("has no encryption key, so it takes no backup of an encrypted store"));
+        }
+        let from = Location::of_url(url.as_ref(), &self.options.clone().encryption_key(key), false)?;
+        Threads::start(&from.name)?.background.wait(marker::read(&from))?;
         self.archive.check_writable()?;
-        match self.try_take(url.as_ref(), true) {
+        match self.try_take(&from, true) {
             // The writer may have deleted objects during the first attempt, or a shared table is damaged.
             Err(error) if error.kind() == ErrorKind::Damaged => {
                 self.archive.forget_leftovers();
-                self.try_take(url.as_ref(), false)
+                self.try_take(&from, false)
             }
             taken => taken,
         }
     }
 
-    fn try_take(&self, url: &str, may_share: bool) -> Result<Backup> {
-        let from = Location::of_url(url, &self.options, false)?;
+    fn try_take(&self, from: &Location, may_share: bool) -> Result<Backup> {
         let source = format!("{} {}", from.objects, from.prefix);
         let newest = self.newest_readable()?;
         self.archive.check()?;
@@ -152,14 +166,14 @@ impl Backups {
             return Err(self.refusal("holds the backups of another store; name another place"));
         }
         let threads = Threads::start(&from.name)?;
-        let (paths, backup) = threads.background.wait(survey(&from))?;
+        let (paths, backup) = threads.background.wait(survey(from))?;
         let number = self.numbers().pop().map_or(1, |newest| newest + 1);
         let mut backup = Backup { number, source, taken_ns: (self.options.clock)(), ..backup };
         // A failed call may have left files with this number.
         self.unlink(number);
         let earlier = self.files_of(number - 1);
         for path in paths {
-            let name = path.prefix_match(&from.prefix).into_iter().flatten().collect::<Path>().to_string();
+            let name = from.name_of(&path);
             let file = format!("{ROOT}{number}/{name}");
             let shared = earlier.get(&name).filter(|_| may_share && name.starts_with("compacted/"));
             let shared = shared.and_then(|shared| self.archive.file(shared));
@@ -262,7 +276,8 @@ impl Backups {
         self.archive.remove_unused()
     }
 
-    /// Makes a store at the empty location `url` from the backup `number`, or from the newest one.
+    /// Makes a store at the empty location `url` from the backup `number`, or from the newest one. The store gets
+    /// the encryption key of the backups.
     ///
     /// # Errors
     ///
@@ -273,6 +288,7 @@ impl Backups {
         let to = Location::of_url(url.as_ref(), &self.options, true)?;
         let (threads, doing) = (Threads::start(&to.name)?, format!("cannot restore to {}", to.name));
         let failed = |error| Error::object(&doing, &error);
+        threads.background.wait(to.unlock(true))?;
         let first = threads.background.wait(async { to.list().try_next().await });
         if let Some(other) = first.map_err(failed)? {
             let text = format!("{doing}: it has objects, such as {}; name an empty place", other.location);

@@ -126,7 +126,14 @@ impl Maintenance {
             self.report(self.flush(db).await);
         }
         let closed = self.watchdog.call(&doing, db.close()).await;
-        closed.and(self.stop().await)
+        closed.and(self.stop().await)?;
+        self.mend_key().await
+    }
+
+    /// This process may hold the last copy of the data key.
+    async fn mend_key(&self) -> Result<()> {
+        let Some(encrypted) = &self.location.encrypted else { return Ok(()) };
+        encrypted.mend_key().await
     }
 
     async fn stop(&self) -> Result<()> {
@@ -192,6 +199,7 @@ impl Maintenance {
             sleep(COLLECTION_INTERVAL).await;
         }
         while db.status().close_reason.is_none() {
+            self.report(self.mend_key().await);
             self.report(self.collect(UNUSED_AGE, UNUSED_AGE).await);
             sleep(COLLECTION_INTERVAL).await;
         }

@@ -6,14 +6,23 @@ use futures_util::TryStreamExt as _;
 use object_store::{ObjectStoreExt as _, PutMode};
 
 use super::layout::{FIRST_FORMAT, FORMAT};
+use crate::encryption::refuse_encrypted;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
 /// The name of the marker below the store's prefix.
 const MARKER: &str = "pentad-store";
 
-/// Checks the marker, and returns its format.
+/// Checks the encryption key and the marker, and returns the format.
 pub(super) async fn read(location: &Location) -> Result<u8> {
+    location.unlock(false).await?;
+    match find(location).await {
+        Err(error) => Err(refuse_encrypted(location, error).await),
+        format => format,
+    }
+}
+
+async fn find(location: &Location) -> Result<u8> {
     let name = &location.name;
     if let Some(format) = get(location).await? {
         return Ok(format);
@@ -35,6 +44,7 @@ pub(super) async fn read(location: &Location) -> Result<u8> {
 /// Checks the marker for a writer, or creates it in an empty location. Refuses a service that lets the marker be
 /// created twice. Returns the format.
 pub(super) async fn claim(location: &Location, may_create: bool) -> Result<u8> {
+    location.unlock(may_create).await?;
     let format = match read(location).await {
         Err(error) if may_create && error.kind() == ErrorKind::StoreNotFound => {
             // Another creator can be an older program.

@@ -4,7 +4,7 @@
 
 use std::ops::Bound;
 
-use object_store::ObjectStoreExt as _;
+use object_store::{GetOptions, ObjectStoreExt as _};
 use slatedb::{DbReader, IterationOrder, PathResolver};
 
 use super::layout::{self, Entry, Owner, Space, Stored, damaged};
@@ -31,6 +31,13 @@ pub struct Verified {
 }
 
 impl ObjectOptions {
+    /// Fails unless `url` has a store that these options open.
+    #[doc(hidden)]
+    pub fn check_store(&self, url: &str) -> Result<()> {
+        let location = Location::of_url(url, self, false)?;
+        Threads::start(&location.name)?.background.wait(super::marker::read(&location)).map(drop)
+    }
+
     /// Reads the store at `url` as of its last durable commit, and checks every checksum. Writes nothing.
     ///
     /// # Errors
@@ -49,6 +56,9 @@ impl ObjectOptions {
 pub(super) async fn verify(location: &Location) -> Result<Verified> {
     let replica = Opener::fixed(location).open().await?;
     let tables = check_filters(location, &replica.rows).await?;
+    if location.encrypted.is_some() {
+        authenticate_ends(location, &replica.rows).await?;
+    }
     let mut verified = Verified { sequence: replica.state.sequence, tables, ..Verified::default() };
     let (mut own, mut references, mut referenced) = (0, 0, 0);
     // The scan merges all tables, so it reads every index and every block.
@@ -96,6 +106,18 @@ async fn check_filters(location: &Location, rows: &DbReader) -> Result<u64> {
         }
     }
     Ok(manifest.all_sst_views().count() as u64)
+}
+
+/// Reads each table from its index to its end, which no scan reaches.
+async fn authenticate_ends(location: &Location, rows: &DbReader) -> Result<()> {
+    let manifest = rows.manifest();
+    let paths = PathResolver::new(location.prefix.clone(), &manifest);
+    for table in manifest.all_sst_views().map(|view| &view.sst) {
+        let path = paths.sst_path(&table.id);
+        let end = GetOptions::new().with_range(Some(table.info.index_offset..));
+        location.objects.get_opts(&path, end).await.map_err(|error| Error::needed(&path, &error))?;
+    }
+    Ok(())
 }
 
 async fn checksum(rows: &DbReader, value: &Stored) -> Result<u32> {

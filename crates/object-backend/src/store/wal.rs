@@ -94,12 +94,13 @@ impl Wal {
             Ok(rows) => Ok(Some(rows.map(|rows| rows.rows).unwrap_or_default())),
             Err(WalError::WalTruncated(_)) => Ok(None),
             Err(error) => {
-                let kind = if let WalError::DataError(_) = error {
-                    ErrorKind::Damaged
-                } else {
-                    ErrorKind::Unavailable
-                };
-                Err(Error::caused(kind, format!("cannot read the log of {}", self.location.name), &error))
+                let doing = format!("cannot read the log of {}", self.location.name);
+                Err(match &error {
+                    WalError::DataError(_) => Error::caused(ErrorKind::Damaged, doing, &error),
+                    // `WalError` hides its sources.
+                    WalError::Unavailable(cause) => Error::caused(ErrorKind::Unavailable, doing, cause),
+                    _ => Error::caused(ErrorKind::Unavailable, doing, &error),
+                })
             }
         }
     }
@@ -159,7 +160,10 @@ impl Wal {
         let listed = self.list(after).await?;
         self.check_fences(&listed).await?;
         let skipped = self.skipped(after, &listed).await?;
-        for id in absent(after, &listed).filter(|id| !skipped.contains(id)) {
+        // Only a request shows whether an encrypted object is really empty.
+        let fences = listed.iter().filter(|(_, length)| **length == 0 && self.location.encrypted.is_some());
+        let fences = Vec::from_iter(fences.map(|(id, _)| *id));
+        for id in absent(after, &listed).filter(|id| !skipped.contains(id)).chain(fences) {
             self.location.objects.head(&self.path(id)).await.map_err(|error| match error {
                 object_store::Error::NotFound { .. } => self.missing(id),
                 error => self.unread(&error),

@@ -21,6 +21,7 @@ use slatedb_common::retry::should_retry;
 use tokio::sync::watch;
 
 use super::layout::damaged;
+use crate::encryption::UNAUTHENTIC;
 use crate::error::Error;
 
 /// `object_store` repeats requests itself. The retries of SlateDB also recognize a put that took place although its
@@ -84,7 +85,9 @@ impl Watchdog {
     }
 
     fn observe<T>(&self, result: Result<T>) -> Result<T> {
-        if let Some(error) = result.as_ref().err().filter(|error| should_retry(error)) {
+        if let Err(error) = &result
+            && (should_retry(error) || error.to_string().contains(UNAUTHENTIC))
+        {
             self.record(Error::object("requests to the object store fail", error));
         }
         result

@@ -42,7 +42,7 @@ fn fill(url: &str, format: u8) -> ObjectBackend {
     store
 }
 
-fn place() -> (TempDir, String) {
+pub(crate) fn place() -> (TempDir, String) {
     let directory = TempDir::new().unwrap();
     let url = format!("file://{}", directory.path().display());
     (directory, url)
@@ -168,4 +168,15 @@ fn the_marker_does_not_fall_behind_the_rows() {
     fs::write(directory.path().join("pentad-store"), "Pentad store on object storage, format 2\n").unwrap();
     check(&options().open(&url).unwrap(), 1);
     assert_eq!(marker(&directory), 3);
+}
+
+/// The command wrote this image, with one `put` whose value does not compress.
+#[test]
+fn the_encrypted_format_opens() {
+    let (directory, url) = place();
+    copy_tree(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/encrypted"), directory.path());
+    let options = ObjectBackend::options().encryption_key(crate::encryption::key(1));
+    assert_eq!(options.verify(&url).unwrap().entries, 1);
+    let numbers = Vec::from_iter((0..5_000_u16).flat_map(u16::to_le_bytes));
+    assert!(options.open(&url).unwrap().get(b"numbers").unwrap() == Some(numbers));
 }

@@ -12,6 +12,7 @@ mod clouds;
 mod conflicts;
 mod conformance;
 mod costs;
+mod encryption;
 mod example;
 mod faults;
 mod formats;

@@ -33,6 +33,7 @@ enum Ground {
 #[derive(Debug)]
 pub(crate) struct Stores {
     ground: Ground,
+    is_encrypted: bool,
     made: AtomicU32,
     now_ns: Arc<AtomicU64>,
 }
@@ -51,8 +52,17 @@ impl Stores {
         Self::on(Ground::Url(url.to_owned(), Box::new(options)))
     }
 
+    pub(crate) fn encrypted(self) -> Self {
+        Self { is_encrypted: true, ..self }
+    }
+
     fn on(ground: Ground) -> Self {
-        Self { ground, made: AtomicU32::new(0), now_ns: Arc::new(AtomicU64::new(START_NS)) }
+        Self {
+            ground,
+            is_encrypted: false,
+            made: AtomicU32::new(0),
+            now_ns: Arc::new(AtomicU64::new(START_NS)),
+        }
     }
 
     /// The options of every store.
@@ -63,6 +73,7 @@ impl Stores {
             Ground::Url(_, options) => ObjectOptions::clone(options),
             _ => ObjectBackend::options(),
         };
+        let options = options.encryption_key(self.is_encrypted.then(|| crate::encryption::key(1)));
         options.value_bytes_max(VALUE_BYTES_MAX as u64).clock(move || now_ns.load(Ordering::Relaxed))
     }
 

@@ -8,7 +8,7 @@ const HIDDEN: &str = "[secret]";
 /// The least number of digits in both parts of a token. A token that was cut short is still worth hiding.
 const DIGITS_MIN: usize = 8;
 
-/// `text` without the secrets of tokens and without private keys. The id of a token stays.
+/// `text` without the secrets of tokens, encryption keys and private keys. The id of a token stays.
 ///
 /// ```
 /// let text = "cannot read pentad_0123456789abcdef_00112233445566778899aabbccddeeff";
@@ -27,13 +27,13 @@ pub fn redact(text: &str) -> String {
     redacted
 }
 
-/// If `text` begins with a token: the lengths of its public and of its secret part.
+/// If `text` begins with a token or an encryption key: the lengths of its public and of its secret part.
 fn token_at(text: &str) -> Option<(usize, usize)> {
     let digits = |text: &str| {
         Some(text.bytes().take_while(u8::is_ascii_hexdigit).count()).filter(|count| *count >= DIGITS_MIN)
     };
     let id = text.strip_prefix("pentad_")?;
-    let secret = id[digits(id)?..].strip_prefix('_')?;
+    let secret = id.strip_prefix("key_").or_else(|| id[digits(id)?..].strip_prefix('_'))?;
     Some((text.len() - secret.len(), digits(secret)?))
 }
 
@@ -63,6 +63,7 @@ mod tests {
         let key = "-----BEGIN EC PRIVATE KEY-----\nMIGH\n-----END EC PRIVATE KEY-----";
         assert_eq!(redact(&format!("no {key}/ca.crt")), "no [secret]/ca.crt");
         assert_eq!(redact(&"no -----BEGIN PRIVATE KEY-----\nMIGH ".repeat(2)), "no [secret]");
+        assert_eq!(redact("no pentad_key_00112233aabb!"), "no pentad_key_[secret]!");
         for harmless in
             ["pentad_store_keys", "pentad_add_face", "-----BEGIN CERTIFICATE-----", "-----BEGIN é0123456789-"]
         {

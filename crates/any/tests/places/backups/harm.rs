@@ -1,11 +1,11 @@
-//! Buckets that lose, change and refuse the objects of backups, or are full.
+//! Buckets that lose, change and refuse the objects of backups, or are full. Each test runs with and without a key.
 
 use std::fs;
 use std::time::Duration;
 
 use pentad_any::{
-    BackupOptions, Backups, ContinuousBackup, Durability, ErrorKind, LocalOptions, Options, RestorePoint,
-    Store, engine,
+    BackupOptions, Backups, ContinuousBackup, Durability, EncryptionKey, ErrorKind, LocalOptions, Options,
+    RestorePoint, Store, engine,
 };
 use pentad_testkit::{Random, until};
 use tempfile::TempDir;
@@ -19,18 +19,32 @@ struct Case {
     service: Service,
     random: Random,
     options: BackupOptions,
+    is_encrypted: bool,
     _directory: TempDir,
 }
 
+/// The key is new, so it remembers no place, like that of another process.
+fn with_key(options: &Options, is_encrypted: bool) -> Options {
+    let options = options.clone();
+    if is_encrypted { options.encryption_key(EncryptionKey::from_bytes(&[1; 32])) } else { options }
+}
+
+fn plain_and_encrypted(test: impl Fn(bool)) {
+    for is_encrypted in [false, true] {
+        eprintln!("encrypted: {is_encrypted}");
+        test(is_encrypted);
+    }
+}
+
 impl Case {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, is_encrypted: bool) -> Self {
         let directory = TempDir::new().unwrap();
         let short = LocalOptions::new().engine(engine::Options::new().segment_bytes(32 << 10));
         let of_store = Options::new().directory(short).durability(Durability::Deferred);
         let store = Store::open_with(directory.path().join("data"), &of_store).unwrap();
         let service = Service::start();
-        let options = on_demand().target(service.options.clone());
-        Self { store, service, random: Random::new(seed), options, _directory: directory }
+        let options = on_demand().target(with_key(&service.options, is_encrypted));
+        Self { store, service, random: Random::new(seed), options, is_encrypted, _directory: directory }
     }
 
     fn write(&mut self, count: u64) {
@@ -49,7 +63,7 @@ impl Case {
     }
 
     fn backups(&self) -> Backups {
-        Backups::at(URL).options(self.service.options.clone())
+        Backups::at(URL).options(with_key(&self.service.options, self.is_encrypted))
     }
 
     fn assert_restores(&self, story: &str) {
@@ -64,7 +78,7 @@ impl Case {
         let mut bucket = self.service.bucket();
         let key = bucket.objects.keys().nth(self.random.index(bucket.objects.len())).unwrap().clone();
         let mut bytes = bucket.objects[&key].bytes.clone();
-        let (newest, _) = bucket.objects.last_key_value().unwrap();
+        let newest = bucket.objects.keys().rfind(|key| key.contains("/index/")).unwrap();
         let is_vital = key == *newest;
         let at = self.random.index(bytes.len().max(1));
         let harm = self.random.pick(&["lose", "change", "cut", "refuse", "fill"]);
@@ -85,163 +99,201 @@ impl Case {
 /// Rounds went on after the loss of an object, and later backups inherited the loss or the damage.
 #[test]
 fn f38_no_success_in_a_harmed_bucket_fails_to_restore() {
-    let seeds = std::env::var("PENTAD_BACKUP_SEEDS").map_or(2, |count| count.parse().unwrap());
-    for seed in 0..seeds {
-        let mut case = Case::new(seed);
-        case.options = case.options.keep(2);
-        case.write(20);
-        let continuous = (seed % 2 == 0).then(|| case.follow());
-        let back_up = |case: &Case| match &continuous {
-            Some(backup) => backup.flush(),
-            None => case.store.backup_with(URL, &case.options).map(drop),
-        };
-        back_up(&case).unwrap();
-        for step in 0..12 {
-            let count = case.random.below(5);
-            case.write(count);
-            if case.random.percent(20) {
-                case.compact();
+    plain_and_encrypted(|is_encrypted| {
+        let seeds = std::env::var("PENTAD_BACKUP_SEEDS").map_or(2, |count| count.parse().unwrap());
+        for seed in 0..seeds {
+            let mut case = Case::new(seed, is_encrypted);
+            case.options = case.options.keep(2);
+            case.write(20);
+            let continuous = (seed % 2 == 0).then(|| case.follow());
+            let back_up = |case: &Case| match &continuous {
+                Some(backup) => backup.flush(),
+                None => case.store.backup_with(URL, &case.options).map(drop),
+            };
+            back_up(&case).unwrap();
+            for step in 0..12 {
+                let count = case.random.below(5);
+                case.write(count);
+                if case.random.percent(20) {
+                    case.compact();
+                }
+                let (harm, can_recover) = case.harm();
+                let story = format!("seed {seed}, step {step}: {harm}");
+                let result = back_up(&case);
+                if let Some(backup) = &continuous {
+                    assert_eq!(backup.status().last_error.is_some(), result.is_err(), "{story}");
+                }
+                case.service.bucket().faults = Faults::default();
+                if let Err(error) = result.or_else(|_| back_up(&case)) {
+                    assert!(!can_recover, "{story}: {error}");
+                    case.service.bucket().objects.clear();
+                    back_up(&case).expect(&story);
+                }
+                case.assert_restores(&story);
             }
-            let (harm, can_recover) = case.harm();
-            let story = format!("seed {seed}, step {step}: {harm}");
-            let result = back_up(&case);
-            if let Some(backup) = &continuous {
-                assert_eq!(backup.status().last_error.is_some(), result.is_err(), "{story}");
-            }
-            case.service.bucket().faults = Faults::default();
-            if let Err(error) = result.or_else(|_| back_up(&case)) {
-                assert!(!can_recover, "{story}: {error}");
-                case.service.bucket().objects.clear();
-                back_up(&case).expect(&story);
-            }
-            case.assert_restores(&story);
         }
-    }
+    });
 }
 
 /// Nothing read the target, so damage in an object stayed hidden until the day of the restore.
 #[test]
 fn f38_the_reread_finds_an_object_that_has_changed_in_silence() {
-    let mut case = Case::new(1);
-    case.write(20);
-    case.follow().stop().unwrap();
-    case.service.bucket().objects.values_mut().max_by_key(|object| object.bytes.len()).unwrap().bytes
-        [10_000] ^= 1;
-    assert!(!case.backups().verify().unwrap()[0].damage.is_empty());
-    // The checks come four times within `keep_for`.
-    case.options = case.options.keep_for(Duration::from_secs(1)).interval(Duration::from_millis(10));
-    let backup = case.follow();
-    until("the damage is reported", || backup.status().last_warning.is_some());
-    backup.stop().unwrap();
-    case.assert_restores("after the reread");
+    plain_and_encrypted(|is_encrypted| {
+        let mut case = Case::new(1, is_encrypted);
+        case.write(20);
+        case.follow().stop().unwrap();
+        case.service.bucket().objects.values_mut().max_by_key(|object| object.bytes.len()).unwrap().bytes
+            [10_000] ^= 1;
+        assert!(!case.backups().verify().unwrap()[0].damage.is_empty());
+        // The checks come four times within `keep_for`.
+        case.options = case.options.keep_for(Duration::from_secs(1)).interval(Duration::from_millis(10));
+        let backup = case.follow();
+        until("the damage is reported", || backup.status().last_warning.is_some());
+        backup.stop().unwrap();
+        case.assert_restores("after the reread");
+    });
 }
 
 /// Each attempt uploaded the base from its beginning, and left those objects behind.
 #[test]
 fn f38_a_failed_base_goes_on_and_failed_rounds_do_not_pile_up() {
-    let mut case = Case::new(2);
-    case.write(100);
-    let attempts = (0..30).position(|_| {
-        case.service.bucket().faults.requests_left = Some(12);
-        case.store.backup_with(URL, &case.options).is_ok()
-    });
-    assert!(attempts > Some(0), "{attempts:?}");
-    assert!(case.service.bucket().uploaded_bytes < 700_000);
+    plain_and_encrypted(|is_encrypted| {
+        let mut case = Case::new(2, is_encrypted);
+        case.write(100);
+        let attempts = (0..30).position(|_| {
+            case.service.bucket().faults.requests_left = Some(if is_encrypted { 18 } else { 12 });
+            case.store.backup_with(URL, &case.options).is_ok()
+        });
+        assert!(attempts > Some(0), "{attempts:?}");
+        assert!(case.service.bucket().uploaded_bytes < 700_000);
 
-    case.service.bucket().faults = Faults::default();
-    let backup = case.follow();
-    backup.flush().unwrap();
-    let objects = case.service.bucket().objects.len();
-    case.service.bucket().faults.refused_puts = Some("index");
-    for number in 0..40 {
-        case.store.put("short", number.to_string()).unwrap();
-        backup.flush().unwrap_err();
-    }
-    assert!(case.service.bucket().objects.len() < objects + 20);
-    case.service.bucket().faults = Faults::default();
-    backup.stop().unwrap();
-    case.assert_restores("after the failures");
+        case.service.bucket().faults = Faults::default();
+        let backup = case.follow();
+        backup.flush().unwrap();
+        let objects = case.service.bucket().objects.len();
+        case.service.bucket().faults.refused_puts = Some("index");
+        for number in 0..40 {
+            case.store.put("short", number.to_string()).unwrap();
+            backup.flush().unwrap_err();
+        }
+        assert!(case.service.bucket().objects.len() < objects + 20);
+        case.service.bucket().faults = Faults::default();
+        backup.stop().unwrap();
+        case.assert_restores("after the failures");
+    });
 }
 
 /// Old backups went only after a success, so a full target stayed full.
 #[test]
 fn f38_a_full_bucket_is_freed() {
-    for is_continuous in [false, true] {
-        let mut case = Case::new(3);
-        for _ in 0..4 {
-            case.store.backup_with(URL, &case.options).unwrap();
-            case.write(40);
-            case.compact();
+    plain_and_encrypted(|is_encrypted| {
+        for is_continuous in [false, true] {
+            let mut case = Case::new(3, is_encrypted);
+            for _ in 0..4 {
+                case.store.backup_with(URL, &case.options).unwrap();
+                case.write(40);
+                case.compact();
+            }
+            let stored = case.service.bucket().stored_bytes();
+            case.service.bucket().faults.quota_bytes = Some(stored + 8_000);
+            assert_eq!(case.store.backup_with(URL, &case.options).unwrap_err().kind(), ErrorKind::DiskFull);
+            case.options = case.options.keep(1);
+            if is_continuous {
+                case.follow().stop().unwrap();
+            } else {
+                assert_eq!(case.store.backup_with(URL, &case.options).unwrap().removed, 4);
+            }
+            case.assert_restores("after the removal");
         }
-        let stored = case.service.bucket().stored_bytes();
-        case.service.bucket().faults.quota_bytes = Some(stored + 8_000);
-        assert_eq!(case.store.backup_with(URL, &case.options).unwrap_err().kind(), ErrorKind::DiskFull);
-        case.options = case.options.keep(1);
-        if is_continuous {
-            case.follow().stop().unwrap();
-        } else {
-            assert_eq!(case.store.backup_with(URL, &case.options).unwrap().removed, 4);
-        }
-        case.assert_restores("after the removal");
-    }
+    });
 }
 
 /// A backup with a wrong key ran for ever, and one on a service without conditional puts reported success.
 #[test]
 fn f38_a_bucket_that_cannot_work_fails_the_start() {
-    let case = Case::new(4);
-    for (faults, words) in [
-        (Faults { requests_left: Some(0), ..Faults::default() }, "AccessDenied"),
-        (Faults { refused_puts: Some(""), ..Faults::default() }, "AccessDenied"),
-        (Faults { is_missing: true, ..Faults::default() }, "NoSuchBucket"),
-        (Faults { ignores_conditions: true, ..Faults::default() }, "If-None-Match"),
-    ] {
-        case.service.bucket().faults = faults;
-        let single = case.store.backup_with(URL, &case.options).unwrap_err();
-        let continuous = case.store.backup_continuously(URL, &case.options).unwrap_err();
-        for error in [single, continuous] {
-            assert!(error.to_string().contains(words), "{error}");
+    plain_and_encrypted(|is_encrypted| {
+        let case = Case::new(4, is_encrypted);
+        for (faults, words) in [
+            (Faults { requests_left: Some(0), ..Faults::default() }, "AccessDenied"),
+            (Faults { refused_puts: Some(""), ..Faults::default() }, "AccessDenied"),
+            (Faults { is_missing: true, ..Faults::default() }, "NoSuchBucket"),
+            (Faults { ignores_conditions: true, ..Faults::default() }, "If-None-Match"),
+        ] {
+            case.service.bucket().faults = faults;
+            let single = case.store.backup_with(URL, &case.options).unwrap_err();
+            let continuous = case.store.backup_continuously(URL, &case.options).unwrap_err();
+            for error in [single, continuous] {
+                assert!(error.to_string().contains(words), "{error}");
+            }
         }
-    }
+    });
 }
 
 /// Such backups copied a damaged table, and shared a damaged copy, without a look at either.
 #[test]
 fn f38_the_backup_of_a_bucket_is_verified_before_it_replaces_another() {
-    let dir = TempDir::new().unwrap();
-    let url = |name: &str| format!("file://{}/{name}", dir.path().display());
-    let longest = |folder| {
-        let files = fs::read_dir(dir.path().join(folder)).unwrap().map(|file| file.unwrap().path());
-        files.max_by_key(|path| path.metadata().unwrap().len()).unwrap()
-    };
-    let change = |path| {
-        let mut bytes = fs::read(&path).unwrap();
-        bytes[20_000] ^= 1;
-        fs::write(path, bytes).unwrap();
-    };
-    let write = |key: &str, length| {
-        let store = Store::open(url("live")).unwrap();
-        store.put(key, Random::new(5).bytes(length)).unwrap();
-        store.close().unwrap();
-        Store::open_with(url("live"), &Options::new().read_only(true)).unwrap()
-    };
-    let is_sound = || Backups::at(url("saved")).verify().unwrap().iter().all(|check| check.damage.is_empty());
-    let keep_one = BackupOptions::new().keep(1);
-    let store = write("first", 100_000);
-    store.backup_with(url("saved"), &keep_one).unwrap();
-    for is_lost in [true, false] {
-        let chunk = longest("saved/chunks");
-        if is_lost {
-            fs::remove_file(chunk).unwrap()
-        } else {
-            change(chunk)
-        }
-        assert!(!is_sound());
+    plain_and_encrypted(|is_encrypted| {
+        let dir = TempDir::new().unwrap();
+        let options = with_key(&Options::new(), is_encrypted);
+        let url = |name: &str| format!("file://{}/{name}", dir.path().display());
+        let longest = |folder| {
+            let files = fs::read_dir(dir.path().join(folder)).unwrap().map(|file| file.unwrap().path());
+            files.max_by_key(|path| path.metadata().unwrap().len()).unwrap()
+        };
+        let change = |path| {
+            let mut bytes = fs::read(&path).unwrap();
+            bytes[20_000] ^= 1;
+            fs::write(path, bytes).unwrap();
+        };
+        let write = |key: &str, length| {
+            let store = Store::open_with(url("live"), &options).unwrap();
+            store.put(key, Random::new(5).bytes(length)).unwrap();
+            store.close().unwrap();
+            Store::open_with(url("live"), &options.clone().read_only(true)).unwrap()
+        };
+        let backups = Backups::at(url("saved")).options(options.clone());
+        let is_sound = || backups.verify().unwrap().iter().all(|check| check.damage.is_empty());
+        let keep_one = BackupOptions::new().keep(1);
+        let store = write("first", 100_000);
         store.backup_with(url("saved"), &keep_one).unwrap();
-        assert!(is_sound());
+        for is_lost in [true, false] {
+            let chunk = longest("saved/chunks");
+            if is_lost {
+                fs::remove_file(chunk).unwrap()
+            } else {
+                change(chunk)
+            }
+            assert!(!is_sound());
+            store.backup_with(url("saved"), &keep_one).unwrap();
+            assert!(is_sound());
+        }
+        let store = write("second", 300_000);
+        change(longest("live/compacted"));
+        assert_eq!(store.backup_with(url("saved"), &keep_one).unwrap_err().kind(), ErrorKind::Damaged);
+        assert!(
+            Store::restore_with(url("saved"), url("restored"), &options)
+                .unwrap()
+                .contains_key("first")
+                .unwrap()
+        );
+    });
+}
+
+#[test]
+fn f38_a_continuous_backup_puts_its_key_object_back() {
+    const OBJECT: &str = "backups/keys/000000000001";
+    let mut case = Case::new(5, true);
+    let backup = case.follow();
+    for is_lost in [true, false] {
+        case.write(5);
+        backup.flush().unwrap();
+        case.service.bucket().objects.remove(OBJECT).unwrap();
+        if !is_lost {
+            case.service.bucket().put(OBJECT, b"damaged".to_vec());
+        }
+        assert_eq!(case.backups().list().unwrap_err().kind(), ErrorKind::Damaged);
+        backup.flush().unwrap();
+        assert!(backup.status().last_warning.unwrap().to_string().contains("key object"));
+        case.assert_restores("after the loss of the key object");
     }
-    let store = write("second", 300_000);
-    change(longest("live/compacted"));
-    assert_eq!(store.backup_with(url("saved"), &keep_one).unwrap_err().kind(), ErrorKind::Damaged);
-    assert!(Store::restore(url("saved"), url("restored")).unwrap().contains_key("first").unwrap());
 }

@@ -74,11 +74,17 @@ fn serve(mut connection: &TcpStream, bucket: &Mutex<Bucket>) -> io::Result<()> {
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
         reader.read_exact(&mut body)?;
+        let mut fields = "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT".to_owned();
+        let last_byte =
+            head.lines().find_map(|line| line.strip_prefix("range: bytes=0-")?.parse::<usize>().ok());
         let (status, body) = match bucket.lock().unwrap().answer(&head, body) {
+            Ok(body) if let Some(last) = last_byte => {
+                fields += &format!("\r\ncontent-range: bytes 0-{last}/{}", body.len());
+                (206, body[..=last].to_vec())
+            }
             Ok(body) => (200, body),
             Err((status, code)) => (status, format!("<Error><Code>{code}</Code></Error>").into_bytes()),
         };
-        let fields = "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT";
         connection.write_all(
             format!("HTTP/1.1 {status} -\r\n{fields}\r\ncontent-length: {}\r\n\r\n", body.len()).as_bytes(),
         )?;

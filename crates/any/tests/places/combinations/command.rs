@@ -10,6 +10,7 @@ use pentad_client::security::{Grant, Scope};
 use pentad_testkit::PATIENCE;
 
 use super::run::Run;
+use crate::setup::{ENCRYPTION, KEY_BYTE};
 use crate::site::Site;
 
 pub(crate) fn path() -> PathBuf {
@@ -85,7 +86,34 @@ impl Run {
         if let Some(certs) = &self.plan.setup.certs {
             all.extend(["--certs", certs.to_str().unwrap()]);
         }
-        done(&all)
+        if self.plan.has_engine() { done(&all) } else { self.done_with_key(&all) }
+    }
+
+    /// Adds the encryption key, if the seed has drawn one.
+    #[track_caller]
+    pub(super) fn done_with_key(&self, arguments: &[&str]) -> Printed {
+        if !self.plan.setup.has(ENCRYPTION) {
+            return done(arguments);
+        }
+        done(&[arguments, &["--encryption-key-file", &self.key_file(KEY_BYTE)]].concat())
+    }
+
+    fn key_file(&self, byte: u8) -> String {
+        let path = format!("{}/{byte}.key", self.scratch.path().display());
+        std::fs::write(&path, format!("pentad_key_{}", format!("{byte:02x}").repeat(32))).unwrap();
+        path
+    }
+
+    /// Runs `work` while an encrypted place has another key.
+    pub(super) fn with_changed_key(&mut self, address: &str, work: impl FnOnce(&mut Self)) {
+        if !self.plan.setup.has(ENCRYPTION) {
+            return work(self);
+        }
+        let usual = self.key_file(KEY_BYTE);
+        let other = self.key_file(KEY_BYTE + 1);
+        done(&["key", "change", address, "--encryption-key-file", &usual, "--new-key-file", &other]);
+        work(self);
+        done(&["key", "change", address, "--encryption-key-file", &other, "--new-key-file", &usual]);
     }
 
     /// Runs `work`, in which another process writes. Closes the store meanwhile, unless it takes several writers.

@@ -11,6 +11,7 @@ use super::command::{attempt, done, open_limited, pentad};
 use super::data::{KEYSPACES, PREFIX, TABLE, rows};
 use super::promises::{NAMESPACES, engine_of, open_reader};
 use super::run::Run;
+use crate::setup::ENCRYPTION;
 
 impl Run {
     /// A copy of the files of the closed store.
@@ -82,22 +83,37 @@ impl Run {
         runtime.block_on(node.shutdown());
     }
 
+    fn backup_options(&self) -> BackupOptions {
+        BackupOptions::new().target(self.plan.setup.encryption())
+    }
+
+    pub(super) fn change_key(&mut self) {
+        self.with_changed_key(&self.site.address(), Self::backup);
+    }
+
     pub(super) fn backup(&mut self) {
         let backups = self.new_path();
         for _ in 0..2 {
             self.program.advance(&self.store(), 10);
             self.store().sync().unwrap();
-            self.administrator().backup(&backups).unwrap();
+            // A bucket passes its own key on.
+            if self.plan.setup.has(ENCRYPTION) && self.plan.has_engine() {
+                self.administrator().backup_with(&backups, &self.backup_options()).unwrap();
+            } else {
+                self.administrator().backup(&backups).unwrap();
+            }
         }
         self.restore(&backups);
     }
 
     pub(super) fn continuous_backup(&mut self) {
         let backups = self.new_path();
-        let backup = self.administrator().backup_continuously(&backups, &BackupOptions::new()).unwrap();
-        self.overwrite();
-        self.store().sync().unwrap();
-        backup.stop().unwrap();
+        let backup = self.administrator().backup_continuously(&backups, &self.backup_options()).unwrap();
+        self.with_changed_key(&backups, |run| {
+            run.overwrite();
+            run.store().sync().unwrap();
+            backup.stop().unwrap();
+        });
         drop(backup);
         self.restore(&backups);
     }
@@ -118,8 +134,8 @@ impl Run {
         }
         if !self.plan.setup.has("retention") && !self.plan.limits_history() {
             for (number, sequence) in written.into_iter().enumerate().skip(1) {
-                let restored =
-                    Backups::at(&backups).restore(RestorePoint::sequence(sequence), self.new_path());
+                let backups = Backups::at(&backups).options(self.plan.setup.encryption());
+                let restored = backups.restore(RestorePoint::sequence(sequence), self.new_path());
                 assert_eq!(restored.unwrap().get(&key).unwrap().unwrap(), number.to_string());
             }
         }
@@ -129,13 +145,16 @@ impl Run {
     fn restore(&mut self, backups: &str) {
         let restored = self.new_path();
         if self.plan.has_engine() {
-            if self.plan.setup.seed.is_multiple_of(2) {
+            if self.plan.setup.seed.is_multiple_of(2) && !self.plan.setup.has(ENCRYPTION) {
                 fs::remove_file(Path::new(backups).join("repository")).unwrap();
             }
-            done(&["--store", &restored, "restore", backups]);
+            self.done_with_key(&["--store", &restored, "restore", backups]);
             self.go_on_with(&restored);
         } else {
-            self.check_contents(&Store::restore(backups, format!("file://{restored}")).unwrap());
+            let options = self.plan.setup.encryption();
+            self.check_contents(
+                &Store::restore_with(backups, format!("file://{restored}"), &options).unwrap(),
+            );
         }
     }
 

@@ -62,6 +62,11 @@ pub(super) static EVENTS: &[Event] = &[
     Event { name: "copy", suits: |_| true, happen: Run::copy },
     Event { name: "export", suits: |_| true, happen: Run::export },
     Event { name: "limited token", suits: |plan| plan.setup.has("security"), happen: Run::copy_with_token },
+    Event {
+        name: "key change",
+        suits: |plan| plan.setup.has(crate::setup::ENCRYPTION) && !plan.has_engine(),
+        happen: Run::change_key,
+    },
 ];
 
 impl Run {

@@ -21,7 +21,7 @@ use crate::text::human;
 /// Takes a backup, and removes old ones if the user asked for that.
 pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     let bucket = global.bucket()?;
-    let mut options = BackupOptions::new().target(options_for(global, &arguments.to, bucket.as_deref())?);
+    let mut options = reaching_both_sides(global, arguments, bucket.as_deref())?;
     options = arguments.keep.into_iter().fold(options, |options, count| options.keep(count as usize));
     options = arguments.keep_for.into_iter().fold(options, BackupOptions::keep_for);
     options = arguments.interval.into_iter().fold(options, BackupOptions::interval);
@@ -69,15 +69,35 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     output.finish()
 }
 
+/// The credentials and the keys of the store and of its backups.
+fn reaching_both_sides(
+    global: &Global,
+    arguments: &BackupArgs,
+    bucket: Option<&str>,
+) -> Result<BackupOptions> {
+    let key = global.encryption_key()?;
+    let mut target = options_for(global, &arguments.to, bucket)?;
+    if let Some(own) = &arguments.to_encryption_key_file {
+        if key.is_some() && bucket.is_none() {
+            return Err(Failure::Usage(
+                "two encryption keys are only for the backup of a store in a bucket".to_owned(),
+            ));
+        }
+        target = bucket::with_key(target, own.read()?);
+    }
+    Ok(key.into_iter().fold(BackupOptions::new().target(target), bucket::with_store_key))
+}
+
 /// The settings that reach the `backups`, and the store if it is in a `bucket`.
 pub(crate) fn options_for(global: &Global, backups: &Path, bucket: Option<&str>) -> Result<Options> {
     let mut options = match bucket {
-        Some(url) => bucket::open_options(url, Access::Read)?,
+        Some(url) => bucket::open_options(url, None, Access::Read)?,
         None => Options::new(),
     };
     if let Address::Bucket(url) = Address::resolve(backups)? {
-        options = bucket::open_options(&url, Access::Read)?;
+        options = bucket::open_options(&url, None, Access::Read)?;
     }
+    options = global.encryption_key()?.into_iter().fold(options, bucket::with_key);
     Ok(options.directory(LocalOptions::new().engine(global.options())))
 }
 

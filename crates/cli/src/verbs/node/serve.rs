@@ -126,7 +126,7 @@ fn start(
         }
         Data::Bucket(url) => {
             let role = if arguments.read_only { BucketRole::Reader } else { BucketRole::Writer };
-            let bucket = crate::bucket::shared(&url, !arguments.read_only)?;
+            let bucket = crate::bucket::shared(global, &url, !arguments.read_only)?;
             Ok((options.start_bucket(bucket, role).map_err(refused)?, None))
         }
         Data::Node => {
@@ -204,6 +204,7 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
         ("--new-cluster", arguments.new_cluster),
     ];
     let size_bound = arguments.limits.size_bound()?;
+    let key = global.encryption_key()?;
     if let Address::Bucket(url) = global.address()? {
         let for_directories = [
             ("--retention", arguments.limits.retention.is_some()),
@@ -222,6 +223,8 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
     let path = global.store()?;
     if let Some(to) = &arguments.backup.backup {
         backup::check(global, to)?;
+    } else if key.is_some() {
+        return Err(crate::args::unused_key());
     }
     let read_only = [("--read-only", arguments.read_only)];
     if !arguments.standalone && !is_plain_store(path)? {

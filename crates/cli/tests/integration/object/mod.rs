@@ -5,6 +5,7 @@ mod backups;
 mod bucket;
 #[cfg(all(feature = "s3", target_os = "linux"))]
 mod drill;
+mod encryption;
 mod maintenance;
 #[cfg(feature = "s3")]
 mod served;

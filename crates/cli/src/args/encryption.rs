@@ -1,0 +1,104 @@
+//! `--encryption-key-file`, and the arguments of `key`.
+//!
+//! Invariant: a verb uses the key, or refuses it.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+use clap::{Args, Subcommand};
+
+use super::{Arguments, Global, Verb};
+use crate::bucket::{self, EncryptionKey};
+use crate::error::{Failure, Result};
+
+pub(super) const KEY_AFTER_HELP: &str = "\
+With a key, backups and stores in buckets are encrypted, and a changed object is reported as damage. If you lose the key,
+you lose the data, so keep a copy on another machine. This needs a build with the feature s3, gcs, azure or object.
+
+  pentad key new orders.key
+  pentad --store orders backup s3://bucket/backups --encryption-key-file orders.key
+  pentad key new next.key
+  pentad key change s3://bucket/backups --encryption-key-file orders.key --new-key-file next.key
+
+A change rewrites no data, and running programs go on. If it fails, keep both files and repeat it. It does not help
+after a leak: copy the data to a new place then.
+
+With --json, one object: new {\"file\"}; change {\"changed\": ADDRESS}.";
+
+/// Arguments of `key`.
+#[derive(Args, Debug)]
+pub(crate) struct KeyArgs {
+    #[command(subcommand)]
+    pub(crate) verb: KeyVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeyVerb {
+    /// Write a random key to a new file that only you can read
+    New {
+        /// The new file
+        file: PathBuf,
+    },
+    /// Replace the key of --encryption-key-file with another one
+    Change {
+        /// The backups, or the URL of a store
+        address: PathBuf,
+        /// The file of the new key
+        #[arg(long, value_name = "FILE")]
+        new_key_file: KeyFile,
+    },
+}
+
+/// A key file. It is read only once, because it may be a pipe.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyFile {
+    path: PathBuf,
+    key: OnceLock<EncryptionKey>,
+}
+
+impl From<OsString> for KeyFile {
+    fn from(path: OsString) -> Self {
+        Self { path: path.into(), key: OnceLock::new() }
+    }
+}
+
+impl KeyFile {
+    pub(crate) fn read(&self) -> Result<&EncryptionKey> {
+        match self.key.get() {
+            Some(key) => Ok(key),
+            None => bucket::read_key(&self.path).map(|key| self.key.get_or_init(|| key)),
+        }
+    }
+}
+
+/// The refusal of a key that would encrypt nothing.
+pub(crate) fn unused_key() -> Failure {
+    let text = "an encryption key is for backups, and for a store in a bucket; this command names neither. The files of \
+                a directory or a cluster need an encrypted file system, and `pentad copy` moves a store into a bucket";
+    Failure::Usage(text.to_owned())
+}
+
+impl Global {
+    pub(crate) fn encryption_key(&self) -> Result<Option<&EncryptionKey>> {
+        self.encryption_key_file.as_ref().map(KeyFile::read).transpose()
+    }
+}
+
+impl Arguments {
+    /// Refuses a key that is unreadable, or that the verb would ignore.
+    pub(crate) fn check_encryption_key(&self) -> Result<()> {
+        if self.global.encryption_key()?.is_none() {
+            return Ok(());
+        }
+        let is_used = match &self.verb {
+            Verb::Backup(_) | Verb::Backups(_) | Verb::Restore(_) => true,
+            Verb::Key(arguments) => matches!(arguments.verb, KeyVerb::Change { .. }),
+            // These check their own addresses.
+            Verb::Copy(_) | Verb::Serve(_) | Verb::Config(_) => true,
+            Verb::Completions(_) | Verb::Certs(_) => false,
+            _ => self.global.bucket()?.is_some(),
+        };
+        if is_used { Ok(()) } else { Err(unused_key()) }
+    }
+}

@@ -1,0 +1,153 @@
+//! `EncryptionKey`: the key of the user, and its file.
+//!
+//! Invariant: no message and no `Debug` shows a key, even if it was given in place of a path.
+
+use std::collections::HashMap;
+use std::fmt::{self, Write as _};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use zeroize::Zeroizing;
+
+use super::data_key::Unlocked;
+use super::fill_random;
+use crate::error::{Error, ErrorKind, Result};
+
+pub(super) const KEY_BYTES: usize = 32;
+/// Precedes the hexadecimal digits in a key file.
+const LABEL: &str = "pentad_key_";
+/// No more is read of a file.
+const FILE_BYTES_MAX: usize = 1024;
+
+/// The secret that encrypts backups, and stores in buckets. **If you lose it, you lose the data.**
+///
+/// ```
+/// use pentad_object_backend::{EncryptionKey, ObjectOptions};
+/// # let directory = tempfile::tempdir()?;
+/// # let path = directory.path().join("orders.key");
+///
+/// EncryptionKey::create_file(&path)?; // once; `pentad key new` does the same
+/// let key = EncryptionKey::from_file(&path)?;
+/// let backend = ObjectOptions::new().encryption_key(key).open("memory:///")?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// This value and its clones remember the places that they have opened. So a running program goes on after
+/// [a change of the key](crate::ObjectOptions::change_encryption_key), and needs the new one at its next start.
+#[derive(Clone)]
+pub struct EncryptionKey(Arc<Secrets>);
+
+struct Secrets {
+    bytes: Zeroizing<[u8; KEY_BYTES]>,
+    /// By the ids of their locations.
+    opened: Mutex<HashMap<String, Unlocked>>,
+}
+
+impl EncryptionKey {
+    /// A key from 32 random bytes, such as those of a secret manager. A password is not random enough.
+    pub fn from_bytes(bytes: &[u8; 32]) -> Self {
+        Self(Arc::new(Secrets { bytes: Zeroizing::new(*bytes), opened: Mutex::default() }))
+    }
+
+    /// Reads a key file.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if the file cannot be read, or is no key file.
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref();
+        // With spare capacity the buffer never moves, so it leaves no copy behind.
+        let mut text = Zeroizing::new(Vec::with_capacity(2 * FILE_BYTES_MAX));
+        let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64).read_to_end(&mut text));
+        read.map_err(|error| failure("read", path, error))?;
+        if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
+            return Err(failure("read", path, "it is saved as UTF-16; save it as UTF-8"));
+        }
+        let form =
+            "it must be one line with `pentad_key_` and 64 hexadecimal digits, as `pentad key new` writes it";
+        Self::parse(&text).ok_or_else(|| failure("read", path, form))
+    }
+
+    fn parse(text: &[u8]) -> Option<Self> {
+        let line = str::from_utf8(text).ok()?.trim_start_matches('\u{feff}').trim();
+        let digits = line.strip_prefix(LABEL)?;
+        if digits.len() != 2 * KEY_BYTES || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return None;
+        }
+        let mut bytes = Zeroizing::new([0; KEY_BYTES]);
+        for (at, byte) in bytes.iter_mut().enumerate() {
+            *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).ok()?;
+        }
+        Some(Self::from_bytes(&bytes))
+    }
+
+    /// Draws a key, and writes it durably to a new file. On Unix only its owner can read that file. On Windows it
+    /// gets the permissions of its folder.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if the file exists, or cannot be written.
+    pub fn create_file(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref();
+        let mut bytes = Zeroizing::new([0; KEY_BYTES]);
+        fill_random(&mut *bytes)?;
+        let mut text = Zeroizing::new(String::with_capacity(FILE_BYTES_MAX));
+        text.push_str(LABEL);
+        for byte in bytes.iter() {
+            write!(text, "{byte:02x}").expect("writing to a string");
+        }
+        text.push('\n');
+        write_private(path, text.as_bytes()).map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => {
+                failure("create", path, "it exists, and a key is never overwritten")
+            }
+            _ => failure("create", path, error),
+        })?;
+        Ok(Self::from_bytes(&bytes))
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &*self.0.bytes
+    }
+
+    pub(super) fn opened(&self) -> MutexGuard<'_, HashMap<String, Unlocked>> {
+        self.0.opened.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for EncryptionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EncryptionKey").finish_non_exhaustive()
+    }
+}
+
+fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.open(path)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| sync_parent(path));
+    if written.is_err() {
+        // Nobody may use a key that a power cut can take away.
+        fs::remove_file(path)?;
+    }
+    written
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    match std::path::absolute(path)?.parent() {
+        Some(parent) if cfg!(unix) => File::open(parent)?.sync_all(),
+        _ => Ok(()),
+    }
+}
+
+fn failure(verb: &str, path: &Path, cause: impl fmt::Display) -> Error {
+    let shown = path.to_string_lossy();
+    let has_key = shown.split(|it: char| !it.is_ascii_hexdigit()).any(|digits| digits.len() >= KEY_BYTES);
+    let shown =
+        if has_key && !path.exists() { "(its path looks like a key, and is not shown)" } else { &*shown };
+    Error::new(ErrorKind::InvalidInput, format!("cannot {verb} the encryption key file {shown}: {cause}"))
+}
