@@ -12,7 +12,6 @@ import pentad
 from conftest import HAS_BUCKETS
 
 GOLDEN = Path(__file__).parents[3] / "crates" / "object-backend" / "tests" / "golden" / "encrypted"
-needs_buckets = pytest.mark.skipif(not HAS_BUCKETS, reason="needs `cargo xtask python --bucket`")
 
 
 def decrypt(key: bytes, name: str, stored: bytes) -> bytes:
@@ -45,12 +44,13 @@ def test_tink_decrypts_the_golden_objects() -> None:
     assert max(map(len, plain.values())) > 2 * 4096
 
 
-@pytest.mark.skipif(HAS_BUCKETS, reason="this package can encrypt")
-def test_a_package_without_buckets_refuses_a_key(local: pentad.Store, tmp_path: Path) -> None:
-    for call in (local.backup, local.backup_continuously, pentad.backups):
-        with pytest.raises(pentad.UnsupportedError, match="encryption"):
-            call(tmp_path / "saved", encryption_key_file="key")
-    assert not (tmp_path / "saved").exists()
+if not HAS_BUCKETS:
+
+    def test_a_package_without_buckets_refuses_a_key(local: pentad.Store, tmp_path: Path) -> None:
+        for call in (local.backup, local.backup_continuously, pentad.backups):
+            with pytest.raises(pentad.UnsupportedError, match="encryption"):
+                call(tmp_path / "saved", encryption_key_file="key")
+        assert not (tmp_path / "saved").exists()
 
 
 def test_a_directory_refuses_a_key(tmp_path: Path) -> None:
@@ -58,38 +58,37 @@ def test_a_directory_refuses_a_key(tmp_path: Path) -> None:
         pentad.open(tmp_path / "store", encryption_key_file="key")
 
 
-@needs_buckets
-def test_backups_come_back_with_the_changed_key(local: pentad.Store, tmp_path: Path) -> None:
-    old = tmp_path / "old.key"
-    new = tmp_path / "new.key"
-    saved = tmp_path / "saved"
-    pentad.new_encryption_key(old)
-    pentad.new_encryption_key(new)
-    local.backup(saved, encryption_key_file=old)
-    with local.backup_continuously(saved, encryption_key_file=old):
-        pentad.change_encryption_key(saved, encryption_key_file=old, new_key_file=new)
-        local["Marzipan"] = "Marzipan"
-    assert not any(b"Marzipan" in path.read_bytes() for path in saved.glob("*/*"))
-    with pytest.raises(pentad.InputError, match="wrong encryption key"):
-        pentad.backups(saved, encryption_key_file=old)
-    pentad.remove_backups(saved, [1], encryption_key_file=new)
-    assert pentad.verify_backups(saved, encryption_key_file=new) == {}
-    pentad.restore(saved, tmp_path / "restored", encryption_key_file=new)
-    with pentad.open(tmp_path / "restored") as restored:
-        assert restored["Marzipan"] == b"Marzipan"
+if HAS_BUCKETS:
 
+    def test_backups_come_back_with_the_changed_key(local: pentad.Store, tmp_path: Path) -> None:
+        old = tmp_path / "old.key"
+        new = tmp_path / "new.key"
+        saved = tmp_path / "saved"
+        pentad.new_encryption_key(old)
+        pentad.new_encryption_key(new)
+        local.backup(saved, encryption_key_file=old)
+        with local.backup_continuously(saved, encryption_key_file=old):
+            pentad.change_encryption_key(saved, encryption_key_file=old, new_key_file=new)
+            local["Marzipan"] = b"Marzipan"
+        assert not any(b"Marzipan" in path.read_bytes() for path in saved.glob("*/*"))
+        with pytest.raises(pentad.InputError, match="wrong encryption key"):
+            pentad.backups(saved, encryption_key_file=old)
+        pentad.remove_backups(saved, [1], encryption_key_file=new)
+        assert pentad.verify_backups(saved, encryption_key_file=new) == {}
+        pentad.restore(saved, tmp_path / "restored", encryption_key_file=new)
+        with pentad.open(tmp_path / "restored") as restored:
+            assert restored["Marzipan"] == b"Marzipan"
 
-@needs_buckets
-def test_a_bucket_passes_its_key_to_backups_but_not_to_pickles(tmp_path: Path) -> None:
-    key = tmp_path / "key"
-    pentad.new_encryption_key(key)
-    digits = key.read_text().strip().removeprefix("pentad_key_")
-    with pentad.open((tmp_path / "bucket").as_uri(), encryption_key_file=key) as store:
-        store["tea"] = "green"
-        pickled = pickle.dumps(store)
-        assert digits.encode() not in pickled
-        assert bytes.fromhex(digits) not in pickled
-        assert pickle.loads(pickled)["tea"] == b"green"
-        store.backup(tmp_path / "saved")
-    with pytest.raises(pentad.InputError, match="no encryption key"):
-        pentad.backups(tmp_path / "saved")
+    def test_a_bucket_passes_its_key_to_backups_but_not_to_pickles(tmp_path: Path) -> None:
+        key = tmp_path / "key"
+        pentad.new_encryption_key(key)
+        digits = key.read_text().strip().removeprefix("pentad_key_")
+        with pentad.open((tmp_path / "bucket").as_uri(), encryption_key_file=key) as store:
+            store["tea"] = b"green"
+            pickled = pickle.dumps(store)
+            assert digits.encode() not in pickled
+            assert bytes.fromhex(digits) not in pickled
+            assert pickle.loads(pickled)["tea"] == b"green"
+            store.backup(tmp_path / "saved")
+        with pytest.raises(pentad.InputError, match="no encryption key"):
+            pentad.backups(tmp_path / "saved")

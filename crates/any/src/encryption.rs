@@ -48,7 +48,7 @@ pub(crate) fn check_plain(backups: &Path) -> Result<()> {
     let is_number = |name: &[u8]| name.len() == 12 && name.iter().all(u8::is_ascii_digit);
     if keys.any(|key| is_number(key.file_name().as_encoded_bytes())) {
         let text = format!(
-            "{} is encrypted, but no encryption key was given; nothing was changed",
+            "{} is encrypted, but no encryption key was given; the command takes it with --encryption-key-file",
             backups.display()
         );
         return Err(Error::new(ErrorKind::InvalidInput, text));

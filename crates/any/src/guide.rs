@@ -38,3 +38,7 @@ mod settings {}
 
 #[doc = include_str!("../../../docs/operations/backups.md")]
 mod backups {}
+
+#[cfg(feature = "object")]
+#[doc = include_str!("../../../docs/operations/encryption.md")]
+mod encryption {}

@@ -64,6 +64,11 @@ impl From<OsString> for KeyFile {
 }
 
 impl KeyFile {
+    /// The option for a command that the user may copy.
+    pub(crate) fn option(&self) -> String {
+        crate::output::shell_option("--encryption-key-file", self.path.as_os_str())
+    }
+
     pub(crate) fn read(&self) -> Result<&EncryptionKey> {
         match self.key.get() {
             Some(key) => Ok(key),

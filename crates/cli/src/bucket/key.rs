@@ -28,8 +28,7 @@ pub(crate) fn run_key(global: &Global, arguments: &KeyArgs) -> Result<()> {
             Options::new()
                 .bucket(options(&shown, Some(old))?)
                 .change_encryption_key(address, new_key_file.read()?)?;
-            let line =
-                format!("changed the key of {shown}; running programs need the new one at their next start");
+            let line = format!("{shown} has the new key; running programs need it at their next start");
             print(global, &json!({ "changed": shown }), &line)
         }
     }

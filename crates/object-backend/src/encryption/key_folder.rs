@@ -50,8 +50,10 @@ pub(crate) async fn refuse_encrypted(location: &Location, error: Error) -> Error
         && location.encrypted.is_none()
         && numbers(location).await.is_ok_and(|all| !all.is_empty())
     {
-        let text =
-            format!("{} is encrypted, but no encryption key was given; nothing was changed", location.name);
+        let text = format!(
+            "{} is encrypted, but no encryption key was given; the command takes it with --encryption-key-file",
+            location.name
+        );
         return Error::new(ErrorKind::InvalidInput, text);
     }
     error
@@ -319,7 +321,7 @@ impl KeyFolder {
             Some(plain) => {
                 let text = format!(
                     "has data that is not encrypted, such as {}, but an encryption key was given; nothing was changed. \
-                     Name an empty place; `pentad copy` moves a store there",
+                     Only a new place can be encrypted: take new backups there, or move a store with `pentad copy`",
                     plain.meta.location
                 );
                 self.error(ErrorKind::InvalidInput, &text)

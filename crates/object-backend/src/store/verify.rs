@@ -9,10 +9,11 @@ use slatedb::{DbReader, IterationOrder, PathResolver};
 
 use super::layout::{self, Entry, Owner, Space, Stored, damaged};
 use super::log::references_in;
+use super::maintenance::Maintenance;
 use super::reading::{self, unread};
 use super::replica::Opener;
 use crate::background::Threads;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 
@@ -48,7 +49,8 @@ impl ObjectOptions {
         let location = Location::of_url(url.as_ref(), self, false)?;
         Threads::start(&location.name)?.background.wait(async {
             super::marker::read(&location).await?;
-            verify(&location).await
+            let verified = verify(&location).await?;
+            check_compactions(&Maintenance::new(&location, self)).await.map(|()| verified)
         })
     }
 }
@@ -90,6 +92,23 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
     }
     replica.close().await?;
     Ok(verified)
+}
+
+/// Reads the plan of the compactor. It holds no data, but no compaction runs while it is damaged.
+async fn check_compactions(maintenance: &Maintenance) -> Result<()> {
+    let admin = maintenance.admin();
+    match maintenance
+        .watchdog
+        .call("cannot read the plan of the compactor", admin.read_compactions(None))
+        .await
+    {
+        Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::InvalidInput) => {
+            Err(damaged(format!(
+                "{error}; no data is lost: stop the writer, and move the newest object in compactions/ away"
+            )))
+        }
+        read => read.map(drop),
+    }
 }
 
 /// Checks the Bloom filters, which no scan reads. Returns the number of tables.

@@ -85,10 +85,14 @@ impl Watchdog {
     }
 
     fn observe<T>(&self, result: Result<T>) -> Result<T> {
-        if let Err(error) = &result
-            && (should_retry(error) || error.to_string().contains(UNAUTHENTIC))
-        {
-            self.record(Error::object("requests to the object store fail", error));
+        match &result {
+            Err(error) if should_retry(error) => {
+                self.record(Error::object("requests to the object store fail", error))
+            }
+            Err(error) if error.to_string().contains(UNAUTHENTIC) => {
+                self.record(Error::object("the store is damaged", error))
+            }
+            _ => {}
         }
         result
     }

@@ -15,6 +15,8 @@ use crate::verbs::import::feed::Skipped;
 pub(crate) struct Named {
     pub(crate) option: &'static str,
     pub(crate) name: String,
+    /// The option that names its encryption key.
+    pub(crate) key_option: Option<String>,
 }
 
 /// Keys of this import to use in example commands.
@@ -105,7 +107,9 @@ pub(crate) fn lines(
     }
     lines.push(String::new());
     lines.push("try next:".to_owned());
-    let place = format!("{} {}", place.option, shell_word(&place.name));
+    let mut options = vec![format!("{} {}", place.option, shell_word(&place.name))];
+    options.extend(place.key_option.clone());
+    let place = options.join(" ");
     lines.extend(examples.commands(&program(), &place).map(|command| format!("  {command}")));
     lines
 }

@@ -118,7 +118,8 @@ fn target(global: &Global) -> Result<Session<'_>> {
 
 fn name_of(global: &Global, place: &Place) -> report::Named {
     let option = if global.endpoints().is_some() { "--endpoints" } else { "--store" };
-    report::Named { option, name: place.shown.clone() }
+    let key_option = global.encryption_key_file.as_ref().map(crate::args::KeyFile::option);
+    report::Named { option, name: place.shown.clone(), key_option }
 }
 
 /// Prints the report. Fails if a part of the input is missing.

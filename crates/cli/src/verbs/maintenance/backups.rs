@@ -70,9 +70,12 @@ fn verify(global: &Global, backups: &Backups, number: Option<u64>) -> Result<()>
     if numbers.is_empty() {
         return printed;
     }
-    Err(Failure::Damage(format!(
-        "damaged backups: {numbers}; take a new backup, which mends them if the store still has the data, and then verify again"
-    )))
+    let remedy = if backups.are_of_bucket()? {
+        "take a new backup, and then delete them with --remove"
+    } else {
+        "take a new backup, which mends them if the store still has the data, and then verify again"
+    };
+    Err(Failure::Damage(format!("damaged backups: {numbers}; {remedy}")))
 }
 
 fn remove(global: &Global, backups: &Backups, numbers: &[u64]) -> Result<()> {

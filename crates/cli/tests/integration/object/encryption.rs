@@ -139,3 +139,22 @@ fn servers_go_on_after_a_change_of_their_key() {
     drop((bucket, directory));
     assert!(!shows_word(&shell, "objects"));
 }
+
+/// Such a store could not compact, but passed for sound.
+#[test]
+fn verify_finds_a_damaged_plan_of_the_compactor() {
+    let shell = shell();
+    for (name, key) in [("plain", "--raw"), ("encrypted", KEY)] {
+        let store = format!("--store URL/{name} {key}");
+        plant(&shell, &store);
+        plant(&shell, &store);
+        shell.done(&format!("{store} compact"));
+        let (newest, _) = contents(&shell, &format!("objects/{name}/compactions")).pop_last().unwrap();
+        fs::write(&newest, "").unwrap();
+        shell.ends(&format!("{store} verify"), 3, "is damaged");
+        fs::remove_file(newest).unwrap();
+        shell.done(&format!("{store} compact"));
+        shell.done(&format!("{store} verify"));
+        assert_planted(&shell, &store);
+    }
+}
