@@ -10,8 +10,7 @@ use std::ops::Range;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf;
 
-use super::fill_random;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 
 pub(super) const SEGMENT_BYTES: usize = 4096;
 /// Its own length in one byte, the salt, and the prefix of the nonces.
@@ -171,4 +170,10 @@ impl Sealer {
         self.next_segment += segments as u64;
         bytes
     }
+}
+
+/// Fills `bytes` from the random source of the operating system.
+pub(super) fn fill_random(bytes: &mut [u8]) -> Result<()> {
+    ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), bytes)
+        .map_err(|_| Error::new(ErrorKind::Internal, "the operating system gives no random bytes"))
 }

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use ring::hmac;
 use zeroize::Zeroizing;
 
-use super::cipher::{self, Sealer};
-use super::fill_random;
+use super::cipher::{self, Sealer, fill_random};
 use super::key::{EncryptionKey, KEY_BYTES};
 use crate::error::Result;
 

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use zeroize::Zeroizing;
 
+use super::cipher::fill_random;
 use super::data_key::Unlocked;
-use super::fill_random;
 use crate::error::{Error, ErrorKind, Result};
 
 pub(super) const KEY_BYTES: usize = 32;

@@ -23,7 +23,6 @@ use object_store::{
 };
 use slatedb_common::retry::NonRetryable;
 
-use super::UNAUTHENTIC;
 use super::cipher::{self, Cipher, HEADER_BYTES, OnDamage, SEGMENT_BYTES, Sealer};
 use super::data_key::DataKey;
 use super::key::EncryptionKey;
@@ -33,6 +32,9 @@ use crate::location::Location;
 
 /// A range of one of these objects needs no second request for its header. Each takes about 700 bytes.
 const CIPHERS_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
+
+/// Ends the message for a changed object. SlateDB keeps only the text of some errors, so this text marks the damage.
+pub(crate) const UNAUTHENTIC: &str = "fails its authentication: it was changed, cut or swapped";
 
 /// An extension of a get: damaged segments come back as zeros.
 #[derive(Clone, Copy, Debug)]
