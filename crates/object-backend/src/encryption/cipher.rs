@@ -46,7 +46,7 @@ pub(super) fn plain_before(start: u64) -> u64 {
     (start / SEGMENT_BYTES as u64 * BODY_BYTES as u64).saturating_sub(HEADER_BYTES as u64)
 }
 
-/// What a read does with a segment that fails its authentication.
+/// The treatment of a segment that fails its authentication.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnDamage {
     Fail,

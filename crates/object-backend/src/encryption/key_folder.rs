@@ -24,7 +24,7 @@ impl ObjectOptions {
     /// Replaces the [key](Self::encryption_key) of the store or the backups at `url` with `new`. No data is rewritten,
     /// and running programs go on.
     ///
-    /// Whoever had the old key and access to the objects may have kept the means to read them. After a leak, copy the
+    /// The data key stays the same, so a former holder of the old key may still read the objects. After a leak, copy the
     /// data to a new place instead.
     ///
     /// # Errors
