@@ -34,8 +34,8 @@ use pentad_testkit::{PATIENCE, Process, skip, this_program, until_within};
 
 use self::run::{Plan, Run};
 
-/// Between them, these seeds draw every place. The quick tests, which have no buckets, run half of them.
-const SEEDS: std::ops::Range<u64> = if cfg!(feature = "object") { 0..8 } else { 0..4 };
+/// Between them, these seeds draw every place, and a bucket with and without a key. The quick tests have no buckets.
+const SEEDS: &[u64] = if cfg!(feature = "object") { &[0, 1, 2, 3, 4, 5, 6, 7, 15] } else { &[0, 1, 2, 3] };
 /// The runs mostly wait.
 const RUNS_AT_ONCE: usize = 3;
 /// Mounts a small disk at `$TMPDIR`, and runs the arguments.
@@ -90,10 +90,10 @@ fn f41_features_work_together() {
         skip(NAME, "the seeds with a tight disk need `unshare` and the right to mount");
     }
     let end = number("PENTAD_MINUTES").map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-    let seeds = match number("PENTAD_SEED") {
-        Some(first) if end.is_some() => first..u64::MAX,
-        Some(only) => only..only + 1,
-        None => SEEDS,
+    let seeds: Box<dyn Iterator<Item = u64> + Send> = match number("PENTAD_SEED") {
+        Some(first) if end.is_some() => Box::new(first..),
+        Some(only) => Box::new(only..=only),
+        None => Box::new(SEEDS.iter().copied()),
     };
     let plans = seeds.take_while(|_| end.is_none_or(|end| Instant::now() < end)).map(Plan::draw);
     let plans = Mutex::new(plans.filter(|plan| can_mount || !plan.needs_small_disk()));
