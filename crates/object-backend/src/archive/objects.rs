@@ -17,7 +17,7 @@ use object_store::{GetOptions, ObjectStoreExt as _, PutMode};
 
 use super::index::{Chunk, Index};
 use crate::background::Threads;
-use crate::encryption::{Salvage, refuse_encrypted};
+use crate::encryption::{Salvage, refuse_key_object};
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
@@ -31,6 +31,8 @@ pub(super) struct Objects {
     threads: Threads,
     /// The generation that was read or published last; 0 in a new archive.
     generation: u64,
+    /// The length of its index.
+    index_bytes: u64,
     attempt: Attempt,
     /// `None` before the first check.
     losses: Option<Losses>,
@@ -105,13 +107,12 @@ impl Objects {
             location,
             threads,
             generation: 0,
+            index_bytes: 0,
             attempt: Attempt::default(),
             losses: None,
             salvages: false,
         };
-        let index = objects.load(&objects.list()?);
-        let index = index
-            .map_err(|error| objects.threads.background.wait(refuse_encrypted(&objects.location, error)))?;
+        let index = objects.load(&objects.list()?)?;
         Ok((objects, index))
     }
 
@@ -128,6 +129,7 @@ impl Objects {
     }
 
     fn load(&mut self, listing: &Listing) -> Result<Index> {
+        let mut index_bytes = 0;
         let index = match (listing.newest(), &listing.foreign) {
             (0, None) => Index::default(),
             (0, Some(other)) => {
@@ -139,11 +141,13 @@ impl Objects {
             }
             (generation, _) => {
                 let path = self.index_path(generation);
-                let index = Index::decode(&self.get(&path)?);
-                index.ok_or_else(|| self.damaged(&path, "fails its checksum, or has a newer format"))?
+                let text = self.get(&path)?;
+                index_bytes = text.len() as u64;
+                Index::decode(&text)
+                    .ok_or_else(|| self.damaged(&path, "fails its checksum, or has a newer format"))?
             }
         };
-        self.advance_to(listing.newest());
+        self.advance_to(listing.newest(), index_bytes);
         for (name, listed) in &listing.chunks {
             if listed.generation == self.generation + 1 {
                 self.attempt.leftovers.insert(name.clone(), listed.length);
@@ -152,7 +156,8 @@ impl Objects {
         Ok(index)
     }
 
-    fn advance_to(&mut self, generation: u64) {
+    fn advance_to(&mut self, generation: u64, index_bytes: u64) {
+        self.index_bytes = index_bytes;
         self.generation = generation;
         self.attempt = Attempt::default();
     }
@@ -277,10 +282,10 @@ impl Objects {
         if listing.newest() != self.generation {
             return Err(self.fenced());
         }
-        let generation = self.create_index(index)?;
+        let (generation, bytes) = self.create_index(index)?;
         // Others may have created this generation and removed it again since the listing.
         self.check_newest(generation)?;
-        self.advance_to(generation);
+        self.advance_to(generation, bytes);
         Ok(())
     }
 
@@ -289,18 +294,24 @@ impl Objects {
         if self.generation == 0 || self.attempt.reused_bytes > 0 {
             return self.publish(index);
         }
-        let generation = self.create_index(index)?;
+        let (generation, bytes) = self.create_index(index)?;
         // Others may have created this generation and removed it again. They would have removed its predecessor too.
         match self.threads.background.wait(self.location.objects.head(&self.index_path(self.generation))) {
-            Ok(_) => self.advance_to(generation),
-            Err(object_store::Error::NotFound { .. }) => return Err(self.fenced()),
+            Ok(found) if found.size == self.index_bytes => self.advance_to(generation, bytes),
+            Ok(_) | Err(object_store::Error::NotFound { .. }) => {
+                // Somebody may have emptied the place, and encrypted it. This plain index would hide theirs.
+                if self.list().is_err_and(|error| error.kind() == ErrorKind::InvalidInput) {
+                    self.delete(std::iter::once(self.index_path(generation)))?;
+                }
+                return Err(self.fenced());
+            }
             Err(error) => return Err(self.failed("read", &error)),
         }
         Ok(())
     }
 
-    /// Creates the next generation, and returns its number.
-    fn create_index(&self, index: &Index) -> Result<u64> {
+    /// Creates the next generation, and returns its number and the length of its index.
+    fn create_index(&self, index: &Index) -> Result<(u64, u64)> {
         if let Some(loss) = self.losses.as_ref().and_then(|losses| losses.unchecked.clone()) {
             return Err(loss);
         }
@@ -318,7 +329,7 @@ impl Objects {
             Err(object_store::Error::AlreadyExists { .. }) => return Err(self.fenced()),
             Err(error) => return Err(self.failed("write to", &error)),
         }
-        Ok(generation)
+        Ok((generation, text.len() as u64))
     }
 
     /// Takes the index that was the newest one `age` before the published one. Removes the chunks that neither it nor a
@@ -370,6 +381,7 @@ impl Objects {
         let found: Vec<_> = self.request("list", async { self.location.list().try_collect().await })?;
         let mut listing = Listing::default();
         for object in found {
+            refuse_key_object(&self.location, &object.location)?;
             let name = object.location.filename().unwrap_or_default();
             match name.get(..12).and_then(|digits| digits.parse().ok()) {
                 Some(generation) if object.location == self.index_path(generation) => {

@@ -50,13 +50,22 @@ pub(crate) async fn refuse_encrypted(location: &Location, error: Error) -> Error
         && location.encrypted.is_none()
         && numbers(location).await.is_ok_and(|all| !all.is_empty())
     {
-        let text = format!(
-            "{} is encrypted, but no encryption key was given; the command takes it with --encryption-key-file",
-            location.name
-        );
-        return Error::new(ErrorKind::InvalidInput, text);
+        return missing_key(location);
     }
     error
+}
+
+/// Fails if `path` is a key object. A location with a key lists none.
+pub(crate) fn refuse_key_object(location: &Location, path: &Path) -> Result<()> {
+    if number_of(location, path).is_some() { Err(missing_key(location)) } else { Ok(()) }
+}
+
+fn missing_key(location: &Location) -> Error {
+    let text = format!(
+        "{} is encrypted, but no encryption key was given; the command takes it with --encryption-key-file",
+        location.name
+    );
+    Error::new(ErrorKind::InvalidInput, text)
 }
 
 fn path_of(location: &Location, number: u64) -> Path {
@@ -110,13 +119,13 @@ impl KeyFolder {
     pub(super) async fn unlock(&self, may_write: bool) -> Result<(DataKey, Option<Error>)> {
         let found = self.read().await?;
         if found.object.is_some() {
-            return Ok((self.open(found)?, None));
+            return Ok((self.open(found).await?, None));
         }
         let samples = self.samples().await?;
         // The samples may come from a program that has created the location meanwhile.
         let found = self.read().await?;
         if found.object.is_some() {
-            return Ok((self.open(found)?, None));
+            return Ok((self.open(found).await?, None));
         }
         if !may_write {
             return Err(self.explain_absence(&found, &samples));
@@ -127,7 +136,7 @@ impl KeyFolder {
         } else {
             loss = Some(self.put_back(&found, &samples).await?);
         }
-        Ok((self.open(self.read().await?)?, loss))
+        Ok((self.open(self.read().await?).await?, loss))
     }
 
     /// Fails unless the location still has `data_key`. This usually takes one get.
@@ -161,10 +170,9 @@ impl KeyFolder {
     }
 
     async fn create(&self) -> Result<()> {
-        // The user may have destroyed the old key.
-        if self.remembered().is_some_and(|known| known.object.unwrap_with(&self.key).is_none()) {
-            let text =
-                "was emptied after a change of its encryption key; start this program again with the new key";
+        // The user will destroy a replaced key, and would not know that this location needs it.
+        if self.key.opened().values().any(|known| known.object.unwrap_with(&self.key).is_none()) {
+            let text = "is empty, and the encryption key of this program has been replaced; start it again with the new key";
             return Err(self.error(ErrorKind::InvalidInput, text));
         }
         self.put(&KeyObject::new(1, &DataKey::draw()?, &self.key)?, PutMode::Create).await
@@ -230,7 +238,7 @@ impl KeyFolder {
         self.key.opened().insert(self.id.clone(), Unlocked { data_key: data_key.clone(), object });
     }
 
-    fn open(&self, found: Found) -> Result<DataKey> {
+    async fn open(&self, found: Found) -> Result<DataKey> {
         let object = found.object.ok_or_else(|| self.lost())?;
         let data_key = match self.remembered() {
             Some(known) if object.holds(&known.data_key) => known.data_key,
@@ -238,6 +246,15 @@ impl KeyFolder {
         };
         if !object.holds(&data_key) {
             return Err(self.lost());
+        }
+        // This process may hold the last copy of the right data key.
+        if let Some(known) = self.remembered().filter(|known| !object.holds(&known.data_key)) {
+            let samples = self.samples().await?;
+            if self.fits(&known.data_key, &samples) && !self.fits(&data_key, &samples) {
+                let text =
+                    "has the key object of another place in keys/; move it away while this program runs";
+                return Err(self.error(ErrorKind::Damaged, text));
+            }
         }
         self.remember(&data_key, object);
         Ok(data_key)

@@ -18,5 +18,5 @@ mod tests;
 mod upload;
 
 pub use key::EncryptionKey;
-pub(crate) use key_folder::refuse_encrypted;
+pub(crate) use key_folder::{refuse_encrypted, refuse_key_object};
 pub(crate) use objects::{EncryptedObjects, Salvage, UNAUTHENTIC};

@@ -19,6 +19,7 @@ use slatedb::{CompactorBuilder, Db, DbStatus, GarbageCollectorBuilder, Versioned
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
+use super::boundary::Boundary;
 use super::compression::BoundedRatio;
 use super::layout::FORMAT;
 use super::scheduler::{Merge, Scheduler};
@@ -120,14 +121,19 @@ impl Maintenance {
 
     /// Closes the database, and ends the work.
     pub(super) async fn close(&self, db: &Db) -> Result<()> {
+        // A lost key object must come back even if the close fails or stalls.
+        let (mended, closed) = tokio::join!(self.mend_key(), self.close_database(db));
+        closed.and(mended)
+    }
+
+    async fn close_database(&self, db: &Db) -> Result<()> {
         let doing = format!("cannot close {}", self.location.name);
         // The last flush may have to wait for a compaction, and a closing database sees its result late.
         if db.status().close_reason.is_none() && is_compaction_due(&db.manifest()) {
             self.report(self.flush(db).await);
         }
         let closed = self.watchdog.call(&doing, db.close()).await;
-        closed.and(self.stop().await)?;
-        self.mend_key().await
+        closed.and(self.stop().await)
     }
 
     /// This process may hold the last copy of the data key.
@@ -243,11 +249,12 @@ impl Maintenance {
             self.refresh().await
         };
         let doing = self.doing();
+        let run = Boundary::COMPACTIONS.guard(&self.location, self.watchdog.call(&doing, compactor.run()));
         let merged = tokio::select! {
             biased;
             () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
             followed = follow => followed,
-            ran = self.watchdog.call(&doing, compactor.run()) => ran,
+            ran = run => ran,
         };
         merged.and(self.watchdog.call(&doing, compactor.stop()).await)
     }
@@ -273,6 +280,7 @@ impl Maintenance {
             let collected = self.watchdog.reveal(Box::pin(collector.run_gc_once())).await;
             collected.map_err(|error| Error::new(error.kind(), format!("{doing}: {error}")))
         };
+        let collect = Boundary::COMPACTIONS.guard(&self.location, collect);
         tokio::select! {
             () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
             collected = self.watchdog.bound(&doing, collect) => collected,

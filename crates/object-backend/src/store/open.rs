@@ -13,6 +13,7 @@ use slatedb::config::{ObjectStoreCacheOptions, Settings};
 use tokio::sync::{mpsc, watch};
 
 use super::block_cache::BlockCache;
+use super::boundary::Boundary;
 use super::committer::Committer;
 use super::compression::BoundedRatio;
 use super::handle::{Opened, Side, Store};
@@ -156,7 +157,9 @@ async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, 
     let Maintenance { location, watchdog, clock, .. } = &**maintenance;
     let wal = Wal::new(location);
     clock.reach(((options.clock)() / 1_000_000).cast_signed());
-    if let Some(manifest) = watchdog.call(doing, maintenance.admin().read_manifest(None)).await? {
+    let admin = maintenance.admin();
+    let reading = watchdog.call(doing, admin.read_manifest(None));
+    if let Some(manifest) = Boundary::MANIFESTS.guard(location, reading).await? {
         clock.reach_manifest(&manifest);
         clock.reach(wal.prepare(manifest.replay_after_wal_id()).await?.unwrap_or(0));
     } else {

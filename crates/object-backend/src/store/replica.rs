@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::block_cache::BlockCache;
+use super::boundary::Boundary;
 use super::layout::State;
 use super::open::disk_cache;
 use super::reading;
@@ -64,6 +65,10 @@ impl Opener {
 
     /// A replica at the last durable commit.
     pub(super) async fn open(&self) -> Result<Replica> {
+        Boundary::MANIFESTS.guard(&self.location, Box::pin(self.open_with_retry())).await
+    }
+
+    async fn open_with_retry(&self) -> Result<Replica> {
         match self.try_open().await {
             Err(error) if error.kind() == ErrorKind::Damaged => {}
             opened => return opened,

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use object_store::{GetOptions, ObjectStoreExt as _};
 use slatedb::{DbReader, IterationOrder, PathResolver};
 
+use super::boundary::Boundary;
 use super::layout::{self, Entry, Owner, Space, Stored, damaged};
 use super::log::references_in;
 use super::maintenance::Maintenance;
@@ -96,6 +97,7 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
 
 /// Reads the plan of the compactor. It holds no data, but no compaction runs while it is damaged.
 async fn check_compactions(maintenance: &Maintenance) -> Result<()> {
+    Boundary::COMPACTIONS.check(&maintenance.location).await?;
     let admin = maintenance.admin();
     match maintenance
         .watchdog
@@ -104,7 +106,8 @@ async fn check_compactions(maintenance: &Maintenance) -> Result<()> {
     {
         Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::InvalidInput) => {
             Err(damaged(format!(
-                "{error}; no data is lost: stop the writer, and move the newest object in compactions/ away"
+                "{error}; no data is lost: stop the writer, and move the newest object in compactions/ away, \
+                 and also gc/compactions.boundary if it exists"
             )))
         }
         read => read.map(drop),

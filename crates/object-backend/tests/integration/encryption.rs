@@ -186,3 +186,67 @@ fn an_emptied_place_gets_a_new_data_key_and_no_index_under_the_old_one() {
     fs::remove_dir_all(directory.path()).unwrap();
     assert!(options.open_archive(&url).unwrap_err().to_string().contains("the new key"));
 }
+
+#[test]
+fn a_replaced_key_creates_no_further_place() {
+    let (_directory, url) = place();
+    let running = with_key(1);
+    running.open_archive(&url).unwrap();
+    with_key(1).change_encryption_key(&url, &key(2)).unwrap();
+    running.open_archive(&url).unwrap();
+
+    let (further, url) = place();
+    assert!(running.open_archive(&url).unwrap_err().to_string().contains("the new key"));
+    assert!(files_below(further.path()).is_empty());
+}
+
+#[test]
+fn the_key_object_of_another_place_does_not_replace_the_known_one() {
+    let (directory, url) = place();
+    let archive = with_key(1).open_archive(&url).unwrap();
+    archive.publish().unwrap();
+    let (other, other_url) = place();
+    with_key(1).open_archive(other_url).unwrap();
+    let name = "keys/000000000001";
+    fs::copy(other.path().join(name), directory.path().join(name)).unwrap();
+    assert!(archive.reload().unwrap_err().to_string().contains("another place"));
+
+    fs::remove_file(directory.path().join(name)).unwrap();
+    archive.reload().unwrap();
+    with_key(1).open_archive(&url).unwrap();
+}
+
+#[test]
+fn a_plain_writer_leaves_a_place_that_has_become_encrypted() {
+    for generations in 1..=3 {
+        let (directory, url) = place();
+        let plain = options().open_archive(&url).unwrap();
+        (0..generations).for_each(|_| plain.publish().unwrap());
+        fs::remove_dir_all(directory.path()).unwrap();
+        with_key(1).open_archive(&url).unwrap().publish().unwrap();
+
+        plain.publish_unlisted().unwrap_err();
+        assert!(plain.reload().unwrap_err().to_string().contains("no encryption key was given"));
+        with_key(1).open_archive(&url).unwrap();
+    }
+}
+
+#[test]
+fn a_failing_close_puts_a_lost_key_object_back() {
+    let service = Service::new();
+    let store = with_key(1).open_on(service.clone(), "s").unwrap();
+    put(&store, "key", 10).unwrap();
+    service.lose(&service.paths("s/keys")[0]);
+    service.refuse("put s/compacted");
+    store.close().unwrap_err();
+    assert!(with_key(1).open_on(service.fork(), "s").unwrap().get(b"key").unwrap().is_some());
+}
+
+#[test]
+fn a_forged_boundary_is_damage() {
+    let service = Service::new();
+    with_key(1).open_on(service.clone(), "s").unwrap().close().unwrap();
+    wait(service.objects.put(&"s/gc/manifest.boundary".into(), "0".into())).unwrap();
+    let error = with_key(1).open_on(service, "s").unwrap_err();
+    assert!(error.kind() == ErrorKind::Damaged && error.to_string().contains("move it away"), "{error}");
+}

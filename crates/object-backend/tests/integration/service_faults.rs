@@ -163,3 +163,35 @@ fn f30_the_next_writer_finishes_an_interrupted_creation() {
         put(&service.writer().unwrap(), "k", 1).unwrap();
     }
 }
+
+/// SlateDB read the manifests again without end.
+#[test]
+fn a_boundary_above_all_manifests_is_damage() {
+    let service = Service::new();
+    service.writer().unwrap().close().unwrap();
+    let boundary = "s/gc/manifest.boundary";
+    for text in ["1000", "no number"] {
+        wait(service.objects.put(&boundary.into(), text.into())).unwrap();
+        for opened in [service.reader(), service.writer()] {
+            assert_names(&opened.unwrap_err(), ErrorKind::Damaged, boundary);
+        }
+    }
+    service.lose(&boundary.into());
+    service.writer().unwrap();
+}
+
+#[test]
+fn a_boundary_above_all_plans_fails_the_compaction_until_it_is_moved_away() {
+    let service = Service::new();
+    let compact = || {
+        let writer = service.writer().unwrap();
+        put(&writer, "key", 1).unwrap();
+        writer.store().compact()
+    };
+    compact().unwrap();
+    let boundary = "s/gc/compactions.boundary";
+    wait(service.objects.put(&boundary.into(), "1000".into())).unwrap();
+    assert_names(&compact().unwrap_err(), ErrorKind::Damaged, boundary);
+    service.lose(&boundary.into());
+    compact().unwrap();
+}
