@@ -197,8 +197,8 @@ impl Options {
         self
     }
 
-    /// Counts the overhead of each entry on the disk towards an evicting bound: about 25 bytes, its key in the index, and
-    /// 40 bytes for a deadline. A small store also keeps a smaller reserve while its disk has plenty of space. The files of
+    /// Counts the overhead of each entry on the disk towards an evicting bound: about 22 bytes, its key in the index, and
+    /// 32 bytes for a deadline. A small store also keeps a smaller reserve while its disk has plenty of space. The files of
     /// an idle store then stay near the bound, however small its entries are.
     ///
     /// The overhead never refuses a write, so one large commit can exceed the bound by it. The store does not record this
