@@ -180,11 +180,31 @@ impl Rounds {
             progress.status.last_error = None;
         });
         // A wrong key must show now, and not when this node takes over.
-        if self.is_starting() { self.open_target()?.prepare_writes() } else { Ok(()) }
+        if self.is_starting() {
+            return self.open_target()?.prepare_writes();
+        }
+        if self.options.has_target_key() && self.is_check_due() && !self.shared.is_cancelled() {
+            self.reread_key_object();
+        }
+        Ok(())
+    }
+
+    /// A standby must notice a change of the key. Otherwise it could later encrypt an emptied target with the old one.
+    fn reread_key_object(&mut self) {
+        if let Err(error) = target::open(&self.to, &self.options.of_target(), Purpose::Existing)
+            && error.kind() != ErrorKind::StoreNotFound
+        {
+            self.warn(error.context("this node cannot read the backups that it would take over"));
+        }
+        self.last_check = Instant::now();
+    }
+
+    fn is_check_due(&self) -> bool {
+        self.last_check.elapsed() >= CHECK_PERIOD.min(self.span_max())
     }
 
     fn round(&mut self, target: &mut dyn Target, must_check: bool) -> Result<()> {
-        let is_check_due = self.last_check.elapsed() >= CHECK_PERIOD.min(self.span_max());
+        let is_check_due = self.is_check_due();
         if self.needs_reload || must_check || is_check_due {
             self.reload(target)?;
         }

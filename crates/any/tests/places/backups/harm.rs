@@ -1,6 +1,8 @@
 //! Buckets that lose, change and refuse the objects of backups, or are full. Each test runs with and without a key.
 
 use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pentad_any::{
@@ -296,4 +298,26 @@ fn f38_a_continuous_backup_puts_its_key_object_back() {
         assert!(backup.status().last_warning.unwrap().to_string().contains("key object"));
         case.assert_restores("after the loss of the key object");
     }
+}
+
+#[test]
+fn a_standby_does_not_fill_an_emptied_target_under_a_replaced_key() {
+    let mut case = Case::new(6, true);
+    case.write(5);
+    let leads = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&leads);
+    // With this age, a check is due in every round.
+    case.options = case.options.keep_for(Duration::from_nanos(1));
+    case.options = case.options.only_while(move || seen.load(Ordering::Relaxed));
+    let standby = case.follow();
+
+    let new_key = EncryptionKey::from_bytes(&[2; 32]);
+    with_key(&case.service.options, true).change_encryption_key(URL, &new_key).unwrap();
+    standby.flush().unwrap();
+    assert_eq!(standby.status().failures, 0);
+
+    case.service.bucket().objects.clear();
+    leads.store(true, Ordering::Relaxed);
+    assert!(standby.flush().unwrap_err().to_string().contains("the new key"));
+    assert!(case.service.bucket().objects.is_empty());
 }
