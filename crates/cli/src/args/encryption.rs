@@ -3,10 +3,11 @@
 //! Invariant: a verb uses the key, or refuses it.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use clap::{Args, Subcommand};
+use pentad_keyspace::Address;
 
 use super::{Arguments, Global, Verb};
 use crate::bucket::{self, EncryptionKey};
@@ -96,9 +97,12 @@ impl Arguments {
         if self.global.encryption_key()?.is_none() {
             return Ok(());
         }
+        let is_bucket = |path: &Path| matches!(Address::resolve(path), Ok(Address::Bucket(_)));
         let is_used = match &self.verb {
             Verb::Backup(_) | Verb::Backups(_) | Verb::Restore(_) => true,
             Verb::Key(arguments) => matches!(arguments.verb, KeyVerb::Change { .. }),
+            Verb::Import(arguments) if is_bucket(&arguments.path) => true,
+            Verb::Export(arguments) if is_bucket(&arguments.path) => true,
             // These check their own addresses.
             Verb::Copy(_) | Verb::Serve(_) | Verb::Config(_) => true,
             Verb::Completions(_) | Verb::Certs(_) => false,

@@ -118,7 +118,11 @@ fn target(global: &Global) -> Result<Session<'_>> {
 
 fn name_of(global: &Global, place: &Place) -> report::Named {
     let option = if global.endpoints().is_some() { "--endpoints" } else { "--store" };
-    let key_option = global.encryption_key_file.as_ref().map(crate::args::KeyFile::option);
+    // With any other store, the key belongs to the source.
+    let key_option = match global.address() {
+        Ok(Address::Bucket(_)) => global.encryption_key_file.as_ref().map(crate::args::KeyFile::option),
+        _ => None,
+    };
     report::Named { option, name: place.shown.clone(), key_option }
 }
 

@@ -63,6 +63,16 @@ fn no_object_shows_a_planted_word() {
 }
 
 #[test]
+fn the_key_applies_to_the_url_of_an_export_or_an_import() {
+    let shell = shell();
+    shell.done(&format!("--store store --namespace {WORD} export URL/live {KEY}"));
+    assert!(!shows_word(&shell, "objects"));
+    let report = shell.done(&format!("--store new --namespace {WORD} import URL/live {KEY}"));
+    assert!(!report.text().contains("one.key"));
+    assert_planted(&shell, "--store new");
+}
+
+#[test]
 fn a_key_is_used_or_refused_before_any_change() {
     let shell = shell();
     shell.done(&format!("--store store backup objects/saved {KEY}"));
