@@ -299,15 +299,26 @@ impl Objects {
         match self.threads.background.wait(self.location.objects.head(&self.index_path(self.generation))) {
             Ok(found) if found.size == self.index_bytes => self.advance_to(generation, bytes),
             Ok(_) | Err(object_store::Error::NotFound { .. }) => {
-                // Somebody may have emptied the place, and encrypted it. This plain index would hide theirs.
-                if self.list().is_err_and(|error| error.kind() == ErrorKind::InvalidInput) {
-                    self.delete(std::iter::once(self.index_path(generation)))?;
+                match self.list() {
+                    // Somebody has emptied the place, and encrypted it. This plain index would hide theirs.
+                    Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                        self.withdraw(index, generation)?
+                    }
+                    listed => drop(listed?),
                 }
                 return Err(self.fenced());
             }
             Err(error) => return Err(self.failed("read", &error)),
         }
         Ok(())
+    }
+
+    /// Deletes the index of `generation`, and the chunks that it has added.
+    fn withdraw(&self, index: &Index, generation: u64) -> Result<()> {
+        let start = format!("{generation:012}-");
+        let added = index.chunks().filter(|chunk| chunk.name.starts_with(&start));
+        let paths = added.map(|chunk| self.chunk_path(&chunk.name));
+        self.delete(paths.chain([self.index_path(generation)]))
     }
 
     /// Creates the next generation, and returns its number and the length of its index.
