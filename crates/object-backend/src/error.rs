@@ -11,6 +11,9 @@ use slatedb::CloseReason;
 
 use crate::encryption::UNAUTHENTIC;
 
+/// Part of the message for a folder without an object above its boundary. It marks the damage in an error of SlateDB.
+pub(crate) const BEHIND_BOUNDARY: &str = "are missing, according to";
+
 /// A result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -112,6 +115,7 @@ impl Error {
             let object = &before[before.rfind("the object ").unwrap_or(0)..];
             return Self::new(ErrorKind::Damaged, format!("{doing}: {object}{UNAUTHENTIC}"));
         }
+        let kind = if text.contains(BEHIND_BOUNDARY) { ErrorKind::Damaged } else { kind };
         Self::new(kind, format!("{doing}: {text}"))
     }
 

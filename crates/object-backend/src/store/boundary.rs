@@ -1,20 +1,17 @@
 //! `Boundary`: checks an object in `gc/`, which has the highest id that the garbage collector may delete in a folder.
 //!
-//! If the folder has no higher id, SlateDB reads it again and again. All its requests succeed, so the watchdog sees nothing.
+//! If the folder has no higher id, SlateDB reads it again and again. All its requests succeed, so the watchdog
+//! runs this check from time to time, and then fails the gets in that folder.
 //!
 //! Invariant: a check reads the boundary before it lists the folder, so a running collector is no damage.
 
-use std::time::Duration;
-
 use futures_util::{TryStreamExt as _, future};
+use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt as _};
 
 use super::layout::damaged;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{BEHIND_BOUNDARY, Error, ErrorKind, Result};
 use crate::location::Location;
-
-/// Work that ends sooner costs no request for a check. Each later check waits twice as long.
-const FIRST_CHECK: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
 pub(super) struct Boundary {
@@ -31,35 +28,30 @@ impl Boundary {
         remedy: "no data is lost: stop the writer, and move that boundary away",
     };
 
-    /// Waits for `work`, unless a damaged boundary holds it up. If the boundary makes it fail, the error says so.
-    pub(super) async fn guard<T>(
+    pub(super) const ALL: [Self; 2] = [Self::MANIFESTS, Self::COMPACTIONS];
+
+    /// Whether the object is in its folder. These objects have the name of the folder as their extension.
+    pub(super) fn applies_to(self, path: &Path) -> bool {
+        path.extension() == Some(self.folder)
+    }
+
+    /// Waits for `work`. If a damaged boundary makes it fail, the error says so.
+    pub(super) async fn explain<T>(
         self,
         location: &Location,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        // The work reports an outage itself.
-        let find_damage = || async move {
-            self.check(location).await.err().filter(|error| error.kind() == ErrorKind::Damaged)
-        };
-        let stalled = async {
-            let mut pause = FIRST_CHECK;
-            loop {
-                tokio::time::sleep(pause).await;
-                pause *= 2;
-                if let Some(damage) = find_damage().await {
-                    return damage;
-                }
+        match work.await {
+            Err(error) if error.kind() != ErrorKind::Unavailable => {
+                Err(self.find_damage(location).await.unwrap_or(error))
             }
-        };
-        let error = tokio::select! {
-            biased;
-            result = work => match result {
-                Err(error) if error.kind() != ErrorKind::Unavailable => error,
-                result => return result,
-            },
-            damage = stalled => return Err(damage),
-        };
-        Err(find_damage().await.unwrap_or(error))
+            result => result,
+        }
+    }
+
+    /// Ignores an outage, because the other requests of the caller report it.
+    pub(super) async fn find_damage(self, location: &Location) -> Option<Error> {
+        self.check(location).await.err().filter(|error| error.kind() == ErrorKind::Damaged)
     }
 
     /// Fails unless the folder has an object above its boundary, or has no boundary yet.
@@ -84,7 +76,7 @@ impl Boundary {
         if listed.try_any(|object| future::ready(id_of(&object) > Some(boundary))).await.map_err(failed)? {
             return Ok(());
         }
-        Err(damaged(format!("the newest objects in {folder}/ are missing, according to {path}; {remedy}")))
+        Err(damaged(format!("the newest objects in {folder}/ {BEHIND_BOUNDARY} {path}; {remedy}")))
     }
 }
 

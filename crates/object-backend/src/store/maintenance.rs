@@ -64,7 +64,7 @@ pub(super) struct Maintenance {
 
 impl Maintenance {
     pub(super) fn new(location: &Location, options: &ObjectOptions) -> Arc<Self> {
-        let watchdog = Watchdog::new(Arc::clone(&location.objects), options.patience);
+        let watchdog = Watchdog::new(location, options.patience);
         Arc::new(Self {
             location: Location { objects: Arc::new(watchdog.clone()), ..location.clone() },
             watchdog,
@@ -123,7 +123,9 @@ impl Maintenance {
     pub(super) async fn close(&self, db: &Db) -> Result<()> {
         // A lost key object must come back even if the close fails or stalls.
         let (mended, closed) = tokio::join!(self.mend_key(), self.close_database(db));
-        closed.and(mended)
+        closed.and(mended)?;
+        // It may also get lost while the close waits for a compaction.
+        self.mend_key().await
     }
 
     async fn close_database(&self, db: &Db) -> Result<()> {
@@ -249,7 +251,7 @@ impl Maintenance {
             self.refresh().await
         };
         let doing = self.doing();
-        let run = Boundary::COMPACTIONS.guard(&self.location, self.watchdog.call(&doing, compactor.run()));
+        let run = Boundary::COMPACTIONS.explain(&self.location, self.watchdog.call(&doing, compactor.run()));
         let merged = tokio::select! {
             biased;
             () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
@@ -280,7 +282,7 @@ impl Maintenance {
             let collected = self.watchdog.reveal(Box::pin(collector.run_gc_once())).await;
             collected.map_err(|error| Error::new(error.kind(), format!("{doing}: {error}")))
         };
-        let collect = Boundary::COMPACTIONS.guard(&self.location, collect);
+        let collect = Boundary::COMPACTIONS.explain(&self.location, collect);
         tokio::select! {
             () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
             collected = self.watchdog.bound(&doing, collect) => collected,

@@ -159,7 +159,7 @@ async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, 
     clock.reach(((options.clock)() / 1_000_000).cast_signed());
     let admin = maintenance.admin();
     let reading = watchdog.call(doing, admin.read_manifest(None));
-    if let Some(manifest) = Boundary::MANIFESTS.guard(location, reading).await? {
+    if let Some(manifest) = Boundary::MANIFESTS.explain(location, reading).await? {
         clock.reach_manifest(&manifest);
         clock.reach(wal.prepare(manifest.replay_after_wal_id()).await?.unwrap_or(0));
     } else {

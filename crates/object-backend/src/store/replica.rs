@@ -29,7 +29,7 @@ use super::reading;
 use super::refresher::checkpoint_lifetime;
 use super::source::{Published, Source};
 use super::wal::Wal;
-use super::watchdog::RETRIES;
+use super::watchdog::{RETRIES, Watchdog};
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
@@ -65,7 +65,7 @@ impl Opener {
 
     /// A replica at the last durable commit.
     pub(super) async fn open(&self) -> Result<Replica> {
-        Boundary::MANIFESTS.guard(&self.location, Box::pin(self.open_with_retry())).await
+        Boundary::MANIFESTS.explain(&self.location, Box::pin(self.open_with_retry())).await
     }
 
     async fn open_with_retry(&self) -> Result<Replica> {
@@ -83,11 +83,12 @@ impl Opener {
 
     async fn try_open(&self) -> Result<Replica> {
         let wal = Arc::new(Wal::new(&self.location));
-        let Location { objects, prefix, name, .. } = &self.location;
+        let Location { prefix, name, .. } = &self.location;
+        let watchdog = Watchdog::new(&self.location, Duration::ZERO);
         let (ticks, requests) = mpsc::unbounded_channel();
         let clock =
             OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new((requests, None))) };
-        let rows = DbReader::builder(prefix.clone(), Arc::clone(objects))
+        let rows = DbReader::builder(prefix.clone(), Arc::new(watchdog))
             .with_reader_mode(self.mode)
             .with_wal_reader(wal.clone())
             .with_system_clock(Arc::new(clock))

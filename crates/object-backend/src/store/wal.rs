@@ -82,8 +82,8 @@ impl Wal {
     }
 
     async fn manifest(&self) -> Result<Option<VersionedManifest>> {
-        let Location { objects, prefix, name, .. } = &self.location;
-        let watchdog = Watchdog::new(Arc::clone(objects), Duration::ZERO);
+        let Location { prefix, name, .. } = &self.location;
+        let watchdog = Watchdog::new(&self.location, Duration::ZERO);
         let admin = Admin::builder(prefix.clone(), Arc::new(watchdog.clone())).build();
         watchdog.call(&format!("cannot read the manifest of {name}"), admin.read_manifest(None)).await
     }

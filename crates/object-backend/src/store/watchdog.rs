@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,28 +18,39 @@ use object_store::{
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
 };
 use slatedb::object_store_tag::{ObjectStoreCallTag, TableStoreKind};
-use slatedb_common::retry::should_retry;
+use slatedb_common::retry::{NonRetryable, should_retry};
 use tokio::sync::watch;
 
+use super::boundary::Boundary;
 use super::layout::damaged;
 use crate::encryption::UNAUTHENTIC;
 use crate::error::Error;
+use crate::location::Location;
 
 /// `object_store` repeats requests itself. The retries of SlateDB also recognize a put that took place although its
 /// answer was lost.
 pub(super) const RETRIES: u32 = 3;
+/// A boundary is checked after this many gets in its folder. A check takes two requests.
+const GETS_PER_CHECK: u64 = 64;
 
 #[derive(Clone, Debug)]
 pub(super) struct Watchdog {
-    objects: Arc<dyn ObjectStore>,
+    location: Location,
     patience: Duration,
     /// The number of failures, and the last one.
     failures: watch::Sender<(u64, Option<Error>)>,
+    /// For each boundary, the gets since it last passed a check.
+    unchecked_gets: Arc<[AtomicU64; Boundary::ALL.len()]>,
 }
 
 impl Watchdog {
-    pub(super) fn new(objects: Arc<dyn ObjectStore>, patience: Duration) -> Self {
-        Self { objects, patience, failures: watch::Sender::default() }
+    pub(super) fn new(location: &Location, patience: Duration) -> Self {
+        Self {
+            location: location.clone(),
+            patience,
+            failures: watch::Sender::default(),
+            unchecked_gets: Arc::default(),
+        }
     }
 
     /// Waits for `work`. Gives up when the patience is over and more than [`RETRIES`] requests have failed.
@@ -84,6 +96,24 @@ impl Watchdog {
         self.failures.send_modify(|failures| *failures = (failures.0 + 1, Some(error)));
     }
 
+    /// Counts a get of `path`, and fails if a boundary makes SlateDB read that object without end.
+    async fn check_boundary(&self, path: &Path) -> Result<()> {
+        let Some(index) = Boundary::ALL.iter().position(|boundary| boundary.applies_to(path)) else {
+            return Ok(());
+        };
+        let gets = &self.unchecked_gets[index];
+        if gets.fetch_add(1, Ordering::Relaxed) < GETS_PER_CHECK {
+            return Ok(());
+        }
+        if let Some(damage) = Box::pin(Boundary::ALL[index].find_damage(&self.location)).await {
+            self.record(damage.clone());
+            let source = Box::new(NonRetryable(damage.into()));
+            return Err(object_store::Error::Generic { store: "watchdog", source });
+        }
+        gets.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+
     fn observe<T>(&self, result: Result<T>) -> Result<T> {
         match &result {
             Err(error) if should_retry(error) => {
@@ -108,14 +138,14 @@ impl Watchdog {
 
 impl fmt::Display for Watchdog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.objects.fmt(f)
+        self.location.objects.fmt(f)
     }
 }
 
 #[async_trait]
 impl ObjectStore for Watchdog {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        self.observe(self.objects.put_opts(path, payload, options).await)
+        self.observe(self.location.objects.put_opts(path, payload, options).await)
     }
 
     async fn put_multipart_opts(
@@ -123,13 +153,13 @@ impl ObjectStore for Watchdog {
         path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let parts = self.observe(self.objects.put_multipart_opts(path, options).await)?;
+        let parts = self.observe(self.location.objects.put_multipart_opts(path, options).await)?;
         Ok(Box::new(Upload { parts, watchdog: self.clone() }))
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         let tag = ObjectStoreCallTag::from_extensions(&options.extensions);
-        let result = self.observe(self.objects.get_opts(path, options).await);
+        let result = self.observe(self.location.objects.get_opts(path, options).await);
         // Other readers of tables report damage themselves. A retry follows a failed checksum.
         if let Some(ObjectStoreCallTag { kind: TableStoreKind::Compactor, retry, .. }) = tag
             && (retry.is_some() || matches!(result, Err(object_store::Error::NotFound { .. })))
@@ -137,6 +167,7 @@ impl ObjectStore for Watchdog {
             self.record(damaged(format!("compaction fails because the table {path} is damaged or missing")));
         }
         let mut result = result?;
+        self.check_boundary(path).await?;
         if let GetResultPayload::Stream(body) = result.payload {
             result.payload = GetResultPayload::Stream(self.observe_all(body));
         }
@@ -144,11 +175,11 @@ impl ObjectStore for Watchdog {
     }
 
     fn delete_stream(&self, paths: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        self.observe_all(self.objects.delete_stream(paths))
+        self.observe_all(self.location.objects.delete_stream(paths))
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.observe_all(self.objects.list(prefix))
+        self.observe_all(self.location.objects.list(prefix))
     }
 
     fn list_with_offset(
@@ -156,15 +187,15 @@ impl ObjectStore for Watchdog {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.observe_all(self.objects.list_with_offset(prefix, offset))
+        self.observe_all(self.location.objects.list_with_offset(prefix, offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.observe(self.objects.list_with_delimiter(prefix).await)
+        self.observe(self.location.objects.list_with_delimiter(prefix).await)
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        self.observe(self.objects.copy_opts(from, to, options).await)
+        self.observe(self.location.objects.copy_opts(from, to, options).await)
     }
 }
 

@@ -225,7 +225,11 @@ fn a_plain_writer_leaves_a_place_that_has_become_encrypted() {
         fs::remove_dir_all(directory.path()).unwrap();
         with_key(1).open_archive(&url).unwrap().publish().unwrap();
 
+        let mut file = plain.create("file").unwrap();
+        file.append(b"readable").unwrap();
+        file.flush().unwrap();
         plain.publish_unlisted().unwrap_err();
+        assert!(files_below(directory.path()).iter().all(|file| fs::read(file).unwrap() != b"readable"));
         assert!(plain.reload().unwrap_err().to_string().contains("no encryption key was given"));
         with_key(1).open_archive(&url).unwrap();
     }
@@ -239,6 +243,17 @@ fn a_failing_close_puts_a_lost_key_object_back() {
     service.lose(&service.paths("s/keys")[0]);
     service.refuse("put s/compacted");
     store.close().unwrap_err();
+    assert!(with_key(1).open_on(service.fork(), "s").unwrap().get(b"key").unwrap().is_some());
+}
+
+#[test]
+fn a_key_object_that_gets_lost_during_the_close_comes_back() {
+    let service = Service::new();
+    let store = with_key(1).open_on(service.clone(), "s").unwrap();
+    put(&store, "key", 10).unwrap();
+    let harmed = service.clone();
+    service.before("put s/compacted", move || harmed.lose(&harmed.paths("s/keys")[0]));
+    store.close().unwrap();
     assert!(with_key(1).open_on(service.fork(), "s").unwrap().get(b"key").unwrap().is_some());
 }
 

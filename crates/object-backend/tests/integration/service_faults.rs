@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use pentad_keyspace::{At, wait};
 use pentad_object_backend::object_store::ObjectStoreExt as _;
 use pentad_object_backend::{Error, ErrorKind};
+use pentad_traits::StoreEngine as _;
 
 use crate::service::{Service, options, put};
 
@@ -178,6 +179,27 @@ fn a_boundary_above_all_manifests_is_damage() {
     }
     service.lose(&boundary.into());
     service.writer().unwrap();
+}
+
+#[test]
+fn a_boundary_above_all_manifests_holds_up_no_open_handle() {
+    let service = Service::new();
+    let writer = service.writer().unwrap();
+    let reader = service.reader().unwrap();
+    put(&writer, "key", 1).unwrap();
+    wait(reader.keyspace().view(At::NOW)).unwrap();
+
+    let boundary = "s/gc/manifest.boundary";
+    wait(service.objects.put(&boundary.into(), "1000".into())).unwrap();
+    let error = wait(reader.keyspace().view(At::NOW)).map(drop).unwrap_err();
+    assert!(error.to_string().contains(boundary), "{error}");
+    assert_names(&writer.store().compact().unwrap_err(), ErrorKind::Damaged, boundary);
+    // Only the end of these calls matters.
+    drop(reader.close());
+    drop(writer.close());
+
+    service.lose(&boundary.into());
+    assert!(service.writer().unwrap().get(b"key").unwrap().is_some());
 }
 
 #[test]
