@@ -197,6 +197,8 @@ def _main() -> None:
         _make_bucket()
         _requests()
         store = "s3://bucket/Pentad"
+        # Otherwise the server may finish the compaction of the import within a measured minute.
+        _pentad(store, "compact")
         with _running(f"{PENTAD} serve --store {store} --insecure --listen 127.0.0.1:0 --redis 127.0.0.1:{REDIS}"):
             _served()
 
