@@ -12,6 +12,7 @@ use super::cache::ChunkCache;
 use super::folder::Folder;
 use super::index::{Chunk, Index, length_of};
 use super::objects::Objects;
+use crate::encryption::stored_length;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
@@ -59,7 +60,8 @@ impl State {
             length += more;
         }
         let (start, merged) = (length_of(&chunks[..kept]), chunks[kept..].to_vec());
-        let mut bytes = Vec::new();
+        // With room for its tags, an encrypted chunk does not have to move.
+        let mut bytes = Vec::with_capacity(usize::try_from(stored_length(length)).unwrap_or_default());
         for chunk in &merged {
             bytes.extend_from_slice(&self.chunk(chunk)?);
         }

@@ -24,7 +24,7 @@ const TAG_BYTES: usize = 16;
 const BODY_BYTES: usize = SEGMENT_BYTES - TAG_BYTES;
 
 /// The length of the object that holds `plain` bytes.
-pub(super) fn stored_length(plain: u64) -> u64 {
+pub(crate) fn stored_length(plain: u64) -> u64 {
     let bodies = plain + HEADER_BYTES as u64;
     bodies + bodies.div_ceil(BODY_BYTES as u64) * TAG_BYTES as u64
 }

@@ -17,9 +17,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _, future};
 use lru::LruCache;
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
-    ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMultipartOptions, PutOptions, PutPayload, PutResult,
-    Result,
+    Attributes, CopyOptions, Error, Extensions, GetOptions, GetRange, GetResult, GetResultPayload,
+    ListResult, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMultipartOptions,
+    PutOptions, PutPayload, PutResult, Result,
 };
 use slatedb_common::retry::NonRetryable;
 
@@ -134,23 +134,25 @@ impl EncryptedObjects {
             None => (0, None),
             Some(range) => self.segments_of(path, range).await.map(|(start, range)| (start, Some(range)))?,
         };
-        let segments = self.fetch(path, GetOptions { range, ..options.clone() });
+        let of_segments = GetOptions { range, ..options.clone() };
+        let is_new = known.is_none() || start == 0;
         let (cipher, (found, bytes)) = match known {
             _ if start == 0 => {
-                let segments = segments.await?;
+                let segments = self.fetch(path, of_segments).await?;
                 (self.cipher(path, &segments.1)?, segments)
             }
-            Some(cipher) => (Some(cipher), segments.await?),
+            Some(cipher) => (Some(cipher), self.fetch(path, of_segments).await?),
             None => {
                 let range = Some((0..HEADER_BYTES as u64).into());
                 let header = self.fetch(path, GetOptions { range, ..options.clone() });
-                let ((_, header), segments) = future::try_join(header, segments).await?;
+                let both = Box::pin(future::try_join(header, self.fetch(path, of_segments)));
+                let ((_, header), segments) = both.await?;
                 (self.cipher(path, &header)?, segments)
             }
         };
         let Some(cipher) = cipher else { return Ok(None) };
         let Some(found) = decrypt(&cipher, found, bytes, start, options) else { return Ok(None) };
-        if options.range.is_some() && found.range != (0..found.meta.size) {
+        if is_new && options.range.is_some() && found.range != (0..found.meta.size) {
             self.state().ciphers.put(path.clone(), cipher);
         }
         Ok(Some(found))
@@ -174,7 +176,7 @@ impl EncryptedObjects {
     /// Gets stored bytes. The answer has no payload.
     async fn fetch(&self, path: &Path, options: GetOptions) -> Result<(GetResult, Bytes)> {
         let range = options.range.clone();
-        let found = match self.stored().get_opts(path, options).await {
+        let mut found = match self.stored().get_opts(path, options).await {
             Ok(found) => found,
             // No kind of error stands for a range behind the end, which means that the object was cut.
             Err(error @ Error::Generic { .. }) if error.to_string().to_lowercase().contains("range") => {
@@ -184,14 +186,15 @@ impl EncryptedObjects {
             }
             Err(error) => return Err(error),
         };
-        let answer = GetResult {
-            payload: GetResultPayload::Stream(stream::empty().boxed()),
-            meta: found.meta.clone(),
+        // Only a whole result can collect its payload. This one costs no copies of the metadata.
+        let body = GetResult {
+            payload: std::mem::replace(&mut found.payload, GetResultPayload::Stream(stream::empty().boxed())),
+            meta: ObjectMeta { location: Path::default(), e_tag: None, version: None, ..found.meta },
             range: found.range.clone(),
-            attributes: found.attributes.clone(),
-            extensions: found.extensions.clone(),
+            attributes: Attributes::new(),
+            extensions: Extensions::new(),
         };
-        Ok((answer, found.bytes().await?))
+        Ok((found, body.bytes().await?))
     }
 
     fn show_all(
@@ -218,12 +221,15 @@ fn decrypt(
     if bytes.len() as u64 > found.meta.size.checked_sub(start)? {
         return None;
     }
-    let plain = Bytes::from(cipher.open(bytes.into(), start..found.meta.size, on_damage)?);
+    let mut plain = cipher.open(bytes.into(), start..found.meta.size, on_damage)?;
     let position = |offset: u64| usize::try_from(offset.checked_sub(cipher::plain_before(start))?).ok();
-    let wanted = plain.get(position(range.start)?..position(range.end)?)?;
+    plain.truncate(position(range.end).filter(|end| *end <= plain.len())?);
+    plain.drain(..position(range.start)?);
     // A cache counts only the length of a block, so a block must not keep much more alive.
-    let is_most = plain.len() - wanted.len() <= plain.len() / 16;
-    let wanted = if is_most { plain.slice_ref(wanted) } else { Bytes::copy_from_slice(wanted) };
+    if plain.capacity() - plain.len() > plain.len() / 16 {
+        plain.shrink_to_fit();
+    }
+    let wanted = Bytes::from(plain);
     found.meta.size = size;
     Some(GetResult { payload: GetResultPayload::Stream(stream::iter([Ok(wanted)]).boxed()), range, ..found })
 }
@@ -279,13 +285,14 @@ impl ObjectStore for EncryptedObjects {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         if options.head {
-            return self.describe(path, options).await;
+            // Rare paths are boxed, because each get allocates and moves this future.
+            return Box::pin(self.describe(path, options)).await;
         }
         let known = self.state().ciphers.get(path).cloned();
         let mut found = self.read(path, &options, known).await?;
         if found.is_none() && options.range.is_some() {
             // The object may have been written again since its header was read.
-            found = self.read(path, &options, None).await?;
+            found = Box::pin(self.read(path, &options, None)).await?;
         }
         found.ok_or_else(|| unauthentic(path))
     }
