@@ -122,7 +122,8 @@ impl Server {
         // A node wants an eighth of its disk free, and Btrfs counts its metadata into that size. So it needs a larger delete.
         assert!(self.import("wanted/", if file_system() == "btrfs" { 60 } else { 300 }));
         assert_eq!(self.statuses(), [false; 5]);
-        assert!(!self.import("logs/0/", 1_000));
+        // The smallest Btrfs can hold the first 50 MB.
+        assert!(!self.import("logs/0/", 1_000) || !self.import("logs/more/", 1_000));
         let mut round = 0;
         until("every status reports the full disk", || {
             // A node frees its Raft log, and then has space for some more.
