@@ -258,6 +258,12 @@ impl ArchiveFile {
         length_of(&self.archive.state().index.files[self.number]) + self.tail.len() as u64
     }
 
+    /// Fails if a chunk is known to be lost, and names its object.
+    pub(crate) fn check_whole(&self) -> Result<()> {
+        let state = self.archive.state();
+        state.index.files[self.number].iter().try_for_each(|chunk| state.objects.refuse_lost(chunk))
+    }
+
     /// The offset of the first chunk that is known to be lost.
     pub(crate) fn first_loss(&self) -> Option<u64> {
         let state = self.archive.state();

@@ -193,6 +193,13 @@ impl Objects {
         self.losses.as_ref().is_some_and(|losses| losses.names.contains(&chunk.name))
     }
 
+    pub(super) fn refuse_lost(&self, chunk: &Chunk) -> Result<()> {
+        if self.is_lost(chunk) {
+            return Err(self.damaged(&self.chunk_path(&chunk.name), "is missing, or fails its checksum"));
+        }
+        Ok(())
+    }
+
     /// Fails unless this program may write, and the service refuses to create an object twice.
     pub(super) fn check_writable(&self) -> Result<()> {
         let path = self.chunk_path(PROBE);

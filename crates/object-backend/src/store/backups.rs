@@ -223,8 +223,8 @@ impl Backups {
 
     fn verify_files(&self, backup: &Backup) -> Result<Verified> {
         for (name, file) in self.files_of(backup.number) {
-            if self.archive.file(&file).is_some_and(|file| file.first_loss().is_some()) {
-                return Err(damaged(format!("an object of {file} is missing, or fails its checksum")));
+            if let Some(file) = self.archive.file(&file) {
+                file.check_whole()?;
             }
             if name.starts_with("manifest/")
                 && crc32fast::hash(&self.read(&file)?) != backup.manifest_checksum
@@ -358,6 +358,8 @@ impl Backups {
         while let length @ 1.. = file.read_at(&mut buffer, bytes.len() as u64)? {
             bytes.extend_from_slice(&buffer[..length]);
         }
+        // A lost chunk looks like the end of the file.
+        file.check_whole()?;
         Ok(bytes)
     }
 

@@ -73,7 +73,8 @@ fn verify(global: &Global, backups: &Backups, number: Option<u64>) -> Result<()>
     let remedy = if backups.are_of_bucket()? {
         "take a new backup, and then delete them with --remove"
     } else {
-        "take a new backup, which mends them if the store still has the data, and then verify again"
+        "take a new backup, which mends them if the store still has the data, and then verify again; \
+         delete those that stay damaged with --remove"
     };
     Err(Failure::Damage(format!("damaged backups: {numbers}; {remedy}")))
 }

@@ -73,6 +73,24 @@ fn the_key_applies_to_the_url_of_an_export_or_an_import() {
 }
 
 #[test]
+fn a_verification_names_each_missing_chunk_in_the_backup_of_a_bucket() {
+    let shell = shell();
+    plant(&shell, &format!("--store URL/live {KEY}"));
+    shell.done(&format!("--store URL/live backup saved {KEY}"));
+    for (path, bytes) in contents(&shell, "saved/chunks") {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        // The probe for conditional puts belongs to no backup.
+        if name.starts_with("000000000000") {
+            continue;
+        }
+        fs::remove_file(&path).unwrap();
+        let report = shell.ends(&format!("backups saved --verify {KEY}"), 3, "damaged backups");
+        assert!(report.text().contains(name), "{}", report.text());
+        fs::write(&path, bytes).unwrap();
+    }
+}
+
+#[test]
 fn a_key_is_used_or_refused_before_any_change() {
     let shell = shell();
     shell.done(&format!("--store store backup objects/saved {KEY}"));
