@@ -56,7 +56,7 @@ const ADAPTERS: [(&str, &[&str]); 3] = [
     ("bench/d-engine", &["bench/d-engine", "bench/build.rs", "bench/callers"]),
 ];
 /// A commit at which they passed clippy. After a change to one of them has passed too, name its commit here.
-const ADAPTERS_LINTED: &str = "a8a24136";
+const ADAPTERS_LINTED: &str = "1365dfa0";
 
 /// Lints and tests the crates that are quick to build.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
