@@ -35,6 +35,15 @@ impl Boundary {
         path.extension() == Some(self.folder)
     }
 
+    /// Whether the object is this boundary.
+    pub(super) fn is_at(self, path: &Path) -> bool {
+        path.filename().and_then(|name| name.strip_suffix(".boundary")) == Some(self.folder)
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Option<u64> {
+        str::from_utf8(bytes).ok()?.trim().parse().ok()
+    }
+
     /// Waits for `work`. If a damaged boundary makes it fail, the error says so.
     pub(super) async fn explain<T>(
         self,
@@ -43,39 +52,42 @@ impl Boundary {
     ) -> Result<T> {
         match work.await {
             Err(error) if error.kind() != ErrorKind::Unavailable => {
-                Err(self.find_damage(location).await.unwrap_or(error))
+                Err(self.find_damage(location, None).await.unwrap_or(error))
             }
             result => result,
         }
     }
 
     /// Ignores an outage, because the other requests of the caller report it.
-    pub(super) async fn find_damage(self, location: &Location) -> Option<Error> {
-        self.check(location).await.err().filter(|error| error.kind() == ErrorKind::Damaged)
+    pub(super) async fn find_damage(self, location: &Location, cached: Option<u64>) -> Option<Error> {
+        self.check(location, cached).await.err().filter(|error| error.kind() == ErrorKind::Damaged)
     }
 
-    /// Fails unless the folder has an object above its boundary, or has no boundary yet.
-    pub(super) async fn check(self, location: &Location) -> Result<()> {
+    /// Fails unless the folder has an object above its boundary, or has no boundary yet. `cached` is the highest
+    /// boundary that SlateDB has read. SlateDB keeps it, even if the object is removed or set back.
+    pub(super) async fn check(self, location: &Location, cached: Option<u64>) -> Result<()> {
         let Self { folder, remedy } = self;
         let failed = |error| Error::object(format!("cannot read {}", location.name), &error);
         let path = location.prefix.clone().join("gc").join(format!("{folder}.boundary"));
-        let boundary = match async { location.objects.get(&path).await?.bytes().await }.await {
-            Ok(bytes) => str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u64>().ok()),
-            Err(object_store::Error::NotFound { .. }) => return Ok(()),
-            Err(error) => match failed(error) {
-                error if error.kind() == ErrorKind::Damaged => None,
-                error => return Err(error),
-            },
-        };
-        let Some(boundary) = boundary else {
-            return Err(damaged(format!(
+        let unreadable = || {
+            damaged(format!(
                 "the object {path} is damaged; no data is lost: stop all programs that use the store, and move it away"
-            )));
+            ))
         };
+        let stored = match async { location.objects.get(&path).await?.bytes().await }.await {
+            Ok(bytes) => Some(Self::parse(&bytes).ok_or_else(unreadable)?),
+            Err(object_store::Error::NotFound { .. }) => None,
+            Err(error) => {
+                let error = failed(error);
+                return Err(if error.kind() == ErrorKind::Damaged { unreadable() } else { error });
+            }
+        };
+        let Some(boundary) = stored.max(cached) else { return Ok(()) };
         let listed = location.objects.list(Some(&location.prefix.clone().join(folder)));
         if listed.try_any(|object| future::ready(id_of(&object) > Some(boundary))).await.map_err(failed)? {
             return Ok(());
         }
+        let remedy = if cached > stored { "it has changed since, so open the store again" } else { remedy };
         Err(damaged(format!("the newest objects in {folder}/ {BEHIND_BOUNDARY} {path}; {remedy}")))
     }
 }

@@ -97,7 +97,7 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
 
 /// Reads the plan of the compactor. It holds no data, but no compaction runs while it is damaged.
 async fn check_compactions(maintenance: &Maintenance) -> Result<()> {
-    Boundary::COMPACTIONS.check(&maintenance.location).await?;
+    Boundary::COMPACTIONS.check(&maintenance.location, None).await?;
     let admin = maintenance.admin();
     match maintenance
         .watchdog

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use object_store::path::Path;
 use object_store::{
@@ -39,8 +39,15 @@ pub(super) struct Watchdog {
     patience: Duration,
     /// The number of failures, and the last one.
     failures: watch::Sender<(u64, Option<Error>)>,
-    /// For each boundary, the gets since it last passed a check.
-    unchecked_gets: Arc<[AtomicU64; Boundary::ALL.len()]>,
+    boundaries: Arc<[BoundaryState; Boundary::ALL.len()]>,
+}
+
+#[derive(Debug, Default)]
+struct BoundaryState {
+    /// The gets in its folder since it last passed a check.
+    unchecked_gets: AtomicU64,
+    /// The highest value that SlateDB has read, or 0.
+    cached: AtomicU64,
 }
 
 impl Watchdog {
@@ -49,7 +56,7 @@ impl Watchdog {
             location: location.clone(),
             patience,
             failures: watch::Sender::default(),
-            unchecked_gets: Arc::default(),
+            boundaries: Arc::default(),
         }
     }
 
@@ -101,17 +108,33 @@ impl Watchdog {
         let Some(index) = Boundary::ALL.iter().position(|boundary| boundary.applies_to(path)) else {
             return Ok(());
         };
-        let gets = &self.unchecked_gets[index];
+        let BoundaryState { unchecked_gets: gets, cached } = &self.boundaries[index];
         if gets.fetch_add(1, Ordering::Relaxed) < GETS_PER_CHECK {
             return Ok(());
         }
-        if let Some(damage) = Box::pin(Boundary::ALL[index].find_damage(&self.location)).await {
+        let cached = Some(cached.load(Ordering::Relaxed)).filter(|cached| *cached > 0);
+        if let Some(damage) = Box::pin(Boundary::ALL[index].find_damage(&self.location, cached)).await {
             self.record(damage.clone());
             let source = Box::new(NonRetryable(damage.into()));
             return Err(object_store::Error::Generic { store: "watchdog", source });
         }
         gets.store(0, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Notes the value of a boundary on its way to SlateDB.
+    async fn note_boundary(&self, index: usize, mut found: GetResult) -> Result<GetResult> {
+        let body = GetResult {
+            payload: found.payload,
+            meta: found.meta.clone(),
+            range: found.range.clone(),
+            attributes: found.attributes.clone(),
+            extensions: found.extensions.clone(),
+        };
+        let bytes = self.observe(body.bytes().await)?;
+        self.boundaries[index].cached.fetch_max(Boundary::parse(&bytes).unwrap_or(0), Ordering::Relaxed);
+        found.payload = GetResultPayload::Stream(stream::iter([Ok(bytes)]).boxed());
+        Ok(found)
     }
 
     fn observe<T>(&self, result: Result<T>) -> Result<T> {
@@ -167,6 +190,9 @@ impl ObjectStore for Watchdog {
             self.record(damaged(format!("compaction fails because the table {path} is damaged or missing")));
         }
         let mut result = result?;
+        if let Some(index) = Boundary::ALL.iter().position(|boundary| boundary.is_at(path)) {
+            return Box::pin(self.note_boundary(index, result)).await;
+        }
         self.check_boundary(path).await?;
         if let GetResultPayload::Stream(body) = result.payload {
             result.payload = GetResultPayload::Stream(self.observe_all(body));

@@ -202,6 +202,27 @@ fn a_boundary_above_all_manifests_holds_up_no_open_handle() {
     assert!(service.writer().unwrap().get(b"key").unwrap().is_some());
 }
 
+/// SlateDB keeps the highest boundary that it has read, and read the manifests again without end.
+#[test]
+fn a_wrong_boundary_that_is_gone_again_holds_up_no_open_handle() {
+    let service = Service::new();
+    let writer = service.writer().unwrap();
+    put(&writer, "key", 1).unwrap();
+    writer.close().unwrap();
+    let reader = service.reader().unwrap();
+    wait(reader.keyspace().view(At::NOW)).unwrap();
+
+    let boundary = "s/gc/manifest.boundary";
+    wait(service.objects.put(&boundary.into(), "1000".into())).unwrap();
+    let hooked = service.clone();
+    service.before("get s/gc/manifest.boundary", move || {
+        hooked.clone().before("get s/manifest", move || hooked.lose(&boundary.into()));
+    });
+    wait(reader.keyspace().view(At::NOW)).unwrap();
+    assert_eq!(service.paths("s/gc"), [], "the reader did not read the boundary");
+    assert!(reader.get(b"key").unwrap().is_some());
+}
+
 #[test]
 fn a_boundary_above_all_plans_fails_the_compaction_until_it_is_moved_away() {
     let service = Service::new();
