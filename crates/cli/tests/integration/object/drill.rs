@@ -147,10 +147,14 @@ fn f37_the_recipes_undo_a_wrong_delete_and_replace_a_lost_machine() {
     let follower = Follower::start(shell.command(&follow));
     follower.wait_for(0);
     writer.write_and_compact();
+    // A stopped backup can go on only from a commit that the store retains, and all earlier ones are pruned.
+    writer.store.put("retained", "").unwrap();
+    writer.model.insert((String::new(), b"retained".to_vec()), (Vec::new(), None));
     follower.wait_for(writer.sequence());
     (0..10).for_each(|_| writer.write());
     drop(follower);
     (0..10).for_each(|_| writer.write());
+    writer.store.compact().unwrap();
     let follower = Follower::start(shell.command(&follow));
     follower.wait_for(writer.sequence());
     writer.write_and_compact();
