@@ -1,6 +1,8 @@
-//! Formats numbers for people: 1,234,567; 12.3 MiB; 1.6 s.
+//! Formats numbers and lists for people: 1,234,567; 12.3 MiB; 1.6 s.
 
 use std::time::Duration;
+
+use pentad_keyspace::escape_key;
 
 /// A count with commas between groups of three digits.
 pub(crate) fn count(number: u64) -> String {
@@ -52,6 +54,17 @@ pub(crate) fn per_second(number: u64, time: Duration) -> u64 {
         return 0;
     }
     u64::try_from(u128::from(number) * 1_000_000_000 / nanoseconds).unwrap_or(u64::MAX)
+}
+
+/// The first three names of a list.
+pub(crate) fn first_names(names: &[String]) -> String {
+    const NAMES_SHOWN: usize = 3;
+    let mut shown: Vec<_> =
+        names.iter().take(NAMES_SHOWN).map(|name| escape_key(name.as_bytes()).to_string()).collect();
+    if names.len() > NAMES_SHOWN {
+        shown.push("…".to_owned());
+    }
+    shown.join(", ")
 }
 
 #[cfg(test)]

@@ -103,7 +103,7 @@ fn lost_types(place: &Place, has_namespaces: bool) -> Option<String> {
         Ok(tables) => Some(format!(
             "this export lacks the key types of its tables: {}; --table NAME writes typed rows, and `pentad copy` or \
              an export of everything with --all-namespaces keeps the types",
-            first_names(&tables)
+            human::first_names(&tables)
         )),
         Err(failure) => Some(format!("cannot tell whether exported rows belong to tables: {failure}")),
     }
@@ -170,23 +170,13 @@ fn losses(exported: &Unpacked) -> impl Iterator<Item = String> {
     .map(|(entries, loss)| format!("{} {loss}", human::counted(entries, "entry", "entries")))
 }
 
-fn first_names(names: &[String]) -> String {
-    const NAMES_SHOWN: usize = 3;
-    let mut shown: Vec<_> =
-        names.iter().take(NAMES_SHOWN).map(|name| escape_key(name.as_bytes()).to_string()).collect();
-    if names.len() > NAMES_SHOWN {
-        shown.push("…".to_owned());
-    }
-    shown.join(", ")
-}
-
 /// Names the namespaces that are missing from an export of the main keyspace.
 fn namespaces_left_out(names: &[String]) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "{} not in this export: {}; --all-namespaces writes all to jsonl, and --namespace NAME exports one",
             human::counted(names.len() as u64, "namespace is", "namespaces are"),
-            first_names(names)
+            human::first_names(names)
         )
     })
 }

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use pentad_keyspace::Address;
+use pentad_keyspace::{Address, Namespaces, wait};
 
 use crate::args::{Global, ImportArgs, TableArgs};
 use crate::error::{Failure, Result};
@@ -14,7 +14,7 @@ use crate::formats::dir::Tree;
 use crate::input::{self, Input, Origin};
 use crate::interrupt;
 use crate::loader::{Loaded, Loader};
-use crate::output::Output;
+use crate::output::{Output, warn};
 use crate::place::Place;
 use crate::progress::Progress;
 use crate::real_path::real_path;
@@ -96,6 +96,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
     let source = Session { namespace: None, ..Session::new(global, address) };
     let ((loaded, _), named) = source.open(Access::Read, |from| {
         from.held()?;
+        warn_of_namespaces(from);
         target(global)?.open(Access::Create, |into| {
             copy_key_types(from, into, &[])?;
             let mut loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
@@ -109,6 +110,25 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
         })
     })?;
     conclude(global, (loaded, Skipped::default()), begun.elapsed(), &named, &examples)
+}
+
+/// An import reads only the main keyspace of a store, and goes on even if it cannot list the others.
+fn warn_of_namespaces(from: &Place) {
+    let fault = match wait(from.namespaces(from.consistency())).map(Namespaces::of_users) {
+        Ok(Namespaces { names, fault }) if names.is_empty() => fault,
+        Ok(Namespaces { names, fault }) => {
+            warn(&format!(
+                "{} not in this import: {}; `pentad copy` copies a whole store",
+                human::counted(names.len() as u64, "namespace is", "namespaces are"),
+                human::first_names(&names)
+            ));
+            fault
+        }
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(fault) = fault {
+        warn(&format!("namespaces may be missing from this import: {fault}"));
+    }
 }
 
 /// An import can take hours, so programs with `shared` must be able to start beside it.

@@ -39,6 +39,15 @@ fn entries_move_through_a_directory_of_objects() {
     entries_move(&Shell::new());
 }
 
+#[test]
+fn an_import_names_the_namespaces_that_it_leaves_out() {
+    let shell = Shell::new();
+    shell.done("--store URL put key value");
+    assert_eq!(shell.done("--store back import URL").errors, "");
+    shell.done("--store URL --namespace shop put order tea");
+    shell.ends("--store back import URL", 0, "1 namespace is not in this import: shop;");
+}
+
 pub(super) fn entries_move(shell: &Shell) {
     shell.done(r"--store store put \xff\x00 binary --ttl 1d");
     shell.done("--store store export URL/a");
