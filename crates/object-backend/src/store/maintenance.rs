@@ -235,11 +235,10 @@ impl Maintenance {
         let codec = self.codec();
         let options = compactor_options(self.poll_interval, codec);
         let scheduler = Scheduler::new(merge, &options, Arc::clone(&self.clock));
-        let mut builder =
-            CompactorBuilder::new(self.location.prefix.clone(), Arc::clone(&self.location.objects))
-                .with_options(options)
-                .with_system_clock(self.clock.clone())
-                .with_scheduler_supplier(Arc::new(scheduler.clone()));
+        let mut builder = CompactorBuilder::new(self.location.prefix.clone(), self.watchdog.for_new_task())
+            .with_options(options)
+            .with_system_clock(self.clock.clone())
+            .with_scheduler_supplier(Arc::new(scheduler.clone()));
         if codec.is_some() {
             builder = builder.with_block_transformer(Arc::new(BoundedRatio));
         }
@@ -274,9 +273,10 @@ impl Maintenance {
             object_store_max_retries: Some(RETRIES),
             ..GarbageCollectorOptions::default()
         };
-        let Location { objects, prefix, name, .. } = &self.location;
-        let collector =
-            GarbageCollectorBuilder::new(prefix.clone(), Arc::clone(objects)).with_options(options).build();
+        let Location { prefix, name, .. } = &self.location;
+        let collector = GarbageCollectorBuilder::new(prefix.clone(), self.watchdog.for_new_task())
+            .with_options(options)
+            .build();
         let doing = format!("cannot delete the unused objects of {name}");
         let collect = async {
             let collected = self.watchdog.reveal(Box::pin(collector.run_gc_once())).await;

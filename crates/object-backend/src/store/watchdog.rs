@@ -60,6 +60,11 @@ impl Watchdog {
         }
     }
 
+    /// The object store for a new compactor or collector. It shares the failures, but has cached no boundary.
+    pub(super) fn for_new_task(&self) -> Arc<dyn ObjectStore> {
+        Arc::new(Self { boundaries: Arc::default(), ..self.clone() })
+    }
+
     /// Waits for `work`. Gives up when the patience is over and more than [`RETRIES`] requests have failed.
     pub(super) async fn bound<T>(
         &self,

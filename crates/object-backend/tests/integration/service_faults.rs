@@ -226,8 +226,8 @@ fn a_wrong_boundary_that_is_gone_again_holds_up_no_open_handle() {
 #[test]
 fn a_boundary_above_all_plans_fails_the_compaction_until_it_is_moved_away() {
     let service = Service::new();
+    let writer = service.writer().unwrap();
     let compact = || {
-        let writer = service.writer().unwrap();
         put(&writer, "key", 1).unwrap();
         writer.store().compact()
     };
