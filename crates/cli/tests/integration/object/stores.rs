@@ -45,7 +45,7 @@ fn an_import_names_the_namespaces_that_it_leaves_out() {
     shell.done("--store URL put key value");
     assert_eq!(shell.done("--store back import URL").errors, "");
     shell.done("--store URL --namespace shop put order tea");
-    shell.ends("--store back import URL", 0, "1 namespace is not in this import: shop;");
+    shell.ends("--store back import URL", 0, r#"1 namespace is not in this import: "shop";"#);
 }
 
 pub(super) fn entries_move(shell: &Shell) {
