@@ -1,7 +1,9 @@
 //! An active holder keeps its lock, in every place.
 
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,9 +26,12 @@ fn migration_time() -> Duration {
     Duration::from_secs(std::env::var("PENTAD_MIGRATION_SECONDS").map_or(1, |text| text.parse().unwrap()))
 }
 
+fn patient_options() -> Options {
+    Options::new().cluster(Client::builder().deadline(2 * (PATIENCE + migration_time())).attempt(PATIENCE))
+}
+
 fn patient_client(site: &Site) -> Store {
-    let client = Client::builder().deadline(2 * (PATIENCE + migration_time()));
-    Store::open_with(site.address(), &Options::new().cluster(client)).unwrap()
+    Store::open_with(site.address(), &patient_options()).unwrap()
 }
 
 fn shared(path: &Path) -> Store {
@@ -118,8 +123,7 @@ fn f39_a_migration_commits_beside_a_server_that_does_not_lead_its_directory() {
         .threads(1)
         .start(Arc::clone(member.keyspace()))
         .unwrap();
-    let options = Options::new().cluster(Client::builder().deadline(2 * (PATIENCE + migration_time())));
-    let client = Store::open_with(format!("pentad://{address}"), &options).unwrap();
+    let client = Store::open_with(format!("pentad://{address}"), &patient_options()).unwrap();
     migrate(&leader, &client, 300, migration_time() / 2);
     migrate(&client, &leader, 300, migration_time() / 2);
     wait(server.shutdown());
@@ -277,4 +281,55 @@ fn f39_commit_all_of_a_member_does_not_block_the_holder() {
     assert_eq!(transaction.commit().unwrap().sequence, Some(1));
     let sequences = writing.join().unwrap().into_iter().map(|outcome| outcome.unwrap().sequence.unwrap().0);
     assert!(sequences.eq(2..2_002));
+}
+
+/// Copies one direction of a connection, and stalls while `pause` is locked.
+fn forward(mut from: &TcpStream, mut to: &TcpStream, pause: &Mutex<()>) {
+    let mut buffer = [0; 4_096];
+    while let Ok(length @ 1..) = from.read(&mut buffer) {
+        drop(pause.lock().unwrap());
+        if to.write_all(&buffer[..length]).is_err() {
+            break;
+        }
+    }
+    // The other side may have closed already.
+    drop(to.shutdown(Shutdown::Both));
+}
+
+/// Starts a proxy for one connection to `server`, and returns its address.
+fn proxy(server: String, pause: Arc<Mutex<()>>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        let client = listener.accept().unwrap().0;
+        let server = TcpStream::connect(server).unwrap();
+        thread::scope(|scope| {
+            scope.spawn(|| forward(&client, &server, &pause));
+            forward(&server, &client, &pause);
+        });
+    });
+    address
+}
+
+/// The client dropped its connection after four silent seconds, whatever its settings.
+#[test]
+fn f39_a_patient_client_keeps_its_lock_while_its_server_stalls() {
+    let site = Site::start(Place::Directory);
+    let pause = Arc::default();
+    let listen = pentad_testkit::free_address();
+    let address = proxy(listen.clone(), Arc::clone(&pause));
+    let builder = pentad_server::Server::builder().listen(&listen).advertise(&address);
+    let server = builder.start(Arc::clone(site.database().keyspace())).unwrap();
+    let client = Store::open_with(format!("pentad://{address}"), &patient_options()).unwrap();
+    let mut transaction = client.begin_write().unwrap();
+    transaction.put("key", "value");
+
+    let paused = pause.lock().unwrap();
+    thread::sleep(Duration::from_secs(5));
+    drop(paused);
+
+    transaction.commit().unwrap();
+    assert_eq!(site.database().get("key").unwrap().unwrap(), "value");
+    drop(client);
+    wait(server.shutdown());
 }

@@ -14,9 +14,10 @@ use tonic::{Request, Status};
 /// Timeout for establishing a connection.
 const CONNECT: Duration = Duration::from_secs(2);
 
-/// Interval and timeout of the keep-alive on a connection that waits for a response. It detects a node that
+/// Interval and least timeout of the keep-alive on a connection that waits for a response. It detects a node that
 /// disappears silently, for example when its machine loses the network.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
+const PING_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// The flow-control windows of HTTP/2.
 #[derive(Clone, Copy, Debug)]
@@ -34,11 +35,19 @@ pub(super) type Route = InterceptedService<Channel, Bearer>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dialer {
     credentials: Option<Arc<Credentials>>,
+    /// The time that a node has to respond to a call.
+    attempt: Duration,
 }
 
 impl Dialer {
-    pub(super) fn new(security: &Security) -> Result<Self, Failure> {
-        Ok(Self { credentials: Credentials::load(security, Role::Client).map_err(Failure::invalid)? })
+    pub(super) fn new(security: &Security, attempt: Duration) -> Result<Self, Failure> {
+        let credentials = Credentials::load(security, Role::Client).map_err(Failure::invalid)?;
+        Ok(Self { credentials, attempt })
+    }
+
+    /// A ping follows a silence of [`KEEP_ALIVE`]. So the connection, and its locks, outlast a silent attempt.
+    fn ping_timeout(&self) -> Duration {
+        self.attempt.saturating_sub(KEEP_ALIVE).clamp(KEEP_ALIVE, PING_TIMEOUT_MAX)
     }
 
     /// How often the certificates or the token were replaced.
@@ -55,14 +64,16 @@ impl Dialer {
     pub(super) fn route_with(&self, address: &str, windows: Windows) -> Result<Route, Failure> {
         let bearer = Bearer(self.credentials.clone());
         let channel = match &self.credentials {
-            None => endpoint(address, windows)?.connect_timeout(CONNECT).connect_lazy(),
+            None => endpoint(address, windows, self.ping_timeout())?.connect_timeout(CONNECT).connect_lazy(),
             Some(credentials) => {
                 let address = address.strip_prefix("https://").unwrap_or(address);
                 let origin = Uri::try_from(format!("https://{address}"));
                 let origin = origin
                     .map_err(|error| Failure::invalid(format!("{address:?} is not an address: {error}")))?;
                 let connector = Connector::new(Arc::clone(credentials), None, CONNECT);
-                endpoint(address, windows)?.origin(origin).connect_with_connector_lazy(connector)
+                endpoint(address, windows, self.ping_timeout())?
+                    .origin(origin)
+                    .connect_with_connector_lazy(connector)
             }
         };
         Ok(InterceptedService::new(channel, bearer))
@@ -83,7 +94,7 @@ impl Interceptor for Bearer {
 }
 
 /// The endpoint for `address`.
-fn endpoint(address: &str, windows: Windows) -> Result<Endpoint, Failure> {
+fn endpoint(address: &str, windows: Windows, ping_timeout: Duration) -> Result<Endpoint, Failure> {
     let invalid = |what: &str| {
         let text = format!("{address:?} is not an address: {what}; write host:port");
         Failure::new(FailureKind::InvalidInput, text).with_code(ErrorCode::InvalidAddress)
@@ -101,7 +112,7 @@ fn endpoint(address: &str, windows: Windows) -> Result<Endpoint, Failure> {
     Ok(endpoint
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
+        .keep_alive_timeout(ping_timeout)
         .keep_alive_while_idle(false)
         .initial_stream_window_size(windows.stream_bytes)
         .initial_connection_window_size(windows.connection_bytes))
@@ -114,10 +125,10 @@ mod tests {
     #[test]
     fn what_is_no_address_is_refused_with_what_to_write() {
         for good in ["127.0.0.1:7421", "http://node-1.example:80", "[::1]:7421"] {
-            endpoint(good, CALL_WINDOWS).unwrap();
+            endpoint(good, CALL_WINDOWS, KEEP_ALIVE).unwrap();
         }
         for bad in ["", "localhost", "localhost:", "localhost:0", "localhost:99999", "https://a:1", "a b:1"] {
-            let failure = endpoint(bad, CALL_WINDOWS).unwrap_err();
+            let failure = endpoint(bad, CALL_WINDOWS, KEEP_ALIVE).unwrap_err();
             assert_eq!(failure.code, i32::from(ErrorCode::InvalidAddress), "{bad}");
             assert!(failure.message.contains("host:port"), "{failure}");
         }

@@ -58,6 +58,9 @@ impl ClientBuilder {
     /// The time that one node has to respond before the client tries another. Default: 3 seconds. A leader
     /// that still reports its status keeps the call until the deadline, and so does an only node. After two timeouts
     /// of a call, the time doubles with each attempt.
+    ///
+    /// The client also drops a connection that has been silent for this time, and so loses its locks. It waits at
+    /// least 4 seconds for that, and at most about a minute.
     pub fn attempt(mut self, attempt: Duration) -> Self {
         self.attempt = attempt;
         self

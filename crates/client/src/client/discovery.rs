@@ -32,7 +32,7 @@ pub(super) async fn connect(
     addresses: &[String],
     background: Option<Background>,
 ) -> Result<Client, Failure> {
-    let dialer = Dialer::new(&builder.security.clone().unwrap_or_default())?;
+    let dialer = Dialer::new(&builder.security.clone().unwrap_or_default(), builder.attempt)?;
     let deadline = builder.deadline;
     let inner = Inner::new(builder, KnownNodes::new(addresses, dialer)?, background)?;
     let client = Client::of(Arc::new(inner), deadline);
