@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aligned;
 mod draft;
 mod key_index;
 mod log;
@@ -27,7 +28,7 @@ mod writes;
 #[doc(hidden)]
 pub use self::{
     draft::Draft,
-    log::{Change, Entry, HeldValue, Log, Value, Write},
+    log::{Change, Entry, HeldValue, Log, OwnValue, Value, Write},
     merge::{Merge, Source},
     reads::{Dependency, Keys, Reads},
     spans::{End, encloses, intersection, prefix_span},

@@ -6,6 +6,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::aligned::{aligned_copy, padding};
+
 /// Owned values up to this length are copied, which is cheaper than keeping their allocations.
 const COPIED_OWNED_MAX: usize = 512;
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
@@ -77,6 +79,15 @@ impl<V: HeldValue, E> Write<'_, V, E> {
     }
 }
 
+/// The result of reading a key that the transaction has put or deleted.
+#[derive(Debug)]
+pub enum OwnValue {
+    /// The bytes of the put, with the alignment of the store; `None` for a stream.
+    Put(Option<Bytes>),
+    /// The key is absent.
+    Deleted,
+}
+
 /// A [`Write`] as the log stores it.
 #[derive(Debug)]
 pub enum Change<V, E> {
@@ -136,6 +147,29 @@ impl<V: HeldValue, E: Copy> Log<V, E> {
             Change::Delete => Write::Delete,
             Change::Cancelled => return None,
         })
+    }
+
+    /// The value that a read finds in an entry; `None` unless the entry is a put or a delete.
+    #[inline]
+    pub(crate) fn read(&mut self, at: usize, alignment: usize) -> Option<OwnValue> {
+        let Entry { key, change } = &mut self.entries[at];
+        match change {
+            Change::Copied(length, _) => {
+                let bytes = &self.bytes[key.end..][..usize::from(*length)];
+                Some(OwnValue::Put(Some(aligned_copy(bytes, alignment))))
+            }
+            Change::Held(value, _) => {
+                let Some(mut bytes) = value.to_bytes() else { return Some(OwnValue::Put(None)) };
+                if padding(&bytes, alignment) != 0 {
+                    bytes = aligned_copy(&bytes, alignment);
+                    // Later reads share this copy.
+                    **value = bytes.clone().into();
+                }
+                Some(OwnValue::Put(Some(bytes)))
+            }
+            Change::Delete => Some(OwnValue::Deleted),
+            Change::SetExpiry(_) | Change::Cancelled => None,
+        }
     }
 
     /// The keys and their writes.

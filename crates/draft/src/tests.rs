@@ -74,7 +74,7 @@ fn open(span: &Span) -> Stored {
 }
 
 fn draft() -> Draft<Bytes, (), Stored> {
-    Draft::new(Memory { unhashed_bytes_max: 1 << 16, advise: |_| {} })
+    Draft::new(Memory { unhashed_bytes_max: 1 << 16, advise: |_| {}, alignment: 64 })
 }
 
 fn next(rows: &mut Merge<Stored>, end: End) -> Option<Pair> {

@@ -15,7 +15,7 @@ use pentad_turns::{Cut, Span};
 use rpds::RedBlackTreeMapSync;
 
 use crate::key_index::KeyIndex;
-use crate::log::{Change, HeldValue, Log, Write};
+use crate::log::{Change, HeldValue, Log, OwnValue, Write};
 use crate::spans::Spans;
 
 /// An entry counts as this many bytes beside its key and its value.
@@ -30,6 +30,8 @@ pub struct Memory {
     pub unhashed_bytes_max: usize,
     /// Gets the addresses of each new allocation of the log, and may ask for huge pages.
     pub advise: fn(Range<usize>),
+    /// Reads return values at multiples of this power of two.
+    pub alignment: usize,
 }
 
 /// The writes as ranges see them. A clone takes constant time, and does not see later puts.
@@ -57,14 +59,16 @@ struct Sorted {
 }
 
 impl Sorted {
-    fn insert<V: HeldValue, E: Copy>(&mut self, log: &Log<V, E>, at: usize) {
-        let Some(write) = log.write(at) else { return };
+    fn insert<V: HeldValue, E: Copy>(&mut self, log: &mut Log<V, E>, at: usize, alignment: usize) {
+        if matches!(log.entries[at].change, Change::Cancelled) {
+            return;
+        }
         let key = Bytes::copy_from_slice(log.key(at));
         self.renewed.remove(&key);
-        match write {
-            Write::Put(value, _) => self.overlay.puts.insert_mut(key, value.to_bytes()),
-            Write::SetExpiry(_) => _ = self.renewed.insert(key),
-            Write::Delete => {
+        match log.read(at, alignment) {
+            Some(OwnValue::Put(value)) => self.overlay.puts.insert_mut(key, value),
+            None => _ = self.renewed.insert(key),
+            Some(OwnValue::Deleted) => {
                 self.overlay.puts.remove_mut(&key);
                 self.overlay.gaps().insert(Cut::around(key));
             }
@@ -176,6 +180,20 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         }
     }
 
+    /// The value of `key`; `None` if the store decides it.
+    #[inline]
+    pub fn read(&mut self, key: &[u8]) -> Option<OwnValue> {
+        if self.is_empty() {
+            return None;
+        }
+        self.hash();
+        match self.index.find(key, |at| self.log.key(at)) {
+            Some(at) => self.log.read(at, self.memory.alignment),
+            None if self.deleted_ranges.is_empty() => None,
+            None => self.deleted_ranges.contains(key).then_some(OwnValue::Deleted),
+        }
+    }
+
     /// Passes only the writes in `span`, and those since the last call.
     pub(crate) fn count_change(&mut self, span: &Span) -> CountChange {
         let mut change = CountChange::default();
@@ -256,7 +274,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
             self.cancel(first);
             self.log.entries.swap(first, at);
             if let Some(sorted) = self.sorted.as_mut().filter(|sorted| first < sorted.entries) {
-                sorted.insert(&self.log, first);
+                sorted.insert(&mut self.log, first, self.memory.alignment);
             }
         }
         self.log.entries.truncate(self.hashed_entries);
@@ -295,7 +313,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         self.hash();
         let sorted = self.sorted.get_or_insert_default();
         for at in sorted.entries..self.hashed_entries {
-            sorted.insert(&self.log, at);
+            sorted.insert(&mut self.log, at, self.memory.alignment);
         }
         sorted.entries = self.hashed_entries;
         sorted

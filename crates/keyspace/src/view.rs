@@ -227,6 +227,12 @@ pub trait View: Debug + Send + Sync + 'static {
         None
     }
 
+    /// The values that the view returns start at multiples of this power of two.
+    #[doc(hidden)]
+    fn alignment_bytes(&self) -> usize {
+        1
+    }
+
     /// The direct path of transactions, if the store is in this process. A wrapper must not forward this.
     #[doc(hidden)]
     fn direct(&self) -> Option<&dyn crate::direct::DirectView> {

@@ -81,7 +81,8 @@ impl Transaction {
     /// For `pentad-local-backend`. The commit finds repeated keys, so the buffer keeps them up to the size of a batch.
     #[doc(hidden)]
     #[expect(clippy::cast_possible_truncation, reason = "the limit fits into 32 bits")]
-    pub const MEMORY: Memory = Memory { unhashed_bytes_max: BATCH_BYTES_MAX as usize, advise: advise_large };
+    pub const MEMORY: Memory =
+        Memory { unhashed_bytes_max: BATCH_BYTES_MAX as usize, advise: advise_large, alignment: 1 };
 
     fn begin(store: &Store, dependency: Dependency) -> Result<Self> {
         let state = store.state();

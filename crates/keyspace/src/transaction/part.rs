@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pentad_draft::{Dependency, End, Memory, Merge, Value, Write};
+use pentad_draft::{Dependency, End, Memory, Merge, OwnValue, Value, Write};
 use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
 
 use super::stored_rows::{Loan, SpareRows, StoredRows};
@@ -18,7 +18,7 @@ use crate::range::KeyRange;
 use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, Values, View};
 
 /// A server counts only the last write of each key against its limits, so the others must go soon.
-const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {} };
+const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {}, alignment: 1 };
 
 pub(super) type Draft = pentad_draft::Draft<Bytes, Expiry, StoredRows>;
 
@@ -35,17 +35,17 @@ pub(super) struct Part {
 
 /// The value of `key`, if a write of the transaction decides it.
 pub(super) fn own_value(draft: &mut Draft, key: &[u8]) -> Option<Option<Bytes>> {
-    match draft.writes.get(key)? {
-        Write::Put(value, _) => Some(value.to_bytes()),
-        Write::Delete => Some(None),
-        Write::SetExpiry(_) => None,
+    match draft.writes.read(key)? {
+        OwnValue::Put(value) => Some(value),
+        OwnValue::Deleted => Some(None),
     }
 }
 
 impl Part {
     #[inline]
     pub(super) fn new(name: &str, view: Arc<dyn View>) -> Self {
-        let draft = Draft::new(view.direct().map_or(MEMORY, |view| view.memory()));
+        let memory = view.direct().map_or(MEMORY, |view| view.memory());
+        let draft = Draft::new(Memory { alignment: view.alignment_bytes(), ..memory });
         Self {
             name: name.to_owned(),
             view,

@@ -51,6 +51,10 @@ impl View for DirectoryView {
         self.0.to_wall_time(self.0.time()).0
     }
 
+    fn alignment_bytes(&self) -> usize {
+        self.0.alignment_bytes()
+    }
+
     fn restored_at(&self) -> Option<u64> {
         self.0.restored_at().map(|time| time.0)
     }

@@ -1,6 +1,7 @@
 //! `LocalBackend` through its public interface: each of the five traits, all of them over one keyspace, and
 //! errors.
 
+mod alignment;
 mod cancellation;
 mod conformance;
 mod cross_interface;

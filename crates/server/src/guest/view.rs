@@ -162,6 +162,10 @@ impl View for GuestView {
         self.time
     }
 
+    fn alignment_bytes(&self) -> usize {
+        self.view.alignment_bytes()
+    }
+
     fn restored_at(&self) -> Option<u64> {
         self.view.restored_at()
     }

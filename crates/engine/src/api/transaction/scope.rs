@@ -3,7 +3,7 @@
 //! Invariant: a read of the snapshot is recorded for the commit, and so is its failure.
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, Draft, End, Write};
+use pentad_draft::{Dependency, Draft, End, Memory, OwnValue};
 use pentad_turns::Span;
 
 use super::Transaction;
@@ -21,7 +21,8 @@ pub(super) struct Scope {
 
 impl Scope {
     pub(super) fn new(snapshot: Snapshot) -> Self {
-        Self { snapshot, draft: Draft::new(Transaction::MEMORY), failure: Failure::default() }
+        let memory = Memory { alignment: snapshot.alignment_bytes(), ..Transaction::MEMORY };
+        Self { snapshot, draft: Draft::new(memory), failure: Failure::default() }
     }
 
     pub(super) fn place(&self) -> StoreKeyspace {
@@ -30,10 +31,9 @@ impl Scope {
 
     /// The result of reading `key`; `None` if the snapshot decides it.
     fn written(&mut self, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        match self.draft.writes.get(key)? {
-            Write::Put(value, _) => Some(own_value(key, value.to_bytes()).map(Some)),
-            Write::Delete => Some(Ok(None)),
-            Write::SetExpiry(_) => None,
+        match self.draft.writes.read(key)? {
+            OwnValue::Put(value) => Some(own_value(key, value).map(Some)),
+            OwnValue::Deleted => Some(Ok(None)),
         }
     }
 
